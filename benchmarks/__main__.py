@@ -5,9 +5,9 @@ import importlib
 import sys
 from typing import Final
 
-from benchmarks.report import Figure, Options, as_json, as_table
+from benchmarks.report import Figure, Options, format_json, format_table
 
-NAMES: Final = (
+BENCHMARK_NAMES: Final = (
     "path",
     "batches",
     "cores",
@@ -33,7 +33,7 @@ NAMES: Final = (
 def main() -> None:
     """Run the benchmarks named on the command line, or all, and print the results."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"any of {', '.join(NAMES)} (default: all)")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"any of {', '.join(BENCHMARK_NAMES)} (default: all)")
     parser.add_argument("--seconds", type=float, default=4.0, help="duration of each load in seconds (default: 4)")
     parser.add_argument("--rounds", type=int, default=3, help="repetitions of each load (default: 3)")
     parser.add_argument(
@@ -41,17 +41,17 @@ def main() -> None:
     )
     parser.add_argument("--json", action="store_true", help="print JSON")
     arguments = parser.parse_args()
-    if unknown := set(arguments.names) - set(NAMES):
+    if unknown := set(arguments.names) - set(BENCHMARK_NAMES):
         parser.error(f"unknown benchmark: {', '.join(sorted(unknown))}")
     options = Options(seconds=arguments.seconds, rounds=arguments.rounds, keys=arguments.keys)
     sections: dict[str, list[Figure]] = {}
-    for name in arguments.names or NAMES:
+    for name in arguments.names or BENCHMARK_NAMES:
         sections[name] = importlib.import_module(f"benchmarks.{name}").measure(options)
         if not arguments.json:
-            sys.stdout.write(as_table(name, sections[name]) + "\n\n")
+            sys.stdout.write(format_table(name, sections[name]) + "\n\n")
             sys.stdout.flush()
     if arguments.json:
-        sys.stdout.write(as_json(dict(sections)) + "\n")
+        sys.stdout.write(format_json(dict(sections)) + "\n")
 
 
 if __name__ == "__main__":

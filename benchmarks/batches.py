@@ -11,14 +11,14 @@ from typing import Any, Final
 import psutil
 
 from benchmarks import openbao
-from benchmarks.load import load
+from benchmarks.load import apply_load
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
-from benchmarks.service import new_key, processes, signer, started
-from keystead.core.protocols.aws_json.model import EXTENSION
+from benchmarks.service import create_key, find_processes, make_root_signer, run_temporary_keystead
+from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX
 from keystead.primitives.randomness import SystemRandomness
 
-PLAINTEXT: Final = 64
+PLAINTEXT_BYTES: Final = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,19 +29,22 @@ class Comparison:
     items: int
     """Items per request."""
     connections: int
-    different: int
+    distinct_requests: int
     """The number of distinct requests, which are prepared in advance and sent in turn."""
     goal: str
 
     @property
     def target(self) -> str:
         """The operation as requests name it."""
-        return self.name if self.items == 1 else f"{EXTENSION}{self.name}"
+        return self.name if self.items == 1 else f"{KEYSTEAD_TARGET_PREFIX}{self.name}"
 
     def plaintexts(self) -> list[list[str]]:
         """Return the items of each request."""
         token = SystemRandomness().token
-        return [[b64encode(token(PLAINTEXT)).decode() for _ in range(self.items)] for _ in range(self.different)]
+        return [
+            [b64encode(token(PLAINTEXT_BYTES)).decode() for _ in range(self.items)]
+            for _ in range(self.distinct_requests)
+        ]
 
 
 SINGLE: Final = Comparison("Encrypt", 1, 32, 10_000, "more than OpenBao")
@@ -50,27 +53,33 @@ BATCH: Final = Comparison("EncryptBatch", 400, 8, 50, "60,000 on two cores; twic
 
 def measure(options: Options) -> list[Figure]:
     """Return items per second and CPU time per item for both servers, whose loads alternate."""
-    with started() as service, openbao.running() as (port, process):
-        signs = signer(service)
-        key = new_key(signs)
+    with run_temporary_keystead() as service, openbao.run_server() as (port, process):
+        request_signer = make_root_signer(service)
+        key = create_key(request_signer)
         figures = []
-        for one in (SINGLE, BATCH):
-            plaintexts = one.plaintexts()
-            path, requests = f"transit/encrypt/{openbao.KEY}", [ours(key, items) for items in plaintexts]
-            their_requests = [openbao.request(port, path, theirs(items)) for items in plaintexts]
-            measured = {one.name: _Measured(), f"OpenBao, {one.name}": _Measured()}
+        for comparison in (SINGLE, BATCH):
+            plaintexts = comparison.plaintexts()
+            path, requests = f"transit/encrypt/{openbao.KEY}", [make_keystead_body(key, items) for items in plaintexts]
+            their_requests = [openbao.build_request(port, path, make_openbao_body(items)) for items in plaintexts]
+            measured = {comparison.name: _ServerResults(), f"OpenBao, {comparison.name}": _ServerResults()}
             for _ in range(options.rounds):
                 mine, other = measured.values()
-                other.add(one, port, their_requests, options.seconds, {"one process": process})
-                mine.add(one, signs.port, signs.signed(one.target, requests), options.seconds, processes(service))
+                other.add(comparison, port, their_requests, options.seconds, {"one process": process})
+                mine.add(
+                    comparison,
+                    request_signer.port,
+                    request_signer.signed(comparison.target, requests),
+                    options.seconds,
+                    find_processes(service),
+                )
             ratio = median(map(truediv, mine.rates, other.rates))
-            for name, its in measured.items():
-                beside = (ratio, one.goal) if its is mine else (None, "")
-                figures += its.figures(name, *beside)
+            for name, results in measured.items():
+                beside = (ratio, comparison.goal) if results is mine else (None, "")
+                figures += results.figures(name, *beside)
         return figures
 
 
-class _Measured:
+class _ServerResults:
     """The results of one server."""
 
     def __init__(self) -> None:
@@ -87,7 +96,7 @@ class _Measured:
     ) -> None:
         """Load the server once."""
         processor = ProcessorTime(processes)
-        measured = load(port, requests, seconds, what.connections)
+        measured = apply_load(port, requests, seconds, what.connections)
         self.rates.append(measured.rate * what.items)
         for role, microseconds in processor.microseconds().items():
             self._spent[role].append(microseconds / measured.requests / what.items)
@@ -100,14 +109,14 @@ class _Measured:
         ]
 
 
-def ours(key: str, items: Sequence[str]) -> dict[str, Any]:
+def make_keystead_body(key: str, items: Sequence[str]) -> dict[str, Any]:
     """Return the body of a request to Keystead."""
     if len(items) == 1:
         return {"KeyId": key, "Plaintext": items[0]}
     return {"KeyId": key, "Items": [{"Plaintext": item} for item in items]}
 
 
-def theirs(items: Sequence[str]) -> dict[str, Any]:
+def make_openbao_body(items: Sequence[str]) -> dict[str, Any]:
     """Return the body of a request to OpenBao."""
     if len(items) == 1:
         return {"plaintext": items[0]}

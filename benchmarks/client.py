@@ -10,17 +10,17 @@ import msgspec
 CONNECTIONS = 32
 
 
-def answers(port: int, requests: Sequence[bytes], *, tls: bool = False) -> list[Any]:
+def send_requests(port: int, requests: Sequence[bytes], *, tls: bool = False) -> list[Any]:
     """Return the decoded response to each request, in order; raises RuntimeError for an error response."""
-    return asyncio.run(_answers(port, requests, trusting() if tls else None))
+    return asyncio.run(_send_all(port, requests, make_unverified_tls_context() if tls else None))
 
 
-def trusting() -> ssl.SSLContext:
+def make_unverified_tls_context() -> ssl.SSLContext:
     """Return a TLS context for the benchmark's own servers, whose certificates are self-signed."""
     return ssl._create_unverified_context()  # noqa: S323, SLF001
 
 
-async def _answers(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | None) -> list[Any]:
+async def _send_all(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | None) -> list[Any]:
     collected: list[Any] = [None] * len(requests)
     waiting = iter(enumerate(requests))
 
@@ -28,7 +28,7 @@ async def _answers(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | N
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
         for number, request in waiting:
             writer.write(request)
-            collected[number], is_last = await _answer(reader)
+            collected[number], is_last = await _read_response(reader)
             if is_last:  # a front end that is full sends its clients to others
                 writer.close()
                 reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
@@ -41,7 +41,7 @@ async def _answers(port: int, requests: Sequence[bytes], tls: ssl.SSLContext | N
     return collected
 
 
-async def _answer(reader: asyncio.StreamReader) -> tuple[Any, bool]:
+async def _read_response(reader: asyncio.StreamReader) -> tuple[Any, bool]:
     """Return the content of a response, and whether the connection closes after it."""
     head = (await reader.readuntil(b"\r\n\r\n")).lower()
     length = int(head.partition(b"content-length:")[2].partition(b"\r\n")[0])

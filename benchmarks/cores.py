@@ -12,21 +12,21 @@ from typing import Final, NamedTuple
 import psutil
 
 from benchmarks import openbao
-from benchmarks.batches import SINGLE, ours, theirs
-from benchmarks.load import load
+from benchmarks.batches import SINGLE, make_keystead_body, make_openbao_body
+from benchmarks.load import apply_load
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
-from benchmarks.service import new_key, signer, started
-from benchmarks.small_cores import Cores, cores_of_this_machine, limited_to
-from keystead.primitives.certificates import self_signed
+from benchmarks.service import create_key, make_root_signer, run_temporary_keystead
+from benchmarks.small_cores import Cores, choose_cores, limit_to_cores
+from keystead.primitives.certificates import create_self_signed
 from tests.acceptance.service import Service
 
-NUMBERS: Final = (2, 4, 8, 16)
-CONNECTIONS: Final = 16
-FEW: Final = 2
+CORE_COUNTS: Final = (2, 4, 8, 16)
+CONNECTIONS_PER_CORE: Final = 16
+FEW_CONNECTIONS_PER_CORE: Final = 2
 """So few that hardly any requests share a frame."""
 GOAL: Final = "at most half of OpenBao's"
-_KINDS: Final = {"cryptography": "front end", "authentication": "authentication service", "module": "module"}
+_PROCESS_KINDS: Final = {"cryptography": "front end", "authentication": "authentication service", "module": "module"}
 """The processes on a request's path, by the names of their configuration files."""
 
 
@@ -46,51 +46,62 @@ def measure(options: Options) -> list[Figure]:
     """Return rates and processor time of both servers, in turn, with and without TLS."""
     return [
         figure
-        for number in NUMBERS
+        for number in CORE_COUNTS
         for tls in (False, True)
-        for figure in _measured(cores_of_this_machine(number), options, tls=tls)
+        for figure in _measure_on_cores(choose_cores(number), options, tls=tls)
     ]
 
 
-def _measured(cores: Cores, options: Options, *, tls: bool) -> Iterator[Figure]:
+def _measure_on_cores(cores: Cores, options: Options, *, tls: bool) -> Iterator[Figure]:
     """Yield the medians on these cores."""
     our_results, their_results, with_few = list[Result](), list[Result](), list[Result]()
     with (
-        _keystead(cores, tls=tls) as service,
-        openbao.running(tls=tls, cores=cores.number) as (port, process),
+        _run_keystead(cores, tls=tls) as service,
+        openbao.run_server(tls=tls, cores=cores.number) as (port, process),
     ):
-        signs = signer(service)
-        key, plaintexts = new_key(signs), SINGLE.plaintexts()
+        request_signer = make_root_signer(service)
+        key, plaintexts = create_key(request_signer), SINGLE.plaintexts()
         their_requests = [
-            openbao.request(port, f"transit/encrypt/{openbao.KEY}", theirs(items)) for items in plaintexts
+            openbao.build_request(port, f"transit/encrypt/{openbao.KEY}", make_openbao_body(items))
+            for items in plaintexts
         ]
         family = psutil.Process(service.process.pid).children(recursive=True)
-        with limited_to(cores, family), limited_to(cores, [process]):
+        with limit_to_cores(cores, family), limit_to_cores(cores, [process]):
             for _ in range(options.rounds):
-                their_results.append(_load(cores, CONNECTIONS, port, their_requests, options, [process], tls=tls))
-                our_requests = signs.signed(SINGLE.target, [ours(key, items) for items in plaintexts])
-                our_results.append(_load(cores, CONNECTIONS, signs.port, our_requests, options, family, tls=tls))
-                with_few.append(_load(cores, FEW, signs.port, our_requests, options, family, tls=tls))
+                their_results.append(
+                    _run_load(cores, CONNECTIONS_PER_CORE, port, their_requests, options, [process], tls=tls)
+                )
+                our_requests = request_signer.signed(
+                    SINGLE.target, [make_keystead_body(key, items) for items in plaintexts]
+                )
+                our_results.append(
+                    _run_load(cores, CONNECTIONS_PER_CORE, request_signer.port, our_requests, options, family, tls=tls)
+                )
+                with_few.append(
+                    _run_load(
+                        cores, FEW_CONNECTIONS_PER_CORE, request_signer.port, our_requests, options, family, tls=tls
+                    )
+                )
     size = "" if cores.size == 1 else f" of {cores.size:.0%}"
     on = f"{cores.number} cores{size}{', TLS' if tls else ''}"
-    yield from _figures(on, our_results, their_results)
+    yield from _make_figures(on, our_results, their_results)
     few = median(result.spent for result in with_few)
     yield Figure(name=f"{on}, Encrypt, all processes, few connections", value=few, unit="us/request")
 
 
 @contextmanager
-def _keystead(cores: Cores, *, tls: bool) -> Iterator[Service]:
+def _run_keystead(cores: Cores, *, tls: bool) -> Iterator[Service]:
     """Run Keystead with the processes for this number of cores."""
     with TemporaryDirectory(prefix="certificate-") as folder:
         files = [Path(folder) / name for name in ("certificate", "key")]
-        for file, content in zip(files, self_signed(["localhost"], time.time_ns() // 1_000_000), strict=True):
+        for file, content in zip(files, create_self_signed(["localhost"], time.time_ns() // 1_000_000), strict=True):
             file.write_bytes(content)
         with_tls = ["--tls-cert", str(files[0]), "--tls-key", str(files[1])] if tls else []
-        with started("--cores", str(cores.number), *with_tls) as service:
+        with run_temporary_keystead("--cores", str(cores.number), *with_tls) as service:
             yield service
 
 
-def _load(
+def _run_load(
     cores: Cores,
     connections: int,
     port: int,
@@ -103,22 +114,22 @@ def _load(
     """Load a server once, with ``connections`` per core."""
     processor = ProcessorTime({str(process.pid): process for process in processes})
     threads = max(1, cores.number // 4) if cores.size == 1 else 1
-    measured = load(port, requests, options.seconds, connections * cores.number, tls=tls, threads=threads)
+    measured = apply_load(port, requests, options.seconds, connections * cores.number, tls=tls, threads=threads)
     spent = processor.microseconds()
     busiest: defaultdict[str, float] = defaultdict(float)
     for process in processes:
         used = spent[str(process.pid)] / 1e6 / measured.seconds / cores.size * 100
-        busiest[_kind(process)] = max(busiest[_kind(process)], used)
+        busiest[_classify_process(process)] = max(busiest[_classify_process(process)], used)
     return Result(measured.rate, sum(spent.values()) / measured.requests, measured.p99, busiest)
 
 
-def _kind(process: psutil.Process) -> str:
+def _classify_process(process: psutil.Process) -> str:
     """Return a process's kind, or an empty string if it is not on a request's path."""
     configuration = next((Path(part).stem for part in process.cmdline() if part.endswith(".toml")), "")
-    return _KINDS.get(configuration.partition("-")[0], "")
+    return _PROCESS_KINDS.get(configuration.partition("-")[0], "")
 
 
-def _figures(on: str, our_results: Sequence[Result], their_results: Sequence[Result]) -> Iterator[Figure]:
+def _make_figures(on: str, our_results: Sequence[Result], their_results: Sequence[Result]) -> Iterator[Figure]:
     """Return the medians of all rounds, with the ratio to OpenBao in the same round."""
     pairs = list(zip(our_results, their_results, strict=True))
     rate = median(mine.rate / other.rate for mine, other in pairs)
@@ -135,6 +146,6 @@ def _figures(on: str, our_results: Sequence[Result], their_results: Sequence[Res
             goal=GOAL if is_ours else "",
         )
         yield Figure(name=f"{on}, {name}, p99", value=median(slowest), unit="ms")
-    for kind in _KINDS.values():
+    for kind in _PROCESS_KINDS.values():
         used = median(result.busiest[kind] for result in our_results)
         yield Figure(name=f"{on}, busiest {kind}", value=used, unit="% of core")

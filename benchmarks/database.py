@@ -4,11 +4,11 @@ from collections.abc import Callable, Mapping
 from statistics import median
 from typing import Final
 
-from benchmarks.load import load
-from benchmarks.memory import created
+from benchmarks.load import apply_load
+from benchmarks.memory import create_many_keys
 from benchmarks.report import Figure, Options
-from benchmarks.rotation import encryptions, rotated
-from benchmarks.service import signer, started
+from benchmarks.rotation import measure_rotation, sign_encrypt_requests
+from benchmarks.service import make_root_signer, run_temporary_keystead
 from tests.postgresql import running_server
 
 SQLITE: Final = "SQLite"
@@ -22,39 +22,41 @@ def measure(options: Options) -> list[Figure]:
     """
     with (
         running_server("fsync=on") as server,
-        started() as sqlite,
-        started("--database", server.url(server.new_database())) as postgresql,
+        run_temporary_keystead() as sqlite,
+        run_temporary_keystead("--database", server.url(server.new_database())) as postgresql,
     ):
         services = {SQLITE: sqlite, POSTGRESQL: postgresql}
         keys: dict[str, list[str]] = {name: [] for name in services}
 
         def creation(name: str) -> float:
-            made, seconds = created(signer(services[name]), max(1, options.keys // options.rounds))
+            made, seconds = create_many_keys(make_root_signer(services[name]), max(1, options.keys // options.rounds))
             keys[name] += made
             return len(made) / seconds
 
         def encryption(name: str) -> float:
-            signs = signer(services[name])
-            return load(signs.port, encryptions(signs, keys[name]), options.seconds).rate
+            request_signer = make_root_signer(services[name])
+            return apply_load(
+                request_signer.port, sign_encrypt_requests(request_signer, keys[name]), options.seconds
+            ).rate
 
         measured: Mapping[str, tuple[str, Callable[[str], float]]] = {
             "CreateKey": ("req/s", creation),
             "Encrypt": ("req/s", encryption),
-            "rotation": ("keys/s", lambda name: rotated(services[name])),
+            "rotation": ("keys/s", lambda name: measure_rotation(services[name])),
         }
         return [
             figure
             for what, (unit, rate) in measured.items()
-            for figure in _compared(
+            for figure in _compare_engines(
                 what, unit, [{name: rate(name) for name in services} for _ in range(options.rounds)]
             )
         ]
 
 
-def _compared(what: str, unit: str, rounds: list[dict[str, float]]) -> list[Figure]:
+def _compare_engines(what: str, unit: str, rounds: list[dict[str, float]]) -> list[Figure]:
     """Return the median of each engine, and the median of the ratios."""
-    sqlite, postgresql = (median([one[name] for one in rounds]) for name in (SQLITE, POSTGRESQL))
-    ratio = median([one[POSTGRESQL] / one[SQLITE] for one in rounds])
+    sqlite, postgresql = (median([rates[name] for rates in rounds]) for name in (SQLITE, POSTGRESQL))
+    ratio = median([rates[POSTGRESQL] / rates[SQLITE] for rates in rounds])
     return [
         Figure(name=f"{what}, {SQLITE}", value=sqlite, unit=unit),
         Figure(name=f"{what}, {POSTGRESQL}", value=postgresql, unit=unit, ratio=ratio),

@@ -9,13 +9,13 @@ from statistics import median
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from benchmarks.load import Load, load
-from benchmarks.path import encrypt
+from benchmarks.load import LoadResult, apply_load
+from benchmarks.path import make_encrypt_bodies
 from benchmarks.report import Figure, Options
-from benchmarks.service import new_key, signer, started
+from benchmarks.service import create_key, make_root_signer, run_temporary_keystead
 from benchmarks.signed import Signer
 from tests.acceptance.domain_operator import MODULES
-from tests.simulators.soft_hsm import LIBRARY, hardware_modules
+from tests.simulators.soft_hsm import LIBRARY, configure_hardware_modules
 
 MEMORY: Final = "all keys in memory"
 DOMAIN_KEYS: Final = "domain keys in devices"
@@ -28,28 +28,30 @@ def measure(options: Options) -> list[Figure]:
     Both services run all the time, and their loads alternate.
     """
     with TemporaryDirectory(prefix="keystead-") as folder:
-        arguments, environment = hardware_modules(Path(folder), dict.fromkeys(MODULES, LIBRARY))
-        with started() as plain, started(*arguments, environment=environment) as hardware:
-            in_memory, in_devices = signer(plain), signer(hardware)
+        arguments, environment = configure_hardware_modules(Path(folder), dict.fromkeys(MODULES, LIBRARY))
+        with run_temporary_keystead() as plain, run_temporary_keystead(*arguments, environment=environment) as hardware:
+            in_memory, in_devices = make_root_signer(plain), make_root_signer(hardware)
             keys: dict[str, tuple[Signer, str]] = {
-                MEMORY: (in_memory, new_key(in_memory)),
-                DOMAIN_KEYS: (in_devices, new_key(in_devices)),
-                ALL_KEYS: (in_devices, new_key(in_devices, Origin="AWS_CLOUDHSM", CustomKeyStoreId="hsm")),
+                MEMORY: (in_memory, create_key(in_memory)),
+                DOMAIN_KEYS: (in_devices, create_key(in_devices)),
+                ALL_KEYS: (in_devices, create_key(in_devices, Origin="AWS_CLOUDHSM", CustomKeyStoreId="hsm")),
             }
             rounds = [
                 {
-                    name: load(signs.port, signs.signed("Encrypt", encrypt(key)), options.seconds)
-                    for name, (signs, key) in keys.items()
+                    name: apply_load(
+                        request_signer.port, request_signer.signed("Encrypt", make_encrypt_bodies(key)), options.seconds
+                    )
+                    for name, (request_signer, key) in keys.items()
                 }
                 for _ in range(options.rounds)
             ]
-    return [figure for name in keys for figure in _figures(name, rounds)]
+    return [figure for name in keys for figure in _make_figures(name, rounds)]
 
 
-def _figures(name: str, rounds: list[dict[str, Load]]) -> list[Figure]:
+def _make_figures(name: str, rounds: list[dict[str, LoadResult]]) -> list[Figure]:
     """Return the medians of a load, and of its ratios to the one in memory."""
-    ratio = None if name == MEMORY else median([one[name].rate / one[MEMORY].rate for one in rounds])
+    ratio = None if name == MEMORY else median([loads[name].rate / loads[MEMORY].rate for loads in rounds])
     return [
-        Figure(name=name, value=median([one[name].rate for one in rounds]), unit="req/s", ratio=ratio),
-        Figure(name=f"{name}, p99", value=median([one[name].p99 for one in rounds]), unit="ms"),
+        Figure(name=name, value=median([loads[name].rate for loads in rounds]), unit="req/s", ratio=ratio),
+        Figure(name=f"{name}, p99", value=median([loads[name].p99 for loads in rounds]), unit="ms"),
     ]

@@ -10,45 +10,45 @@ from typing import Any, Final, TypeAlias
 import psutil
 import uvicorn
 
-from benchmarks.ports import wait_for
-from keystead.bootstrap.serving import request_long_slices, run
+from benchmarks.ports import wait_for_port
+from keystead.bootstrap.runtime.process import request_long_scheduler_slices, run_event_loop
 from keystead.host.system import HostClock
-from keystead.transport.http.messages import Client, HttpRequest, HttpResponse, response_head
-from keystead.transport.http.server import Server
+from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
+from keystead.transport.http.server import HttpServer
 
 Message: TypeAlias = MutableMapping[str, Any]
 
 UVICORN: Final = "uvicorn"
 OURS: Final = "ours"
-TYPE: Final = "application/x-amz-json-1.1"
+CONTENT_TYPE: Final = "application/x-amz-json-1.1"
 
 
-async def on_asgi(_scope: Message, receive: Callable[[], Awaitable[Message]], send: Callable[..., Any]) -> None:
+async def echo_on_asgi(_scope: Message, receive: Callable[[], Awaitable[Message]], send: Callable[..., Any]) -> None:
     """Respond with the request's body."""
     body, more = b"", True
     while more:
         message = await receive()
         body += message["body"]
         more = message["more_body"]
-    headers = [(b"content-type", TYPE.encode()), (b"content-length", b"%d" % len(body))]
+    headers = [(b"content-type", CONTENT_TYPE.encode()), (b"content-length", b"%d" % len(body))]
     await send({"type": "http.response.start", "status": 200, "headers": headers})
     await send({"type": "http.response.body", "body": body})
 
 
-_HEAD: Final = response_head(200, {"content-type": TYPE})
+_HEAD: Final = encode_response_head(200, {"content-type": CONTENT_TYPE})
 
 
-def on_front_end_server(request: HttpRequest, client: Client) -> None:
+def echo_on_front_end_server(request: HttpRequest, client: Responder) -> None:
     """Respond with the request's body."""
-    client.answer(HttpResponse(_HEAD, request.body))
+    client.respond(HttpResponse(_HEAD, request.body))
 
 
 @contextmanager
-def running(server: str, port: int) -> Iterator[psutil.Process]:
+def run_server(server: str, port: int) -> Iterator[psutil.Process]:
     """Run an echo server in a process of its own for the duration of the block, and yield the process."""
     with subprocess.Popen([sys.executable, "-m", "benchmarks.echo", server, str(port)]) as process:
         try:
-            wait_for(port)
+            wait_for_port(port)
             yield psutil.Process(process.pid)
         finally:
             process.kill()
@@ -56,13 +56,13 @@ def running(server: str, port: int) -> Iterator[psutil.Process]:
 
 def main(server: str, port: int) -> None:
     """Serve on a local port."""
-    request_long_slices()
+    request_long_scheduler_slices()
     with socket.create_server(("127.0.0.1", port), backlog=256) as listener:
         if server == OURS:
-            run(Server(on_front_end_server, HostClock()).serve(listener))
+            run_event_loop(HttpServer(echo_on_front_end_server, HostClock()).serve(listener))
         else:
             config = uvicorn.Config(
-                on_asgi,
+                echo_on_asgi,
                 http="httptools",
                 ws="none",
                 lifespan="off",
@@ -72,7 +72,7 @@ def main(server: str, port: int) -> None:
                 server_header=False,
                 proxy_headers=False,
             )
-            run(uvicorn.Server(config).serve(sockets=[listener]))
+            run_event_loop(uvicorn.Server(config).serve(sockets=[listener]))
 
 
 if __name__ == "__main__":

@@ -16,16 +16,16 @@ import uvloop
 from benchmarks.report import Figure, Options
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.connection import ModuleEnd
-from keystead.core.protocols.module_session.frame import Route, operator_end
-from keystead.core.protocols.module_session.handshake import Session, offer
+from keystead.core.protocols.module_session.frame import Route, create_operator_end
+from keystead.core.protocols.module_session.handshake import Session, create_hello
 from keystead.core.protocols.module_session.messages import Attach, Greeting, Negotiate
-from keystead.core.protocols.module_session.work import Item, Outcome, PackedItem
+from keystead.core.protocols.module_session.work import Outcome, PackedItem, WorkItem
 from keystead.host.system import HostClock
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.randomness import SystemRandomness
-from keystead.transport.module_pool import ModulePool
-from keystead.transport.replies import start
+from keystead.transport.modules.module_pool import ModulePool
+from keystead.transport.replies import run_without_task
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.session_modules import SessionDomain, SessionModule
 from tests.simulators.simulated_host import SeededRandomness
@@ -34,35 +34,35 @@ ITEMS = 200_000
 NEGOTIATIONS = 200
 FRAMES = 20_000
 CONCURRENCIES = (1, 32, 256)
-ANSWER = (
+RESPONSE_BODY = (
     b'{"CiphertextBlob":"' + b"A" * 300 + b'","KeyId":"' + b"k" * 75 + b'","EncryptionAlgorithm":"SYMMETRIC_DEFAULT"}'
 )
 PROOF = bytes(420)
 RECORD = KeyRecord(bytes(420), {1: bytes(130)}, {"policy": bytes(300)})
 
 
-def _domain() -> SessionDomain:
+def _make_domain() -> SessionDomain:
     """Return the same domain in each process: secrets do not survive a fork, but seeds do."""
     return SessionDomain(1, HostClock(), SeededRandomness(0, "domain"))
 
 
-def answer(item: PackedItem) -> Outcome:
+def respond(item: PackedItem) -> Outcome:
     """Return the fixed response."""
-    return Outcome(sha256(item.body), "", None, ANSWER)
+    return Outcome(sha256(item.body), "", None, RESPONSE_BODY)
 
 
 async def _serve(domain: SessionDomain, address: str, stop: int, report: int) -> None:
-    listener = await domain.module(0, SystemRandomness(), answer).listen(UnixNetwork(), address)
+    listener = await domain.module(0, SystemRandomness(), respond).listen(UnixNetwork(), address)
     stopped = asyncio.Event()
 
-    def asked() -> None:
+    def handle_command() -> None:
         command = os.read(stop, 1)
         if command:
             os.write(report, time.process_time().hex().encode() + b"\n")
         else:
             stopped.set()
 
-    asyncio.get_running_loop().add_reader(stop, asked)
+    asyncio.get_running_loop().add_reader(stop, handle_command)
     await stopped.wait()
     await listener.close()
 
@@ -78,20 +78,20 @@ async def _submit_all(pool: ModulePool, concurrency: int, items: int) -> None:
         while left:
             left -= 1
             body = b'{"KeyId":"alias/app","Plaintext":"' + b"%088d" % left + b'"}'
-            await pool.submit(Item(PROOF, body, (RECORD,)), b"v" * 200)
+            await pool.submit(WorkItem(PROOF, body, (RECORD,)), b"v" * 200)
             unanswered -= 1
         if not unanswered and not done.done():
             done.set_result(None)
 
     for _ in range(min(concurrency, items)):
-        start(submit_in_turn())
+        run_without_task(submit_in_turn())
     await done
 
 
 async def _measure(domain: SessionDomain, address: str, module_time: Callable[[], float]) -> list[Figure]:
     pool = ModulePool(UnixNetwork(), [address], domain.identity, domain.view, domain.clock, SystemRandomness())
     running = asyncio.create_task(pool.run())
-    await pool.ready()
+    await pool.wait_until_ready()
     rows: list[Figure] = []
     for concurrency in CONCURRENCIES:
         items = ITEMS // 10 if concurrency == 1 else ITEMS
@@ -109,27 +109,27 @@ async def _measure(domain: SessionDomain, address: str, module_time: Callable[[]
     return rows
 
 
-def _negotiated(domain: SessionDomain, module: SessionModule, greeting: Greeting) -> Session:
+def _negotiate_session(domain: SessionDomain, module: SessionModule, greeting: Greeting) -> Session:
     now = domain.clock.now()
     ephemeral = RecipientKey.generate(module.randomness)
     nonce = module.randomness.token(16)
     identity = domain.identity
-    offered = offer(identity.key, identity.operator, domain.domain, greeting, ephemeral, nonce, now)
+    offered = create_hello(identity.key, identity.operator, domain.domain, greeting, ephemeral, nonce, now)
     members = {member.id: member.ed25519 for member in domain.members}
-    return offered.accepted(module.negotiate(Negotiate(offered.hello), greeting).accept, members, now)
+    return offered.verify_accept(module.negotiate(Negotiate(offered.hello), greeting).accept, members, now)
 
 
-def _session_costs() -> list[Figure]:
+def _measure_session_costs() -> list[Figure]:
     """Compare the cost of opening a session with that of validating a request in it."""
-    domain = _domain()
+    domain = _make_domain()
     module = domain.module(0, SystemRandomness())
     greeting = module.greeting()
     begun = time.process_time()
-    session, *_ = [_negotiated(domain, module, greeting) for _ in range(NEGOTIATIONS)]
+    session, *_ = [_negotiate_session(domain, module, greeting) for _ in range(NEGOTIATIONS)]
     negotiated = time.process_time()
     connection = ModuleEnd(greeting)
-    route = Route.of(greeting, bytes(16))
-    sender = operator_end(session.key.view, route).sender
+    route = Route.from_greeting(greeting, bytes(16))
+    sender = create_operator_end(session.key.view, route).sender
     attach = Attach(session.operator, session.operator_key_token, bytes(16))
     owner, key = module.opened(session.operator_key_token)
     connection.attach(attach, owner, key, domain.clock.now())
@@ -154,7 +154,7 @@ def measure(_options: Options) -> list[Figure]:
         if child == 0:
             os.close(command)
             try:
-                uvloop.run(_serve(_domain(), address, commands, report))
+                uvloop.run(_serve(_make_domain(), address, commands, report))
             finally:
                 os._exit(0)
         os.close(commands)
@@ -164,7 +164,7 @@ def measure(_options: Options) -> list[Figure]:
             return float.fromhex(os.read(reports, 64).decode())
 
         try:
-            return [*uvloop.run(_measure(_domain(), address, module_time)), *_session_costs()]
+            return [*uvloop.run(_measure(_make_domain(), address, module_time)), *_measure_session_costs()]
         finally:
             os.close(command)
             os.waitpid(child, 0)

@@ -13,14 +13,14 @@ from typing import Final
 import boto3
 import msgspec
 
-from benchmarks.load import CONNECTIONS, load
-from benchmarks.path import encrypt
+from benchmarks.load import CONNECTIONS, apply_load
+from benchmarks.path import make_encrypt_bodies
 from benchmarks.report import Figure, Options
-from benchmarks.service import new_key, signer, started
+from benchmarks.service import create_key, make_root_signer, run_temporary_keystead
 from benchmarks.signed import Signer
-from keystead.admin.principal import lock_credentials
-from keystead.core.identities.operations.subjects import USER
-from keystead.core.identities.register import Identity, LongTermKey
+from keystead.admin.iam.principals import lock_credentials
+from keystead.core.identities.operations.users_and_roles import USER
+from keystead.core.identities.principals import Identity, LongTermKey
 from tests.acceptance.service import Service
 
 POLICY_RESOURCES: Final = 12
@@ -32,16 +32,16 @@ def measure(options: Options) -> list[Figure]:
     """Return the median of each figure. Loads last a second and take turns, because the machine's speed changes."""
     p99: dict[tuple[int, bool], list[float]] = defaultdict(list)
     change_seconds: list[float] = []
-    with started("--identity", "--identity-port", "0") as service:
-        root = signer(service)
+    with run_temporary_keystead("--identity", "--identity-port", "0") as service:
+        root = make_root_signer(service)
         _fill_account(service)
-        plaintexts = encrypt(new_key(root))[:DIFFERENT_REQUESTS]
+        plaintexts = make_encrypt_bodies(create_key(root))[:DIFFERENT_REQUESTS]
         for turn in range(round(options.seconds * options.rounds)):
             requests = root.signed("Encrypt", plaintexts)
             for connections in (1, CONNECTIONS):
                 for is_changed in (False, True)[:: -1 if turn % 2 else 1]:
                     with _change_account(service, root, change_seconds) if is_changed else nullcontext():
-                        p99[connections, is_changed].append(load(root.port, requests, 1, connections).p99)
+                        p99[connections, is_changed].append(apply_load(root.port, requests, 1, connections).p99)
     figures = [Figure(name="CreateUser or DeleteUser, beside Encrypt", value=median(change_seconds) * 1000, unit="ms")]
     for connections in (1, CONNECTIONS):
         idle, changed = p99[connections, False], p99[connections, True]
@@ -54,16 +54,16 @@ def measure(options: Options) -> list[Figure]:
 def _fill_account(service: Service) -> None:
     """Give the account one user less than it may have, each with an access key and a policy."""
     with lock_credentials(service.data, "put") as credentials:
-        account, users = credentials.register[0].account, []
-        for number in range(USER.most - 1):
+        account, users = credentials.identities[0].account, []
+        for number in range(USER.max_per_account - 1):
             resources = [
                 f"arn:aws:s3:::reports-of-team-{number:04}/quarter-{part:02}/*" for part in range(POLICY_RESOURCES)
             ]
             policy = msgspec.json.encode({"Statement": {"Effect": "Allow", "Action": "s3:*", "Resource": resources}})
-            key = credentials.new_key("AKIA")
+            key = credentials.generate_access_key("AKIA")
             arn, keys = f"arn:aws:iam::{account}:user/user-{number}", (LongTermKey(key.id, key.secret),)
-            users.append(Identity(arn, credentials.new_id(USER.prefix), (policy.decode(),), keys=keys))
-        credentials.replace((*credentials.register, *users))
+            users.append(Identity(arn, credentials.generate_id(USER.id_prefix), (policy.decode(),), keys=keys))
+        credentials.replace_identities((*credentials.identities, *users))
 
 
 @contextmanager

@@ -23,7 +23,7 @@ class _Summary(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Load:
+class LoadResult:
     """The result of one load."""
 
     requests: int
@@ -38,7 +38,7 @@ class Load:
         return self.requests / self.seconds
 
 
-def load(
+def apply_load(
     port: int,
     requests: Sequence[bytes],
     seconds: float,
@@ -46,7 +46,7 @@ def load(
     *,
     tls: bool = False,
     threads: int = 1,
-) -> Load:
+) -> LoadResult:
     """Send the requests in turn to a local port, and return the result.
 
     ``threads`` of the client share the connections. Raises RuntimeError if any request failed, because the speed of
@@ -69,7 +69,7 @@ def load(
         raise RuntimeError(f"{summary.refused} requests were refused and {summary.broken} lost")
     if not summary.requests:
         raise RuntimeError("no request completed: this machine is too busy, or too few cores were given")
-    return Load(
+    return LoadResult(
         requests=summary.requests,
         seconds=summary.microseconds / 1e6,
         p50=summary.p50 / 1000,

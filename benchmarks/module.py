@@ -15,19 +15,19 @@ from keystead.core.protocols.module_session.work import encode_work, pack_work
 from keystead.primitives.randomness import SystemRandomness
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
-KEYS = 100
-PLAINTEXT = 64
-ROUND = 20
+KEY_COUNT = 100
+PLAINTEXT_BYTES = 64
+FRAMES_PER_ROUND = 20
 """Frames that are timed together. Only the best round counts, to exclude other work on the machine."""
 OPERATIONS_PER_SECOND = 8_000
 """Operations to prepare and measure for each second of ``--seconds``."""
 GOALS = {"Encrypt, 32 in a frame": "at least 35,000/s; aim 50,000"}
 
 
-def frames(front_end: FrontEnd, action: str, size: int, count: int) -> list[bytes]:
+def build_frames(front_end: FrontEnd, action: str, size: int, count: int) -> list[bytes]:
     """Return encrypted frames with ``size`` different requests each."""
-    keys = [front_end.create() for _ in range(KEYS)]
-    plaintext = base64.b64encode(bytes(PLAINTEXT)).decode()
+    keys = [front_end.create() for _ in range(KEY_COUNT)]
+    plaintext = base64.b64encode(bytes(PLAINTEXT_BYTES)).decode()
     bodies: dict[str, Callable[[str, str], dict[str, object]]] = {
         "Encrypt": lambda key, _: {"KeyId": key, "Plaintext": plaintext},
         "GenerateDataKey": lambda key, _: {"KeyId": key, "KeySpec": "AES_256"},
@@ -41,7 +41,7 @@ def frames(front_end: FrontEnd, action: str, size: int, count: int) -> list[byte
     }
     sealed = []
     for number in range(count):
-        chosen = [keys[(number * size + place) % KEYS] for place in range(size)]
+        chosen = [keys[(number * size + index) % KEY_COUNT] for index in range(size)]
         items = [
             front_end.item(action, json.dumps(bodies[action](key, blobs[key])).encode(), front_end.records[key])
             for key in chosen
@@ -62,18 +62,18 @@ class Sink:
         raise AssertionError("the module rejected a frame")
 
 
-def timed(action: str, size: int, operations: int) -> tuple[float, float]:
+def time_operation(action: str, size: int, operations: int) -> tuple[float, float]:
     """Return operations per second, and processor microseconds per operation."""
     domain = ModuleDomain(1).with_key()
     vars(domain.hosts[0].module.vault)["_randomness"] = SystemRandomness()  # the seeded source is slow
     front_end = FrontEnd(domain)
-    sealed = frames(front_end, action, size, operations // size)
+    sealed = build_frames(front_end, action, size, operations // size)
     handler = front_end.peer.handler
     vars(handler)["_channel"] = Sink()  # decrypting the responses would be measured, too
     gc.freeze()  # as the module's process does when it has started
     best_elapsed, best_processor = float("inf"), float("inf")
-    for start in range(0, len(sealed), ROUND):
-        taken = sealed[start : start + ROUND]
+    for start in range(0, len(sealed), FRAMES_PER_ROUND):
+        taken = sealed[start : start + FRAMES_PER_ROUND]
         began, used = time.perf_counter(), time.process_time()
         for frame in taken:
             handler.received(frame)
@@ -94,7 +94,7 @@ def measure(options: Options) -> list[Figure]:
         ("Decrypt", 32),
         ("GenerateDataKey", 32),
     ):
-        rate, processor = timed(action, size, operations)
+        rate, processor = time_operation(action, size, operations)
         name = f"{action}, {size} in a frame"
         figures.append(Figure(name=name, value=rate, unit="/s", goal=GOALS.get(name, "")))
         figures.append(Figure(name=f"{name}, processor", value=processor, unit="us"))

@@ -13,20 +13,20 @@ from typing import Any, Final
 
 import psutil
 
-from benchmarks.client import trusting
-from benchmarks.ports import free_port, wait_for
+from benchmarks.client import make_unverified_tls_context
+from benchmarks.ports import find_free_port, wait_for_port
 
 KEY: Final = "payments"
 _TOKEN: Final = "benchmark"  # noqa: S105, of a server that ends with the benchmark
 
 
 @contextmanager
-def running(*, tls: bool = False, cores: int = 0) -> Iterator[tuple[int, psutil.Process]]:
+def run_server(*, tls: bool = False, cores: int = 0) -> Iterator[tuple[int, psutil.Process]]:
     """Run the server with one key for the duration of the block; yield its port and process.
 
     ``cores`` limits the number of cores that it uses; 0 means all.
     """
-    port = free_port()
+    port = find_free_port()
     program = Path(sys.executable).with_name("bao")
     with TemporaryDirectory(prefix="openbao-") as folder:
         configuration = Path(folder) / "audit.hcl"
@@ -42,7 +42,7 @@ def running(*, tls: bool = False, cores: int = 0) -> Iterator[tuple[int, psutil.
             env=os.environ | ({"GOMAXPROCS": str(cores)} if cores else {}),
         ) as process:
             try:
-                wait_for(port)
+                wait_for_port(port)
                 for path, body in (("sys/mounts/transit", {"type": "transit"}), (f"transit/keys/{KEY}", {})):
                     _post(port, path, body, tls=tls)
                 yield port, psutil.Process(process.pid)
@@ -50,7 +50,7 @@ def running(*, tls: bool = False, cores: int = 0) -> Iterator[tuple[int, psutil.
                 process.terminate()
 
 
-def request(port: int, path: str, body: Mapping[str, Any]) -> bytes:
+def build_request(port: int, path: str, body: Mapping[str, Any]) -> bytes:
     """Return a complete HTTP request."""
     content = json.dumps(body).encode()
     lines = (
@@ -67,7 +67,7 @@ def _post(port: int, path: str, body: Mapping[str, Any], *, tls: bool) -> None:
     """Send one request; raises RuntimeError if it fails."""
     connection = HTTPConnection("127.0.0.1", port, timeout=10)
     if tls:
-        connection = HTTPSConnection("127.0.0.1", port, timeout=10, context=trusting())
+        connection = HTTPSConnection("127.0.0.1", port, timeout=10, context=make_unverified_tls_context())
     connection.request("POST", f"/v1/{path}", json.dumps(body), {"X-Vault-Token": _TOKEN})
     response = connection.getresponse()
     if response.status >= 300:

@@ -6,28 +6,28 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from benchmarks import echo, moto, sealing
-from benchmarks.client import answers
-from benchmarks.ports import free_port
+from benchmarks.client import send_requests
+from benchmarks.ports import find_free_port
 from benchmarks.report import Figure, Options
 from benchmarks.rounds import ECHO, Rounds
-from benchmarks.service import new_key, processes, signer, started
+from benchmarks.service import create_key, find_processes, make_root_signer, run_temporary_keystead
 from keystead.primitives.randomness import SystemRandomness
 from tests.acceptance.service import Service
 
-DIFFERENT: Final = 10_000
+DISTINCT_REQUESTS: Final = 10_000
 """Requests that are signed beforehand and sent in turn, no two alike."""
-STATEMENTS: Final = 50
-GRANTS: Final = 200
-LONG: Final = f"Encrypt, {STATEMENTS} statements and {GRANTS} grants"
-ALWAYS: Final = ("kms:*",)
-MANAGING: Final = ("kms:CreateGrant", "kms:PutKeyPolicy")
-LAST: Final = {"department": str(STATEMENTS - 1)}
+STATEMENT_COUNT: Final = 50
+GRANT_COUNT: Final = 200
+LONG_POLICY_LABEL: Final = f"Encrypt, {STATEMENT_COUNT} statements and {GRANT_COUNT} grants"
+ALL_ACTIONS: Final = ("kms:*",)
+MANAGEMENT_ACTIONS: Final = ("kms:CreateGrant", "kms:PutKeyPolicy")
+LAST_STATEMENT_CONTEXT: Final = {"department": str(STATEMENT_COUNT - 1)}
 """The encryption context that matches the last statement's condition."""
-PLAINTEXT: Final = 64
+PLAINTEXT_BYTES: Final = 64
 GOALS: Final = {
     "Encrypt": "at least 0.35 of the echo; aim 0.45",
     "Encrypt, p99": "under 5 ms",
-    LONG: "at least 0.35 of the echo",
+    LONG_POLICY_LABEL: "at least 0.35 of the echo",
 }
 
 
@@ -38,46 +38,58 @@ def measure(options: Options) -> list[Figure]:
     statement allows the request under a condition.
     """
     rounds = Rounds(GOALS, options.seconds)
-    port, our_port = free_port(), free_port()
+    port, our_port = find_free_port(), find_free_port()
     with (
-        started() as service,
-        echo.running(echo.UVICORN, port) as echoing,
-        echo.running(echo.OURS, our_port) as our_echo,
+        run_temporary_keystead() as service,
+        echo.run_server(echo.UVICORN, port) as echoing,
+        echo.run_server(echo.OURS, our_port) as our_echo,
     ):
-        signs = signer(service)
-        key_id = new_key(signs)
-        sealed = answers(signs.port, signs.signed("Encrypt", encrypt(key_id)))
+        request_signer = make_root_signer(service)
+        key_id = create_key(request_signer)
+        sealed = send_requests(request_signer.port, request_signer.signed("Encrypt", make_encrypt_bodies(key_id)))
         loads = {
-            "Encrypt": encrypt(key_id),
-            "Decrypt": decrypt([answer["CiphertextBlob"] for answer in sealed]),
-            "GenerateDataKey": generate_data_key(key_id),
-            LONG: encrypt(key_with_long_policy(service, *ALWAYS)),
-            f"{LONG}, by the last condition": encrypt(key_with_long_policy(service, *MANAGING), EncryptionContext=LAST),
+            "Encrypt": make_encrypt_bodies(key_id),
+            "Decrypt": make_decrypt_bodies([answer["CiphertextBlob"] for answer in sealed]),
+            "GenerateDataKey": make_data_key_bodies(key_id),
+            LONG_POLICY_LABEL: make_encrypt_bodies(create_key_with_long_policy(service, *ALL_ACTIONS)),
+            f"{LONG_POLICY_LABEL}, by the last condition": make_encrypt_bodies(
+                create_key_with_long_policy(service, *MANAGEMENT_ACTIONS), EncryptionContext=LAST_STATEMENT_CONTEXT
+            ),
         }
         for _ in range(options.rounds):
-            echoed = signs.signed("Encrypt", loads["Encrypt"])
+            echoed = request_signer.signed("Encrypt", loads["Encrypt"])
             rounds.load(ECHO, port, echoed, {"one process": echoing})
             rounds.load("echo on our server", our_port, echoed, {"one process": our_echo})
             for operation, bodies in loads.items():
-                rounds.load(operation, signs.port, signs.signed(operation.split(",")[0], bodies), processes(service))
-    with moto.running() as (signs, process, key_id):
-        requests = signs.signed("Encrypt", encrypt(key_id))
-        rounds.load("moto's server, Encrypt", signs.port, requests, {"one process": process})
+                rounds.load(
+                    operation,
+                    request_signer.port,
+                    request_signer.signed(operation.split(",")[0], bodies),
+                    find_processes(service),
+                )
+    with moto.run_server() as (request_signer, process, key_id):
+        requests = request_signer.signed("Encrypt", make_encrypt_bodies(key_id))
+        rounds.load("moto's server, Encrypt", request_signer.port, requests, {"one process": process})
     return [*rounds.figures(), sealing.measure(min(options.seconds, 1.0))]
 
 
-def key_with_long_policy(service: Service, *unconditionally: str) -> str:
+def create_key_with_long_policy(service: Service, *unconditionally: str) -> str:
     """Return a key with a long policy and many grants, all of which concern Encrypt.
 
     The first statement allows these actions; each of the others allows all under a condition.
     """
     allow = {"Effect": "Allow", "Principal": {"AWS": "000000000000"}, "Action": "kms:*", "Resource": "*"}
-    conditions = [{"StringEquals": {"kms:EncryptionContext:department": str(number)}} for number in range(STATEMENTS)]
+    conditions = [
+        {"StringEquals": {"kms:EncryptionContext:department": str(number)}} for number in range(STATEMENT_COUNT)
+    ]
     first = allow | {"Action": unconditionally}
-    policy = {"Version": "2012-10-17", "Statement": [first, *({**allow, "Condition": one} for one in conditions[1:])]}
-    client = service.client()
+    policy = {
+        "Version": "2012-10-17",
+        "Statement": [first, *({**allow, "Condition": condition} for condition in conditions[1:])],
+    }
+    client = service.create_client()
     key_id: str = client.create_key(Policy=json.dumps(policy))["KeyMetadata"]["KeyId"]
-    for number in range(GRANTS):
+    for number in range(GRANT_COUNT):
         client.create_grant(
             KeyId=key_id,
             GranteePrincipal=f"arn:aws:sts::000000000000:federated-user/user-{number}",
@@ -87,20 +99,23 @@ def key_with_long_policy(service: Service, *unconditionally: str) -> str:
     return key_id
 
 
-def encrypt(key_id: str, **members: object) -> list[dict[str, Any]]:
+def make_encrypt_bodies(key_id: str, **members: object) -> list[dict[str, Any]]:
     """Return Encrypt requests of 64 random bytes each."""
     token = SystemRandomness().token
-    return [{"KeyId": key_id, "Plaintext": b64encode(token(PLAINTEXT)).decode()} | members for _ in range(DIFFERENT)]
+    return [
+        {"KeyId": key_id, "Plaintext": b64encode(token(PLAINTEXT_BYTES)).decode()} | members
+        for _ in range(DISTINCT_REQUESTS)
+    ]
 
 
-def decrypt(ciphertexts: Sequence[str]) -> list[dict[str, Any]]:
+def make_decrypt_bodies(ciphertexts: Sequence[str]) -> list[dict[str, Any]]:
     """Return a Decrypt request for each ciphertext."""
     return [{"CiphertextBlob": ciphertext} for ciphertext in ciphertexts]
 
 
-def generate_data_key(key_id: str) -> list[dict[str, Any]]:
+def make_data_key_bodies(key_id: str) -> list[dict[str, Any]]:
     """Return GenerateDataKey requests, each with its own encryption context."""
     return [
         {"KeyId": key_id, "KeySpec": "AES_256", "EncryptionContext": {"number": str(number)}}
-        for number in range(DIFFERENT)
+        for number in range(DISTINCT_REQUESTS)
     ]

@@ -10,11 +10,11 @@ from collections.abc import Callable
 
 from benchmarks.report import Figure, Options
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
-from keystead.core.policy.document import parse
+from keystead.core.policy.document import parse_policy
 from keystead.core.policy.evaluation import evaluate
 from keystead.core.policy.grants import Grant
-from keystead.core.policy.key_policy import default_policy
-from keystead.core.policy.principals import principal
+from keystead.core.policy.key_policy import build_default_policy
+from keystead.core.policy.principals import build_principal
 from keystead.core.policy.request import EvaluationRequest, RequestContext
 from keystead.identifiers import AccountId, root_arn
 
@@ -27,33 +27,37 @@ REPEATS = 10
 
 def measure(_options: Options) -> list[Figure]:
     """Return a figure for each case, with its ratio to an HMAC."""
-    unit = _microseconds(lambda: hmac.digest(bytes(32), bytes(64), "sha256"))
+    unit = _measure_microseconds(lambda: hmac.digest(bytes(32), bytes(64), "sha256"))
     figures = [Figure(name="HMAC-SHA-256 of 64 bytes", value=unit, unit="us", ratio=1.0)]
-    for name, decide in _cases().items():
-        spent = _microseconds(decide)
+    for name, decide in _build_cases().items():
+        spent = _measure_microseconds(decide)
         figures.append(Figure(name=name, value=spent, unit="us", ratio=spent / unit))
     return figures
 
 
-def _cases() -> dict[str, Callable[[], object]]:
-    default = compile_policy(parse(default_policy(ACCOUNT)))
-    large = _policy([_statement(place) for place in range(50)])
+def _build_cases() -> dict[str, Callable[[], object]]:
+    default = compile_policy(parse_policy(build_default_policy(ACCOUNT)))
+    large = _compile_statements([_make_statement(index) for index in range(50)])
     grants = tuple(
-        Grant(id=str(place), grantee=f"arn:aws:iam::{ACCOUNT}:user/user-{place}", operations=frozenset({"Encrypt"}))
-        for place in range(199)
+        Grant(id=str(index), grantee=f"arn:aws:iam::{ACCOUNT}:user/user-{index}", operations=frozenset({"Encrypt"}))
+        for index in range(199)
     )
     granted = (*grants, Grant(id="last", grantee=ALICE, operations=frozenset({"Encrypt"})))
     return {
-        "default policy, root user": _decision(default, root=True),
-        "50 statements, none of them applies": _decision(large),
-        "50 statements with conditions, the last one": _decision(_policy(_conditional())),
-        "200 grants, the last one": _decision(default, granted),
-        "parse and compile the default policy": lambda: compile_policy(parse(default_policy(ACCOUNT))),
+        "default policy, root user": _prepare_decision(default, root=True),
+        "50 statements, none of them applies": _prepare_decision(large),
+        "50 statements with conditions, the last one": _prepare_decision(
+            _compile_statements(_make_conditional_statements())
+        ),
+        "200 grants, the last one": _prepare_decision(default, granted),
+        "parse and compile the default policy": lambda: compile_policy(parse_policy(build_default_policy(ACCOUNT))),
     }
 
 
-def _decision(policy: CompiledPolicy, grants: tuple[Grant, ...] = (), *, root: bool = False) -> Callable[[], object]:
-    caller = principal(root_arn(ACCOUNT)) if root else principal(ALICE)
+def _prepare_decision(
+    policy: CompiledPolicy, grants: tuple[Grant, ...] = (), *, root: bool = False
+) -> Callable[[], object]:
+    caller = build_principal(root_arn(ACCOUNT)) if root else build_principal(ALICE)
 
     def decide() -> object:
         request = EvaluationRequest(
@@ -68,39 +72,39 @@ def _decision(policy: CompiledPolicy, grants: tuple[Grant, ...] = (), *, root: b
     return decide
 
 
-def _statement(place: int) -> dict[str, object]:
+def _make_statement(index: int) -> dict[str, object]:
     return {
-        "Effect": "Deny" if place % 2 else "Allow",
+        "Effect": "Deny" if index % 2 else "Allow",
         "Principal": {
-            "AWS": [f"arn:aws:iam::{ACCOUNT}:user/user-{place}", f"arn:aws:iam::{ACCOUNT}:role/role-{place}"]
+            "AWS": [f"arn:aws:iam::{ACCOUNT}:user/user-{index}", f"arn:aws:iam::{ACCOUNT}:role/role-{index}"]
         },
         "Action": ["kms:Encrypt", "kms:Decrypt", "kms:GenerateDataKey*"],
         "Resource": "*",
     }
 
 
-def _conditional() -> list[dict[str, object]]:
+def _make_conditional_statements() -> list[dict[str, object]]:
     return [
         {
             "Effect": "Allow",
             "Principal": {"AWS": ALICE},
             "Action": "kms:*",
             "Resource": "*",
-            "Condition": {"StringEquals": {"kms:EncryptionContext:tenant": str(place)}},
+            "Condition": {"StringEquals": {"kms:EncryptionContext:tenant": str(index)}},
         }
-        for place in range(50)
+        for index in range(50)
     ]
 
 
-def _policy(statements: list[dict[str, object]]) -> CompiledPolicy:
-    return compile_policy(parse(json.dumps({"Version": "2012-10-17", "Statement": statements})))
+def _compile_statements(statements: list[dict[str, object]]) -> CompiledPolicy:
+    return compile_policy(parse_policy(json.dumps({"Version": "2012-10-17", "Statement": statements})))
 
 
-def _microseconds(work: Callable[[], object]) -> float:
-    return min(_spent(work) for _ in range(REPEATS)) / ROUNDS * 1e6
+def _measure_microseconds(work: Callable[[], object]) -> float:
+    return min(_time_rounds(work) for _ in range(REPEATS)) / ROUNDS * 1e6
 
 
-def _spent(work: Callable[[], object]) -> float:
+def _time_rounds(work: Callable[[], object]) -> float:
     started = time.perf_counter()
     for _ in range(ROUNDS):
         work()

@@ -4,19 +4,19 @@ import socket
 import time
 from typing import Final
 
-_LIMIT: Final = 30.0
+_START_TIMEOUT_SECONDS: Final = 30.0
 
 
-def free_port() -> int:
+def find_free_port() -> int:
     """Return an unused port."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         port: int = server.getsockname()[1]
         return port
 
 
-def wait_for(port: int) -> None:
+def wait_for_port(port: int) -> None:
     """Return once a server listens on the port; raises TimeoutError after half a minute."""
-    end = time.monotonic() + _LIMIT
+    end = time.monotonic() + _START_TIMEOUT_SECONDS
     while time.monotonic() < end:
         try:
             socket.create_connection(("127.0.0.1", port)).close()

@@ -11,14 +11,16 @@ class ProcessorTime:
     def __init__(self, processes: Mapping[str, psutil.Process]) -> None:
         """Start counting for these named processes."""
         self._processes = processes
-        self._before = {name: _taken(process) for name, process in processes.items()}
+        self._before = {name: _read_cpu_seconds(process) for name, process in processes.items()}
 
     def microseconds(self) -> dict[str, float]:
         """Return each process's time so far."""
-        return {name: (_taken(process) - self._before[name]) * 1e6 for name, process in self._processes.items()}
+        return {
+            name: (_read_cpu_seconds(process) - self._before[name]) * 1e6 for name, process in self._processes.items()
+        }
 
 
-def _taken(process: psutil.Process) -> float:
+def _read_cpu_seconds(process: psutil.Process) -> float:
     times = process.cpu_times()
     taken: float = times.user + times.system
     return taken

@@ -6,11 +6,11 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from benchmarks.load import load
-from benchmarks.memory import created
+from benchmarks.load import apply_load
+from benchmarks.memory import create_many_keys
 from benchmarks.report import Figure, Options
-from benchmarks.rotation import encryptions, rotated
-from benchmarks.service import signer, started
+from benchmarks.rotation import measure_rotation, sign_encrypt_requests
+from benchmarks.service import make_root_signer, run_temporary_keystead
 from tests.acceptance.service import REPOSITORY, Service
 from tests.postgresql import running_server
 
@@ -28,8 +28,8 @@ def measure(options: Options) -> list[Figure]:
         figures = []
         for engine, build_arguments in engines.items():
             with (
-                started(*build_arguments()) as current,
-                started(*build_arguments(), environment={"PYTHONPATH": folder}) as release,
+                run_temporary_keystead(*build_arguments()) as current,
+                run_temporary_keystead(*build_arguments(), environment={"PYTHONPATH": folder}) as release,
             ):
                 figures += _compare(engine, current, release, options)
         return figures
@@ -39,19 +39,21 @@ def _compare(engine: str, current: Service, release: Service, options: Options) 
     keys: dict[Service, list[str]] = {current: [], release: []}
 
     def create_keys(service: Service) -> float:
-        key_ids, seconds = created(signer(service), max(1, options.keys // options.rounds))
+        key_ids, seconds = create_many_keys(make_root_signer(service), max(1, options.keys // options.rounds))
         keys[service] += key_ids
         return len(key_ids) / seconds
 
     def encrypt(service: Service) -> float:
-        signs = signer(service)
-        return load(signs.port, encryptions(signs, keys[service]), options.seconds).rate
+        request_signer = make_root_signer(service)
+        return apply_load(
+            request_signer.port, sign_encrypt_requests(request_signer, keys[service]), options.seconds
+        ).rate
 
     figures = []
     for name, unit, measure_rate in (
         ("CreateKey", "req/s", create_keys),
         ("Encrypt", "req/s", encrypt),
-        ("rotation", "keys/s", rotated),
+        ("rotation", "keys/s", measure_rotation),
     ):
         # Each goes first in every other round, because work of the one before may still be running.
         orders = [(current, release) if number % 2 else (release, current) for number in range(options.rounds)]

@@ -31,20 +31,22 @@ class Figure:
     """The target, in words."""
 
 
-def as_table(title: str, figures: Sequence[Figure]) -> str:
+def format_table(title: str, figures: Sequence[Figure]) -> str:
     """Return the figures as an aligned table."""
     width = max([len(figure.name) for figure in figures] + [len(title)])
     lines = [f"{title:<{width}}  {'measured':>12} {'':<10} {'ratio':>6}  goal"]
-    lines += [_line(figure, width) for figure in figures]
+    lines += [_format_row(figure, width) for figure in figures]
     return "\n".join(lines)
 
 
-def as_json(sections: dict[str, Sequence[Figure]]) -> str:
+def format_json(sections: dict[str, Sequence[Figure]]) -> str:
     """Return all figures as one JSON object, by benchmark."""
-    return msgspec.json.encode({name: [asdict(one) for one in figures] for name, figures in sections.items()}).decode()
+    return msgspec.json.encode(
+        {name: [asdict(figure) for figure in figures] for name, figures in sections.items()}
+    ).decode()
 
 
-def _line(figure: Figure, width: int) -> str:
+def _format_row(figure: Figure, width: int) -> str:
     ratio = "" if figure.ratio is None else f"{figure.ratio:.2f}"
     value = f"{figure.value:,.0f}" if figure.value >= 1000 else f"{figure.value:,.2f}"
     return f"{figure.name:<{width}}  {value:>12} {figure.unit:<10} {ratio:>6}  {figure.goal}".rstrip()

@@ -14,34 +14,34 @@ from typing import Final
 
 import boto3
 
-from benchmarks.load import load
-from benchmarks.path import encrypt
+from benchmarks.load import apply_load
+from benchmarks.path import make_encrypt_bodies
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
-from benchmarks.service import new_key, processes, signer, started
+from benchmarks.service import create_key, find_processes, make_root_signer, run_temporary_keystead
 from benchmarks.signed import Signer
 from tests.acceptance.service import Service, keystead
 from tests.simulators.web_tokens import key_set, signed_token
 
-ACCOUNT: Final = "arn:aws:iam::000000000000"
-ROLE: Final = f"{ACCOUNT}:role/worker"
+ACCOUNT_ARN_PREFIX: Final = "arn:aws:iam::000000000000"
+ROLE_ARN: Final = f"{ACCOUNT_ARN_PREFIX}:role/worker"
 ISSUER: Final = "login.example.com"
 SUBJECT: Final = "system:serviceaccount:payments:worker"
-ALL_KEYS: Final = {"Effect": "Allow", "Action": "kms:*", "Resource": "*"}
+ALLOW_ALL_KEYS: Final = {"Effect": "Allow", "Action": "kms:*", "Resource": "*"}
 SIGN: Final = "Sign, P-256"
 BY_USER: Final = "Encrypt, under a user"
-DIFFERENT: Final = 2_000
+DISTINCT_REQUESTS: Final = 2_000
 """Requests that are signed beforehand and sent in turn."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Measured:
+class LoadCase:
     """One load, and the baseline for its CPU time."""
 
     port: int
     requests: Callable[[], list[bytes]]
     """Returns newly signed requests: signatures expire after five minutes."""
-    beside: str
+    baseline: str
     goal: str = ""
 
 
@@ -51,96 +51,100 @@ def measure(options: Options) -> list[Figure]:
     Loads last one second and run in alternating order, because the machine's speed changes within minutes.
     """
     rates, spent = defaultdict(list), defaultdict(list)
-    with started("--identity", "--identity-port", "0") as service:
-        loads = _loads(service)
-        roles = processes(service) | {"identity service": service.role("identity")}
+    with run_temporary_keystead("--identity", "--identity-port", "0") as service:
+        loads = _prepare_loads(service)
+        roles = find_processes(service) | {"identity service": service.role("identity")}
         for turn in range(round(options.seconds * options.rounds)):
             for name in list(loads)[:: -1 if turn % 2 else 1]:
                 requests, processor = loads[name].requests(), ProcessorTime(roles)
-                measured = load(loads[name].port, requests, 1)
+                measured = apply_load(loads[name].port, requests, 1)
                 rates[name].append(measured.rate)
                 spent[name].append(sum(processor.microseconds().values()) / measured.requests)
     figures = []
-    for name, one in loads.items():
-        ratio = median(map(truediv, spent[name], spent[one.beside]))
+    for name, case in loads.items():
+        ratio = median(map(truediv, spent[name], spent[case.baseline]))
         figures.append(Figure(name=name, value=median(rates[name]), unit="req/s"))
         figures.append(
-            Figure(name=f"{name}, CPU time", value=median(spent[name]), unit="us/request", ratio=ratio, goal=one.goal)
+            Figure(name=f"{name}, CPU time", value=median(spent[name]), unit="us/request", ratio=ratio, goal=case.goal)
         )
     return figures
 
 
-def _loads(service: Service) -> Mapping[str, Measured]:
-    root = signer(service)
-    user = _user(service, root)
+def _prepare_loads(service: Service) -> Mapping[str, LoadCase]:
+    root = make_root_signer(service)
+    user = _create_user(service, root)
     at_identity = replace(user, endpoint=service.environment["AWS_ENDPOINT_URL_STS"])
-    session = _session(at_identity, root)
-    sealing, signing = new_key(root), new_key(root, KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY")
-    plain = encrypt(sealing)[:DIFFERENT]
+    session = _assume_role(at_identity, root)
+    sealing, signing = create_key(root), create_key(root, KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY")
+    plain = make_encrypt_bodies(sealing)[:DISTINCT_REQUESTS]
     signed = {"KeyId": signing, "Message": b64encode(bytes(64)).decode(), "SigningAlgorithm": "ECDSA_SHA_256"}
     now = int(time.time())
     claims = {"iss": f"https://{ISSUER}", "aud": "keystead", "sub": SUBJECT, "iat": now, "exp": now + 86_400}
     by_user, by_token = {"Action": "AssumeRole"}, {"Action": "AssumeRoleWithWebIdentity"}
     by_token["WebIdentityToken"] = signed_token(claims)
     return {
-        SIGN: Measured(port=root.port, requests=lambda: user.signed("Sign", [signed] * DIFFERENT), beside=SIGN),
-        "AssumeRole": Measured(
-            port=at_identity.port, requests=lambda: at_identity.forms(_taking(by_user)), beside=SIGN
+        SIGN: LoadCase(
+            port=root.port, requests=lambda: user.signed("Sign", [signed] * DISTINCT_REQUESTS), baseline=SIGN
         ),
-        "AssumeRoleWithWebIdentity": Measured(
-            port=at_identity.port, requests=lambda: at_identity.forms(_taking(by_token), is_signed=False), beside=SIGN
+        "AssumeRole": LoadCase(
+            port=at_identity.port, requests=lambda: at_identity.forms(_make_assume_role_forms(by_user)), baseline=SIGN
         ),
-        BY_USER: Measured(port=root.port, requests=lambda: user.signed("Encrypt", plain), beside=BY_USER),
-        "Encrypt, under a session": Measured(
-            port=root.port, requests=lambda: session.signed("Encrypt", plain), beside=BY_USER, goal="1"
+        "AssumeRoleWithWebIdentity": LoadCase(
+            port=at_identity.port,
+            requests=lambda: at_identity.forms(_make_assume_role_forms(by_token), is_signed=False),
+            baseline=SIGN,
+        ),
+        BY_USER: LoadCase(port=root.port, requests=lambda: user.signed("Encrypt", plain), baseline=BY_USER),
+        "Encrypt, under a session": LoadCase(
+            port=root.port, requests=lambda: session.signed("Encrypt", plain), baseline=BY_USER, goal="1"
         ),
     }
 
 
-def _taking(by: Mapping[str, str]) -> list[dict[str, str]]:
-    return [{**by, "RoleArn": ROLE, "RoleSessionName": f"worker-{number}"} for number in range(DIFFERENT)]
+def _make_assume_role_forms(by: Mapping[str, str]) -> list[dict[str, str]]:
+    return [{**by, "RoleArn": ROLE_ARN, "RoleSessionName": f"worker-{number}"} for number in range(DISTINCT_REQUESTS)]
 
 
-def _user(service: Service, root: Signer) -> Signer:
+def _create_user(service: Service, root: Signer) -> Signer:
     """Create a user, an issuer, and a role that trusts both; return the user's signer."""
-    by_user = {"Effect": "Allow", "Principal": {"AWS": f"{ACCOUNT}:user/ada"}, "Action": "sts:AssumeRole"}
+    by_user = {"Effect": "Allow", "Principal": {"AWS": f"{ACCOUNT_ARN_PREFIX}:user/ada"}, "Action": "sts:AssumeRole"}
     by_token = {
         "Effect": "Allow",
-        "Principal": {"Federated": f"{ACCOUNT}:oidc-provider/{ISSUER}"},
+        "Principal": {"Federated": f"{ACCOUNT_ARN_PREFIX}:oidc-provider/{ISSUER}"},
         "Action": "sts:AssumeRoleWithWebIdentity",
         "Condition": {"StringEquals": {f"{ISSUER}:aud": "keystead", f"{ISSUER}:sub": SUBJECT}},
     }
     with TemporaryDirectory() as folder:
         policy, trust, keys = (Path(folder) / name for name in ("policy", "trust", "keys"))
-        policy.write_text(json.dumps({"Statement": ALL_KEYS}))
+        policy.write_text(json.dumps({"Statement": ALLOW_ALL_KEYS}))
         trust.write_text(json.dumps({"Statement": [by_user, by_token]}))
         keys.write_text(json.dumps(key_set()))
-        _principal(service, "issuer", "put", ISSUER, "--keys", str(keys), "--audience", "keystead")
-        _principal(service, "put", "user/ada", "--policy", str(policy))
-        _principal(service, "put", "role/worker", "--policy", str(policy), "--trust", str(trust))
-    made = json.loads(_principal(service, "key", "user/ada", "--json"))
+        _run_principal_command(service, "issuer", "put", ISSUER, "--keys", str(keys), "--audience", "keystead")
+        _run_principal_command(service, "put", "user/ada", "--policy", str(policy))
+        _run_principal_command(service, "put", "role/worker", "--policy", str(policy), "--trust", str(trust))
+    made = json.loads(_run_principal_command(service, "key", "user/ada", "--json"))
     return replace(root, access_key_id=made["AccessKeyId"], secret_access_key=made["SecretAccessKey"])
 
 
-def _principal(service: Service, *arguments: str) -> str:
+def _run_principal_command(service: Service, *arguments: str) -> str:
     ended = keystead("principal", *arguments, "--data", str(service.data))
     if ended.returncode:
         raise RuntimeError(ended.stderr)
     return ended.stdout
 
 
-def _session(taking: Signer, using: Signer) -> Signer:
+def _assume_role(sts_signer: Signer, kms_signer: Signer) -> Signer:
     """Return the signer of a session of the role."""
     sts = boto3.client(
         "sts",
-        endpoint_url=taking.endpoint,
-        region_name=taking.region,
-        aws_access_key_id=taking.access_key_id,
-        aws_secret_access_key=taking.secret_access_key,
+        endpoint_url=sts_signer.endpoint,
+        region_name=sts_signer.region,
+        aws_access_key_id=sts_signer.access_key_id,
+        aws_secret_access_key=sts_signer.secret_access_key,
     )
-    made = sts.assume_role(RoleArn=ROLE, RoleSessionName="benchmark")["Credentials"]
+    made = sts.assume_role(RoleArn=ROLE_ARN, RoleSessionName="benchmark")["Credentials"]
     return replace(
-        using,
+        kms_signer,
         access_key_id=made["AccessKeyId"],
         secret_access_key=made["SecretAccessKey"],
         session_token=made["SessionToken"],

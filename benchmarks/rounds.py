@@ -7,7 +7,7 @@ from typing import Final
 
 import psutil
 
-from benchmarks.load import load
+from benchmarks.load import apply_load
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure
 
@@ -29,7 +29,7 @@ class Rounds:
     def load(self, name: str, port: int, requests: Sequence[bytes], processes: Mapping[str, psutil.Process]) -> None:
         """Load the port; ``processes`` are the servers by name."""
         processor = ProcessorTime(processes)
-        measured = load(port, requests, self._seconds)
+        measured = apply_load(port, requests, self._seconds)
         taken = {role: spent / measured.requests for role, spent in processor.microseconds().items()}
         total = sum(taken.values())
         if name == ECHO:

@@ -5,9 +5,9 @@ import time
 from benchmarks.report import Figure
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.sealing import NONCE, seal
+from keystead.primitives.sealing import NONCE_BYTES, seal
 
-_AT_ONCE = 1000
+_BATCH_SIZE = 1000
 
 
 def measure(seconds: float) -> Figure:
@@ -16,7 +16,7 @@ def measure(seconds: float) -> Figure:
     key, plaintext = randomness.token(32), randomness.token(64)
     done, begun = 0, time.perf_counter()
     while (taken := time.perf_counter() - begun) < seconds:
-        for _ in range(_AT_ONCE):
-            seal(key, Label.CUSTOMER_CIPHERTEXT, randomness.token(NONCE), plaintext, b"")
-        done += _AT_ONCE
+        for _ in range(_BATCH_SIZE):
+            seal(key, Label.CUSTOMER_CIPHERTEXT, randomness.token(NONCE_BYTES), plaintext, b"")
+        done += _BATCH_SIZE
     return Figure(name="sealing, bare loop", value=done / taken, unit="/s")

@@ -8,11 +8,11 @@ from typing import Final
 
 import psutil
 
-from benchmarks.client import answers
+from benchmarks.client import send_requests
 from benchmarks.signed import Signer
-from tests.acceptance.service import Service, running
+from tests.acceptance.service import Service, running_keystead
 
-ROLES: Final = {
+SERVICES_BY_LABEL: Final = {
     "front end": "cryptography",
     "authentication": "authentication",
     "module 1": "module-1",
@@ -21,21 +21,23 @@ ROLES: Final = {
     "supervisor": "supervise",
 }
 """The names that ``keystead up`` gives its processes, by the label in the results."""
-_MOST_KEYS: Final = 10_000_000
+_KEY_QUOTA: Final = 10_000_000
 """Higher than the default quota, which ``--keys`` may exceed."""
 
 
 @contextmanager
-def started(*arguments: str, environment: Mapping[str, str] | None = None) -> Iterator[Service]:
+def run_temporary_keystead(*arguments: str, environment: Mapping[str, str] | None = None) -> Iterator[Service]:
     """Run ``keystead up`` in an empty directory for the duration of the block."""
     with (
         TemporaryDirectory(prefix="keystead-") as folder,
-        running(Path(folder) / "data", "--most-keys", str(_MOST_KEYS), *arguments, environment=environment) as service,
+        running_keystead(
+            Path(folder) / "data", "--most-keys", str(_KEY_QUOTA), *arguments, environment=environment
+        ) as service,
     ):
         yield service
 
 
-def signer(service: Service) -> Signer:
+def make_root_signer(service: Service) -> Signer:
     """Return a signer for the root user."""
     environment = service.environment
     return Signer(
@@ -46,13 +48,13 @@ def signer(service: Service) -> Signer:
     )
 
 
-def new_key(signer: Signer, **members: str) -> str:
+def create_key(signer: Signer, **members: str) -> str:
     """Create a key and return its id."""
-    (created,) = answers(signer.port, signer.signed("CreateKey", [members]), tls=signer.tls)
+    (created,) = send_requests(signer.port, signer.signed("CreateKey", [members]), tls=signer.tls)
     key_id: str = created["KeyMetadata"]["KeyId"]
     return key_id
 
 
-def processes(service: Service) -> dict[str, psutil.Process]:
+def find_processes(service: Service) -> dict[str, psutil.Process]:
     """Return the services' processes by their labels."""
-    return {name: service.role(role) for name, role in ROLES.items()}
+    return {name: service.role(role) for name, role in SERVICES_BY_LABEL.items()}

@@ -10,7 +10,7 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from keystead.core.protocols.aws_json.model import EXTENSION, KMS
+from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, KMS_TARGET_PREFIX
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,22 +37,26 @@ class Signer:
         """Return a complete HTTP request for each body."""
         auth = self._auth("kms")
         headers = {
-            "X-Amz-Target": operation if operation.startswith(EXTENSION) else f"{KMS}{operation}",
+            "X-Amz-Target": operation
+            if operation.startswith(KEYSTEAD_TARGET_PREFIX)
+            else f"{KMS_TARGET_PREFIX}{operation}",
             "Content-Type": "application/x-amz-json-1.1",
         }
-        return [self._one(auth, headers, json.dumps(body).encode()) for body in bodies]
+        return [self._build_request(auth, headers, json.dumps(body).encode()) for body in bodies]
 
     def forms(self, forms: Iterable[Mapping[str, str]], *, is_signed: bool = True) -> list[bytes]:
         """Return a complete HTTP request to AWS STS for each form."""
         auth = self._auth("sts") if is_signed else None
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
-        return [self._one(auth, headers, urlencode({**form, "Version": "2011-06-15"}).encode()) for form in forms]
+        return [
+            self._build_request(auth, headers, urlencode({**form, "Version": "2011-06-15"}).encode()) for form in forms
+        ]
 
     def _auth(self, service: str) -> SigV4Auth:
         credentials = Credentials(self.access_key_id, self.secret_access_key, self.session_token)
         return SigV4Auth(credentials, service, self.region)
 
-    def _one(self, auth: SigV4Auth | None, headers: Mapping[str, str], body: bytes) -> bytes:
+    def _build_request(self, auth: SigV4Auth | None, headers: Mapping[str, str], body: bytes) -> bytes:
         host = self.endpoint.rpartition("/")[2]
         request = AWSRequest(method="POST", url=f"{self.endpoint}/", data=body, headers={"Host": host, **headers})
         if auth is not None:

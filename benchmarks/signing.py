@@ -16,25 +16,25 @@ from benchmarks.module import Sink
 from benchmarks.report import Figure, Options
 from keystead.core.protocols.module_session.work import encode_work, pack_work
 from keystead.identifiers import KeyId
-from keystead.primitives.customer_algorithms import signing as parameters
+from keystead.primitives.customer_algorithms import get_signing_arguments as parameters
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
-SIGNERS = {
+ALGORITHM_BY_SPEC = {
     "RSA_2048": "RSASSA_PSS_SHA_256",
     "ECC_NIST_P256": "ECDSA_SHA_256",
     "ECC_NIST_EDWARDS25519": "ED25519_SHA_512",
 }
-LIBRARY: dict[str, Callable[[], Any]] = {
+KEY_GENERATORS: dict[str, Callable[[], Any]] = {
     "RSA_2048": lambda: rsa.generate_private_key(65537, 2048),
     "ECC_NIST_P256": lambda: ec.generate_private_key(ec.SECP256R1()),
     "ECC_NIST_EDWARDS25519": ed25519.Ed25519PrivateKey.generate,
 }
-FRAME = 32
+ITEMS_PER_FRAME = 32
 FRAMES = 24
 GOAL = "at least 80 % of bare"
 
 
-def best(act: Callable[[], object], times: int, of: int) -> float:
+def time_best_round(act: Callable[[], object], times: int, of: int) -> float:
     """Return the processor seconds per operation, in the best of several rounds; ``act`` does ``of`` operations."""
     taken = float("inf")
     for _ in range(times):
@@ -44,11 +44,11 @@ def best(act: Callable[[], object], times: int, of: int) -> float:
     return taken
 
 
-def signing(spec: str, algorithm: str) -> float:
+def time_module_signing(spec: str, algorithm: str) -> float:
     """Return processor seconds per Sign in a frame with several."""
     front_end = FrontEnd(ModuleDomain(1).with_key())
-    told = front_end.answer("CreateKey", {"KeySpec": spec, "KeyUsage": "SIGN_VERIFY"})
-    made = KeyId(told["KeyMetadata"]["KeyId"])
+    response = front_end.answer("CreateKey", {"KeySpec": spec, "KeyUsage": "SIGN_VERIFY"})
+    made = KeyId(response["KeyMetadata"]["KeyId"])
     message = base64.b64encode(bytes(64)).decode()
     front_end.answer(
         "Sign", {"KeyId": made, "Message": message, "SigningAlgorithm": algorithm}, front_end.records[made]
@@ -59,7 +59,12 @@ def signing(spec: str, algorithm: str) -> float:
         [
             front_end.peer.connection.seal(
                 encode_work(
-                    pack_work([(front_end.item("Sign", body, front_end.records[made]), voucher) for _ in range(FRAME)])
+                    pack_work(
+                        [
+                            (front_end.item("Sign", body, front_end.records[made]), voucher)
+                            for _ in range(ITEMS_PER_FRAME)
+                        ]
+                    )
                 )
             )
             for _ in range(FRAMES)
@@ -67,25 +72,25 @@ def signing(spec: str, algorithm: str) -> float:
     )
     vars(front_end.peer.handler)["_channel"] = Sink()
     gc.freeze()
-    return best(lambda: front_end.peer.handler.received(next(frames)), FRAMES, FRAME)
+    return time_best_round(lambda: front_end.peer.handler.received(next(frames)), FRAMES, ITEMS_PER_FRAME)
 
 
-def bare(spec: str, algorithm: str) -> float:
+def time_library_signing(spec: str, algorithm: str) -> float:
     """Return processor seconds per signature of the library with a prepared key."""
-    key, arguments, message = LIBRARY[spec](), parameters(algorithm, digested=False), bytes(64)
+    key, arguments, message = KEY_GENERATORS[spec](), parameters(algorithm, prehashed=False), bytes(64)
 
     def sign() -> None:
-        for _ in range(FRAME):
+        for _ in range(ITEMS_PER_FRAME):
             key.sign(message, *arguments)
 
-    return best(sign, FRAMES, FRAME)
+    return time_best_round(sign, FRAMES, ITEMS_PER_FRAME)
 
 
 def measure(_options: Options) -> list[Figure]:
     """Return the speed of each, and their ratio."""
     figures = []
-    for spec, algorithm in SIGNERS.items():
-        ours, theirs = signing(spec, algorithm), bare(spec, algorithm)
+    for spec, algorithm in ALGORITHM_BY_SPEC.items():
+        ours, theirs = time_module_signing(spec, algorithm), time_library_signing(spec, algorithm)
         name = f"Sign, {spec}"
         figures.append(Figure(name=name, value=1 / ours, unit="/s"))
         figures.append(Figure(name=f"{name}, part of the bare speed", value=100 * theirs / ours, unit="%", goal=GOAL))

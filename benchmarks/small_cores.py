@@ -8,18 +8,18 @@ from typing import Final, NamedTuple
 
 import psutil
 
-SMALL: Final = 0.2
+SMALL_CORE_SHARE: Final = 0.2
 """The share of a real core that a fractional core gets; less if the machine has too few cores."""
-_FOR_SERVERS: Final = 0.8
+_SERVER_SHARE: Final = 0.8
 """The share of the machine for servers. The rest is for the client."""
-_PERIOD: Final = 10_000
+_PERIOD_MICROSECONDS: Final = 10_000
 """The CPU quota period.
 
 The kernel's default is ten times as long, and would stall a core for much longer than a request takes.
 """
-_MEMBERS: Final = "cgroup.procs"
-_VERSION_1: Final = Path("/sys/fs/cgroup/cpu")
-_VERSION_2: Final = Path("/sys/fs/cgroup")
+_PROCESS_LIST_FILE: Final = "cgroup.procs"
+_CGROUP_V1_ROOT: Final = Path("/sys/fs/cgroup/cpu")
+_CGROUP_V2_ROOT: Final = Path("/sys/fs/cgroup")
 
 
 class Cores(NamedTuple):
@@ -30,15 +30,15 @@ class Cores(NamedTuple):
     """The size of each core, as a share of a real one."""
 
 
-def cores_of_this_machine(number: int) -> Cores:
+def choose_cores(number: int) -> Cores:
     """Return this many real cores if enough remain for the client, and fractional ones otherwise."""
     machine = len(os.sched_getaffinity(0))
-    is_enough = number <= _FOR_SERVERS * machine
-    return Cores(number, 1.0 if is_enough else min(SMALL, _FOR_SERVERS * machine / number))
+    is_enough = number <= _SERVER_SHARE * machine
+    return Cores(number, 1.0 if is_enough else min(SMALL_CORE_SHARE, _SERVER_SHARE * machine / number))
 
 
 @contextmanager
-def limited_to(cores: Cores, processes: Sequence[psutil.Process]) -> Iterator[None]:
+def limit_to_cores(cores: Cores, processes: Sequence[psutil.Process]) -> Iterator[None]:
     """Limit the processes of a server for the duration of the block: together to the cores, and each to one.
 
     A single process may use all of them. Raises RuntimeError if this machine cannot make small cores.
@@ -47,19 +47,19 @@ def limited_to(cores: Cores, processes: Sequence[psutil.Process]) -> Iterator[No
         _pin(processes, set(sorted(os.sched_getaffinity(0))[: cores.number]))
         yield
         return
-    root, made = _root(), list[Path]()
+    root, made = _find_cgroup_root(), list[Path]()
     try:
         whole = root / f"keystead-benchmark-{processes[0].pid}"
-        _make(whole, cores.number * cores.size, made)
+        _create_cgroup(whole, cores.number * cores.size, made)
         for process in processes:
-            _make(whole / str(process.pid), cores.size * (cores.number if len(processes) == 1 else 1), made)
-            (made[-1] / _MEMBERS).write_text(str(process.pid))
+            _create_cgroup(whole / str(process.pid), cores.size * (cores.number if len(processes) == 1 else 1), made)
+            (made[-1] / _PROCESS_LIST_FILE).write_text(str(process.pid))
         yield
     finally:
         for group in reversed(made):
-            for process in (group / _MEMBERS).read_text().split():
+            for process in (group / _PROCESS_LIST_FILE).read_text().split():
                 with suppress(ProcessLookupError):  # it has ended
-                    (root / _MEMBERS).write_text(process)
+                    (root / _PROCESS_LIST_FILE).write_text(process)
             group.rmdir()
 
 
@@ -69,19 +69,19 @@ def _pin(processes: Sequence[psutil.Process], cores: set[int]) -> None:
             os.sched_setaffinity(thread.id, cores)
 
 
-def _root() -> Path:
+def _find_cgroup_root() -> Path:
     """Return the group that has the controller for processor time."""
-    if (_VERSION_1 / "cpu.shares").exists():
-        return _VERSION_1
+    if (_CGROUP_V1_ROOT / "cpu.shares").exists():
+        return _CGROUP_V1_ROOT
     with suppress(OSError):
-        if "cpu" in (_VERSION_2 / "cgroup.controllers").read_text().split():
-            return _VERSION_2
+        if "cpu" in (_CGROUP_V2_ROOT / "cgroup.controllers").read_text().split():
+            return _CGROUP_V2_ROOT
     raise RuntimeError("this machine has too few cores, and no control groups that could make small ones")
 
 
-def _make(group: Path, cores: float, made: list[Path]) -> None:
+def _create_cgroup(group: Path, cores: float, made: list[Path]) -> None:
     """Create a cgroup whose processes together use at most ``cores``, and append it to ``made``."""
-    quota = str(round(cores * _PERIOD))
+    quota = str(round(cores * _PERIOD_MICROSECONDS))
     try:
         if (group.parent / "cgroup.subtree_control").exists():
             (group.parent / "cgroup.subtree_control").write_text("+cpu")
@@ -90,7 +90,7 @@ def _make(group: Path, cores: float, made: list[Path]) -> None:
         raise RuntimeError(f"this machine has too few cores, and cannot make small ones: {error}") from None
     made.append(group)
     if (group / "cpu.max").exists():
-        (group / "cpu.max").write_text(f"{quota} {_PERIOD}")
+        (group / "cpu.max").write_text(f"{quota} {_PERIOD_MICROSECONDS}")
     else:
-        (group / "cpu.cfs_period_us").write_text(str(_PERIOD))
+        (group / "cpu.cfs_period_us").write_text(str(_PERIOD_MICROSECONDS))
         (group / "cpu.cfs_quota_us").write_text(quota)

@@ -17,42 +17,42 @@ from typing import Final
 
 import uvloop
 
-from benchmarks.path import encrypt
+from benchmarks.path import make_encrypt_bodies
 from benchmarks.report import Figure, Options
 from benchmarks.signed import Signer
 from keystead.core.domain.state import DomainState
-from keystead.core.operations.table import QUOTAS
+from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Listener
 from keystead.core.protocols.module_session.handshake import Session
-from keystead.core.request_ids import RequestIds
+from keystead.core.request_ids import RequestIdGenerator
 from keystead.identifiers import DomainId
-from keystead.key_requests.admission import Admission
-from keystead.key_requests.execution import Execution, KeyStoreRequests
+from keystead.key_requests.admission import AdmissionController
+from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.authenticator import Authenticator
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.services.authentication.handover import RegisterHandover
-from keystead.services.authentication.server import FrontEndConnection, SessionVouching
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.services.authentication.handover import StoreHandover
+from keystead.services.authentication.server import ClientConnection, SessionVoucherSource
 from keystead.services.authentication.storage_requests import StorageAuthorizer
-from keystead.services.frontend.application import Application
+from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
 from keystead.services.security_module.server import ModuleHandler
-from keystead.transport.authentication_client import AuthenticationClient
-from keystead.transport.http.parsing import Limits
+from keystead.transport.clients.authentication_client import AuthenticationClient
+from keystead.transport.clients.key_store_client import KeyStoreClient
+from keystead.transport.http.parsing import HttpLimits
 from keystead.transport.http.server import Connection, SharedState
-from keystead.transport.key_store_client import KeyStoreClient
-from keystead.transport.module_pool import ModulePool
-from keystead.transport.session_keeper import OperatorIdentity
-from keystead.transport.shared_stamps import SharedStamps
+from keystead.transport.modules.module_pool import ModulePool
+from keystead.transport.modules.session_keeper import OperatorIdentity
+from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ACCOUNT, REGION, ModuleDomain
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
-SIZES: Final = (1, 8, 16, 32)
+CONCURRENCIES: Final = (1, 8, 16, 32)
 """Numbers of requests in flight at once."""
-ROUNDS: Final = 50
+ROUNDS_PER_SECOND: Final = 50
 """Rounds for each second of ``--seconds``."""
 
 
@@ -66,7 +66,7 @@ class Process:
 
     async def connect(self, _address: str, handler: ChannelHandler) -> Channel:
         """Connect."""
-        end = End(handler, self)
+        end = FrontEndChannel(handler, self)
         handler.opened(end)
         return end
 
@@ -75,13 +75,13 @@ class Process:
         raise NotImplementedError
 
 
-class End(Channel):
+class FrontEndChannel(Channel):
     """The front end's end of a channel. Responses arrive in the next iteration of the loop."""
 
     def __init__(self, near: ChannelHandler, process: Process) -> None:
         self._process = process
         self._far = process.make()
-        self._far.opened(AnswerChannel(near))
+        self._far.opened(ResponseChannel(near))
 
     def send(self, message: Buffer) -> None:
         """Have the process handle the message."""
@@ -94,7 +94,7 @@ class End(Channel):
 
 
 @dataclass(frozen=True, slots=True)
-class AnswerChannel(Channel):
+class ResponseChannel(Channel):
     """The channel back to the front end."""
 
     to: ChannelHandler
@@ -132,18 +132,22 @@ class Installation:
         domain.with_key()
         module = domain.hosts[0].module
         vars(module.vault)["_randomness"] = randomness  # the seeded source is slow
-        credentials = SealedCredentials(MemoryDisk(SeededRandomness(0, "disk")), randomness)
+        credentials = CredentialStore(MemoryDisk(SeededRandomness(0, "disk")), randomness)
         self.access_key = credentials.create_root(ACCOUNT)
         authenticator = Authenticator(credentials, frozenset((REGION,)), randomness)
         storage = StorageAuthorizer(
-            credentials, authenticator.signing_keys, lambda: credentials.keys.bucket_keys, [REGION], randomness
+            credentials,
+            authenticator.signature_verifier,
+            lambda: credentials.without_identities.bucket_keys,
+            [REGION],
+            randomness,
         )
         front_end = domain.operators["front-end"].id, domain.keys["front-end"]
-        handover = RegisterHandover(credentials, lambda: domain.state, *front_end)
-        vouching = SessionVouching({REGION: FixedDomain(domain.state, domain.session("voucher"))})
+        handover = StoreHandover(credentials, lambda: domain.state, *front_end)
+        vouching = SessionVoucherSource({REGION: FixedDomain(domain.state, domain.session("voucher"))})
         self.processes = {
             "authentication": Process(
-                lambda: FrontEndConnection(
+                lambda: ClientConnection(
                     authenticator, storage, vouching, lambda: domain.state, handover, domain.clock, randomness
                 )
             ),
@@ -155,27 +159,27 @@ class Installation:
         identity = OperatorIdentity(operator=operator, key=key)
         self._pool = ModulePool(self.processes["module"], ("",), identity, known, domain.clock, randomness)
         self._repository = MemoryKeyRepository()
-        cache = RecordsCache(self._repository, domain.clock, SharedStamps(randomness))
+        cache = RecordsCache(self._repository, domain.clock, InvalidationStamps(randomness))
         records = RecordLocator(self._repository, cache)
-        modules = KeyStoreRequests(self._pool, KeyStoreClient(self.processes["module"], ""))
-        admission = Admission(domain.clock, dict.fromkeys(QUOTAS, inf))
-        application = Application(
+        modules = KeyStoreRelay(self._pool, KeyStoreClient(self.processes["module"], ""))
+        admission = AdmissionController(domain.clock, dict.fromkeys(REQUEST_QUOTAS, inf))
+        application = KmsApplication(
             self._authentication,
             admission,
-            {REGION: Execution(records, cache, modules, self._repository, admission, randomness)},
-            HealthCheck((), self._authentication.vouches, (), domain.clock),
-            RequestIds(randomness),
+            {REGION: RequestExecutor(records, cache, modules, self._repository, admission, randomness)},
+            HealthCheck((), self._authentication.can_authenticate, (), domain.clock),
+            RequestIdGenerator(randomness),
             print,
         )
-        self._common = SharedState(application, Limits(), domain.clock)
+        self._common = SharedState(application, HttpLimits(), domain.clock)
 
     async def start(self) -> list[asyncio.Task[None]]:
         """Return the background tasks."""
-        await self._repository.admit(self._domain.state.newest, self._domain.clock.now())
+        await self._repository.admit(self._domain.state.newest_key_id, self._domain.clock.now())
         running = [asyncio.create_task(self._authentication.run()), asyncio.create_task(self._pool.run())]
         for task in running:
             task.add_done_callback(_fail_with)
-        await self._pool.ready()
+        await self._pool.wait_until_ready()
         return running
 
     def client(self) -> "HttpClient":
@@ -223,17 +227,17 @@ async def _measure(rounds: int) -> list[Figure]:
     access_key_id, secret = installation.access_key
     signer = Signer(endpoint="http://localhost", region=REGION, access_key_id=access_key_id, secret_access_key=secret)
     created = json.loads(await installation.client().send(*signer.signed("CreateKey", [{}])))
-    requests = signer.signed("Encrypt", encrypt(created["KeyMetadata"]["KeyId"]))
+    requests = signer.signed("Encrypt", make_encrypt_bodies(created["KeyMetadata"]["KeyId"]))
     gc.collect()
     gc.freeze()
     figures = []
-    for size in SIZES:
+    for size in CONCURRENCIES:
         clients = [installation.client() for _ in range(size)]
         taken = defaultdict(list)
         for number in range(rounds):
             begun = time.process_time()
             before = {name: process.taken for name, process in installation.processes.items()}
-            chosen = [requests[(number * size + place) % len(requests)] for place in range(size)]
+            chosen = [requests[(number * size + index) % len(requests)] for index in range(size)]
             for answer in [client.send(request) for client, request in zip(clients, chosen, strict=True)]:
                 await answer
             spent = {name: process.taken - before[name] for name, process in installation.processes.items()}
@@ -251,4 +255,4 @@ async def _measure(rounds: int) -> list[Figure]:
 
 def measure(options: Options) -> list[Figure]:
     """Return the cost of a request in each process, for several numbers of concurrent requests."""
-    return uvloop.run(_measure(int(options.seconds * ROUNDS)))
+    return uvloop.run(_measure(int(options.seconds * ROUNDS_PER_SECOND)))

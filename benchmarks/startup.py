@@ -8,7 +8,7 @@ from statistics import median
 from tempfile import TemporaryDirectory
 
 from benchmarks.report import Figure, Options
-from benchmarks.service import ROLES, started
+from benchmarks.service import SERVICES_BY_LABEL, run_temporary_keystead
 from tests.acceptance.downtime import Probe
 
 
@@ -17,18 +17,18 @@ def measure(options: Options) -> list[Figure]:
     first, again = [], []
     for _ in range(options.rounds):
         with TemporaryDirectory(prefix="keystead-") as folder:
-            first.append(seconds_to_ready(Path(folder)))
-            again.append(seconds_to_ready(Path(folder)))
+            first.append(measure_start_seconds(Path(folder)))
+            again.append(measure_start_seconds(Path(folder)))
     return [
         Figure(name="first start, empty directory", value=median(first), unit="s", goal="under 3 s"),
         Figure(name="start on an existing directory", value=median(again), unit="s", goal="under 3 s"),
-        *downtimes(options.rounds),
+        *measure_downtimes(options.rounds),
     ]
 
 
-def downtimes(rounds: int) -> list[Figure]:
+def measure_downtimes(rounds: int) -> list[Figure]:
     """Return the seconds from the kill of each process until the service serves again."""
-    with started() as service:
+    with run_temporary_keystead() as service:
         probe = Probe(service)
         return [
             Figure(
@@ -37,11 +37,11 @@ def downtimes(rounds: int) -> list[Figure]:
                 unit="s",
                 goal="under 2 s",
             )
-            for name, role in ROLES.items()
+            for name, role in SERVICES_BY_LABEL.items()
         ]
 
 
-def seconds_to_ready(data: Path) -> float:
+def measure_start_seconds(data: Path) -> float:
     """Return the duration of a start; raises RuntimeError if it fails."""
     command = [sys.executable, "-m", "keystead", "up", "--data", str(data), "--port", "0"]
     begun = time.perf_counter()

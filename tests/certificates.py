@@ -11,7 +11,9 @@ from cryptography.x509.oid import NameOID
 LOCALHOST = x509.DNSName("localhost")
 
 
-def for_localhost(folder: Path, *names: x509.GeneralName, ends: float | None = None) -> tuple[Path, Path]:
+def create_localhost_certificate(
+    folder: Path, *names: x509.GeneralName, ends: float | None = None
+) -> tuple[Path, Path]:
     """Return the paths of a new self-signed certificate for localhost, or the names given, and its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "localhost")])

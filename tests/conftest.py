@@ -12,12 +12,12 @@ from math import inf
 import pytest
 from hypothesis import settings
 
-from tests.effort import TIMES
+from tests.effort import SOAK_MULTIPLIER
 
 settings.register_profile("default", deadline=None, max_examples=30)
 settings.register_profile("quick", deadline=None, max_examples=15)
-settings.register_profile("soak", deadline=None, max_examples=1_000 * max(TIMES, 1))
-settings.load_profile("soak" if TIMES else "default")
+settings.register_profile("soak", deadline=None, max_examples=1_000 * max(SOAK_MULTIPLIER, 1))
+settings.load_profile("soak" if SOAK_MULTIPLIER else "default")
 
 
 def pytest_configure() -> None:

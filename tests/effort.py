@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from random import SystemRandom  # noqa: TID251 - every run needs a different seed
 
-TIMES = int(os.environ.get("KEYSTEAD_SOAK", "0"))
+SOAK_MULTIPLIER = int(os.environ.get("KEYSTEAD_SOAK", "0"))
 """Multiplies the repetitions of a soak; 0 outside of one."""
 
 
-def effort(test: int, soak: int) -> int:
+def choose_repetitions(test: int, soak: int) -> int:
     """Return the number of repetitions."""
-    return soak * TIMES if TIMES else test
+    return soak * SOAK_MULTIPLIER if SOAK_MULTIPLIER else test
 
 
 @contextmanager

@@ -59,7 +59,7 @@ _OF_SIGNERS = {
         "core/operations/lifecycle/creation.py", "signers=signers, ", "", _IN_MODULE
     ),
     "a successor has no signers": Mistake(
-        "core/operations/lifecycle/designation.py", ", signers=successor_of.signers", "", _IN_MODULE
+        "core/operations/lifecycle/named_material.py", ", signers=successor_of.signers", "", _IN_MODULE
     ),
     "a later policy names other signers": without(_SIGNERS, "policy.signers != signers", _IN_MODULE),
     "an alias leads to an ordinary key": Mistake(_SIGNERS, "(theirs and set(", "(set(", _IN_MODULE),
@@ -126,8 +126,8 @@ _OF_TOKENS = {
 }
 
 _ROLE = "core/identities/operations/assume_role.py"
-_ENDS = "core/identities/session_ends.py"
-_SUBJECTS = "core/identities/operations/subjects.py"
+_ENDS = "core/identities/revocations.py"
+_SUBJECTS = "core/identities/operations/users_and_roles.py"
 _CREDENTIALS = "services/authentication/snapshot.py"
 _REQUESTS = "services/authentication/identity_requests.py"
 _TAKING = "unit/services/authentication/test_assume_role.py"

@@ -16,7 +16,7 @@ USER = "postgres" if os.geteuid() == 0 else None
 _numbers = count()
 
 
-def programs() -> Path:
+def find_program_directory() -> Path:
     """Return the ``bin`` directory of the newest installed PostgreSQL version."""
     return max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name))
 
@@ -30,13 +30,13 @@ class PostgresqlServer:
 
     def run(self, program: str, *arguments: str) -> None:
         """Run one of the server's programs to its end."""
-        command = [programs() / program, *arguments]
+        command = [find_program_directory() / program, *arguments]
         subprocess.run(command, user=USER, cwd=self.directory, check=True, stdout=subprocess.DEVNULL)
 
     def start(self, *settings: str) -> None:
         """Start, and return when connections are accepted."""
         options = ["listen_addresses=", f"unix_socket_directories={self.directory}", *settings]
-        arguments = " ".join(f"-c {one}" for one in options)
+        arguments = " ".join(f"-c {option}" for option in options)
         self.run("pg_ctl", "start", "-w", "-D", str(self.data), "-l", str(self.directory / "log"), "-o", arguments)
 
     def stop(self, mode: str = "immediate") -> None:
@@ -51,8 +51,10 @@ class PostgresqlServer:
 
     def query(self, statement: str, database: str = "postgres") -> str:
         """Return the result of a statement."""
-        place = ("-h", str(self.directory), "-U", "keystead", "-d", database)
-        return subprocess.check_output([programs() / "psql", *place, "-XAtc", statement], text=True).strip()
+        connection_options = ("-h", str(self.directory), "-U", "keystead", "-d", database)
+        return subprocess.check_output(
+            [find_program_directory() / "psql", *connection_options, "-XAtc", statement], text=True
+        ).strip()
 
     @contextmanager
     def standby(self, *settings: str, source: str = "") -> Iterator["PostgresqlServer"]:
@@ -105,7 +107,7 @@ class PostgresqlServer:
         """Run a file of SQL statements in a database."""
         with dump.open("rb") as statements:
             command = [
-                programs() / "psql",
+                find_program_directory() / "psql",
                 "-h",
                 str(self.directory),
                 "-U",

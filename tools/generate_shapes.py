@@ -34,7 +34,7 @@ from msgspec import Meta, field
 
 from keystead.core.protocols.aws_json.model import Shape
 '''
-QUERY = {
+QUERY_OPERATIONS = {
     "sts": ("AssumeRole", "AssumeRoleWithWebIdentity", "GetCallerIdentity"),
     "iam": (
         *("AttachRolePolicy", "AttachUserPolicy", "CreateAccessKey", "CreatePolicy", "CreatePolicyVersion"),
@@ -55,8 +55,8 @@ QUERY = {
     ),
 }
 """The operations of services with the query protocol whose requests are generated, by service."""
-SIMPLE = {"string": "str", "integer": "int", "boolean": "bool", "timestamp": "Timestamp", "blob": "bytes"}
-UNICODE = {r"\p{L}": r"\w", r"\p{N}": "", r"\p{Z}": r" \u00A0\u1680\u2000-\u200A\u2028\u2029\u202F\u205F\u3000"}
+PYTHON_TYPES = {"string": "str", "integer": "int", "boolean": "bool", "timestamp": "Timestamp", "blob": "bytes"}
+UNICODE_CLASSES = {r"\p{L}": r"\w", r"\p{N}": "", r"\p{Z}": r" \u00A0\u1680\u2000-\u200A\u2028\u2029\u202F\u205F\u3000"}
 """Python equivalents of Java's classes for letters, numbers and separators, in a set that also has the underscore."""
 JAVA_DOT = r"[^\n\r\u0085\u2028\u2029]"
 CLIENT_ERROR, SERVER_ERROR = 400, 500
@@ -64,33 +64,33 @@ CLIENT_ERROR, SERVER_ERROR = 400, 500
 Model = Mapping[str, Any]
 
 
-def python_pattern(java: str) -> str:
+def translate_pattern(java: str) -> str:
     r"""The pattern in Python's syntax, matching whole strings only.
 
     Java's ``\w``, ``\d``, ``\s`` mean ASCII, and its dot stops at five line ends where Python's stops at one.
     """
     if r"\p{" in java:
-        for name, characters in UNICODE.items():
+        for name, characters in UNICODE_CLASSES.items():
             java = java.replace(name, characters)
         return rf"\A(?:{java})\Z"
     parts = re.findall(r"\\.|\[(?:\\.|[^\]\\])*\]|.", java)
     return rf"\A(?a:{''.join(JAVA_DOT if part == '.' else part for part in parts)})\Z"
 
 
-def constraints(shape: Model) -> str:
+def format_constraints(shape: Model) -> str:
     """The arguments of Meta for a shape, or an empty string without constraints."""
     low, high = ("ge", "le") if shape["type"] == "integer" else ("min_length", "max_length")
     arguments = [f"{word}={shape[key]}" for word, key in ((low, "min"), (high, "max")) if key in shape]
     extra = {key: shape[key] for key in ("pattern", "sensitive") if key in shape}
     if "pattern" in extra:
-        arguments.append(f'pattern=r"{python_pattern(extra["pattern"])}"')
+        arguments.append(f'pattern=r"{translate_pattern(extra["pattern"])}"')
     if extra:
         members = (f'"{key}": ' + (f'r"{value}"' if key == "pattern" else str(value)) for key, value in extra.items())
         arguments.append(f"extra={{{', '.join(members)}}}")
     return ", ".join(arguments)
 
 
-def alias(name: str, shape: Model) -> Iterator[str]:
+def generate_alias(name: str, shape: Model) -> Iterator[str]:
     """Yield the lines that define a shape other than a structure."""
     if "enum" in shape:
         yield f"{name} = Literal["
@@ -103,12 +103,12 @@ def alias(name: str, shape: Model) -> Iterator[str]:
         case "map":
             plain = f"dict[{shape['key']['shape']}, {shape['value']['shape']}]"
         case simple:
-            plain = SIMPLE[simple]
-    arguments = constraints(shape)
+            plain = PYTHON_TYPES[simple]
+    arguments = format_constraints(shape)
     yield f"{name} = Annotated[{plain}, Meta({arguments})]" if arguments else f"{name} = {plain}"
 
 
-def structure(name: str, model: Model, *, answer: bool) -> Iterator[str]:
+def generate_structure(name: str, model: Model, *, answer: bool) -> Iterator[str]:
     """Yield the lines that define a structure; blobs in a response may be any buffer."""
     shape = model["shapes"][name]
     yield f"class {name}(Shape, frozen=True, kw_only=True):"
@@ -124,17 +124,17 @@ def structure(name: str, model: Model, *, answer: bool) -> Iterator[str]:
             yield f"    {python}: {kind} | None = " + ("None" if exact else f'field(name="{wire}", default=None)')
 
 
-def dependencies(model: Model, name: str, seen: dict[str, None]) -> dict[str, None]:
+def collect_dependencies(model: Model, name: str, seen: dict[str, None]) -> dict[str, None]:
     """The shape and every shape that it uses, each after its own dependencies."""
     shape = model["shapes"][name]
     parts = [*shape.get("members", {}).values(), *(shape[key] for key in ("member", "key", "value") if key in shape)]
     for part in parts:
-        dependencies(model, part["shape"], seen)
+        collect_dependencies(model, part["shape"], seen)
     seen[name] = None
     return seen
 
 
-def operation_row(name: str, operation: Model, *, paginated: bool) -> Iterator[str]:
+def generate_operation_row(name: str, operation: Model, *, paginated: bool) -> Iterator[str]:
     """Yield one row of the table of operations."""
     yield f'        "{name}": ModelledOperation('
     yield f'            name="{name}",'
@@ -147,25 +147,25 @@ def operation_row(name: str, operation: Model, *, paginated: bool) -> Iterator[s
     yield "        ),"
 
 
-def generated(model: Model, paginators: Model) -> Iterator[str]:
+def generate_kms_shapes(model: Model, paginators: Model) -> Iterator[str]:
     """Yield the lines of the file."""
     shapes, operations = model["shapes"], model["operations"]
     requests: dict[str, None] = {}
-    answers: dict[str, None] = {}
+    responses: dict[str, None] = {}
     for operation in operations.values():
-        dependencies(model, operation["input"]["shape"], requests)
+        collect_dependencies(model, operation["input"]["shape"], requests)
         if "output" in operation:
-            dependencies(model, operation["output"]["shape"], answers)
+            collect_dependencies(model, operation["output"]["shape"], responses)
     yield HEADER.format(version=model["metadata"]["apiVersion"])
-    for name in requests | answers:
+    for name in requests | responses:
         if shapes[name]["type"] == "structure":
-            yield from ("", "", *structure(name, model, answer=name not in requests), "", "")
+            yield from ("", "", *generate_structure(name, model, answer=name not in requests), "", "")
         else:
-            yield from alias(name, shapes[name])
+            yield from generate_alias(name, shapes[name])
     yield "OPERATIONS: Final[Mapping[str, ModelledOperation]] = MappingProxyType("
     yield "    {"
     for name, operation in operations.items():
-        yield from operation_row(name, operation, paginated=name in paginators["pagination"])
+        yield from generate_operation_row(name, operation, paginated=name in paginators["pagination"])
     yield from ("    }", ")", "")
     yield "ERRORS: Final[Mapping[str, ModelledError]] = MappingProxyType("
     yield "    {"
@@ -176,33 +176,33 @@ def generated(model: Model, paginators: Model) -> Iterator[str]:
     yield from ("    }", ")", "")
 
 
-def requests(service: str, model: Model) -> Iterator[str]:
+def generate_query_shapes(service: str, model: Model) -> Iterator[str]:
     """Yield the lines of the file with the requests of a service that speaks the query protocol."""
     names: dict[str, None] = {}
-    for operation in QUERY[service]:
-        dependencies(model, model["operations"][operation]["input"]["shape"], names)
+    for operation in QUERY_OPERATIONS[service]:
+        collect_dependencies(model, model["operations"][operation]["input"]["shape"], names)
     yield QUERY_HEADER.format(name=model["metadata"]["serviceId"], version=model["metadata"]["apiVersion"])
     for name in names:
         if model["shapes"][name]["type"] == "structure":
-            yield from ("", "", *structure(name, model, answer=False), "", "")
+            yield from ("", "", *generate_structure(name, model, answer=False), "", "")
         else:
-            yield from alias(name, model["shapes"][name])
+            yield from generate_alias(name, model["shapes"][name])
 
 
-def sources() -> dict[Path, str]:
+def generate_files() -> dict[Path, str]:
     """The expected content of each file."""
     loader = Loader()
     model = loader.load_service_model("kms", "service-2")
-    files = {TARGET: generated(model, loader.load_service_model("kms", "paginators-1"))}
-    for service in QUERY:
+    files = {TARGET: generate_kms_shapes(model, loader.load_service_model("kms", "paginators-1"))}
+    for service in QUERY_OPERATIONS:
         target = PROTOCOLS / f"aws_query/{service}_shapes.py"
-        files[target] = requests(service, loader.load_service_model(service, "service-2"))
+        files[target] = generate_query_shapes(service, loader.load_service_model(service, "service-2"))
     return {path: re.sub(r"\n{4,}", "\n\n\n", "\n".join(lines)).rstrip() + "\n" for path, lines in files.items()}
 
 
 def main(arguments: list[str]) -> int:
     """Write or check the files; return the exit status."""
-    outdated = {path: text for path, text in sources().items() if not path.exists() or path.read_text() != text}
+    outdated = {path: text for path, text in generate_files().items() if not path.exists() or path.read_text() != text}
     if arguments == ["--check"]:
         for path in outdated:
             print(f"{path} is out of date with the service model; run: python tools/generate_shapes.py")

@@ -16,7 +16,7 @@ GENERATORS: Final = _ROOT / "tools" / "vectors"
 VECTORS: Final = _ROOT / "spec" / "vectors"
 
 
-def generated() -> Iterator[tuple[Path, str]]:
+def generate_files() -> Iterator[tuple[Path, str]]:
     """Yield each file of vectors with its expected text."""
     for path in sorted(GENERATORS.glob("*.py")):
         specification = importlib.util.spec_from_file_location(f"vectors_{path.stem}", path)
@@ -31,7 +31,7 @@ def main() -> int:
     """Write or check every file; return 1 if one was outdated."""
     check = sys.argv[1:] == ["--check"]
     status = 0
-    for path, text in generated():
+    for path, text in generate_files():
         if not check:
             path.write_text(text)
         elif not path.exists() or path.read_text() != text:

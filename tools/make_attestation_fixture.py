@@ -9,7 +9,7 @@ from typing import Final
 
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from keystead.primitives.enveloped_data import envelop
+from keystead.primitives.enveloped_data import encrypt_enveloped_data
 from keystead.primitives.randomness import SystemRandomness
 from tests.simulators.attestation import Platform
 
@@ -18,7 +18,7 @@ NOW: Final = 1_790_000_000_000
 PLAINTEXT: Final = b"attack at dawn"
 
 
-def made() -> dict[str, object]:
+def build_fixture() -> dict[str, object]:
     """Return a document with its root, the environment's key, and a response encrypted to that key."""
     platform = Platform()
     private = platform.environment.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
@@ -28,9 +28,9 @@ def made() -> dict[str, object]:
         "document": platform.document(NOW).hex(),
         "private_key": private.hex(),
         "plaintext": PLAINTEXT.hex(),
-        "enveloped": envelop(platform.public_key, PLAINTEXT, SystemRandomness()).hex(),
+        "enveloped": encrypt_enveloped_data(platform.public_key, PLAINTEXT, SystemRandomness()).hex(),
     }
 
 
 if __name__ == "__main__":
-    FIXTURE.write_text(json.dumps(made(), indent=1) + "\n")
+    FIXTURE.write_text(json.dumps(build_fixture(), indent=1) + "\n")

@@ -12,7 +12,7 @@ from tests.simulators.modules import FrontEnd, ModuleDomain
 FIXTURE: Final = Path(__file__).parent / "audit_fixture.json"
 
 
-def made() -> list[str]:
+def build_fixture() -> list[str]:
     """Return the audit files of a module that was started twice; the second file's last record is unsigned."""
     domain = ModuleDomain(1).with_key()
     (host,) = domain.hosts
@@ -32,4 +32,4 @@ def made() -> list[str]:
 
 
 if __name__ == "__main__":
-    FIXTURE.write_text(json.dumps(made(), indent=1) + "\n")
+    FIXTURE.write_text(json.dumps(build_fixture(), indent=1) + "\n")

@@ -12,22 +12,22 @@ from typing import Final
 from keystead.core.domain import promise
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.quorum import Rules
-from tests.simulators.parties import NOW, Parties, k_of, module, person
+from tests.simulators.parties import FIXED_NOW_MS, Parties, make_quorum_rule, module, person
 
 FIXTURE: Final = Path(__file__).parent / "domain_fixture.json"
 _MODULES: Final = ("module-1", "module-2")
 
 
-def made() -> dict[str, object]:
+def build_fixture() -> dict[str, object]:
     """Return a genesis, two tokens that follow it, promises for the first, and the modules' secrets.
 
     The same operators and modules also have a second domain, so that only the domain distinguishes the tokens.
     """
     ada = person("ada")
-    parties, others = (Parties([ada], _MODULES, Rules(k_of(1, ada)), seed) for seed in (0, 1))
+    parties, others = (Parties([ada], _MODULES, Rules(make_quorum_rule(1, ada)), seed) for seed in (0, 1))
     genesis, origin = parties.genesis, parties.hash
     first = parties.token(parties.request(AddDomainKey()), ada)
-    successor = parties.judged(first)
+    successor = parties.verify_successor(first)
     promises = {
         name: promise.CODEC.encode(
             promise.sign_promise(parties.state.domain, origin, successor.hash, module(name).id, module(name).signing)
@@ -37,7 +37,7 @@ def made() -> dict[str, object]:
     parties.follow(first)
     keys = {key.hex(): secret.view.hex() for key, secret in parties.keys.items()}
     return {
-        "now": NOW,
+        "now": FIXED_NOW_MS,
         "genesis": genesis.hex(),
         "token": first.hex(),
         "next_token": parties.token(parties.request(AddDomainKey()), ada).hex(),
@@ -46,8 +46,8 @@ def made() -> dict[str, object]:
         "domain_keys": keys,
         "modules": {
             name: {
-                "signing": module(name).signing.secret().view.hex(),
-                "sealing": module(name).sealing.secret().view.hex(),
+                "signing": module(name).signing.get_secret().view.hex(),
+                "sealing": module(name).sealing.get_secret().view.hex(),
             }
             for name in (*_MODULES, "module-3")
         },
@@ -55,4 +55,4 @@ def made() -> dict[str, object]:
 
 
 if __name__ == "__main__":
-    FIXTURE.write_text(json.dumps(made(), indent=1) + "\n")
+    FIXTURE.write_text(json.dumps(build_fixture(), indent=1) + "\n")

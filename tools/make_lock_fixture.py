@@ -8,20 +8,20 @@ from pathlib import Path
 from typing import Final
 
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.wrapping import owner_key_digest, wrap_new_key
+from keystead.primitives.wrapping import validate_owner_key, wrap_new_key
 from tests.simulators.fixed_rsa_keys import private_key, public_key
 
 FIXTURE: Final = Path(__file__).parent / "lock_fixture.json"
 
 
-def made() -> dict[str, str]:
+def build_fixture() -> dict[str, str]:
     """Return an owner's private key, a lock for it with the lock key, and another private key."""
     public = public_key("alice")
     lock_key, lock = wrap_new_key(public, SystemRandomness())
     with lock_key:
         return {
             "private_key": private_key("alice").hex(),
-            "holder": owner_key_digest(public).hex(),
+            "holder": validate_owner_key(public).hex(),
             "lock": lock.hex(),
             "lock_key": lock_key.view.hex(),
             "other": private_key("bob").hex(),
@@ -29,4 +29,4 @@ def made() -> dict[str, str]:
 
 
 if __name__ == "__main__":
-    FIXTURE.write_text(json.dumps(made(), indent=1) + "\n")
+    FIXTURE.write_text(json.dumps(build_fixture(), indent=1) + "\n")

@@ -12,15 +12,15 @@ from tests.simulators.shredded_key import ShreddedKey
 FIXTURE: Final = Path(__file__).parent / "receipt_fixture.json"
 
 
-def made() -> dict[str, object]:
+def build_fixture() -> dict[str, object]:
     """Return a domain's documents, and the receipt for a key that was shredded there."""
-    story = ShreddedKey().rotate()
+    shredded = ShreddedKey().rotate()
     return {
-        "genesis": story.domain.genesis.hex(),
-        "tokens": [token.hex() for token in story.tokens],
-        "receipt": story.receipt().hex(),
+        "genesis": shredded.domain.genesis.hex(),
+        "tokens": [token.hex() for token in shredded.tokens],
+        "receipt": shredded.receipt().hex(),
     }
 
 
 if __name__ == "__main__":
-    FIXTURE.write_text(json.dumps(made(), indent=1) + "\n")
+    FIXTURE.write_text(json.dumps(build_fixture(), indent=1) + "\n")

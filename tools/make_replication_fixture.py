@@ -12,7 +12,7 @@ from tests.simulators.regions import FAR, NEAR, Regions
 FIXTURE: Final = Path(__file__).parent / "replication_fixture.json"
 
 
-def made() -> dict[str, object]:
+def build_fixture() -> dict[str, object]:
     """Return a message with a new replica's material, the sender's domain, and a member that can open it."""
     regions = Regions()
     key = regions.replicated(FAR)
@@ -26,11 +26,11 @@ def made() -> dict[str, object]:
             "region": FAR,
             "domain": far.state.domain.hex(),
             "member": reader.id.hex(),
-            "sealing_key": bytes(reader.sealing.secret().view).hex(),
+            "sealing_key": bytes(reader.sealing.get_secret().view).hex(),
             "material": bytes(material.view).hex(),
             "letter": replication_message.hex(),
         }
 
 
 if __name__ == "__main__":
-    FIXTURE.write_text(json.dumps(made(), indent=1) + "\n")
+    FIXTURE.write_text(json.dumps(build_fixture(), indent=1) + "\n")

@@ -11,13 +11,13 @@ from keystead.core.domain import holders
 from keystead.core.domain import installation as coordination
 from keystead.core.domain import state as domain_state
 from keystead.core.domain.installation import InstallationStage
-from keystead.core.domain.state import Fate
+from keystead.core.domain.state import HolderStatus
 from keystead.core.domain_key_rotation import rotation as stages
 from keystead.core.domain_key_rotation.rotation import RotationStage
 from keystead.core.key_stores import store
 from keystead.core.keys import shredding
 
-_BEGINNING: Final = """\
+_INTRODUCTION: Final = """\
 # Life cycles
 
 This page shows the states and transitions of the main objects. Any other transition is rejected. The diagrams are
@@ -58,56 +58,61 @@ Transitions: TypeAlias = Mapping[tuple[Any, Any], Any]
 """The next state by current state and event. Each life cycle has its own types."""
 
 
-def page() -> str:
+def render_page() -> str:
     """Return the page, with a diagram and a table of states for each life cycle."""
     abandoned = [(InstallationStage.ABANDONING, "releases complete", "ABANDONED")]
     parts = [
         _INSTALLATION,
-        _diagram(
+        _render_diagram(
             InstallationStage.ACCEPTED, coordination.TRANSITIONS, {InstallationStage.INSTALLED, "ABANDONED"}, abandoned
         ),
-        _table(InstallationStage, coordination),
+        _render_table(InstallationStage, coordination),
         _ROTATION,
-        _diagram(RotationStage.PLANNED, stages.TRANSITIONS, stages.ENDED),
-        _table(RotationStage, stages),
+        _render_diagram(RotationStage.PLANNED, stages.TRANSITIONS, stages.FINAL_STAGES),
+        _render_table(RotationStage, stages),
         _SHREDDING,
-        _diagram("NONE", shredding.TRANSITIONS, {"SHRED_COMPLETE"}),
+        _render_diagram("NONE", shredding.TRANSITIONS, {"SHRED_COMPLETE"}),
         _HOLDERS,
-        _diagram(Fate.HOLDS, holders.TRANSITIONS, {Fate.DESTROYED}),
-        _table(Fate, domain_state),
+        _render_diagram(HolderStatus.HOLDS, holders.TRANSITIONS, {HolderStatus.DESTROYED}),
+        _render_table(HolderStatus, domain_state),
         _KEY_STORES,
-        _diagram("DISCONNECTED", store.TRANSITIONS, ()),
+        _render_diagram("DISCONNECTED", store.TRANSITIONS, ()),
     ]
-    return "\n".join([_BEGINNING, *parts]).rstrip() + "\n"
+    return "\n".join([_INTRODUCTION, *parts]).rstrip() + "\n"
 
 
-def _diagram(
+def _render_diagram(
     first: State,
     transitions: Transitions,
     ended: Collection[State],
     more: Iterable[tuple[State, str, State]] = (),
 ) -> str:
-    table = [(before, _words(event), after) for (before, event), after in transitions.items()]
-    arrows = [f"    {_name(before)} --> {_name(after)}: {words}" for before, words, after in [*table, *more]]
-    ends = [f"    {name} --> [*]" for name in sorted(map(_name, ended))]
-    return "\n".join(["```mermaid", "stateDiagram-v2", f"    [*] --> {_name(first)}", *arrows, *ends, "```", ""])
+    table = [(before, _describe_event(event), after) for (before, event), after in transitions.items()]
+    arrows = [
+        f"    {_get_state_name(before)} --> {_get_state_name(after)}: {words}"
+        for before, words, after in [*table, *more]
+    ]
+    ends = [f"    {name} --> [*]" for name in sorted(map(_get_state_name, ended))]
+    return "\n".join(
+        ["```mermaid", "stateDiagram-v2", f"    [*] --> {_get_state_name(first)}", *arrows, *ends, "```", ""]
+    )
 
 
-def _name(state: State) -> str:
+def _get_state_name(state: State) -> str:
     return state if isinstance(state, str) else state.name
 
 
-def _words(event: Enum) -> str:
+def _describe_event(event: Enum) -> str:
     return event.value if isinstance(event.value, str) else event.name.lower().replace("_", " ")
 
 
-def _table(states: type[Enum], module: ModuleType) -> str:
-    meanings = _docstrings(states, module)
+def _render_table(states: type[Enum], module: ModuleType) -> str:
+    meanings = _read_docstrings(states, module)
     lines = [f"| `{state.name}` | {meanings[state.name]} |" for state in states]
     return "\n".join(["| State | Meaning |", "|---|---|", *lines, ""])
 
 
-def _docstrings(states: type[Enum], module: ModuleType) -> dict[str, str]:
+def _read_docstrings(states: type[Enum], module: ModuleType) -> dict[str, str]:
     """Return the docstring of each state, on one line."""
     classes = (node for node in ast.parse(inspect.getsource(module)).body if isinstance(node, ast.ClassDef))
     found = next(node for node in classes if node.name == states.__name__)

@@ -16,15 +16,15 @@ ENGINES: Final = ("sqlite", "postgresql")
 MIGRATIONS: Final = Path(__file__).parents[1] / "src" / "keystead" / "persistence" / "migrations"
 
 
-def rendered(dialect: str) -> dict[str, str]:
+def render_upgrades(dialect: str) -> dict[str, str]:
     """Return the SQL of each revision by its id, oldest first."""
-    revisions = reversed(list(ScriptDirectory.from_config(_configuration(dialect)).walk_revisions()))
+    revisions = reversed(list(ScriptDirectory.from_config(_make_configuration(dialect)).walk_revisions()))
     return {each.revision: _render(dialect, each.down_revision or "base", each.revision) for each in revisions}
 
 
-def rendered_downgrades(dialect: str) -> dict[str, str]:
+def render_downgrades(dialect: str) -> dict[str, str]:
     """Return the SQL that undoes each revision, by its id; revisions of the first release have none."""
-    revisions = reversed(list(ScriptDirectory.from_config(_configuration(dialect)).walk_revisions()))
+    revisions = reversed(list(ScriptDirectory.from_config(_make_configuration(dialect)).walk_revisions()))
     return {
         each.revision: _render(dialect, each.revision, str(each.down_revision), command.downgrade)
         for each in revisions
@@ -33,27 +33,27 @@ def rendered_downgrades(dialect: str) -> dict[str, str]:
 
 
 def _render(dialect: str, before: object, revision: str, change: Callable[..., None] = command.upgrade) -> str:
-    configuration = _configuration(dialect)
+    configuration = _make_configuration(dialect)
     configuration.output_buffer = StringIO()
     change(configuration, f"{before}:{revision}", sql=True)
     return configuration.output_buffer.getvalue()
 
 
-def _configuration(dialect: str) -> Config:
+def _make_configuration(dialect: str) -> Config:
     configuration = Config()
     configuration.set_main_option("script_location", str(MIGRATIONS))
     configuration.set_main_option("dialect", dialect)
     return configuration
 
 
-FOLDERS: Final = {engine: rendered(engine) for engine in ENGINES} | {
-    f"{engine}_downgrades": rendered_downgrades(engine) for engine in ENGINES
+SCRIPTS_BY_DIRECTORY: Final = {engine: render_upgrades(engine) for engine in ENGINES} | {
+    f"{engine}_downgrades": render_downgrades(engine) for engine in ENGINES
 }
 """The SQL scripts by directory and revision."""
 
 
 if __name__ == "__main__":
-    for folder, scripts in FOLDERS.items():
+    for folder, scripts in SCRIPTS_BY_DIRECTORY.items():
         (MIGRATIONS / folder).mkdir(exist_ok=True)
         for name, sql in scripts.items():
             (MIGRATIONS / folder / f"{name}.sql").write_text(sql)

@@ -9,29 +9,29 @@ from typing import Any, Final
 
 from keystead.core.identities import request_quotas as identity_quotas
 from keystead.core.identities.operations.paging import MAX_PAGE_BYTES
-from keystead.core.keys.states import STATES
-from keystead.core.operations.access.aliases import MAX_ALIASES
-from keystead.core.operations.access.grants import MAX_GRANTS_SIZE
+from keystead.core.keys.states import KEY_STATES
+from keystead.core.operations.access.aliases import MAX_ALIASES_PER_KEY
+from keystead.core.operations.access.grants import MAX_GRANTS_BYTES
 from keystead.core.operations.access.tags import MAX_TAGS
-from keystead.core.operations.lifecycle.rotation import MAX_ON_DEMAND
+from keystead.core.operations.lifecycle.rotation import MAX_ON_DEMAND_ROTATIONS
 from keystead.core.operations.operation import Operation
-from keystead.core.operations.quotas import KEY_STORE, MOST_KEYS
+from keystead.core.operations.quotas import KEY_STORE_QUOTA, MAX_KEYS_PER_ACCOUNT
 from keystead.core.operations.required_permissions import RequiredPermission
-from keystead.core.operations.table import OPERATIONS, QUOTAS
-from keystead.core.policy.document import MAX_SIZE
+from keystead.core.operations.table import OPERATIONS, REQUEST_QUOTAS
+from keystead.core.policy.document import MAX_POLICY_BYTES
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.shapes import Tag
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
-from keystead.primitives.sealing import NONCE, OVERHEAD
-from keystead.transport.module_pool import DEADLINE
+from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES
+from keystead.transport.modules.module_pool import ITEM_TIMEOUT_SECONDS
 
 REFERENCE: Final = Path(__file__).parents[1] / "docs" / "reference"
 ACCOUNT: Final = AccountId("111122223333")
 REGION: Final = Region("eu-central-1")
 KEY: Final = KeyId("1234abcd-12ab-34cd-56ef-1234567890ab")
-MEMBERS: Final[dict[str, Any]] = {
+SAMPLE_MEMBERS: Final[dict[str, Any]] = {
     "actions": ["kms:DescribeKey"],
     "alias_name": "alias/app",
     "encapsulation_algorithm": "ML_KEM",
@@ -47,7 +47,7 @@ MEMBERS: Final[dict[str, Any]] = {
     "signing_algorithm": "ECDSA_SHA_256",
     "custom_key_store_id": "cks-1234567890abcdef0",
     "custom_key_store_name": "payments",
-    "ciphertext_blob": CiphertextBlob(KEY, 1, bytes(NONCE), bytes(OVERHEAD + 1)).encode(),
+    "ciphertext_blob": CiphertextBlob(KEY, 1, bytes(NONCE_BYTES), bytes(OVERHEAD_BYTES + 1)).encode(),
     "description": "",
     "items": [],
     "key_id": KEY,
@@ -70,7 +70,7 @@ MEMBERS: Final[dict[str, Any]] = {
     "wrapping_key_spec": "RSA_4096",
 }
 """Valid members of requests, by name."""
-_KINDS: Final[tuple[dict[str, str], ...]] = (
+_QUOTA_VARIANTS: Final[tuple[dict[str, str], ...]] = (
     {
         "encryption_algorithm": "SYMMETRIC_DEFAULT",
         "signing_algorithm": "ECDSA_SHA_256",
@@ -88,12 +88,12 @@ _KINDS: Final[tuple[dict[str, str], ...]] = (
 """Members of requests that count against different quotas."""
 
 RESOURCES: Final = (
-    ("Keys per account", f"{MOST_KEYS:,}"),
-    ("Aliases per key", f"{MAX_ALIASES:,}"),
+    ("Keys per account", f"{MAX_KEYS_PER_ACCOUNT:,}"),
+    ("Aliases per key", f"{MAX_ALIASES_PER_KEY:,}"),
     ("Tags per key", f"{MAX_TAGS:,}"),
-    ("On-demand rotations per key, in total", f"{MAX_ON_DEMAND:,}"),
-    ("Key policy", f"{MAX_SIZE:,} bytes, about 4,000 values and wildcards"),
-    ("Grants per key", f"{MAX_GRANTS_SIZE:,} bytes, about 2,000 grants"),
+    ("On-demand rotations per key, in total", f"{MAX_ON_DEMAND_ROTATIONS:,}"),
+    ("Key policy", f"{MAX_POLICY_BYTES:,} bytes, about 4,000 values and wildcards"),
+    ("Grants per key", f"{MAX_GRANTS_BYTES:,} bytes, about 2,000 grants"),
 )
 OPERATIONS_INTRODUCTION: Final = """# Operations
 
@@ -159,10 +159,10 @@ configuration of the authentication service.
 
 """
 IDENTITY_QUOTAS: Final = {
-    identity_quotas.STS_REQUESTS: "STS requests, per account",
-    identity_quotas.IAM_READS: "read-only IAM requests, per account",
-    identity_quotas.IAM_CHANGES: "other IAM requests, per account",
-    identity_quotas.RECORDED_REFUSALS: "denied requests and failed changes, per user or role. Additional ones fail "
+    identity_quotas.STS_REQUESTS_QUOTA: "STS requests, per account",
+    identity_quotas.IAM_READS_QUOTA: "read-only IAM requests, per account",
+    identity_quotas.IAM_CHANGES_QUOTA: "other IAM requests, per account",
+    identity_quotas.AUDITED_DENIALS_QUOTA: "denied requests and failed changes, per user or role. Additional ones fail "
     "with `Throttling` instead, and are not in the audit trail",
 }
 RESOURCES_INTRODUCTION: Final = """# Resource quotas
@@ -190,49 +190,52 @@ else. UpdateAlias checks the state of the alias's new target key. ReEncrypt chec
 """
 
 
-def pages() -> dict[str, str]:
+def render_pages() -> dict[str, str]:
     """Return the text of each page by file name."""
     return {
-        "key-states.md": STATES_INTRODUCTION + _states(),
-        "operations.md": OPERATIONS_INTRODUCTION.format(deadline=DEADLINE) + _operations(),
-        "request-quotas.md": QUOTAS_INTRODUCTION + _quotas() + IDENTITY_QUOTAS_INTRODUCTION + _render_identity_quotas(),
-        "resource-quotas.md": RESOURCES_INTRODUCTION + _table(("Resource", "Quota"), RESOURCES),
+        "key-states.md": STATES_INTRODUCTION + _render_states(),
+        "operations.md": OPERATIONS_INTRODUCTION.format(deadline=ITEM_TIMEOUT_SECONDS) + _render_operations(),
+        "request-quotas.md": QUOTAS_INTRODUCTION
+        + _render_quotas()
+        + IDENTITY_QUOTAS_INTRODUCTION
+        + _render_identity_quotas(),
+        "resource-quotas.md": RESOURCES_INTRODUCTION + _render_table(("Resource", "Quota"), RESOURCES),
     }
 
 
-def _operations() -> str:
+def _render_operations() -> str:
     columns = ("Operation", "Permissions", "Key identified by", "Across accounts", "Effect", "Body limit")
     rows = (
         (
             row.name,
-            "; ".join(dict.fromkeys(_permissions(row))),
-            _naming(row),
+            "; ".join(dict.fromkeys(_list_permissions(row))),
+            _describe_key_references(row),
             "yes" if row.cross_account else "no",
             row.effect,
             f"{row.body_limit:,} bytes",
         )
         for row in OPERATIONS.values()
     )
-    return _table(columns, rows)
+    return _render_table(columns, rows)
 
 
-def _states() -> str:
+def _render_states() -> str:
     rows = (
-        (row.name, *(row.states.get(state, ".") for state in STATES))
+        (row.name, *(row.states.get(state, ".") for state in KEY_STATES))
         for row in OPERATIONS.values()
         if row.states is not None
     )
-    return _table(("Operation", *STATES), rows)
+    return _render_table(("Operation", *KEY_STATES), rows)
 
 
-def _quotas() -> str:
-    counting: dict[str, list[str]] = {name: [] for name in QUOTAS}
+def _render_quotas() -> str:
+    counting: dict[str, list[str]] = {name: [] for name in REQUEST_QUOTAS}
     for row in OPERATIONS.values():
-        for quota in sorted({row.counts_against(_sample(row, **members)) for members in _KINDS}):
+        for quota in sorted({row.get_quota_name(_make_sample_request(row, **members)) for members in _QUOTA_VARIANTS}):
             counting[quota].append(row.name)
-    counting[KEY_STORE] = ["each use of a key in one custom key store, and GenerateRandom from it"]
-    built = ((name, rate) for name, rate in QUOTAS.items() if counting[name])
-    return _table(
+    counting[KEY_STORE_QUOTA] = ["each use of a key in one custom key store, and GenerateRandom from it"]
+    built = ((name, rate) for name, rate in REQUEST_QUOTAS.items() if counting[name])
+    return _render_table(
         ("Quota", "Requests per second", "Operations"),
         ((f"`{name}`", f"{rate:,g}", ", ".join(counting[name])) for name, rate in built),
     )
@@ -243,17 +246,17 @@ def _render_identity_quotas() -> str:
         (f"`{name}`", f"{rate:,g}", f"{rate * identity_quotas.BURST_SECONDS[name]:,g}", IDENTITY_QUOTAS[name])
         for name, rate in identity_quotas.DEFAULT_RATES.items()
     )
-    return _table(("Quota", "Requests per second", "Burst", "Counts"), rows)
+    return _render_table(("Quota", "Requests per second", "Burst", "Counts"), rows)
 
 
-def _permissions(row: Operation) -> Iterator[str]:
-    yield from map(_permission, row.permissions(_sample(row)))
+def _list_permissions(row: Operation) -> Iterator[str]:
+    yield from map(_format_permission, row.permissions(_make_sample_request(row)))
     if row.other_region is not None:
-        for permission in row.other_region.operation.permissions(_sample(row)):
-            yield f"{_permission(permission)}, in the other region"
+        for permission in row.other_region.operation.permissions(_make_sample_request(row)):
+            yield f"{_format_permission(permission)}, in the other region"
 
 
-def _permission(authorization: RequiredPermission) -> str:
+def _format_permission(authorization: RequiredPermission) -> str:
     if authorization.alias is not None:
         return f"`{authorization.action}` on the alias"
     if authorization.key is None:
@@ -261,10 +264,10 @@ def _permission(authorization: RequiredPermission) -> str:
     return f"`{authorization.action}` on the {('first', 'second')[authorization.key]} key"
 
 
-def _naming(row: Operation) -> str:
+def _describe_key_references(row: Operation) -> str:
     fields = row.request.__struct_fields__
     named = [
-        _forms(row, member)
+        _describe_accepted_ids(row, member)
         for member in ("source_key_id", "old_key_id", "key_id", "new_key_id", "destination_key_id")
         if member in fields
     ]
@@ -273,29 +276,29 @@ def _naming(row: Operation) -> str:
     if "ciphertext_blob" in fields:
         named.insert(0, "ciphertext")
     if "target_key_id" in fields:
-        named.append(_forms(row, "target_key_id"))
+        named.append(_describe_accepted_ids(row, "target_key_id"))
     return "; ".join(named) or "-"
 
 
-def _forms(row: Operation, member: str) -> str:
+def _describe_accepted_ids(row: Operation, member: str) -> str:
     try:
-        row.lookup(_sample(row, **{member: "alias/app"}), ACCOUNT, REGION)
+        row.lookup(_make_sample_request(row, **{member: "alias/app"}), ACCOUNT, REGION)
     except ServiceError:
         return "id, ARN"
     return "id, ARN, alias"
 
 
-def _sample(row: Operation, **members: str) -> Shape:
+def _make_sample_request(row: Operation, **members: str) -> Shape:
     names = row.request.__struct_fields__
-    return row.request(**{name: value for name, value in (MEMBERS | members).items() if name in names})
+    return row.request(**{name: value for name, value in (SAMPLE_MEMBERS | members).items() if name in names})
 
 
-def _table(columns: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
+def _render_table(columns: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
     header = tuple(columns)
     lines = [header, ("---",) * len(header), *rows]
     return "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
 
 
 if __name__ == "__main__":
-    for name, text in pages().items():
+    for name, text in render_pages().items():
         (REFERENCE / name).write_text(text)

@@ -15,22 +15,22 @@ from typing import Final
 from typer.core import TyperGroup
 from typer.testing import CliRunner
 
-from keystead.cli.app import command_line
-from keystead.core.metrics import BOUNDS, METRICS
+from keystead.cli.app import build_cli
+from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, METRICS
 from keystead.core.objects.operations import OPERATIONS as OBJECT_OPERATIONS
 from keystead.core.objects.operations import ObjectOperation
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
-from keystead.core.protocols.aws_json.rendering import COMMON_ERRORS
+from keystead.core.protocols.aws_json.rendering import COMMON_ERROR_STATUSES
 from keystead.core.protocols.aws_json.shapes import ERRORS
-from keystead.errors import REFUSALS, Refusal
-from keystead.host import role_configuration
-from keystead.host.terminal import MEANINGS, Exit
+from keystead.errors import REFUSALS_BY_NUMBER, Refusal
+from keystead.host.config import schema
+from keystead.host.terminal import EXIT_STATUS_DESCRIPTIONS, ExitStatus
 from keystead.transport.http.parsing import REJECTION_RESPONSES as HTTP_REFUSALS
-from tools.render_life_cycles import page as life_cycles_page
+from tools.render_life_cycles import render_page as life_cycles_page
 
 REFERENCE: Final = Path(__file__).resolve().parents[1] / "docs" / "reference"
-COMMAND: Final = command_line()  # a new one, because a command keeps the help option of its first use
+COMMAND: Final = build_cli()  # a new one, because a command keeps the help option of its first use
 _WIDTH: Final = "100"
 _COMMAND_LINE: Final = """\
 # Command line
@@ -123,7 +123,7 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 | Copying an object onto itself | changes its metadata and keeps its modification time, if it is the version `null` and versioning is not enabled |
 | Slow clients | while 512 uploads and downloads are running, a client below 256 KiB per second may be disconnected to admit a new one |
 """  # noqa: E501 - rows of tables
-_FILES: Final = """
+_RELOADED_FILES: Final = """
 ## Files that are read again
 
 Changes to these files take effect without a restart, within the given time. If a file is invalid or unreadable, the
@@ -183,45 +183,51 @@ ones to watch. Metrics contain only numbers and names chosen by Keystead or its 
 
 A metric has no sample until its first event. Counters restart at zero when the process restarts.
 """
-_SIGN: Final = "\nGenerated from the program by `tools/render_reference.py`.\n"
+_GENERATED_NOTICE: Final = "\nGenerated from the program by `tools/render_reference.py`.\n"
 
 
-def command_line_page() -> str:
+def render_command_line_page() -> str:
     """Return the output of ``--help`` for every command."""
     sections = (
-        f"\n## {' '.join(('keystead', *command))}\n\n```text\n{_help(*command)}\n```\n"
-        for command in _commands(COMMAND)
+        f"\n## {' '.join(('keystead', *command))}\n\n```text\n{_render_help(*command)}\n```\n"
+        for command in _list_commands(COMMAND)
     )
-    statuses = ((str(status.value), MEANINGS[status]) for status in Exit)
-    return _COMMAND_LINE + _table(("Exit status", "Meaning"), statuses) + _SIGN + "".join(sections)
+    statuses = ((str(status.value), EXIT_STATUS_DESCRIPTIONS[status]) for status in ExitStatus)
+    return _COMMAND_LINE + _render_table(("Exit status", "Meaning"), statuses) + _GENERATED_NOTICE + "".join(sections)
 
 
-def configuration_page() -> str:
+def render_configuration_page() -> str:
     """Return every field of every service's configuration."""
-    tree = ast.parse(inspect.getsource(role_configuration))
+    tree = ast.parse(inspect.getsource(schema))
     classes = {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
-    sections = (_configuration(node, classes) for name, node in classes.items() if not name.startswith("_"))
-    return _CONFIGURATION + _SIGN + _FILES + "".join(sections)
+    sections = (
+        _render_configuration_section(node, classes) for name, node in classes.items() if not name.startswith("_")
+    )
+    return _CONFIGURATION + _GENERATED_NOTICE + _RELOADED_FILES + "".join(sections)
 
 
-def errors_page() -> str:
+def render_errors_page() -> str:
     """Return the errors that clients and peers get."""
-    modelled = {name for row in OPERATIONS for name in MODEL[row].errors} - COMMON_ERRORS.keys()
-    statuses = {**COMMON_ERRORS, **{name: ERRORS[name].status for name in modelled}}
+    modelled = {name for row in OPERATIONS for name in MODEL[row].errors} - COMMON_ERROR_STATUSES.keys()
+    statuses = {**COMMON_ERROR_STATUSES, **{name: ERRORS[name].status for name in modelled}}
     return (
         _CLIENTS
-        + _table(("Error", "HTTP status"), ((f"`{name}`", str(status)) for name, status in sorted(statuses.items())))
+        + _render_table(
+            ("Error", "HTTP status"), ((f"`{name}`", str(status)) for name, status in sorted(statuses.items()))
+        )
         + _HTTP
-        + _table(("Error", "HTTP status", "Message"), map(_http_refusal, HTTP_REFUSALS.values()))
+        + _render_table(("Error", "HTTP status", "Message"), map(_format_http_rejection, HTTP_REFUSALS.values()))
         + _PEERS
-        + _table(("Number", "Refusal", "Meaning"), (_refusal(number) for number in sorted(REFUSALS)))
-        + _SIGN
+        + _render_table(
+            ("Number", "Refusal", "Meaning"), (_format_refusal(number) for number in sorted(REFUSALS_BY_NUMBER))
+        )
+        + _GENERATED_NOTICE
     )
 
 
-def metrics_page() -> str:
+def render_metrics_page() -> str:
     """Return every metric of every process."""
-    bounds = ", ".join(f"{bound:g}" for bound in BOUNDS)
+    bounds = ", ".join(f"{bound:g}" for bound in BUCKET_BOUNDS_SECONDS)
     sections = []
     for process in dict.fromkeys(metric.process for metric in METRICS.values()):
         rows = (
@@ -230,43 +236,43 @@ def metrics_page() -> str:
             if metric.process == process
         )
         title = f"{process[0].upper()}{process[1:]}"
-        sections.append(f"\n## {title}\n\n" + _table(("Metric", "Type", "Labels", "Meaning"), rows))
-    return f"{_METRICS}\nHistogram buckets end at {bounds} seconds.\n{_SIGN}" + "".join(sections)
+        sections.append(f"\n## {title}\n\n" + _render_table(("Metric", "Type", "Labels", "Meaning"), rows))
+    return f"{_METRICS}\nHistogram buckets end at {bounds} seconds.\n{_GENERATED_NOTICE}" + "".join(sections)
 
 
-def object_storage_page() -> str:
+def render_object_storage_page() -> str:
     """Return the page on the storage service."""
     rows = [
-        f"| {operation.name} | {_permissions(operation)} | {operation.key_use.value} |\n"
+        f"| {operation.name} | {_format_permissions(operation)} | {operation.key_use.value} |\n"
         for operation in sorted(OBJECT_OPERATIONS.values(), key=lambda operation: operation.name)
     ]
     return _OBJECT_STORAGE + "".join(rows) + _AFTER_OPERATIONS
 
 
-def _permissions(operation: ObjectOperation) -> str:
+def _format_permissions(operation: ObjectOperation) -> str:
     names = dict.fromkeys(name for name in (operation.permission, operation.version_permission) if name)
     return ", ".join(f"`{name}`" for name in names)
 
 
 PAGES: Final[Mapping[Path, Callable[[], str]]] = {
-    REFERENCE / "command-line.md": command_line_page,
-    REFERENCE / "configuration.md": configuration_page,
-    REFERENCE / "errors.md": errors_page,
+    REFERENCE / "command-line.md": render_command_line_page,
+    REFERENCE / "configuration.md": render_configuration_page,
+    REFERENCE / "errors.md": render_errors_page,
     REFERENCE / "life-cycles.md": life_cycles_page,
-    REFERENCE / "metrics.md": metrics_page,
-    REFERENCE / "object-storage.md": object_storage_page,
+    REFERENCE / "metrics.md": render_metrics_page,
+    REFERENCE / "object-storage.md": render_object_storage_page,
 }
 """Each page's file, and the function that renders it."""
 
 
-def _commands(command: object, *path: str) -> Iterator[tuple[str, ...]]:
+def _list_commands(command: object, *path: str) -> Iterator[tuple[str, ...]]:
     yield path
     if isinstance(command, TyperGroup):
         for name, inner in command.commands.items():
-            yield from _commands(inner, *path, name)
+            yield from _list_commands(inner, *path, name)
 
 
-def _help(*command: str) -> str:
+def _render_help(*command: str) -> str:
     plain = {"TERMINAL_WIDTH": _WIDTH, "COLUMNS": _WIDTH, "LC_ALL": "C.UTF-8"}
     with CliRunner().isolation(env=plain) as (printed, *_):
         with suppress(SystemExit):
@@ -275,9 +281,9 @@ def _help(*command: str) -> str:
     return "\n".join(line.rstrip() for line in lines).strip("\n")
 
 
-def _default(value: ast.expr) -> str:
+def _format_default(value: ast.expr) -> str:
     """Return the default value as written; for a constant, its value."""
-    return repr(getattr(role_configuration, value.id)) if isinstance(value, ast.Name) else ast.unparse(value)
+    return repr(getattr(schema, value.id)) if isinstance(value, ast.Name) else ast.unparse(value)
 
 
 def _format_type(annotation: ast.expr) -> str:
@@ -287,46 +293,46 @@ def _format_type(annotation: ast.expr) -> str:
     return ast.unparse(annotation)
 
 
-def _configuration(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) -> str:
+def _render_configuration_section(struct: ast.ClassDef, classes: Mapping[str, ast.ClassDef]) -> str:
     """Return the section for a class. Fields of a private base class come last, because it has no section."""
     title = (ast.get_docstring(struct) or "").rstrip(".")
     private = [ast.unparse(base) for base in struct.bases if ast.unparse(base).startswith("_")]
     body = [*struct.body, *chain.from_iterable(classes[name].body for name in private)]
     rows = []
-    for place, node in enumerate(body):
+    for index, node in enumerate(body):
         if isinstance(node, ast.AnnAssign):
-            default = "required" if node.value is None else f"`{_default(node.value)}`"
+            default = "required" if node.value is None else f"`{_format_default(node.value)}`"
             rows.append(
                 (
                     f"`{ast.unparse(node.target)}`",
                     f"`{_format_type(node.annotation)}`",
                     default,
-                    _documented(body[place + 1 : place + 2]),
+                    _read_field_docstring(body[index + 1 : index + 2]),
                 )
             )
     cells = ((name, kind.replace("|", "\\|"), default, meaning) for name, kind, default, meaning in rows)
-    return f"\n## {title}\n\n" + _table(("Field", "Type", "Default", "Meaning"), cells)
+    return f"\n## {title}\n\n" + _render_table(("Field", "Type", "Default", "Meaning"), cells)
 
 
-def _documented(following: Sequence[ast.stmt]) -> str:
+def _read_field_docstring(following: Sequence[ast.stmt]) -> str:
     for node in following:
         if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
             return str(node.value.value).replace("``", "`")
     return ""
 
 
-def _http_refusal(answer: bytes) -> tuple[str, str, str]:
-    head, _, body = answer.partition(b"\r\n\r\n")
+def _format_http_rejection(response: bytes) -> tuple[str, str, str]:
+    head, _, body = response.partition(b"\r\n\r\n")
     error = json.loads(body)
     return f"`{error['__type']}`", head.split()[1].decode(), error["message"]
 
 
-def _refusal(number: int) -> tuple[str, str, str]:
-    kind: type[Refusal] = REFUSALS[number]
+def _format_refusal(number: int) -> tuple[str, str, str]:
+    kind: type[Refusal] = REFUSALS_BY_NUMBER[number]
     return str(number), f"`{kind.__name__}`", (inspect.getdoc(kind) or "").splitlines()[0]
 
 
-def _table(titles: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+def _render_table(titles: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     lines = [titles, ["---"] * len(titles), *rows]
     return "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
 

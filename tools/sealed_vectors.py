@@ -6,23 +6,23 @@ from typing import Any
 Vector = dict[str, Any]
 
 
-def seeded(name: str, size: int) -> bytes:
+def derive_bytes(name: str, size: int) -> bytes:
     """Return bytes derived from the name."""
     return hashlib.shake_256(b"keystead vectors " + name.encode()).digest(size)
 
 
-def flipped(value: bytes, position: int) -> bytes:
+def flip_bit(value: bytes, position: int) -> bytes:
     """Return the value with one bit changed."""
     position %= len(value)
     return value[:position] + bytes((value[position] ^ 1,)) + value[position + 1 :]
 
 
-def replaced(value: bytes, position: int, other: bytes) -> bytes:
+def overwrite_bytes(value: bytes, position: int, other: bytes) -> bytes:
     """Return the value with other bytes from a position on."""
     return value[:position] + other + value[position + len(other) :]
 
 
-def sealed_vectors(good: Vector, field: str, shortest: int, parts: dict[str, int]) -> list[Vector]:
+def make_damage_vectors(good: Vector, field: str, shortest: int, parts: dict[str, int]) -> list[Vector]:
     """Return the valid vector and one for each kind of damage that any encrypted format has.
 
     ``field`` names the encrypted bytes in hexadecimal, ``shortest`` is the smallest size that is decoded, and ``parts``
@@ -39,13 +39,13 @@ def sealed_vectors(good: Vector, field: str, shortest: int, parts: dict[str, int
         wrong("truncated below the shortest", "FormatError", sealed[: shortest - 1]),
         wrong("truncated by one byte", "SealError", sealed[:-1]),
         wrong("trailing byte", "SealError", sealed + b"\x00"),
-        wrong("version 0", "FormatError", replaced(sealed, 0, b"\x00")),
-        wrong("next version", "FormatError", replaced(sealed, 0, b"\x02")),
-        *(wrong(f"flipped bit in the {part}", "SealError", flipped(sealed, at)) for part, at in parts.items()),
+        wrong("version 0", "FormatError", overwrite_bytes(sealed, 0, b"\x00")),
+        wrong("next version", "FormatError", overwrite_bytes(sealed, 0, b"\x02")),
+        *(wrong(f"flipped bit in the {part}", "SealError", flip_bit(sealed, at)) for part, at in parts.items()),
     ]
 
 
-def edits(good: bytes, wrong: bytes) -> list[list[int | str]]:
+def compute_edits(good: bytes, wrong: bytes) -> list[list[int | str]]:
     """Return the edits that turn the valid bytes into the invalid ones: position, length removed, bytes inserted."""
     shorter = min(len(good), len(wrong))
     start = next((at for at in range(shorter) if good[at] != wrong[at]), shorter)

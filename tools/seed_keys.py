@@ -16,21 +16,21 @@ from typing import Final
 from keystead.persistence import postgresql
 from keystead.persistence.engine import is_url
 
-_COPIED: Final = {
+_COPIED_COLUMNS: Final = {
     "keys": "account, region, head, head_hash, head_domain_key, unsettled",
     "key_tokens": "version, domain_key, token",
     "key_attachments": "kind, content",
 }
 """The tables that have rows for each key, and their columns except for its id."""
-_PLACE: Final = f"{0x08000000} + series.number * {0xF0000000} / {{copies}}"
+_ID_PREFIX_EXPRESSION: Final = f"{0x08000000} + series.number * {0xF0000000} / {{copies}}"
 """The first 32 bits of a copy's id: copies come after the real keys, whose ids begin with the time.
 
 So pages of real keys can be listed. Modules reject a page with copies, because their records are not in order.
 """
-_REST: Final = "-0000-8000-8000-000000000000"
-_IDS: Final = {
-    "sqlite": f"printf('%08x{_REST}', {_PLACE})",
-    "postgresql": f"lpad(to_hex({_PLACE}), 8, '0') || '{_REST}'",
+_ID_SUFFIX: Final = "-0000-8000-8000-000000000000"
+_ID_EXPRESSIONS: Final = {
+    "sqlite": f"printf('%08x{_ID_SUFFIX}', {_ID_PREFIX_EXPRESSION})",
+    "postgresql": f"lpad(to_hex({_ID_PREFIX_EXPRESSION}), 8, '0') || '{_ID_SUFFIX}'",
 }
 _SERIES: Final = {
     "sqlite": """(
@@ -39,10 +39,10 @@ _SERIES: Final = {
 )""",
     "postgresql": "(SELECT number FROM generate_series(CAST(0 AS BIGINT), {copies} - 1) AS numbers (number))",
 }
-_NUMBER: Final = """
+_NUMBER_ORIGINALS_SQL: Final = """
 CREATE TEMPORARY TABLE originals AS SELECT key_id, row_number() OVER (ORDER BY key_id) - 1 AS number FROM keys;
 """
-_COPY: Final = """
+_COPY_ROWS_SQL: Final = """
 CREATE TEMPORARY TABLE kept AS
 SELECT originals.number, {table}.key_id, {columns} FROM originals JOIN {table} ON {table}.key_id = originals.key_id;
 CREATE INDEX kept_by_number ON kept (number);
@@ -53,12 +53,12 @@ SELECT {id}, {columns} FROM {series} AS series CROSS JOIN kept WHERE kept.number
 DROP TABLE kept;
 """
 """Adds rows in the order of their ids, as they are when a service creates them."""
-_COUNT: Final = """
+_RECOUNT_KEYS_SQL: Final = """
 DROP TABLE originals;
 DELETE FROM living_keys;
 INSERT INTO living_keys (account, region, amount) SELECT account, region, count(*) FROM keys GROUP BY account, region;
 """
-_BEGIN: Final = {
+_BEGIN_SQL: Final = {
     "sqlite": "PRAGMA journal_mode = DELETE; PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; BEGIN;",
     "postgresql": f"""
 SET session_replication_role = replica;
@@ -66,7 +66,7 @@ SET maintenance_work_mem = '1GB';
 SET enable_hashjoin = off;
 SET enable_mergejoin = off;
 UPDATE pg_index SET indisready = FALSE, indisvalid = FALSE
-WHERE indrelid IN ({", ".join(f"CAST('{table}' AS regclass)" for table in _COPIED)});
+WHERE indrelid IN ({", ".join(f"CAST('{table}' AS regclass)" for table in _COPIED_COLUMNS)});
 """,  # noqa: S608 - names of ours
 }
 """Neither waits for the disk nor checks references. A failure may damage a SQLite file.
@@ -74,8 +74,8 @@ WHERE indrelid IN ({", ".join(f"CAST('{table}' AS regclass)" for table in _COPIE
 PostgreSQL does not update the indexes, which would take ten times as long as building them again afterwards. Nested
 loops keep the order of the ids.
 """
-_INDEX: Final = {"sqlite": "", "postgresql": "\n".join(f"REINDEX TABLE {table};" for table in _COPIED)}
-_KEYS: Final = "SELECT count(*) FROM keys"
+_REINDEX_SQL: Final = {"sqlite": "", "postgresql": "\n".join(f"REINDEX TABLE {table};" for table in _COPIED_COLUMNS)}
+_COUNT_KEYS_SQL: Final = "SELECT count(*) FROM keys"
 
 
 def seed(repository: str, keys: int) -> None:
@@ -84,33 +84,35 @@ def seed(repository: str, keys: int) -> None:
         asyncio.run(_seed_postgresql(repository, keys))
         return
     with closing(sqlite3.connect(repository, isolation_level=None)) as connection:
-        ((originals,),) = connection.execute(_KEYS)
-        connection.executescript(f"{_script('sqlite', originals, keys - originals)} COMMIT; PRAGMA journal_mode = WAL;")
+        ((originals,),) = connection.execute(_COUNT_KEYS_SQL)
+        connection.executescript(
+            f"{_build_script('sqlite', originals, keys - originals)} COMMIT; PRAGMA journal_mode = WAL;"
+        )
 
 
 async def _seed_postgresql(url: str, keys: int) -> None:
-    connection = await postgresql.connected(url)
+    connection = await postgresql.connect(url)
     try:
-        originals = await connection.fetchval(_KEYS)
-        await connection.execute(_script("postgresql", originals, keys - originals))
+        originals = await connection.fetchval(_COUNT_KEYS_SQL)
+        await connection.execute(_build_script("postgresql", originals, keys - originals))
         await connection.execute("VACUUM (ANALYZE)")
     finally:
         await connection.close()
 
 
-def _script(engine: str, originals: int, copies: int) -> str:
+def _build_script(engine: str, originals: int, copies: int) -> str:
     numbers = {"originals": originals, "copies": copies}
     parts = [
-        _COPY.format(
+        _COPY_ROWS_SQL.format(
             table=table,
             columns=columns,
-            id=_IDS[engine].format(**numbers),
+            id=_ID_EXPRESSIONS[engine].format(**numbers),
             series=_SERIES[engine].format(**numbers),
             **numbers,
         )
-        for table, columns in _COPIED.items()
+        for table, columns in _COPIED_COLUMNS.items()
     ]
-    return "\n".join([_BEGIN[engine], _NUMBER, *parts, _INDEX[engine], _COUNT])
+    return "\n".join([_BEGIN_SQL[engine], _NUMBER_ORIGINALS_SQL, *parts, _REINDEX_SQL[engine], _RECOUNT_KEYS_SQL])
 
 
 def main() -> None:

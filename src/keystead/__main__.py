@@ -9,25 +9,27 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from keystead.bootstrap import RoleName
+from keystead.bootstrap import ServiceName
 
 
 def main() -> int:
     """Run the command line and return its exit status."""
     match sys.argv[1:]:
-        case ["serve", role, "--config", config, *supervisor] if role in tuple(RoleName) and len(supervisor) <= 1:
+        case ["serve", service, "--config", config, *supervisor] if (
+            service in tuple(ServiceName) and len(supervisor) <= 1
+        ):
             gc.disable()  # until the service is running: importing modules creates no garbage
-            from keystead.bootstrap.serving import serve_role  # noqa: PLC0415
+            from keystead.bootstrap.runtime.process import run_service  # noqa: PLC0415
 
-            return serve_role(role, Path(config), *map(int, supervisor))
-        case ["supervise", plan, watchdog, *again]:
+            return run_service(service, Path(config), *map(int, supervisor))
+        case ["supervise", plan, watchdog, *restart_flag]:
             gc.disable()  # as above
-            from keystead.bootstrap.supervisor.recipe import supervise  # noqa: PLC0415
+            from keystead.bootstrap.supervisor.main import supervise  # noqa: PLC0415
 
-            return supervise(plan, int(watchdog), again=bool(again))
+            return supervise(plan, int(watchdog), is_restart=bool(restart_flag))
         case ["health", "--config", config, *option] if option in ([], ["--live"], ["--newest-domain"]):
             # Service managers run this every few seconds, and loading the full CLI takes longer than the check itself.
-            from keystead.admin.health import show_health  # noqa: PLC0415
+            from keystead.admin.status.health import show_health  # noqa: PLC0415
             from keystead.errors import OperatorError  # noqa: PLC0415
 
             with suppress(OperatorError):  # the full CLI below repeats the check and prints the error
@@ -40,9 +42,9 @@ def main() -> int:
 
             open_standard_files()
             try_print_message("starting")
-    from keystead.cli.app import run  # noqa: PLC0415
+    from keystead.cli.app import run_cli  # noqa: PLC0415
 
-    return run(sys.argv[1:])
+    return run_cli(sys.argv[1:])
 
 
 if __name__ == "__main__":

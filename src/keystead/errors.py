@@ -562,11 +562,11 @@ class OperatorError(KeysteadError):
     down.
     """
 
-    def __init__(self, problem: str, next_step: str, *, may_pass: bool = False) -> None:
+    def __init__(self, problem: str, next_step: str, *, is_transient: bool = False) -> None:
         super().__init__(f"{problem}; {next_step}")
         self.problem = problem
         self.next_step = next_step
-        self.may_pass = may_pass
+        self.is_transient = is_transient
 
 
 class UsageError(OperatorError):
@@ -585,12 +585,12 @@ class NotFoundError(OperatorError):
     """The named resource does not exist, or cannot be read."""
 
 
-def _subclasses_by_number(root: type[Refusal]) -> dict[int, type[Refusal]]:
+def _index_by_number(root: type[Refusal]) -> dict[int, type[Refusal]]:
     found = {root.number: root}
     for child in root.__subclasses__():
-        found |= _subclasses_by_number(child)
+        found |= _index_by_number(child)
     return found
 
 
-REFUSALS: dict[int, type[Refusal]] = _subclasses_by_number(Refusal)
+REFUSALS_BY_NUMBER: dict[int, type[Refusal]] = _index_by_number(Refusal)
 """Each Refusal class by the number that identifies it on the wire."""

@@ -24,42 +24,42 @@ OperatorId = NewType("OperatorId", bytes)
 DomainKeyId = NewType("DomainKeyId", bytes)
 
 PARTITION: Final = "aws"
-MULTI_REGION: Final = "mrk-"
+MULTI_REGION_PREFIX: Final = "mrk-"
 """Prefix of the ids of multi-Region keys. It sorts after all other key ids."""
-_KEY_ID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|mrk-[0-9a-f]{32}")
-_ALIAS = re.compile(r"alias/[a-zA-Z0-9:/_-]{1,250}")
-_ACCOUNT = re.compile(r"[0-9]{12}")
-_REGION = re.compile(r"(?!cn-|us-gov-|us-iso|eu-iso|eusc-)([a-z]+-){2,3}[0-9]+")
+_KEY_ID_PATTERN = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|mrk-[0-9a-f]{32}")
+_ALIAS_PATTERN = re.compile(r"alias/[a-zA-Z0-9:/_-]{1,250}")
+_ACCOUNT_PATTERN = re.compile(r"[0-9]{12}")
+_REGION_PATTERN = re.compile(r"(?!cn-|us-gov-|us-iso|eu-iso|eusc-)([a-z]+-){2,3}[0-9]+")
 """Excludes the regions of other AWS partitions, because clients expect another partition in their ARNs."""
-_ARN_PARTS: Final = 6
+_ARN_FIELD_COUNT: Final = 6
 
 
 def is_key_id(text: str) -> bool:
     """Whether the string is a key id in canonical form."""
-    return _KEY_ID.fullmatch(text) is not None
+    return _KEY_ID_PATTERN.fullmatch(text) is not None
 
 
 def format_key_id(raw: bytes | bytearray, *, multi_region: bool) -> KeyId:
     """Return the key id for 16 random bytes."""
     digits = raw.hex()
     if multi_region:
-        return KeyId(f"{MULTI_REGION}{digits}")
+        return KeyId(f"{MULTI_REGION_PREFIX}{digits}")
     return KeyId(f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}")
 
 
 def is_alias_name(text: str) -> bool:
     """Whether the string is a valid alias name."""
-    return _ALIAS.fullmatch(text) is not None
+    return _ALIAS_PATTERN.fullmatch(text) is not None
 
 
 def is_account_id(text: str) -> bool:
     """Whether the string is a 12-digit account id."""
-    return _ACCOUNT.fullmatch(text) is not None
+    return _ACCOUNT_PATTERN.fullmatch(text) is not None
 
 
 def is_region(text: str) -> bool:
     """Whether the string is a valid region name in the ``aws`` partition."""
-    return _REGION.fullmatch(text) is not None
+    return _REGION_PATTERN.fullmatch(text) is not None
 
 
 class Arn(msgspec.Struct, frozen=True):
@@ -99,8 +99,8 @@ def key_id_from_arn(arn: str) -> KeyId | None:
 
 def parse_arn(text: str) -> Arn | None:
     """Parse the ARN of a KMS key or alias; return None for any other string."""
-    parts = text.split(":", _ARN_PARTS - 1)
-    if len(parts) != _ARN_PARTS or parts[:3] != ["arn", PARTITION, "kms"]:
+    parts = text.split(":", _ARN_FIELD_COUNT - 1)
+    if len(parts) != _ARN_FIELD_COUNT or parts[:3] != ["arn", PARTITION, "kms"]:
         return None
     region, account, resource = parts[3:]
     if not (is_region(region) and is_account_id(account) and resource.startswith(("key/", "alias/"))):

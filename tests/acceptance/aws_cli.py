@@ -18,7 +18,7 @@ from importlib import reload
 from pathlib import Path
 from typing import NoReturn
 
-_COMMAND = """\
+_CLIENT_SCRIPT = """\
 #!{python} -SE
 import marshal, os, socket, sys
 with socket.socket(socket.AF_UNIX) as connection:
@@ -27,12 +27,12 @@ with socket.socket(socket.AF_UNIX) as connection:
     connection.shutdown(socket.SHUT_WR)
     sys.exit(int(connection.recv(3) or 255))
 """
-_LARGEST = 1 << 20
+_RECEIVE_BUFFER_BYTES = 1 << 20
 """Buffer size for a command's arguments and environment."""
 
 
 @cache
-def folder_with_aws() -> Path:
+def start_aws_cli() -> Path:
     """Return a directory with an ``aws`` program that works until this process ends."""
     folder = Path(tempfile.mkdtemp())
     atexit.register(shutil.rmtree, folder)
@@ -45,7 +45,7 @@ def folder_with_aws() -> Path:
     atexit.register(server.wait)
     atexit.register(server.stdin.close)
     program = folder / "aws"
-    program.write_text(_COMMAND.format(python=sys.executable, address=address))
+    program.write_text(_CLIENT_SCRIPT.format(python=sys.executable, address=address))
     program.chmod(0o700)
     return folder
 
@@ -67,8 +67,8 @@ def _serve(listening: socket.socket) -> None:
 
 def _run(connection: socket.socket) -> NoReturn:
     """Run one command with the caller's files, directory and environment, and send back its exit status."""
-    content, files, _, _ = socket.recv_fds(connection, _LARGEST, 3)
-    while more := connection.recv(_LARGEST):
+    content, files, _, _ = socket.recv_fds(connection, _RECEIVE_BUFFER_BYTES, 3)
+    while more := connection.recv(_RECEIVE_BUFFER_BYTES):
         content += more
     arguments, folder, environment = marshal.loads(content)  # noqa: S302 - from this user
     for own, given in enumerate(files):

@@ -14,25 +14,25 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from tests.acceptance.service import REPOSITORY
 
-PATIENCE = 60_000
-OTHER_NAME = "rebound.test"
+PAGE_TIMEOUT_MS = 60_000
+FOREIGN_HOSTNAME = "rebound.test"
 """A third party's host name that resolves to loopback. No other name resolves at all."""
-AXE = REPOSITORY / "tests" / "clients" / "node_modules" / "axe-core" / "axe.min.js"
-_FLAGS = (
+AXE_SCRIPT = REPOSITORY / "tests" / "clients" / "node_modules" / "axe-core" / "axe.min.js"
+_CHROMIUM_FLAGS = (
     *("--disable-gpu", "--disable-quic", "--no-first-run"),
     *("--disable-background-networking", "--disable-component-update", "--disable-sync"),
-    f"--host-resolver-rules=MAP {OTHER_NAME} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+    f"--host-resolver-rules=MAP {FOREIGN_HOSTNAME} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )
 
 
 @contextmanager
-def chromium() -> Iterator[Browser]:
+def run_chromium() -> Iterator[Browser]:
     """Run the browser with a new profile and without a window."""
     program = shutil.which("chromium")
     assert program is not None, "these tests need Chromium: install the package chromium"
-    expect.set_options(timeout=PATIENCE)
+    expect.set_options(timeout=PAGE_TIMEOUT_MS)
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=program, args=_FLAGS)
+        browser = playwright.chromium.launch(executable_path=program, args=_CHROMIUM_FLAGS)
         try:
             yield browser
         finally:
@@ -59,7 +59,7 @@ class Console:
 
 
 @contextmanager
-def console(variables: Mapping[str, str], folder: Path, *arguments: str) -> Iterator[Console]:
+def run_console(variables: Mapping[str, str], folder: Path, *arguments: str) -> Iterator[Console]:
     """Run the command with these variables, for a user with this home directory."""
     environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "AWS_EC2_METADATA_DISABLED": "true", **variables}
     command = [sys.executable, "-m", "keystead", "console", "--json", *arguments]
@@ -75,17 +75,17 @@ def console(variables: Mapping[str, str], folder: Path, *arguments: str) -> Iter
             process.kill()
 
 
-def settled(page: Page) -> None:
+def wait_until_idle(page: Page) -> None:
     """Wait until the page shows a view and has no pending requests."""
     expect(page.get_by_role("heading", level=1).first).to_be_attached()
     expect(page.locator("[aria-busy]")).to_have_count(0)
 
 
-def barriers(page: Page) -> list[str]:
+def find_accessibility_violations(page: Page) -> list[str]:
     """Return axe-core's findings: its default rules, those of WCAG 2.2, and contrast in dark mode."""
-    settled(page)
+    wait_until_idle(page)
     if not page.evaluate("'axe' in window"):
-        page.evaluate(AXE.read_text())  # by the debugger, to which the page's policy does not apply
+        page.evaluate(AXE_SCRIPT.read_text())  # by the debugger, to which the page's policy does not apply
     found = []
     for scheme, rules in (
         ("dark", {"runOnly": ["color-contrast", "link-in-text-block"]}),
@@ -96,5 +96,7 @@ def barriers(page: Page) -> list[str]:
             "async (rules) => (await axe.run(rules)).violations",
             rules | {"preload": False, "resultTypes": ["violations"]},
         )
-        found += [f"{scheme}: {one['id']}: {node['html']}" for one in violations for node in one["nodes"]]
+        found += [
+            f"{scheme}: {violation['id']}: {node['html']}" for violation in violations for node in violation["nodes"]
+        ]
     return found

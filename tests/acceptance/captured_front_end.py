@@ -8,18 +8,18 @@ from msgspec import json
 
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.authentication import AuthenticationRequest
-from keystead.core.protocols.aws_json.decoding import decode
-from keystead.core.protocols.module_session.work import Item, Outcome
+from keystead.core.protocols.aws_json.decoding import decode_request
+from keystead.core.protocols.module_session.work import Outcome, WorkItem
 from keystead.identifiers import AccountId, KeyId, Region
-from keystead.key_requests.admission import Admitted
+from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.services.frontend.stages.named import with_named
-from keystead.services.frontend.stages.received import received
-from keystead.transport.authentication_client import AuthenticationClient
-from keystead.transport.shared_stamps import SharedStamps
-from tests.simulation.client import Signer, plain
-from tests.simulation.front_door import received_from
+from keystead.services.frontend.stages.principals import resolve_named_principals
+from keystead.services.frontend.stages.receive import receive_request
+from keystead.transport.clients.authentication_client import AuthenticationClient
+from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
+from tests.simulation.client import Signer, decode_blobs
+from tests.simulation.front_door import convert_request
 from tests.simulation.installation import ACCOUNT, AUTHENTICATION, CRYPTOGRAPHY, REGION, Installation
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import SeededRandomness, SimProcess
@@ -35,9 +35,9 @@ class CapturedFrontEnd:
         founder = at.founder(operator)
         randomness = SeededRandomness(at.seed, f"captured {operator}")
         self.at = at
-        self.operator = founder.operator().id
+        self.operator = founder.to_operator().id
         self.pool = at.pool(operator, process, at.view(), clock, randomness)
-        self._records = RecordLocator(at.keys, RecordsCache(at.keys, clock, SharedStamps(randomness)))
+        self._records = RecordLocator(at.keys, RecordsCache(at.keys, clock, InvalidationStamps(randomness)))
         network = at.network.of(process)
         self._authentication = AuthenticationClient(network, AUTHENTICATION, self.operator, founder.key)
         process.start(self.pool.run())
@@ -45,30 +45,30 @@ class CapturedFrontEnd:
 
     async def item(
         self, operation: str, account: AccountId = ACCOUNT, region: Region = REGION, **parameters: Any
-    ) -> tuple[Item, bytes]:
+    ) -> tuple[WorkItem, bytes]:
         """Return an honest item for a customer's signed request, and the voucher of its proof."""
         signed, admitted = await self._admitted(operation, account, region, parameters)
-        _, admitted = await with_named(signed, admitted, self._authentication)
+        _, admitted = await resolve_named_principals(signed, admitted, self._authentication)
         return await self._located(admitted)
 
-    async def item_naming_nobody(self, operation: str, **parameters: Any) -> tuple[Item, bytes]:
+    async def item_naming_nobody(self, operation: str, **parameters: Any) -> tuple[WorkItem, bytes]:
         """Return an item as ``item`` does, with a proof that lists no principal as existing."""
         _, admitted = await self._admitted(operation, ACCOUNT, REGION, parameters)
         return await self._located(admitted)
 
     async def _admitted(
         self, operation: str, account: AccountId, region: Region, parameters: dict[str, Any]
-    ) -> tuple[AuthenticationRequest, Admitted]:
+    ) -> tuple[AuthenticationRequest, AdmittedRequest]:
         signer = Signer(self.at.credentials[account], region)
         request = signer.signed(ClientRequest(operation, parameters), self.at.clocks["clients"].now())
-        got = received(received_from(request))
+        got = receive_request(convert_request(request))
         authenticated = await self._authentication.authenticate(got.signed)
-        return got.signed, Admitted(got.operation, got.body, decode(operation, got.body), authenticated)
+        return got.signed, AdmittedRequest(got.operation, got.body, decode_request(operation, got.body), authenticated)
 
-    async def _located(self, admitted: Admitted) -> tuple[Item, bytes]:
+    async def _located(self, admitted: AdmittedRequest) -> tuple[WorkItem, bytes]:
         return (await self._records.locate(admitted)).item, admitted.authenticated.voucher
 
-    async def send(self, item: Item, voucher: bytes) -> Outcome:
+    async def send(self, item: WorkItem, voucher: bytes) -> Outcome:
         """Return the outcome of an item."""
         return await self.pool.submit(item, voucher)
 
@@ -80,7 +80,7 @@ class CapturedFrontEnd:
         assert outcome.code == "", outcome
         if outcome.change is not None:
             await self.at.keys.apply(outcome.change)
-        return plain(json.decode(outcome.body)) if outcome.body else {}
+        return decode_blobs(json.decode(outcome.body)) if outcome.body else {}
 
     async def key(self, account: AccountId = ACCOUNT, region: Region = REGION) -> KeyId:
         """Return a customer's new key."""
@@ -89,7 +89,7 @@ class CapturedFrontEnd:
 
     async def record(self, key_id: KeyId) -> KeyRecord:
         """Return a key's stored record."""
-        found = await self.at.keys.record(key_id)
+        found = await self.at.keys.get_record(key_id)
         assert found is not None
         return found
 
@@ -99,22 +99,22 @@ class CapturedFrontEnd:
         return [event["kind"] for event in logged if event["event"] == "items refused"]
 
 
-def captured(attack: Callable[[CapturedFrontEnd], Awaitable[None]]) -> None:
+def run_attack(attack: Callable[[CapturedFrontEnd], Awaitable[None]]) -> None:
     """Run an attack from a compromised front end of a new installation."""
 
-    async def response() -> None:
+    async def main() -> None:
         at = Installation(1)
-        kept.append(at)
+        installations.append(at)
         await at.found()
         front_end = CapturedFrontEnd(at)
-        await front_end.pool.ready()
+        await front_end.pool.wait_until_ready()
         await attack(front_end)
         at.end()
 
-    kept: list[Installation] = []
-    simulate(response, 1, 120.0)
+    installations: list[Installation] = []
+    simulate(main, 1, 120.0)
 
 
-async def until_connected() -> None:
+async def wait_until_connected() -> None:
     """Wait, in virtual time, until modules are connected."""
     await asyncio.sleep(1)

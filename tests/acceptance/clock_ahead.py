@@ -8,12 +8,12 @@ import sys
 from keystead.__main__ import main
 from keystead.host.system import HostClock
 
-DAY = 24 * 60 * 60 * 1000
+DAY_MS = 24 * 60 * 60 * 1000
 _now = HostClock.now
 
 
 def _advance_clock(days: int) -> None:
-    setattr(HostClock, HostClock.now.__name__, lambda self: _now(self) + days * DAY)
+    setattr(HostClock, HostClock.now.__name__, lambda self: _now(self) + days * DAY_MS)
 
 
 if __name__ == "__main__":

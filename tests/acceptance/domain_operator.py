@@ -10,29 +10,41 @@ from typing import Protocol
 
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
-    Abandon,
+    AbandonToken,
     ApprovedRequest,
     ChangeParameters,
     ChangeRequest,
     DomainChange,
     DropDomainKey,
 )
-from keystead.core.domain.domain_token import token_hash
+from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.state import DomainState, Parameters
-from keystead.core.protocols.coordination import RotationAction, RotationStatus, Status, sign_order, sign_submission
-from keystead.core.protocols.module_session.messages import MakeOffer, Offered, Propose, Proposed
+from keystead.core.protocols.coordination import (
+    DomainStatus,
+    RotationAction,
+    RotationStatus,
+    sign_order,
+    sign_submission,
+)
+from keystead.core.protocols.module_session.messages import MakeOffer, OfferResponse, Propose, TokenResponse
 from keystead.errors import PeerUnavailable
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.domain_directory import DomainDirectory
 from keystead.primitives.randomness import SystemRandomness
-from keystead.transport.coordinator_client import abandon, install, order_rotation, rotation, status
-from keystead.transport.module_client import ModuleClient, running
-from keystead.transport.session_keeper import OperatorIdentity
+from keystead.transport.clients.coordinator_client import (
+    abandon_installation,
+    fetch_rotation_status,
+    fetch_status,
+    install_domain_token,
+    send_rotation_command,
+)
+from keystead.transport.modules.module_client import ModuleClient, keep_connected
+from keystead.transport.modules.session_keeper import OperatorIdentity
 from keystead.transport.unix import UnixNetwork
 
 MODULES = ("module-1", "module-2")
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
 class RunningDomain(Protocol):
@@ -84,7 +96,7 @@ class DomainOperator:
 
     def status(self) -> RotationStatus:
         """Return the status of the latest rotation."""
-        return asyncio.run(rotation(UnixNetwork(), self.roles.coordinator))
+        return asyncio.run(fetch_rotation_status(UnixNetwork(), self.roles.coordinator))
 
     def wait_until(self, reached: Callable[[], bool]) -> None:
         """Poll until a condition holds. The processes that it queries may still be starting."""
@@ -93,7 +105,7 @@ class DomainOperator:
             with suppress(PeerUnavailable):
                 if reached():
                     return
-            assert time.monotonic() - begun < PATIENCE, self.roles.logs()
+            assert time.monotonic() - begun < TIMEOUT_SECONDS, self.roles.logs()
             time.sleep(0.1)
 
     def wait_for_stage(self, stage: str) -> None:
@@ -104,7 +116,7 @@ class DomainOperator:
         """Send a rotation command, and return the resulting status."""
         me = self.roles.operator()
         signed = sign_order(self.status(), action, me.operator, me.key)
-        return asyncio.run(order_rotation(UnixNetwork(), self.roles.coordinator, signed))
+        return asyncio.run(send_rotation_command(UnixNetwork(), self.roles.coordinator, signed))
 
     def token(self, change: DomainChange) -> bytes:
         """Return a module's token for a change, without installing it."""
@@ -112,37 +124,39 @@ class DomainOperator:
 
     def install(self, token: bytes, timeout: float | None = None) -> None:
         """Return once a token is installed; raises TimeoutError after this many seconds."""
-        asyncio.run(self._bring(token, timeout))
+        asyncio.run(self._install_token(token, timeout))
 
     def abandon(self, token: bytes) -> None:
         """Abandon the token that is being installed."""
-        approved = self._approved(Abandon(token_hash(token), ()))
-        asyncio.run(abandon(UnixNetwork(), self.roles.coordinator, approved))
+        approved = self._approved(AbandonToken(hash_token(token), ()))
+        asyncio.run(abandon_installation(UnixNetwork(), self.roles.coordinator, approved))
 
-    def installation_status(self) -> Status:
+    def installation_status(self) -> DomainStatus:
         """Return the status of the installation."""
-        return asyncio.run(status(UnixNetwork(), self.roles.coordinator))
+        return asyncio.run(fetch_status(UnixNetwork(), self.roles.coordinator))
 
     async def _drop(self, domain_key: bytes) -> DropDomainKey:
         offers = {}
         for member in self.state.members:
             answer = await self._ask(member.name, MakeOffer(domain_key))
-            assert isinstance(answer, Offered), answer
+            assert isinstance(answer, OfferResponse), answer
             offers[member.id] = answer.offer
-        return DropDomainKey(domain_key, tuple(offers[one] for one in sorted(offers)), ())
+        return DropDomainKey(domain_key, tuple(offers[member_id] for member_id in sorted(offers)), ())
 
     async def _change(self, change: DomainChange) -> None:
-        await self._bring(await self._token(change), None)
+        await self._install_token(await self._token(change), None)
 
     async def _token(self, change: DomainChange) -> bytes:
         answer = await self._ask(MODULES[0], Propose(self._approved(change)))
-        assert isinstance(answer, Proposed), answer
+        assert isinstance(answer, TokenResponse), answer
         return answer.token
 
-    async def _bring(self, token: bytes, patience: float | None) -> None:
+    async def _install_token(self, token: bytes, timeout_seconds: float | None) -> None:
         me = self.roles.operator()
-        async with asyncio.timeout(patience):
-            await install(UnixNetwork(), self.roles.coordinator, sign_submission(token, me.operator, me.key))
+        async with asyncio.timeout(timeout_seconds):
+            await install_domain_token(
+                UnixNetwork(), self.roles.coordinator, sign_submission(token, me.operator, me.key)
+            )
 
     def _approved(self, change: DomainChange) -> bytes:
         directory, me = self.directory, self.roles.operator()
@@ -150,12 +164,12 @@ class DomainOperator:
         expires = HostClock().now() + 600_000
         nonce = SystemRandomness().token(16)
         request = change_request.CODEC.encode(
-            ChangeRequest(directory.domain, token_hash(directory.token), change, expires, nonce)
+            ChangeRequest(directory.domain, hash_token(directory.token), change, expires, nonce)
         )
-        signed = change_request.sign(request, me.operator, me.key)
+        signed = change_request.sign_request(request, me.operator, me.key)
         return change_request.APPROVED_CODEC.encode(ApprovedRequest(request, (signed,)))
 
     async def _ask(self, module: str, request: MakeOffer | Propose) -> object:
         client = ModuleClient(UnixNetwork(), f"unix:{self.roles.data}/run/{module}.sock", SystemRandomness())
-        async with running(client):
+        async with keep_connected(client):
             return await client.control(request)

@@ -10,7 +10,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.acceptance.service import Service
 
-PATIENCE = 60.0
+RESTART_TIMEOUT_SECONDS = 60.0
 
 
 class Probe:
@@ -18,7 +18,7 @@ class Probe:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._client = service.client(retries={"total_max_attempts": 1}, connect_timeout=1, read_timeout=2)
+        self._client = service.create_client(retries={"total_max_attempts": 1}, connect_timeout=1, read_timeout=2)
         self._key = self._client.create_key()["KeyMetadata"]["KeyId"]
 
     def serves(self) -> bool:
@@ -32,12 +32,12 @@ class Probe:
     def downtime_since(self, since: float) -> float:
         """Return the seconds from a moment until a request succeeds; fails after a minute."""
         while not self.serves():
-            assert time.monotonic() < since + PATIENCE, "the service did not come back"
+            assert time.monotonic() < since + RESTART_TIMEOUT_SECONDS, "the service did not come back"
         return time.monotonic() - since
 
     def downtime_after_killing(self, name: str) -> float:
         """Kill a service's process, and return the seconds until a request succeeds."""
-        return self.downtime_since(kill(role_process(self._service, name)))
+        return self.downtime_since(kill(wait_for_service_process(self._service, name)))
 
 
 def kill(victim: psutil.Process) -> float:
@@ -45,18 +45,18 @@ def kill(victim: psutil.Process) -> float:
 
     Waits until all its descendants have ended too, because they may still serve requests until then.
     """
-    family = [os.pidfd_open(one.pid) for one in (victim, *victim.children(recursive=True))]
+    family = [os.pidfd_open(member.pid) for member in (victim, *victim.children(recursive=True))]
     moment = time.monotonic()
     victim.kill()
-    for one in family:
-        select.select([one], [], [])
-        os.close(one)
+    for member in family:
+        select.select([member], [], [])
+        os.close(member)
     return moment
 
 
-def role_process(service: Service, name: str, other_than: int = 0) -> psutil.Process:
+def wait_for_service_process(service: Service, name: str, other_than: int = 0) -> psutil.Process:
     """Return a service's process once its PID differs from ``other_than``; fail after a minute."""
-    limit = time.monotonic() + PATIENCE
+    limit = time.monotonic() + RESTART_TIMEOUT_SECONDS
     while True:
         try:
             found = service.role(name)

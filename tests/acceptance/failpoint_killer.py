@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Self
 
-from keystead.bootstrap.serving import REACHED
+from keystead.bootstrap.runtime.process import FAILPOINT_MESSAGE_PREFIX
 from keystead.core.failpoints import Side, Step
-from tests.acceptance.role_processes import RoleProcesses
-from tests.acceptance.service import stored
+from tests.acceptance.service import query_repository
+from tests.acceptance.service_processes import ServiceProcesses
 
-MOST = {
+MAX_KILLS_BY_STEP = {
     Step.USAGE: 2,
     Step.AUDIT: 2,
     Step.ADMISSION: 3,
@@ -26,9 +26,9 @@ MOST = {
     Step.KEY_CHANGE: 8,
 }
 """Kills per round on one side of a step, for steps that a service would repeat forever without progress."""
-MANY = 12
-_LOOK = 0.004
-_UNDER_WAY = """
+DEFAULT_MAX_KILLS = 12
+_POLL_INTERVAL_SECONDS = 0.004
+_PROGRESS_QUERY = """
 SELECT (SELECT count(*) FROM domain_tokens WHERE stage IS NOT NULL),
        (SELECT min(stage) FROM domain_tokens WHERE stage <> 3),
        (SELECT stage FROM rotations ORDER BY number DESC LIMIT 1)
@@ -57,7 +57,7 @@ class Kill:
 class FailpointKiller:
     """Runs in a thread of its own; other threads may call ``hold`` and ``let_go`` meanwhile."""
 
-    def __init__(self, roles: RoleProcesses, most: int = MANY) -> None:
+    def __init__(self, roles: ServiceProcesses, most: int = DEFAULT_MAX_KILLS) -> None:
         """Limit how often a service is killed on one side of a step, per round."""
         self.kills: list[Kill] = []
         self.unexpected: list[str] = []
@@ -102,15 +102,15 @@ class FailpointKiller:
 
     def times_killed(self, role: str, point: str) -> int:
         """Return how often a service was killed at a failpoint."""
-        return sum((one.role, one.point) == (role, point) for one in self.kills)
+        return sum((kill.role, kill.point) == (role, point) for kill in self.kills)
 
     def report(self) -> str:
         """Return every kill in order, and their number."""
-        lines = [f"{number:>4} {one}" for number, one in enumerate(self.kills, 1)]
+        lines = [f"{number:>4} {kill}" for number, kill in enumerate(self.kills, 1)]
         return "\n".join([*lines, f"{len(lines)} kills", *self.unexpected])
 
     def _work(self) -> None:
-        while not self._ended.wait(_LOOK):
+        while not self._ended.wait(_POLL_INTERVAL_SECONDS):
             with self._lock:
                 for role in set(self._steps) - self._held:
                     ended = self._roles.processes[role].poll()
@@ -119,23 +119,30 @@ class FailpointKiller:
 
     def _record_and_restart(self, role: str, status: int) -> None:
         last = (self._roles.data / "logs" / f"{role}.log").read_text().rstrip().rpartition("\n")[2]
-        point = last.removeprefix(REACHED)
+        point = last.removeprefix(FAILPOINT_MESSAGE_PREFIX)
         if status != -signal.SIGKILL or point == last:
             self.unexpected.append(f"{role} ended with status {status}: {last}")
             point = ""
         else:
-            self.kills.append(Kill(role, point, *self._under_way()))
+            self.kills.append(Kill(role, point, *self._query_progress()))
             self._this_round[role, point] += 1
         self._start(role, point)
 
     def _start(self, role: str, died_at: str | None) -> None:
         side, _, step = (died_at or "").partition("-")
-        places = [f"{Side.AFTER}-{step}"]
+        failpoints = [f"{Side.AFTER}-{step}"]
         if side != Side.BEFORE:
-            ahead = {f"{Side.BEFORE}-{step}": MOST.get(step, MANY) for step in sorted(self._steps[role])}
-            places = [place for place, most in ahead.items() if self._this_round[role, place] < min(most, self._most)]
-        self._roles.start(role, f"{','.join(places)}:kill" if places else None)
+            ahead = {
+                f"{Side.BEFORE}-{step}": MAX_KILLS_BY_STEP.get(step, DEFAULT_MAX_KILLS)
+                for step in sorted(self._steps[role])
+            }
+            failpoints = [
+                failpoint
+                for failpoint, most in ahead.items()
+                if self._this_round[role, failpoint] < min(most, self._most)
+            ]
+        self._roles.start(role, f"{','.join(failpoints)}:kill" if failpoints else None)
 
-    def _under_way(self) -> tuple[int, int | None, int | None]:
-        ((version, installation, rotation),) = stored(self._roles.data, _UNDER_WAY)
+    def _query_progress(self) -> tuple[int, int | None, int | None]:
+        ((version, installation, rotation),) = query_repository(self._roles.data, _PROGRESS_QUERY)
         return version, installation, rotation

@@ -18,12 +18,12 @@ from contextlib import ExitStack, contextmanager
 from socket import AF_PACKET, PACKET_OUTGOING, SOCK_RAW, socket
 
 _libc = ctypes.CDLL(None, use_errno=True)
-_NEW_NETWORK = 0x40000000
-_OWN = "/proc/thread-self/ns/net"
-_EVERY_PROTOCOL = 3
+_CLONE_NEWNET = 0x40000000
+_CURRENT_NAMESPACE = "/proc/thread-self/ns/net"
+_ETH_P_ALL = 3
 _SOL_PACKET, _WITH_OFFLOADS = 263, 15
 """PACKET_VNET_HDR: each frame begins with what the sending host left to its network card, such as checksums."""
-_LARGEST = 1 << 17
+_MAX_FRAME_BYTES = 1 << 17
 
 
 class Namespace:
@@ -32,14 +32,14 @@ class Namespace:
     def __init__(self) -> None:
         """Fails if this machine does not allow network namespaces."""
         with ThreadPoolExecutor(1) as thread:
-            self._file = thread.submit(_new_namespace).result()
+            self._file = thread.submit(_create_namespace).result()
         self.path = f"/proc/{os.getpid()}/fd/{self._file}"
         self.run("ip", "link", "set", "lo", "up")
 
     @contextmanager
     def entered(self) -> Iterator[None]:
         """Let this thread, and the threads and processes that it starts within the block, use this network."""
-        before = os.open(_OWN, os.O_RDONLY)
+        before = os.open(_CURRENT_NAMESPACE, os.O_RDONLY)
         try:
             _enter(self._file)
             yield
@@ -63,16 +63,16 @@ class Namespace:
         self.run("iptables", "-w", "-F")
 
 
-def _new_namespace() -> int:
-    _require(_libc.unshare(_NEW_NETWORK))
-    return os.open(_OWN, os.O_RDONLY)
+def _create_namespace() -> int:
+    _check_system_call(_libc.unshare(_CLONE_NEWNET))
+    return os.open(_CURRENT_NAMESPACE, os.O_RDONLY)
 
 
 def _enter(file: int) -> None:
-    _require(_libc.setns(file, _NEW_NETWORK))
+    _check_system_call(_libc.setns(file, _CLONE_NEWNET))
 
 
-def _require(result: int) -> None:
+def _check_system_call(result: int) -> None:
     reason = os.strerror(ctypes.get_errno())
     assert result == 0, f"this test needs root, on a machine that allows network namespaces: {reason}"
 
@@ -120,7 +120,7 @@ class Network:
         stop = threading.Event()
         with ExitStack() as stack:
             with self._bridge.entered():
-                ends = [stack.enter_context(_frames_of(one)) for one in (name, late)]
+                ends = [stack.enter_context(_open_packet_socket(one)) for one in (name, late)]
             forwarding = threading.Thread(target=_forward, args=(*ends, seconds / 2, loss, stop))
             forwarding.start()
             try:
@@ -132,22 +132,22 @@ class Network:
                 self.plug(name)
 
 
-def _frames_of(interface: str) -> socket:
+def _open_packet_socket(interface: str) -> socket:
     frames = socket(AF_PACKET, SOCK_RAW, 0)
     frames.setsockopt(_SOL_PACKET, _WITH_OFFLOADS, 1)
-    frames.bind((interface, _EVERY_PROTOCOL))
+    frames.bind((interface, _ETH_P_ALL))
     return frames
 
 
 def _forward(one: socket, other: socket, delay: float, loss: float, stop: threading.Event) -> None:
     """Pass each frame on to the other interface, later."""
-    dice = random.Random(0)
+    rng = random.Random(0)
     waiting: deque[tuple[float, socket, bytes]] = deque()
     while not stop.is_set():
         due = waiting[0][0] - time.monotonic() if waiting else delay
         for source in select.select((one, other), (), (), max(due, 0))[0]:
-            frame, address = source.recvfrom(_LARGEST)
-            if address[2] != PACKET_OUTGOING and dice.random() >= loss:
+            frame, address = source.recvfrom(_MAX_FRAME_BYTES)
+            if address[2] != PACKET_OUTGOING and rng.random() >= loss:
                 waiting.append((time.monotonic() + delay, other if source is one else one, frame))
         while waiting and waiting[0][0] <= time.monotonic():
             _, target, frame = waiting.popleft()

@@ -13,8 +13,8 @@ from keystead.core.domain.quorum import KOfOperators
 from keystead.core.domain.state import DomainState
 from keystead.core.protocols.module_session.messages import Greeting, decode_reply
 from keystead.core.request_ids import format_request_id
-from keystead.host.role_configuration import AUDIT
-from keystead.persistence.domain_directory import GENESIS, token_name
+from keystead.host.config.schema import AUDIT_DIRECTORY
+from keystead.persistence.domain_directory import GENESIS_FILE, format_token_name
 from keystead.primitives.openssh import verify_sshsig
 from tests.simulators.history import AuditRecord, History, InstalledState
 
@@ -24,11 +24,11 @@ MODULES = ("module-1", "module-2")
 def record_installed_states(data: Path, history: History) -> None:
     """Record the installed state of each reachable module."""
     for name in MODULES:
-        greeting = greeting_of(data, name)
+        greeting = read_greeting(data, name)
         if greeting is not None and greeting.token_hash is not None:
-            history.installed.append(observed_state(data, name, greeting.version, greeting.token_hash))
-    state = genesis.verify_genesis((data / "domain" / GENESIS).read_bytes())
-    history.installed.append(observed_state(data, "genesis", 0, state.domain))
+            history.installed.append(describe_installed_state(data, name, greeting.version, greeting.token_hash))
+    state = genesis.verify_genesis((data / "domain" / GENESIS_FILE).read_bytes())
+    history.installed.append(describe_installed_state(data, "genesis", 0, state.domain))
 
 
 def read_audit_trails(data: Path, history: History) -> None:
@@ -39,32 +39,32 @@ def read_audit_trails(data: Path, history: History) -> None:
     started = max(time.time() - time.monotonic() for _ in range(5))  # a pause between the two would make entries late
     history.audit = [
         AuditRecord(format_request_id(entry.use.id).decode(), entry.time / 1000 - started)
-        for trail in data.glob(f"*/{AUDIT}")
-        for entry in _entries(trail)
+        for trail in data.glob(f"*/{AUDIT_DIRECTORY}")
+        for entry in _read_entries(trail)
     ]
 
 
-def _entries(trail: Path) -> Iterator[AuditEntry]:
+def _read_entries(trail: Path) -> Iterator[AuditEntry]:
     reader = TrailReader()
     for number in range(1, len(list(trail.iterdir())) + 1):
         yield from reader.read((trail / f"{number}.log").read_bytes())
 
 
-def greeting_of(data: Path, name: str) -> Greeting | None:
+def read_greeting(data: Path, name: str) -> Greeting | None:
     """Return the first message on a new connection, or None if the module is unreachable."""
-    with closing(socket.socket(socket.AF_UNIX)) as connection, short_path(data / "run") as folder:
+    with closing(socket.socket(socket.AF_UNIX)) as connection, open_short_path(data / "run") as folder:
         connection.settimeout(5)
         try:
             connection.connect(f"{folder}/{name}.sock")
             size = int.from_bytes(receive_exactly(connection, 4), "big")
-            answer = decode_reply(receive_exactly(connection, size)).answer
+            answer = decode_reply(receive_exactly(connection, size)).response
         except OSError:
             return None
     return answer if isinstance(answer, Greeting) else None
 
 
 @contextmanager
-def short_path(folder: Path) -> Iterator[str]:
+def open_short_path(folder: Path) -> Iterator[str]:
     """Yield an alias of a directory's path that is short enough for a socket address."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -84,18 +84,18 @@ def receive_exactly(connection: socket.socket, size: int) -> bytes:
     return received
 
 
-def observed_state(data: Path, module: str, version: int, token: bytes) -> InstalledState:
+def describe_installed_state(data: Path, module: str, version: int, token: bytes) -> InstalledState:
     """Return the module's installed state, with its predecessor and signers."""
-    state = genesis.verify_genesis((data / "domain" / GENESIS).read_bytes())
+    state = genesis.verify_genesis((data / "domain" / GENESIS_FILE).read_bytes())
     rule = state.rules.constitutional
     assert isinstance(rule, KOfOperators)
     governors = frozenset(operator.hex() for operator in rule.operators)
     predecessor, signers = b"", governors
     if version:
-        encoded = (data / "domain" / token_name(version)).read_bytes()
-        assert domain_token.token_hash(encoded) == token
+        encoded = (data / "domain" / format_token_name(version)).read_bytes()
+        assert domain_token.hash_token(encoded) == token
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(encoded).body)
-        predecessor, signers = body.predecessor, signers_of(state, body.approved)
+        predecessor, signers = body.predecessor, verify_signers(state, body.approved)
     return InstalledState(
         module=module,
         at=time.monotonic(),
@@ -108,9 +108,9 @@ def observed_state(data: Path, module: str, version: int, token: bytes) -> Insta
     )
 
 
-def signers_of(state: DomainState, approved: change_request.ApprovedRequest) -> frozenset[str]:
+def verify_signers(state: DomainState, approved: change_request.ApprovedRequest) -> frozenset[str]:
     """Return the operators with valid signatures under a request; raises SignatureError."""
     for signature in approved.signatures:
         operator = state.operators_by_id[signature.operator]  # type: ignore[index]
-        verify_sshsig(operator.public, change_request.NAMESPACE, approved.request, signature.signature)
+        verify_sshsig(operator.public, change_request.SSHSIG_NAMESPACE, approved.request, signature.signature)
     return frozenset(signature.operator.hex() for signature in approved.signatures)

@@ -12,13 +12,18 @@ from typing import Any
 import boto3
 from botocore.config import Config
 
-from keystead.host.production import ARCHIVER, HOSTS, IDENTITY_TRAIL, NUMBERS
-from keystead.host.roles import AUDIT, IDENTITY, LINK, METRICS, STORAGE
-from tests.acceptance.role_processes import days_ahead, free_port
+from keystead.host.config.production import (
+    ARCHIVER_SOCKET_DIRECTORY,
+    CONTAINER_IDS,
+    HOSTS_FILE,
+    IDENTITY_AUDIT_SOCKET_DIRECTORY,
+)
+from keystead.host.service_names import AUDIT, IDENTITY, LINK, METRICS, STORAGE
 from tests.acceptance.service import keystead
+from tests.acceptance.service_processes import find_free_port, make_clock_ahead_program
 
 PASSWORD = "one:two\\three\n"
-PATIENCE = 60.0
+START_TIMEOUT_SECONDS = 60.0
 """Generous, because a host's dozen processes start at once, alongside those of other tests."""
 
 
@@ -33,13 +38,13 @@ class ProductionHost:
         self.root = root
         self._reached_at = reached_at
         self.state = root / "var" / "lib" / "keystead"
-        self.port, self.link_port = port or free_port(), free_port()
-        self._further_ports = {STORAGE: free_port(), IDENTITY: free_port()}
+        self.port, self.link_port = port or find_free_port(), find_free_port()
+        self._further_ports = {STORAGE: find_free_port(), IDENTITY: find_free_port()}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         """By service name."""
         (root / "etc").mkdir(parents=True)
         for file, number in (("passwd", os.getuid()), ("group", os.getgid())):
-            (root / "etc" / file).write_text("".join(f"{name}:x:{number}:\n" for name in NUMBERS))
+            (root / "etc" / file).write_text("".join(f"{name}:x:{number}:\n" for name in CONTAINER_IDS))
 
     @property
     def address(self) -> str:
@@ -53,26 +58,26 @@ class ProductionHost:
         host = ["--root", str(self.root), "--no-strict", "--port", str(self.port)]
         if command == "join" or "--database" in arguments:
             host += ["--database-password-file", str(password)]
-        return reported(command, *arguments, *host)
+        return run_json_command(command, *arguments, *host)
 
     def start(self, days: int = 0) -> None:
         """Start the services that are not running, with their clocks ``days`` ahead."""
         if not self.processes:
             self._configure()
         for path in sorted((self.root / "etc" / "keystead").glob("*.toml")):
-            if path.stem in {HOSTS.stem, METRICS}:  # metrics have the same port on every host
+            if path.stem in {HOSTS_FILE.stem, METRICS}:  # metrics have the same port on every host
                 continue
             running = self.processes.get(path.stem)
             if running is None or running.poll() is not None:
                 role = "module" if path.stem.startswith("module-") else path.stem
-                command = [sys.executable, *days_ahead(days), "serve", role, "--config", str(path)]
+                command = [sys.executable, *make_clock_ahead_program(days), "serve", role, "--config", str(path)]
                 with (self.root / "log").open("ab") as log:
                     self.processes[path.stem] = subprocess.Popen(command, cwd="/", stderr=log)
 
     def _configure(self) -> None:
         """Have the configuration name paths in ``root``."""
         run = self.root / "run"
-        for folder in (ARCHIVER, AUDIT, IDENTITY_TRAIL):
+        for folder in (ARCHIVER_SOCKET_DIRECTORY, AUDIT, IDENTITY_AUDIT_SOCKET_DIRECTORY):
             (run / folder).mkdir(parents=True, exist_ok=True)
         for link in (self.state / "run").glob("*.sock"):
             if link.readlink().is_relative_to("/run/keystead"):
@@ -115,7 +120,7 @@ class ProductionHost:
         )
 
 
-def reported(*command: str) -> dict[str, Any]:
+def run_json_command(*command: str) -> dict[str, Any]:
     """Run a command, and return its JSON output."""
     done = keystead(*command, "--json")
     assert done.returncode == 0, done.stderr
@@ -123,13 +128,13 @@ def reported(*command: str) -> dict[str, Any]:
     return report
 
 
-def patiently(action: Any) -> Any:
+def retry_until_success(action: Any) -> Any:
     """Retry an action until it succeeds or the timeout expires, and return its result."""
     begun = time.monotonic()
     while True:
         try:
             return action()
         except Exception:
-            if time.monotonic() - begun > PATIENCE:
+            if time.monotonic() - begun > START_TIMEOUT_SECONDS:
                 raise
         time.sleep(0.1)

@@ -11,8 +11,8 @@ from pathlib import Path
 from shutil import which
 from threading import Event
 
-from tests.acceptance.role_processes import free_port
-from tests.cluster.control_plane import server
+from tests.acceptance.service_processes import find_free_port
+from tests.cluster.control_plane import run_background_process
 
 ACCESS_KEY, SECRET = "keystead", "secret-of-this-test"
 _START_TIMEOUT_SECONDS = 600
@@ -77,7 +77,7 @@ def running_radosgw(folder: Path) -> Iterator[Gateway]:
     assert which("radosgw"), "this test needs Debian's radosgw, ceph-mon and ceph-osd: .ci/system-packages soak"
     for name in ("monitor", "osd", "gateway"):
         (folder / name).mkdir(parents=True)
-    cluster, osd, monitor_port, gateway_port = str(uuid.uuid4()), str(uuid.uuid4()), free_port(), free_port()
+    cluster, osd, monitor_port, gateway_port = str(uuid.uuid4()), str(uuid.uuid4()), find_free_port(), find_free_port()
     configuration = folder / "ceph.conf"
     configuration.write_text(
         _CONFIGURATION.format(
@@ -96,7 +96,9 @@ def running_radosgw(folder: Path) -> Iterator[Gateway]:
     with ExitStack() as stack:
 
         def start(program: str, *arguments: str) -> None:
-            stack.enter_context(server(folder / f"{program}.out", program, "--conf", configuration, "-f", *arguments))
+            stack.enter_context(
+                run_background_process(folder / f"{program}.out", program, "--conf", configuration, "-f", *arguments)
+            )
 
         run("monmaptool", "--create", "--fsid", cluster, "--addv", "a", f"[v2:127.0.0.1:{monitor_port}]", "monmap")
         run("ceph-mon", "--mkfs", "--id", "a", "--monmap", "monmap")

@@ -7,20 +7,20 @@ from typing import Any, Final, Protocol
 
 from botocore import exceptions, xform_name
 
-from tests.effort import TIMES
-from tests.simulators.history import Answer, History
-from tests.simulators.recorder import answer_of, call_of, record_done, record_error
-from tests.simulators.workload import ONCE, ClientRequest, Script, Workload
+from tests.effort import SOAK_MULTIPLIER
+from tests.simulators.history import CallResponse, History
+from tests.simulators.recorder import make_call_entry, make_response_entry, record_error, record_success
+from tests.simulators.workload import NON_RETRYABLE_OPERATIONS, ClientRequest, Script, Workload
 
-PAUSE: Final = 0.0 if TIMES else 0.02
+REQUEST_INTERVAL_SECONDS: Final = 0.0 if SOAK_MULTIPLIER else 0.02
 """The delay between a worker's requests. Without it, restarted processes would be starved of CPU time."""
-PATIENCE: Final = 60.0
+RECOVERY_TIMEOUT_SECONDS: Final = 60.0
 
 
 class RunningService(Protocol):
     """A running installation."""
 
-    def client(self, **config: Any) -> Any:
+    def create_client(self, **config: Any) -> Any:
         """Return a boto3 client."""
 
 
@@ -30,12 +30,12 @@ class RecordedClient:
     def __init__(self, service: RunningService, history: History, name: str) -> None:
         self._history = history
         self._name = name
-        self._client = service.client()
-        self._trying_once = service.client(retries={"total_max_attempts": 1})
+        self._client = service.create_client()
+        self._trying_once = service.create_client(retries={"total_max_attempts": 1})
 
     def wait_until_served(self) -> None:
         """Return once a request succeeds, which is not recorded."""
-        limit = time.monotonic() + PATIENCE
+        limit = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
         while True:
             with suppress(exceptions.BotoCoreError, exceptions.ClientError):
                 self._trying_once.generate_random(NumberOfBytes=1)
@@ -43,10 +43,10 @@ class RecordedClient:
             assert time.monotonic() < limit, "the service did not recover"
             threading.Event().wait(0.05)
 
-    def call(self, request: ClientRequest) -> Answer | None:
+    def call(self, request: ClientRequest) -> CallResponse | None:
         """Return the response, or None if the call failed; the history records every error."""
-        call = call_of(self._name, request.operation, time.monotonic(), request.parameters)
-        client = self._trying_once if request.operation in ONCE else self._client
+        call = make_call_entry(self._name, request.operation, time.monotonic(), request.parameters)
+        client = self._trying_once if request.operation in NON_RETRYABLE_OPERATIONS else self._client
         try:
             response = getattr(client, xform_name(request.operation))(**request.parameters)
         except exceptions.ClientError as error:
@@ -55,15 +55,17 @@ class RecordedClient:
         except (exceptions.ConnectionError, exceptions.HTTPClientError) as error:
             self._history.unknown(call, type(error).__name__)
             return None
-        answer = answer_of(call, response, response["ResponseMetadata"]["RequestId"])
-        record_done(self._history, call, time.monotonic(), answer)
+        answer = make_response_entry(call, response, response["ResponseMetadata"]["RequestId"])
+        record_success(self._history, call, time.monotonic(), answer)
         return answer
 
 
 class Worker:
     """A client in a thread of its own."""
 
-    def __init__(self, service: RunningService, history: History, number: int, seed: int, pause: float = PAUSE) -> None:
+    def __init__(
+        self, service: RunningService, history: History, number: int, seed: int, pause: float = REQUEST_INTERVAL_SECONDS
+    ) -> None:
         name = f"worker {number}"
         self._client = RecordedClient(service, history, name)
         self._workload = Workload(name, seed)
@@ -79,7 +81,7 @@ class Worker:
         self._follow(self._workload.read_again(), threading.Event(), 0)
 
     def _follow(self, script: Script, stop: threading.Event, pause: float) -> None:
-        answer: Answer | None = None
+        answer: CallResponse | None = None
         try:
             request = next(script)
             while not stop.wait(pause):

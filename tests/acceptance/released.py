@@ -20,18 +20,18 @@ from botocore.credentials import Credentials
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding
 
-from tests.acceptance.production_hosts import patiently
+from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.released_requests import replay
-from tests.acceptance.service import Service, keystead, raw_answer
+from tests.acceptance.service import Service, keystead, send_raw_request
 
-DAY = 86400
+DAY_SECONDS = 86400
 OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
-OF_HOLDERS = {"DescribeShredding", "DescribeSuspension", "ListKeyMaterials", "DescribePlacement"}
+OPERATIONS_NAMING_MODULES = {"DescribeShredding", "DescribeSuspension", "ListKeyMaterials", "DescribePlacement"}
 """Keystead operations whose responses name the security modules, which are replaced in a recovery."""
-KEPT_HEADER_PREFIXES = ("access-control-", "cache-control", "content-", "etag", "last-modified", "x-amz-")
+COMPARED_HEADER_PREFIXES = ("access-control-", "cache-control", "content-", "etag", "last-modified", "x-amz-")
 
 Recorded = Mapping[str, Any]
-Ask = Callable[..., dict[str, Any]]
+OperationCaller = Callable[..., dict[str, Any]]
 """Calls an operation by name, with its members as keyword arguments."""
 
 
@@ -47,94 +47,94 @@ class ReleasedInstallation:
         self.folder = folder
         self.data = folder / "data"
         then = json.loads((folder / "expected.json").read_text())
-        self.then: dict[str, Any] = of_release_1(then) if "regions" in then else then
+        self.then: dict[str, Any] = convert_first_release_record(then) if "regions" in then else then
 
     def omit_objects(self) -> None:
         """Run no storage service, and expect no objects."""
         options = [option for option in self.then["options"] if option != "--storage"]
         self.then |= {"options": options, "s3": [], "later_s3": []}
 
-    def caller(self, service: Service, region: str, name: str = "root") -> Ask:
+    def caller(self, service: Service, region: str, name: str = "root") -> OperationCaller:
         """Return a function that sends requests with credentials of the released installation."""
-        return partial(raw_answer_of, service.endpoint, self.then["credentials"][name], region)
+        return partial(call_operation, service.endpoint, self.then["credentials"][name], region)
 
 
-def of_release_1(then: Recorded) -> dict[str, Any]:
+def convert_first_release_record(then: Recorded) -> dict[str, Any]:
     """Convert the record of version 0.1.0 to the format of later records."""
 
-    def call(one: Recorded, operation: str, fields: Recorded, **answer: Any) -> dict[str, Any]:
-        told = {"operation": operation, "fields": fields, **answer}
-        return {"what": one["what"], "region": one["region"], "by": one.get("by", "root"), **told}
+    def call(entry: Recorded, operation: str, fields: Recorded, **answer: Any) -> dict[str, Any]:
+        details = {"operation": operation, "fields": fields, **answer}
+        return {"what": entry["what"], "region": entry["region"], "by": entry.get("by", "root"), **details}
 
-    def decryption(one: Recorded, **answer: Any) -> dict[str, Any]:
-        return call(one, "Decrypt", {"CiphertextBlob": one["blob"], **one.get("fields", {})}, **answer)
+    def decryption(entry: Recorded, **answer: Any) -> dict[str, Any]:
+        return call(entry, "Decrypt", {"CiphertextBlob": entry["blob"], **entry.get("fields", {})}, **answer)
 
-    def described(one: Recorded, what: str) -> dict[str, Any]:
-        return call(one, f"Keystead.Describe{what}", {"KeyId": one["key"]}, answer=one["told"])
+    def described(entry: Recorded, what: str) -> dict[str, Any]:
+        return call(entry, f"Keystead.Describe{what}", {"KeyId": entry["key"]}, answer=entry["told"])
 
-    def mac(one: Recorded) -> Recorded:
-        return {"KeyId": one["key"], "Message": one["message"], "MacAlgorithm": one["algorithm"]}
+    def mac(entry: Recorded) -> Recorded:
+        return {"KeyId": entry["key"], "Message": entry["message"], "MacAlgorithm": entry["algorithm"]}
 
-    def secret(one: Recorded) -> Recorded:
-        return {"KeyId": one["key"], "PublicKey": one["peer"], "KeyAgreementAlgorithm": "ECDH"}
+    def secret(entry: Recorded) -> Recorded:
+        return {"KeyId": entry["key"], "PublicKey": entry["peer"], "KeyAgreementAlgorithm": "ECDH"}
 
     shredded, suspended = then["shredded"], then["suspended"]
     calls = [
-        *(decryption(one, answer={"Plaintext": one["plaintext"]}) for one in then["ciphertexts"]),
-        *(call(one, "GenerateMac", mac(one), answer={"Mac": one["mac"]}) for one in then["macs"]),
+        *(decryption(entry, answer={"Plaintext": entry["plaintext"]}) for entry in then["ciphertexts"]),
+        *(call(entry, "GenerateMac", mac(entry), answer={"Mac": entry["mac"]}) for entry in then["macs"]),
         *(
-            call(one, "DeriveSharedSecret", secret(one), answer={"SharedSecret": one["secret"]})
-            for one in then["secrets"]
+            call(entry, "DeriveSharedSecret", secret(entry), answer={"SharedSecret": entry["secret"]})
+            for entry in then["secrets"]
         ),
-        *(call(one, one["operation"], one["fields"], error=one["error"]) for one in then["denied"]),
-        *(described(one, "Shredding") for one in shredded),
-        *(decryption(one, error="AccessDeniedException") for one in shredded),
-        *(described(one, "Suspension") for one in suspended),
-        *(decryption(one, error="DisabledException") for one in suspended),
+        *(call(entry, entry["operation"], entry["fields"], error=entry["error"]) for entry in then["denied"]),
+        *(described(entry, "Shredding") for entry in shredded),
+        *(decryption(entry, error="AccessDeniedException") for entry in shredded),
+        *(described(entry, "Suspension") for entry in suspended),
+        *(decryption(entry, error="DisabledException") for entry in suspended),
     ]
     later = []
-    for one in suspended:
-        reinstated = call(one, "Keystead.ReinstateKey", {"KeyId": one["key"]}, answer={}, unlock=one["owner"])
-        later += [reinstated, decryption(one, answer={"Plaintext": one["plaintext"]})]
+    for entry in suspended:
+        reinstated = call(entry, "Keystead.ReinstateKey", {"KeyId": entry["key"]}, answer={}, unlock=entry["owner"])
+        later += [reinstated, decryption(entry, answer={"Plaintext": entry["plaintext"]})]
     return {**then, "keys": then["regions"], "calls": calls, "later": later, "commands": [], "s3": [], "options": []}
 
 
-def raw_answer_of(
+def call_operation(
     endpoint: str, credentials: tuple[str, ...], region: str, operation: str, **members: object
 ) -> dict[str, Any]:
     """Return the response to a signed request for an operation; raises HTTPError."""
     target = operation if "." in operation else f"TrentService.{operation}"
-    return raw_answer(endpoint, variables_of(credentials, region), target, members)
+    return send_raw_request(endpoint, make_aws_environment(credentials, region), target, members)
 
 
-def variables_of(credentials: tuple[str, ...], region: str) -> dict[str, str]:
+def make_aws_environment(credentials: tuple[str, ...], region: str) -> dict[str, str]:
     """Return the environment variables that give AWS clients these credentials."""
     names = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
     return {"AWS_DEFAULT_REGION": region, **dict(zip(names, credentials, strict=False))}
 
 
-def done(*arguments: object) -> str:
+def run_successfully(*arguments: object) -> str:
     """Return the output of a command, which must succeed."""
     ended = keystead(*map(str, arguments))
     assert ended.returncode == 0, (arguments, ended.stdout, ended.stderr)
     return ended.stdout
 
 
-def answer_or_error(ask: Ask, operation: str, **members: object) -> Any:
+def call_or_get_error(call_api: OperationCaller, operation: str, **members: object) -> Any:
     """Return the service's response, or its error code."""
     try:
-        return ask(operation, **members)
+        return call_api(operation, **members)
     except HTTPError as error:
         with error:
             return str(json.loads(error.read())["__type"]).rpartition("#")[2]
 
 
-def listed(ask: Ask, operation: str, member: str, **members: object) -> Any:
+def list_all_pages(call_api: OperationCaller, operation: str, member: str, **members: object) -> Any:
     """Return all pages of a list, or the name of the error."""
     entries: list[Any] = []
     more: dict[str, Any] = {}
     while True:
-        page = answer_or_error(ask, operation, **members, **more)
+        page = call_or_get_error(call_api, operation, **members, **more)
         if isinstance(page, str):
             return page
         entries += page[member]
@@ -143,41 +143,43 @@ def listed(ask: Ask, operation: str, member: str, **members: object) -> Any:
         more = {"Marker": page["NextMarker"]}
 
 
-def told_of(ask: Ask, key: str, then: Recorded) -> dict[str, Any]:
+def describe_key_state(call_api: OperationCaller, key: str, then: Recorded) -> dict[str, Any]:
     """Return the current values of everything that was recorded about a key."""
-    aliases = listed(ask, "ListAliases", "Aliases", KeyId=key)
-    tags = listed(ask, "ListResourceTags", "Tags", KeyId=key)
-    rotations = listed(ask, "ListKeyRotations", "Rotations", KeyId=key)
-    status = answer_or_error(ask, "GetKeyRotationStatus", KeyId=key)
+    aliases = list_all_pages(call_api, "ListAliases", "Aliases", KeyId=key)
+    tags = list_all_pages(call_api, "ListResourceTags", "Tags", KeyId=key)
+    rotations = list_all_pages(call_api, "ListKeyRotations", "Rotations", KeyId=key)
+    status = call_or_get_error(call_api, "GetKeyRotationStatus", KeyId=key)
     now = {
-        "metadata": ask("DescribeKey", KeyId=key)["KeyMetadata"],
+        "metadata": call_api("DescribeKey", KeyId=key)["KeyMetadata"],
         "aliases": sorted(f"{alias['AliasName']} {alias['AliasArn']}" for alias in aliases),
-        "policy": json.loads(ask("GetKeyPolicy", KeyId=key, PolicyName="default")["Policy"]),
-        "grants": sorted(listed(ask, "ListGrants", "Grants", KeyId=key), key=lambda grant: grant["GrantId"]),
+        "policy": json.loads(call_api("GetKeyPolicy", KeyId=key, PolicyName="default")["Policy"]),
+        "grants": sorted(
+            list_all_pages(call_api, "ListGrants", "Grants", KeyId=key), key=lambda grant: grant["GrantId"]
+        ),
         "tags": tags if isinstance(tags, str) else sorted([tag["TagKey"], tag["TagValue"]] for tag in tags),
         "rotations": rotations,
         # Version 0.1.0's record has the error of either of the two.
         "rotation": rotations if isinstance(then.get("rotation"), str) and isinstance(status, dict) else status,
     }
     if "materials" in then:
-        materials = listed(ask, "Keystead.ListKeyMaterials", "Materials", KeyId=key)
+        materials = list_all_pages(call_api, "Keystead.ListKeyMaterials", "Materials", KeyId=key)
         now["materials"] = materials
     if "public" in then:
-        public = answer_or_error(ask, "GetPublicKey", KeyId=key)
+        public = call_or_get_error(call_api, "GetPublicKey", KeyId=key)
         now["public"] = public if isinstance(public, str) else public["PublicKey"]
     return now
 
 
-def differences(then: Any, now: Any, place: str = "") -> Iterator[str]:
+def find_differences(then: Any, now: Any, path: str = "") -> Iterator[str]:
     """Yield what is missing or has changed; new members are allowed."""
     if isinstance(then, dict) and isinstance(now, dict):
         for name, value in then.items():
-            yield from differences(value, now.get(name), f"{place}/{name}")
+            yield from find_differences(value, now.get(name), f"{path}/{name}")
     elif isinstance(then, list) and isinstance(now, list) and len(then) == len(now):
         for number, (before, after) in enumerate(zip(then, now, strict=True)):
-            yield from differences(before, after, f"{place}/{number}")
+            yield from find_differences(before, after, f"{path}/{number}")
     elif then != now:
-        yield f"{place} was {then!r:.200} and is {now!r:.200}"
+        yield f"{path} was {then!r:.200} and is {now!r:.200}"
 
 
 def is_due(then: Recorded) -> bool:
@@ -186,8 +188,8 @@ def is_due(then: Recorded) -> bool:
     dates = [metadata[name] for name in ("DeletionDate", "ValidTo") if name in metadata]
     dates += [then["RuleDueDate"]] if "RuleDueDate" in then else []
     if isinstance(rotation, dict) and rotation["KeyRotationEnabled"]:
-        rotated = [one["RotationDate"] for one in then["rotations"]]
-        dates.append(max([metadata["CreationDate"], *rotated]) + rotation["RotationPeriodInDays"] * DAY)
+        rotated = [entry["RotationDate"] for entry in then["rotations"]]
+        dates.append(max([metadata["CreationDate"], *rotated]) + rotation["RotationPeriodInDays"] * DAY_SECONDS)
     return min(dates, default=float("inf")) < time.time()
 
 
@@ -195,113 +197,120 @@ def assert_keys_are_unchanged(released: ReleasedInstallation, service: Service, 
     """Assert that each account has the same keys, with all their metadata."""
     for region, accounts in released.then["keys"].items():
         for name, keys in accounts.items():
-            ask = released.caller(service, region, name)
+            call_api = released.caller(service, region, name)
             lasting = {key: then for key, then in keys.items() if not is_due(then)}
-            now = {key: told_of(ask, key, then) for key, then in lasting.items()}
+            now = {key: describe_key_state(call_api, key, then) for key, then in lasting.items()}
             changed = {"materials"} if by_new_modules else set()
             kept = {key: {what: told for what, told in then.items() if what not in {"RuleDueDate", *changed}}
                     for key, then in lasting.items()}  # fmt: skip
-            assert list(differences(kept, now, region)) == []
-            assert {entry["KeyId"] for entry in listed(ask, "ListKeys", "Keys")} <= keys.keys()
+            assert list(find_differences(kept, now, region)) == []
+            assert {entry["KeyId"] for entry in list_all_pages(call_api, "ListKeys", "Keys")} <= keys.keys()
 
 
-def unlocked(released: ReleasedInstallation, service: Service, one: Recorded) -> dict[str, str]:
+def make_unlock_member(released: ReleasedInstallation, service: Service, entry: Recorded) -> dict[str, str]:
     """Return the member that proves ownership of a suspended key; empty for other requests."""
-    if "unlock" not in one:
+    if "unlock" not in entry:
         return {}
-    ask = released.caller(service, one["region"], one["by"])
-    lock = b64decode(ask("Keystead.DescribeSuspension", KeyId=one["fields"]["KeyId"])["Lock"])
-    owner: Any = serialization.load_pem_private_key(one["unlock"].encode(), None)
+    call_api = released.caller(service, entry["region"], entry["by"])
+    lock = b64decode(call_api("Keystead.DescribeSuspension", KeyId=entry["fields"]["KeyId"])["Lock"])
+    owner: Any = serialization.load_pem_private_key(entry["unlock"].encode(), None)
     return {"LockKey": b64encode(owner.decrypt(lock, OAEP)).decode()}
 
 
-def assert_calls_are_answered(released: ReleasedInstallation, service: Service, calls: list[Recorded]) -> None:
+def assert_responses_are_unchanged(released: ReleasedInstallation, service: Service, calls: list[Recorded]) -> None:
     """Assert that each request gets the recorded response or error."""
     ended = {name for name, end in released.then.get("sessions", {}).items() if end < time.time()}
-    for one in calls:
-        now = replay(service, released.then, one, {**one["fields"], **unlocked(released, service, one)})
-        then = "ExpiredTokenException" if one["by"] in ended else one.get("error") or one["answer"]
-        assert list(differences(then, now, one["what"])) == []
+    for entry in calls:
+        now = replay(service, released.then, entry, {**entry["fields"], **make_unlock_member(released, service, entry)})
+        then = "ExpiredTokenException" if entry["by"] in ended else entry.get("error") or entry["answer"]
+        assert list(find_differences(then, now, entry["what"])) == []
 
 
 def assert_signatures_verify(released: ReleasedInstallation, service: Service) -> None:
     """Assert that both the recorded signatures and new ones verify."""
-    for one in released.then["signatures"]:
-        members = {"KeyId": one["key"], "Message": one["message"], "SigningAlgorithm": one["algorithm"]}
-        ask = released.caller(service, one["region"])
-        for signature in (one["signature"], ask("Sign", **members)["Signature"]):
-            assert ask("Verify", Signature=signature, **members)["SignatureValid"], one["what"]
+    for entry in released.then["signatures"]:
+        members = {"KeyId": entry["key"], "Message": entry["message"], "SigningAlgorithm": entry["algorithm"]}
+        call_api = released.caller(service, entry["region"])
+        for signature in (entry["signature"], call_api("Sign", **members)["Signature"]):
+            assert call_api("Verify", Signature=signature, **members)["SignatureValid"], entry["what"]
 
 
-def assert_commands_tell_the_same(released: ReleasedInstallation) -> None:
+def assert_command_output_is_unchanged(released: ReleasedInstallation) -> None:
     """Assert that the ``--json`` output contains everything that was recorded."""
-    for one in released.then["commands"]:
-        ended = keystead(*one["arguments"], "--data", str(released.data))
-        assert ended.returncode in one["ok"], ended.stderr
-        assert list(differences(one["told"], json.loads(ended.stdout), one["what"])) == []
+    for entry in released.then["commands"]:
+        ended = keystead(*entry["arguments"], "--data", str(released.data))
+        assert ended.returncode in entry["ok"], ended.stderr
+        assert list(find_differences(entry["told"], json.loads(ended.stdout), entry["what"])) == []
 
 
-def stored(service: Service, credentials: tuple[str, ...] | None, region: str, one: Recorded) -> dict[str, Any]:
+def replay_s3_request(
+    service: Service, credentials: tuple[str, ...] | None, region: str, entry: Recorded
+) -> dict[str, Any]:
     """Send a recorded S3 request, and return its response without the request's date and IDs."""
     endpoint = service.environment["AWS_ENDPOINT_URL_S3"]
-    target = quote(one["path"], "/-_.~") + (f"?{urlencode(one['query'], quote_via=quote)}" if one["query"] else "")
-    body = one.get("body", "").encode()
-    request = AWSRequest(one["method"], endpoint + target, one["headers"], body)
+    target = quote(entry["path"], "/-_.~") + (
+        f"?{urlencode(entry['query'], quote_via=quote)}" if entry["query"] else ""
+    )
+    body = entry.get("body", "").encode()
+    request = AWSRequest(entry["method"], endpoint + target, entry["headers"], body)
     request.headers["X-Amz-Content-SHA256"] = sha256(body).hexdigest()
     if credentials:
         S3SigV4Auth(Credentials(*credentials), "s3", region).add_auth(request)
     connection = http.client.HTTPConnection(urlsplit(endpoint).netloc, timeout=60)
     try:
-        connection.request(one["method"], target, body, dict(request.headers))
+        connection.request(entry["method"], target, body, dict(request.headers))
         answer = connection.getresponse()
         content = answer.read()
     finally:
         connection.close()
     headers = {name.lower(): value for name, value in answer.getheaders()}
-    told: dict[str, Any] = {"status": answer.status, "headers": {k: v for k, v in headers.items() if is_kept(k)}}
-    told["metadata"] = sorted(name for name in headers if name.startswith("x-amz-meta-"))
+    summary: dict[str, Any] = {
+        "status": answer.status,
+        "headers": {k: v for k, v in headers.items() if is_compared_header(k)},
+    }
+    summary["metadata"] = sorted(name for name in headers if name.startswith("x-amz-meta-"))
     if "xml" in headers.get("content-type", "") and content.startswith(b"<"):
-        told["texts"] = list(texts_of(ET.fromstring(content)))  # noqa: S314 - of our own service
+        summary["texts"] = list(list_element_texts(ET.fromstring(content)))  # noqa: S314 - of our own service
     elif content.startswith(b"{"):
-        told["json"] = json.loads(content)
+        summary["json"] = json.loads(content)
     else:
-        told |= {"size": len(content), "sha256": sha256(content).hexdigest()}
-    return told
+        summary |= {"size": len(content), "sha256": sha256(content).hexdigest()}
+    return summary
 
 
-def is_kept(header: str) -> bool:
+def is_compared_header(header: str) -> bool:
     """Whether a response header describes the object."""
-    return header.startswith(KEPT_HEADER_PREFIXES) and header not in {"x-amz-request-id", "x-amz-id-2"}
+    return header.startswith(COMPARED_HEADER_PREFIXES) and header not in {"x-amz-request-id", "x-amz-id-2"}
 
 
-def texts_of(element: ET.Element, above: str = "") -> Iterator[str]:
+def list_element_texts(element: ET.Element, above: str = "") -> Iterator[str]:
     """Yield each text node of a document with its element path."""
     path = f"{above}/{element.tag.rpartition('}')[2]}"
     text = (element.text or "").strip()
     if text and not path.endswith(("RequestId", "HostId")):
         yield f"{path}: {text}"
     for child in element:
-        yield from texts_of(child, path)
+        yield from list_element_texts(child, path)
 
 
 def assert_objects_are_unchanged(released: ReleasedInstallation, service: Service) -> None:
     """Assert that each S3 request gets the recorded response; new elements are allowed."""
-    for one in [*released.then["s3"], *released.then.get("later_s3", [])]:
-        now = stored(service, released.then["credentials"].get(one["by"]), one["region"], one)
+    for entry in [*released.then["s3"], *released.then.get("later_s3", [])]:
+        now = replay_s3_request(service, released.then["credentials"].get(entry["by"]), entry["region"], entry)
         # Messages for people may change.
-        gone = {text for text in one["told"].get("texts", []) if "/Error/Message: " not in text}
+        gone = {text for text in entry["told"].get("texts", []) if "/Error/Message: " not in text}
         gone -= set(now.get("texts", []))
-        others = {name: told for name, told in one["told"].items() if name != "texts"}
-        wrong = [*gone, *differences(others, now, one["what"])]
-        assert wrong == [], (one["what"], wrong)
+        others = {name: told for name, told in entry["told"].items() if name != "texts"}
+        wrong = [*gone, *find_differences(others, now, entry["what"])]
+        assert wrong == [], (entry["what"], wrong)
 
 
-def look_up_events(ask: Ask, fields: Recorded) -> dict[str, Any]:
+def look_up_events(call_api: OperationCaller, fields: Recorded) -> dict[str, Any]:
     """Return the events of all pages by id; fails while the event reader has not caught up."""
     events: dict[str, Any] = {}
     continuation: dict[str, str] = {}
     while True:
-        page = ask("Keystead.LookupEvents", **fields, **continuation)
+        page = call_api("Keystead.LookupEvents", **fields, **continuation)
         assert not page.get("ModulesAway")
         for event in page["Events"]:
             events[event["EventId"]] = {**event, "CloudTrailEvent": json.loads(event["CloudTrailEvent"])}
@@ -313,31 +322,31 @@ def look_up_events(ask: Ask, fields: Recorded) -> dict[str, Any]:
 def assert_events_are_found(released: ReleasedInstallation, service: Service) -> None:
     """Each recorded lookup finds the same events, and no others."""
     for lookup in released.then.get("lookups", []):
-        ask = released.caller(service, lookup["region"], lookup["by"])
-        found = patiently(partial(look_up_events, ask, lookup["fields"]))
+        call_api = released.caller(service, lookup["region"], lookup["by"])
+        found = retry_until_success(partial(look_up_events, call_api, lookup["fields"]))
         expected = {event_id: released.then["events"][lookup["by"]][event_id] for event_id in lookup["ids"]}
         assert found.keys() == expected.keys(), lookup["what"]
-        assert list(differences(expected, found, lookup["what"])) == []
+        assert list(find_differences(expected, found, lookup["what"])) == []
 
 
 def assert_complete(released: ReleasedInstallation, service: Service, *, by_new_modules: bool = False) -> None:
     """Compare the service with what was recorded of the installation."""
 
-    def matters(one: Recorded) -> bool:
-        return not by_new_modules or one["operation"].removeprefix("Keystead.") not in OF_HOLDERS
+    def matters(entry: Recorded) -> bool:
+        return not by_new_modules or entry["operation"].removeprefix("Keystead.") not in OPERATIONS_NAMING_MODULES
 
     assert_keys_are_unchanged(released, service, by_new_modules=by_new_modules)
-    assert_calls_are_answered(released, service, [one for one in released.then["calls"] if matters(one)])
+    assert_responses_are_unchanged(released, service, [entry for entry in released.then["calls"] if matters(entry)])
     assert_signatures_verify(released, service)
     assert_events_are_found(released, service)
     assert_objects_are_unchanged(released, service)
     if not by_new_modules:
-        assert_commands_tell_the_same(released)
-    assert_calls_are_answered(released, service, released.then["later"])
-    ask = released.caller(service, next(iter(released.then["keys"])))
-    key = ask("CreateKey")["KeyMetadata"]["KeyId"]
-    blob = ask("Encrypt", KeyId=key, Plaintext="bmV3")["CiphertextBlob"]
-    assert ask("Decrypt", CiphertextBlob=blob)["Plaintext"] == "bmV3"
+        assert_command_output_is_unchanged(released)
+    assert_responses_are_unchanged(released, service, released.then["later"])
+    call_api = released.caller(service, next(iter(released.then["keys"])))
+    key = call_api("CreateKey")["KeyMetadata"]["KeyId"]
+    blob = call_api("Encrypt", KeyId=key, Plaintext="bmV3")["CiphertextBlob"]
+    assert call_api("Decrypt", CiphertextBlob=blob)["Plaintext"] == "bmV3"
 
 
 def assert_audit_trails_are_intact(released: ReleasedInstallation) -> None:
@@ -345,8 +354,8 @@ def assert_audit_trails_are_intact(released: ReleasedInstallation) -> None:
     archive = released.folder / "archive"
     archived = ["--archive", archive] if archive.is_dir() else []
     heads = [argument for head in released.then["heads"] for argument in ("--head", head)]
-    done("audit", "verify", "--data", released.data, *archived, *heads)
+    run_successfully("audit", "verify", "--data", released.data, *archived, *heads)
     audited = released.then.get("audited", {"lines": []})
     chosen = [argument for name in ("key", "until") if name in audited for argument in (f"--{name}", audited[name])]
-    events = done("audit", "show", "--data", released.data, *archived, *chosen) if audited["lines"] else ""
+    events = run_successfully("audit", "show", "--data", released.data, *archived, *chosen) if audited["lines"] else ""
     assert set(audited["lines"]) <= set(events.splitlines())

@@ -29,24 +29,24 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 
-from keystead.admin.repository import move_repository
-from keystead.bootstrap.configured import operator_identity
-from keystead.host.data_directory import DEFAULT_REGION, DataDirectory, places, repository_of
-from keystead.host.endpoint import variables
+from keystead.admin.repository.move import move_repository
+from keystead.bootstrap.runtime.service_config import load_operator_identity
+from keystead.host.data_directory import DEFAULT_REGION, DataDirectory, list_region_directories, locate_repository
+from keystead.host.endpoint import build_client_environment
 from keystead.persistence.database import Transaction, Value
-from keystead.persistence.engine import is_url, opened
-from keystead.transport.session_keeper import OperatorIdentity
-from tests.acceptance.aws_cli import folder_with_aws
+from keystead.persistence.engine import is_url, open_and_close
+from keystead.transport.modules.session_keeper import OperatorIdentity
+from tests.acceptance.aws_cli import start_aws_cli
 from tests.postgresql import PostgresqlServer, running_server
 from tests.simulators.policies import policy_allowing_shredding
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-START_LIMIT = 60.0
-SHREDDABLE = policy_allowing_shredding("000000000000")
+READY_TIMEOUT_SECONDS = 60.0
+SHREDDABLE_POLICY = policy_allowing_shredding("000000000000")
 """Lets the root user do everything with a key, including shredding it."""
-UNLIMITED = ("--request-quota", "all=inf")
+UNLIMITED_QUOTAS = ("--request-quota", "all=inf")
 """For tests that exceed an account's default request quotas."""
-AS_SHIPPED = ()
+DEFAULT_QUOTAS = ()
 ON_POSTGRESQL = os.environ.get("KEYSTEAD_TEST_POSTGRESQL", "") not in {"", "0"}
 
 
@@ -56,14 +56,14 @@ def only_sqlite(reason: str) -> pytest.MarkDecorator:
 
 
 @cache
-def server() -> PostgresqlServer:
+def get_postgresql_server() -> PostgresqlServer:
     """Return this process's PostgreSQL server, which is started on first use and ends with the process."""
     stack = ExitStack()
     atexit.register(stack.close)
     return stack.enter_context(running_server())
 
 
-def of_repository(data: Path, *arguments: str) -> dict[str, str]:
+def prepare_database_environment(data: Path, *arguments: str) -> dict[str, str]:
     """Return the variable that names each region's database for ``keystead up`` with these arguments.
 
     Keys in SQLite files, such as a restored backup, are moved into the database.
@@ -72,37 +72,37 @@ def of_repository(data: Path, *arguments: str) -> dict[str, str]:
         return {}
     regions = [value for option, value in pairwise(arguments) if option == "--region"] or [DEFAULT_REGION]
     urls = []
-    for place in places(regions):
+    for place in list_region_directories(regions):
         directory = data / place.directory
-        installation = DataDirectory(directory).installation()
+        installation = DataDirectory(directory).read_installation()
         url = None if installation is None else installation.repository
         if url is None:
-            url = server().url(server().new_database())
+            url = get_postgresql_server().url(get_postgresql_server().new_database())
             if installation is not None:
                 move_repository(url, directory, as_json=True)
         urls.append(url)
     return {"KEYSTEAD_DATABASE": " ".join(urls)}
 
 
-def stored(data: Path, statement: str, *values: Value) -> list[tuple[Any, ...]]:
+def query_repository(data: Path, statement: str, *values: Value) -> list[tuple[Any, ...]]:
     """Return the rows of a query of a service's repository."""
 
-    async def fetched() -> list[tuple[Any, ...]]:
-        async with opened(repository_of(data)) as database:
+    async def fetch() -> list[tuple[Any, ...]]:
+        async with open_and_close(locate_repository(data)) as database:
             return [tuple(row) for row in await database.fetch(statement, values)]
 
-    return asyncio.run(fetched())
+    return asyncio.run(fetch())
 
 
-def resting_under(data: Path, domain_key: bytes) -> int:
+def count_records_under(data: Path, domain_key: bytes) -> int:
     """Return how many records a service's repository has under a domain key."""
     heads = "(SELECT count(*) FROM keys WHERE head_domain_key = ?)"
     tokens = "(SELECT count(*) FROM key_tokens WHERE domain_key = ?)"
-    ((count,),) = stored(data, f"SELECT {heads} + {tokens}", domain_key, domain_key)
+    ((count,),) = query_repository(data, f"SELECT {heads} + {tokens}", domain_key, domain_key)
     return int(count)
 
 
-def store(data: Path, *changes: tuple[str, Sequence[Value]]) -> None:
+def modify_repository(data: Path, *changes: tuple[str, Sequence[Value]]) -> None:
     """Change a service's repository as its administrator can, in one transaction."""
 
     async def change(transaction: Transaction) -> None:
@@ -110,7 +110,7 @@ def store(data: Path, *changes: tuple[str, Sequence[Value]]) -> None:
             await transaction.execute(statement, values)
 
     async def write() -> None:
-        async with opened(repository_of(data)) as database:
+        async with open_and_close(locate_repository(data)) as database:
             await database.write(change)
 
     asyncio.run(write())
@@ -118,9 +118,9 @@ def store(data: Path, *changes: tuple[str, Sequence[Value]]) -> None:
 
 def lose_repository(data: Path) -> None:
     """Empty the database or delete its file. The installation must be stopped."""
-    repository = repository_of(data)
+    repository = locate_repository(data)
     if is_url(repository):
-        server().empty(urlsplit(repository).path.removeprefix("/"))
+        get_postgresql_server().empty(urlsplit(repository).path.removeprefix("/"))
     else:
         for file in data.glob(f"{Path(repository).name}*"):
             file.unlink()
@@ -136,7 +136,7 @@ class Service:
         self,
         data: Path,
         *arguments: str,
-        quotas: Sequence[str] = UNLIMITED,
+        quotas: Sequence[str] = UNLIMITED_QUOTAS,
         environment: Mapping[str, str] | None = None,
     ) -> None:
         """Start the service, by default without quotas on requests, and return once it is ready."""
@@ -150,13 +150,13 @@ class Service:
             stderr=subprocess.STDOUT,
             text=True,
             cwd=REPOSITORY,
-            env={**os.environ, **of_repository(data, *arguments), **(environment or {})},
+            env={**os.environ, **prepare_database_environment(data, *arguments), **(environment or {})},
         )
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
         try:
             self.wait_for_line("ready")
-            self.environment = variables(data)
+            self.environment = build_client_environment(data)
         except BaseException:
             self.end()
             raise
@@ -168,7 +168,7 @@ class Service:
                 self._queue.put(line)
         self._queue.put(None)
 
-    def wait_for_line(self, text: str, timeout: float = START_LIMIT) -> str:
+    def wait_for_line(self, text: str, timeout: float = READY_TIMEOUT_SECONDS) -> str:
         """Return the next line of output that contains the text; fails if the output ends first."""
         while True:
             try:
@@ -188,7 +188,7 @@ class Service:
         """The URL for clients."""
         return self.environment["AWS_ENDPOINT_URL_KMS"]
 
-    def client(self, region: str | None = None, **config: Any) -> Any:
+    def create_client(self, region: str | None = None, **config: Any) -> Any:
         """Return a boto3 client for the root user, by default in the service's first region."""
         return boto3.client(
             "kms",
@@ -227,7 +227,7 @@ class Service:
 
     def operator(self, name: str = "operator") -> OperatorIdentity:
         """Return the operator identity of the person or of a service."""
-        return operator_identity(str(self.data / name / "operator_key"))
+        return load_operator_identity(str(self.data / name / "operator_key"))
 
     def logs(self) -> str:
         """Return the services' logs."""
@@ -255,8 +255,8 @@ class Service:
 
 
 @contextmanager
-def running(
-    data: Path, *arguments: str, quotas: Sequence[str] = UNLIMITED, environment: Mapping[str, str] | None = None
+def running_keystead(
+    data: Path, *arguments: str, quotas: Sequence[str] = UNLIMITED_QUOTAS, environment: Mapping[str, str] | None = None
 ) -> Iterator[Service]:
     """Run ``keystead up`` for the duration of the block."""
     service = Service(data, *arguments, quotas=quotas, environment=environment)
@@ -270,14 +270,14 @@ def running(
         service.end()
 
 
-def own_operation(
+def call_extension_operation(
     endpoint: str, environment: Mapping[str, str], operation: str, members: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Return the response to a signed request for a Keystead operation that AWS clients do not have."""
-    return raw_answer(endpoint, environment, f"Keystead.{operation}", members)
+    return send_raw_request(endpoint, environment, f"Keystead.{operation}", members)
 
 
-def raw_answer(
+def send_raw_request(
     endpoint: str, environment: Mapping[str, str], target: str, members: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Return the members of a response, unaltered by any SDK; raises HTTPError."""
@@ -314,11 +314,11 @@ def aws(service: Service, *arguments: str, of: str = "kms") -> subprocess.Comple
     """Run an AWS CLI command with the variables of ``keystead env``."""
     environment = {**os.environ, **service.environment, "AWS_PAGER": ""}
     return subprocess.run(
-        [folder_with_aws() / "aws", of, *arguments], capture_output=True, text=True, check=False, env=environment
+        [start_aws_cli() / "aws", of, *arguments], capture_output=True, text=True, check=False, env=environment
     )
 
 
-def status(data: Path) -> dict[str, Any]:
+def read_status_json(data: Path) -> dict[str, Any]:
     """Return the output of ``keystead status --json``."""
     content: dict[str, Any] = json.loads(keystead("status", "--json", "--data", str(data)).stdout)
     return content

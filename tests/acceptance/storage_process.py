@@ -13,10 +13,10 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from keystead.host.endpoint import variables
-from keystead.host.role_configuration import StorageConfiguration
+from keystead.host.config.schema import StorageConfiguration
+from keystead.host.endpoint import build_client_environment
 from tests.acceptance.radosgw import Gateway
-from tests.acceptance.role_processes import free_port, reconfigure
+from tests.acceptance.service_processes import find_free_port, reconfigure
 
 _START_TIMEOUT_SECONDS = 120
 
@@ -25,10 +25,10 @@ class StorageProcess:
     """Uses the keys and users of the installation in ``data``, and its object store unless a gateway is given."""
 
     def __init__(self, data: Path, gateway: Gateway | None = None) -> None:
-        port = free_port()
+        port = find_free_port()
         self.url = f"http://127.0.0.1:{port}"
         self._data = data
-        self._environment = variables(data)
+        self._environment = build_client_environment(data)
         self._configuration = data / f"storage-{port}.toml"
         self._configuration.write_text((data / "run" / "storage.toml").read_text())
         fields: dict[str, Any] = {"port": port, "listener": None, "monitoring": None}

@@ -9,7 +9,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from tests.acceptance.service import Service, running
+from tests.acceptance.service import Service, running_keystead
 from tests.acceptance.test_principals import principal_command
 
 pytestmark = pytest.mark.slow
@@ -59,12 +59,12 @@ def test_a_session_for_objects_alone_uses_the_default_key_and_learns_no_names(st
 
 
 def test_the_use_of_an_access_key_outlasts_a_restart_and_iam_has_the_configured_quota(tmp_path: Path) -> None:
-    with running(tmp_path / "data", *IDENTITY) as service:
+    with running_keystead(tmp_path / "data", *IDENTITY) as service:
         iam = create_client(service, "iam")
         iam.create_user(UserName="busy")
         key = iam.create_access_key(UserName="busy")["AccessKey"]
         assert read_status(create_client(service, "kms", key).list_keys) == 400
-    with running(tmp_path / "data", *IDENTITY, "--request-quota", "IamChanges=0.001") as service:
+    with running_keystead(tmp_path / "data", *IDENTITY, "--request-quota", "IamChanges=0.001") as service:
         iam = create_client(service, "iam")
         iam.create_user(UserName="first")
         with pytest.raises(ClientError, match="Throttling"):

@@ -7,12 +7,12 @@ from pathlib import Path
 import psutil
 import pytest
 
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from tests.acceptance.marked_secrets import running_marked_service
 from tests.acceptance.observed_modules import record_installed_states
-from tests.acceptance.service import Service, keystead, running, status
+from tests.acceptance.service import Service, keystead, read_status_json, running_keystead
 from tests.acceptance.test_chaos import SEED, loaded
-from tests.simulators.history import Ending
+from tests.simulators.history import CallOutcome
 
 pytestmark = pytest.mark.slow
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 def wait_for_states(service: Service, states: dict[str, str]) -> None:
     """Return once every module has this state; fails after a while."""
     limit = time.monotonic() + 60
-    while (found := {one["name"]: one["state"] for one in status(service.data)["modules"]}) != states:
+    while (found := {one["name"]: one["state"] for one in read_status_json(service.data)["modules"]}) != states:
         assert time.monotonic() < limit, (found, service.logs())
         threading.Event().wait(0.2)
 
@@ -41,11 +41,11 @@ def test_no_request_fails_while_modules_are_added_and_removed(tmp_path: Path) ->
             load.wait_until_served(time.monotonic())
             record_installed_states(service.data, load.history)
             refused = keystead("module", "add", "--data", str(service.data), "--sign-with", key)
-            assert refused.returncode == Exit.FAILED
+            assert refused.returncode == ExitStatus.FAILED
             shown = refused.stderr.split("its fingerprint is ")[1].splitlines()[0]
             assert shown in (service.data / "logs" / "module-3.log").read_text()
             wrong = keystead("module", "add", "--data", str(service.data), "--sign-with", key, "--fingerprint", "0000")
-            assert wrong.returncode == Exit.REFUSED
+            assert wrong.returncode == ExitStatus.REFUSED
             assert "does not match" in wrong.stderr
             module(service, "add", "--sign-with", key, "--fingerprint", shown)
             wait_for_states(service, {"module-1": "live", "module-2": "live", "module-3": "live"})
@@ -56,9 +56,9 @@ def test_no_request_fails_while_modules_are_added_and_removed(tmp_path: Path) ->
             psutil.wait_procs([former], timeout=30)
             assert not former.is_running()
             load.wait_until_served(time.monotonic())
-        assert all(call.fate is not Ending.UNKNOWN for call in load.history.calls)
+        assert all(call.fate is not CallOutcome.UNKNOWN for call in load.history.calls)
         assert service.stop() == 0
-    with running(tmp_path / "data") as service:
+    with running_keystead(tmp_path / "data") as service:
         wait_for_states(service, {"module-2": "live", "module-3": "live"})
         with pytest.raises(AssertionError, match="no process is running"):
             service.role("module-1")

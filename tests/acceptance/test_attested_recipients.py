@@ -10,9 +10,9 @@ import pytest
 from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from keystead.host.terminal import Exit
-from tests.acceptance.service import keystead, running
-from tests.simulators.attestation import IMAGE, Platform
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.service import keystead, running_keystead
+from tests.simulators.attestation import IMAGE_DIGEST, Platform
 
 pytestmark = pytest.mark.slow
 
@@ -57,11 +57,11 @@ def test_only_the_attested_environment_decrypts(tmp_path: Path) -> None:
         document = attesting.document(int(time.time() * 1000), **members)
         return {"KeyEncryptionAlgorithm": "RSAES_OAEP_SHA_256", "AttestationDocument": document}
 
-    with running(tmp_path / "data", "--attestation-root", str(root)) as service:
-        client = service.client()
+    with running_keystead(tmp_path / "data", "--attestation-root", str(root)) as service:
+        client = service.create_client()
         created = client.create_key()["KeyMetadata"]
         key = created["KeyId"]
-        client.put_key_policy(KeyId=key, Policy=policy(created["AWSAccountId"], IMAGE))
+        client.put_key_policy(KeyId=key, Policy=policy(created["AWSAccountId"], IMAGE_DIGEST))
         sealed = client.encrypt(KeyId=key, Plaintext=b"attack at dawn")["CiphertextBlob"]
         answer = client.decrypt(CiphertextBlob=sealed, Recipient=recipient(platform))
         assert "Plaintext" not in answer
@@ -84,5 +84,5 @@ def test_only_the_attested_environment_decrypts(tmp_path: Path) -> None:
 
 def test_an_invalid_root_certificate_is_reported_before_anything_starts(tmp_path: Path) -> None:
     refused = keystead("up", "--data", str(tmp_path / "data"), "--port", "0", "--attestation-root", "nowhere.pem")
-    assert refused.returncode == Exit.NOT_FOUND
+    assert refused.returncode == ExitStatus.NOT_FOUND
     assert "there is no file nowhere.pem" in refused.stderr

@@ -33,7 +33,7 @@ def refused(call: Callable[..., Any], **members: Any) -> dict[str, Any]:
 
 def test_each_request_is_found_by_its_request_id(service: Service) -> None:
     """Whether it created a key, used one or failed. All trails are intact."""
-    kms = service.client()
+    kms = service.create_client()
     made = kms.create_key()
     arn = made["KeyMetadata"]["Arn"]
     sealed = kms.encrypt(KeyId=arn, Plaintext=b"plain", EncryptionContext=CONTEXT)

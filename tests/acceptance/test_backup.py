@@ -9,9 +9,9 @@ from typing import Any
 import psutil
 import pytest
 
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from tests.acceptance.marked_secrets import running_marked_service
-from tests.acceptance.service import Service, keystead, running, stored
+from tests.acceptance.service import Service, keystead, query_repository, running_keystead
 from tests.acceptance.test_chaos import SEED, family_of, loaded
 from tests.acceptance.test_regions import FAR, NEAR
 
@@ -20,26 +20,26 @@ pytestmark = pytest.mark.slow
 
 def sealed(service: Service) -> tuple[str, bytes]:
     """Return a new key and a ciphertext."""
-    client = service.client()
+    client = service.create_client()
     key = client.create_key()["KeyMetadata"]["KeyId"]
     return key, client.encrypt(KeyId=key, Plaintext=b"before the loss")["CiphertextBlob"]
 
 
 def opened(service: Service, ciphertext: bytes) -> bytes:
     """Return the decrypted ciphertext."""
-    plaintext: bytes = service.client().decrypt(CiphertextBlob=ciphertext)["Plaintext"]
+    plaintext: bytes = service.create_client().decrypt(CiphertextBlob=ciphertext)["Plaintext"]
     return plaintext
 
 
 @pytest.mark.timeout(300)
 def test_all_acknowledged_ciphertexts_decrypt_after_every_process_was_killed(tmp_path: Path) -> None:
     """The modules restart on their encrypted files."""
-    with running(tmp_path / "data") as service:
+    with running_keystead(tmp_path / "data") as service:
         _, ciphertext = sealed(service)
         for process in (family := family_of(service)):
             process.kill()
         psutil.wait_procs(family[1:], timeout=10)
-    with running(tmp_path / "data") as service:
+    with running_keystead(tmp_path / "data") as service:
         assert opened(service, ciphertext) == b"before the loss"
 
 
@@ -53,7 +53,7 @@ def test_a_backup_under_load_is_restored_on_an_empty_directory(tmp_path: Path) -
             load.wait_until_served(time.monotonic())
             taken = keystead("backup", "--data", str(data), "--to", str(backup), "--with-root-slots")
             assert taken.returncode == 0, taken.stderr
-        assert stored(data, "SELECT version FROM backups") == [(1,)]
+        assert query_repository(data, "SELECT version FROM backups") == [(1,)]
         assert backup.stat().st_mode & 0o777 == 0o600
         operator = str(data / "operator" / "operator_key")
         added = keystead("domain", "request", "--data", str(data), "--sign-with", operator, "add-domain-key")
@@ -63,11 +63,11 @@ def test_a_backup_under_load_is_restored_on_an_empty_directory(tmp_path: Path) -
     response = keystead("restore", str(backup), "--data", str(data), "--against", str(data), "--dry-run")
     assert response.returncode == 0, response.stderr
     assert "a restore loses version 2 of the domain" in response.stderr
-    assert keystead("restore", str(backup), "--data", str(data)).returncode == Exit.REFUSED  # it is not empty
+    assert keystead("restore", str(backup), "--data", str(data)).returncode == ExitStatus.REFUSED  # it is not empty
     shutil.rmtree(data)
     restored = keystead("restore", str(backup), "--data", str(data))
     assert restored.returncode == 0, restored.stderr
-    with running(data) as service:
+    with running_keystead(data) as service:
         assert opened(service, ciphertext) == b"before the loss"
         report = json.loads(keystead("status", "--json", "--data", str(data)).stdout)
         assert {one["state"] for one in report["modules"]} == {"live"}
@@ -79,15 +79,15 @@ def test_a_backup_during_a_rotation_restores_every_region(tmp_path: Path) -> Non
     data, restored = tmp_path / "data", tmp_path / "restored"
     places = {NEAR: Path(), FAR: Path("regions", FAR)}
     held = {"KEYSTEAD_UNSAFE_FAILPOINTS": "1", "KEYSTEAD_FAILPOINT": "before-resealing:stop"}
-    with running(data, "--region", NEAR, "--region", FAR, environment=held) as service:
+    with running_keystead(data, "--region", NEAR, "--region", FAR, environment=held) as service:
         sealed_there = {}
         for region in places:
-            key = service.client(region).create_key()["KeyMetadata"]["KeyId"]
-            sealed_there[region] = service.client(region).encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
+            key = service.create_client(region).create_key()["KeyMetadata"]["KeyId"]
+            sealed_there[region] = service.create_client(region).encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
         _rotation(data / places[FAR], "begin")
         while not any(one.status() == psutil.STATUS_STOPPED for one in family_of(service)):
             time.sleep(0.05)
-        service.client(FAR).create_key()  # under the new domain key; the other one still rests under the former
+        service.create_client(FAR).create_key()  # under the new domain key; the other one still rests under the former
         needed = {region: _backed_up(data / place, tmp_path / region) for region, place in places.items()}
         assert {region: len(keys) for region, keys in needed.items()} == {NEAR: 1, FAR: 2}
         for process in family_of(service):
@@ -98,9 +98,9 @@ def test_a_backup_during_a_rotation_restores_every_region(tmp_path: Path) -> Non
         made = keystead("restore", str(tmp_path / region), "--data", str(restored / place))
         assert made.returncode == 0, made.stderr
         assert f"next: keystead up --data {restored}\n" in made.stderr
-    with running(restored) as service:
+    with running_keystead(restored) as service:
         for region, ciphertext in sealed_there.items():
-            assert service.client(region).decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
+            assert service.create_client(region).decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
         limit = time.monotonic() + 60
         while _rotation(restored / places[FAR], "status")["stage"] != "resealed":
             assert time.monotonic() < limit, service.logs()

@@ -14,23 +14,23 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.acceptance.downtime import PATIENCE, Probe, kill, role_process
-from tests.acceptance.marked_secrets import MARKS, marked, running_marked_service, written_by
+from tests.acceptance.downtime import RESTART_TIMEOUT_SECONDS, Probe, kill, wait_for_service_process
+from tests.acceptance.marked_secrets import MARKS, collect_exposures, count_marked_secrets, running_marked_service
 from tests.acceptance.observed_modules import read_audit_trails, record_installed_states
 from tests.acceptance.recorded_client import RecordedClient, Worker
-from tests.acceptance.service import SHREDDABLE, Service, own_operation, running
-from tests.effort import effort
-from tests.simulators.checks.calls import DENIED, OF_A_CLOSED_KEY
-from tests.simulators.checks.timeline import closes
-from tests.simulators.history import Answer, Ending, History
-from tests.simulators.invariants import CHECKS, judge
+from tests.acceptance.service import SHREDDABLE_POLICY, Service, call_extension_operation, running_keystead
+from tests.effort import choose_repetitions
+from tests.simulators.checks.calls import ACCESS_DENIED, CLOSED_KEY_ERRORS
+from tests.simulators.checks.timeline import is_closing_call
+from tests.simulators.history import CallOutcome, CallResponse, History
+from tests.simulators.invariants import CHECKS, check_invariants
 from tests.simulators.workload import ClientRequest
 
 pytestmark = pytest.mark.slow
 
 VICTIMS = ("module-1", "module-2", "coordinator", "cryptography", "authentication", "supervise")
 WORKERS = 4
-ROUNDS = effort(2, 20)
+ROUNDS = choose_repetitions(2, 20)
 """How often each victim is killed."""
 PAUSE = 1.5
 SEED = int(os.environ.get("KEYSTEAD_SEED", "20250617"))
@@ -63,15 +63,15 @@ class KeyOwner:
             self._client.call(ClientRequest("Decrypt", {"CiphertextBlob": sealed}))
 
     def _end_a_key(self) -> None:
-        key = self._answered(ClientRequest("CreateKey", {"Policy": SHREDDABLE})).key_id
+        key = self._answered(ClientRequest("CreateKey", {"Policy": SHREDDABLE_POLICY})).key_id
         self._sealed[key] = self._answered(ClientRequest("Encrypt", {"KeyId": key, "Plaintext": b"ended"})).ciphertext
-        limit = time.monotonic() + PATIENCE
+        limit = time.monotonic() + RESTART_TIMEOUT_SECONDS
         while not self._is_ended(key):
             assert time.monotonic() < limit, "a key cannot be ended"
         self._history.ended[key] = time.monotonic()
 
-    def _answered(self, request: ClientRequest) -> Answer:
-        limit = time.monotonic() + PATIENCE
+    def _answered(self, request: ClientRequest) -> CallResponse:
+        limit = time.monotonic() + RESTART_TIMEOUT_SECONDS
         while True:
             answer = self._client.call(request)
             if answer is not None:
@@ -81,7 +81,7 @@ class KeyOwner:
     def _is_ended(self, key: str) -> bool:
         """Request the shredding once; return whether it was acknowledged."""
         try:
-            own_operation(self._service.endpoint, self._service.environment, "ShredKey", {"KeyId": key})
+            call_extension_operation(self._service.endpoint, self._service.environment, "ShredKey", {"KeyId": key})
         except (OSError, HTTPException):
             return False
         return True
@@ -124,20 +124,20 @@ class Load:
 
     def look_outside(self) -> None:
         """Record the service's files and output, and the secrets that must not be in them."""
-        self.history.secrets = {name: MARKS[name] for name in marked(self._service) if name != "root"}
-        self.history.expose(written_by(self._service))
+        self.history.secrets = {name: MARKS[name] for name in count_marked_secrets(self._service) if name != "root"}
+        self.history.expose(collect_exposures(self._service))
 
     def wait_until_served(self, since: float) -> None:
         """Return once a call succeeded that began after a moment; fails after a minute."""
-        limit = since + PATIENCE
-        while not any(call.fate is Ending.DONE and call.invoked > since for call in self.history.calls[-100:]):
+        limit = since + RESTART_TIMEOUT_SECONDS
+        while not any(call.fate is CallOutcome.DONE and call.invoked > since for call in self.history.calls[-100:]):
             assert time.monotonic() < limit, "nothing is served"
             threading.Event().wait(0.01)
 
     def wait_until_a_key_was_closed(self) -> None:
         """Return once there is a call to check I9 with; fails after a minute."""
-        limit = time.monotonic() + PATIENCE
-        while not any(map(closes, self.history.calls)):
+        limit = time.monotonic() + RESTART_TIMEOUT_SECONDS
+        while not any(map(is_closing_call, self.history.calls)):
             assert time.monotonic() < limit, "no key was closed"
             threading.Event().wait(0.05)
 
@@ -159,14 +159,14 @@ def loaded(service: Service, seed: int) -> Iterator[Load]:
     load.read_again()
     print(Counter((call.fate.value, call.code) for call in load.history.calls))  # noqa: T201 -- shown when it fails
     load.look_outside()
-    refused = [call for call in load.history.calls if call.fate is Ending.REFUSED]
-    odd = {call.code for call in refused if call.client != OWNER} - OF_A_CLOSED_KEY - {DENIED}
+    refused = [call for call in load.history.calls if call.fate is CallOutcome.REFUSED]
+    odd = {call.code for call in refused if call.client != OWNER} - CLOSED_KEY_ERRORS - {ACCESS_DENIED}
     assert odd == set(), service.logs()
     read_audit_trails(service.data, load.history)
-    judge(load.history).require(*CHECKS)
+    check_invariants(load.history).require(*CHECKS)
 
 
-@pytest.mark.timeout(effort(600, 3_600))
+@pytest.mark.timeout(choose_repetitions(600, 3_600))
 def test_acknowledged_changes_survive_kills_at_random_moments(tmp_path: Path) -> None:
     """Each process is killed repeatedly under load, and the service recovers each time."""
     dice = random.Random(SEED)
@@ -178,9 +178,9 @@ def test_acknowledged_changes_survive_kills_at_random_moments(tmp_path: Path) ->
         with loaded(service, SEED) as load:
             for name in victims:
                 threading.Event().wait(dice.uniform(0.05, 0.8))
-                victim = role_process(service, name)
+                victim = wait_for_service_process(service, name)
                 probe.downtime_since(kill(victim))
-                role_process(service, name, other_than=victim.pid)
+                wait_for_service_process(service, name, other_than=victim.pid)
                 record_installed_states(service.data, load.history)
         assert service.stop() == 0
 
@@ -192,7 +192,7 @@ def test_the_other_module_serves_while_one_is_stopped(tmp_path: Path) -> None:
         with loaded(service, SEED) as load:
             for name in ("module-1", "module-2", "module-1"):
                 load.wait_until_served(time.monotonic())
-                victim = role_process(service, name)
+                victim = wait_for_service_process(service, name)
                 stopped = time.monotonic()
                 victim.suspend()
                 threading.Event().wait(PAUSE)
@@ -232,7 +232,7 @@ def left_of(family: list[psutil.Process]) -> list[str]:
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_an_orderly_stop_leaves_no_process(tmp_path: Path, number: signal.Signals) -> None:
     """Even under load, the exit status is 0."""
-    with running(tmp_path / "data") as service:
+    with running_keystead(tmp_path / "data") as service:
         family = family_of(service)
         load = Load(service, SEED)
         load.start()
@@ -245,13 +245,13 @@ def test_an_orderly_stop_leaves_no_process(tmp_path: Path, number: signal.Signal
 
 def test_killing_the_outermost_process_leaves_no_orphan(tmp_path: Path) -> None:
     """Every role ends, and the service can restart in the same directory."""
-    with running(tmp_path / "data") as service:
+    with running_keystead(tmp_path / "data") as service:
         family = family_of(service)
-        sealed = service.client().encrypt(
-            KeyId=service.client().create_key()["KeyMetadata"]["KeyId"], Plaintext=b"kept"
+        sealed = service.create_client().encrypt(
+            KeyId=service.create_client().create_key()["KeyMetadata"]["KeyId"], Plaintext=b"kept"
         )["CiphertextBlob"]
         service.process.kill()
         service.process.wait(30)
         assert left_of(family) == []
-    with running(tmp_path / "data") as again:
-        assert again.client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
+    with running_keystead(tmp_path / "data") as again:
+        assert again.create_client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"

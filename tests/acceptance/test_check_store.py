@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from keystead.admin.store_check.command import BUCKET_PREFIX, Outcome, run_checks
-from keystead.host.data_directory import OBJECT_STORE_READ_ONLY_KEY
+from keystead.admin.objects.store_check.command import BUCKET_PREFIX, Outcome, run_checks
+from keystead.host.data_directory import OBJECT_STORE_READ_ONLY_KEY_FILE
 from keystead.host.object_store import read_signer
 from keystead.host.system import HostClock
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.services.storage.object_store import ObjectStore
 from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.service import Service, keystead
@@ -43,7 +43,9 @@ def list_temporary_buckets(backend: Backend) -> list[str]:
 def test_the_embedded_store_is_safe_apart_from_its_known_faults(backend: Backend) -> None:
     result = check_store(backend.url, backend.credentials, "--json")
     report = json.loads(result.stdout)
-    assert (result.returncode, report["product"], report["usable"]) == (Exit.DONE, "SeaweedFS", True), result.stdout
+    assert (result.returncode, report["product"], report["usable"]) == (ExitStatus.DONE, "SeaweedFS", True), (
+        result.stdout
+    )
     others = {feature: outcome for feature, outcome in report["features"].items() if outcome != "safe"}
     assert others == {"suspended versioning": "limited", "Object Lock": "limited"}
     assert list_temporary_buckets(backend) == report["buckets_left"] == []
@@ -78,10 +80,15 @@ def test_errors_say_why_nothing_was_checked(storage: Service, backend: Backend, 
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         cases = (
-            (f"http://127.0.0.1:{closed.getsockname()[1]}", wrong, Exit.UNREACHABLE, "does not answer"),
-            (backend.url, wrong, Exit.REFUSED, "403 InvalidAccessKeyId"),
-            (backend.url, storage.data / OBJECT_STORE_READ_ONLY_KEY, Exit.REFUSED, "cannot create the bucket"),
-            ("store", wrong, Exit.USAGE, "not the URL of an object store"),
+            (f"http://127.0.0.1:{closed.getsockname()[1]}", wrong, ExitStatus.UNREACHABLE, "does not answer"),
+            (backend.url, wrong, ExitStatus.REFUSED, "403 InvalidAccessKeyId"),
+            (
+                backend.url,
+                storage.data / OBJECT_STORE_READ_ONLY_KEY_FILE,
+                ExitStatus.REFUSED,
+                "cannot create the bucket",
+            ),
+            ("store", wrong, ExitStatus.USAGE, "not the URL of an object store"),
         )
         for url, credentials, status, problem in cases:
             result = check_store(url, credentials)

@@ -11,9 +11,16 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from playwright.sync_api import expect
 
-from tests.acceptance.browser import OTHER_NAME, PATIENCE, barriers, chromium, console, settled
-from tests.acceptance.production_hosts import patiently
-from tests.acceptance.service import REPOSITORY, keystead, own_operation, running
+from tests.acceptance.browser import (
+    FOREIGN_HOSTNAME,
+    PAGE_TIMEOUT_MS,
+    find_accessibility_violations,
+    run_chromium,
+    run_console,
+    wait_until_idle,
+)
+from tests.acceptance.production_hosts import retry_until_success
+from tests.acceptance.service import REPOSITORY, call_extension_operation, keystead, running_keystead
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("console"), pytest.mark.timeout(300)]
 
@@ -25,7 +32,7 @@ TAG = "=1+2@SUM"
 
 @pytest.fixture(scope="module")
 def service(tmp_path_factory):
-    with running(tmp_path_factory.mktemp("console") / "data", "--events") as service:
+    with running_keystead(tmp_path_factory.mktemp("console") / "data", "--events") as service:
         yield service
 
 
@@ -36,16 +43,16 @@ def kms(service):
 
 @pytest.fixture(scope="module")
 def served(service):
-    with console(service.environment, service.data.parent) as served:
+    with run_console(service.environment, service.data.parent) as served:
         yield served
 
 
 @pytest.fixture(scope="module")
 def context():
     """Return one browser profile for all tabs."""
-    with chromium() as browser:
+    with run_chromium() as browser:
         context = browser.new_context()
-        context.set_default_timeout(PATIENCE)
+        context.set_default_timeout(PAGE_TIMEOUT_MS)
         yield context
 
 
@@ -70,14 +77,14 @@ def tabs(context):
 def page(tabs, served):
     """Return a tab of the root user that shows the keys."""
     page = tabs(served.next_link())
-    settled(page)
+    wait_until_idle(page)
     return page
 
 
 def go(page, view):
     """Show a view anew."""
     page.evaluate("(view) => new Promise((done) => { onhashchange = () => done(); location.hash = view })", view)
-    settled(page)
+    wait_until_idle(page)
 
 
 def change(page, label, done, **fields):
@@ -87,7 +94,7 @@ def change(page, label, done, **fields):
         page.get_by_role("dialog").get_by_label(name).fill(value)
     page.get_by_role("dialog").get_by_role("button").last.click()
     expect(page.locator("#announcement")).to_have_text(done)
-    settled(page)
+    wait_until_idle(page)
 
 
 def tab_to(page, name):
@@ -110,7 +117,7 @@ def test_a_key_is_created_and_disabled_by_keyboard_alone(page, kms):
     tab_to(page, "Create key")
     keyboard.press("Enter")
     keyboard.type("typed")
-    assert barriers(page) == []
+    assert find_accessibility_violations(page) == []
     keyboard.press("Enter")
     expect(page.get_by_role("heading", name="typed")).to_be_focused()
     tab_to(page, "Disable")
@@ -139,7 +146,7 @@ def test_keys_are_searched_page_by_page(page, kms):
     expect(page.locator("tbody a")).to_have_text([made[7]])
     page.reload()
     expect(page.locator("tbody a")).to_have_text([made[7]])
-    assert barriers(page) == []
+    assert find_accessibility_violations(page) == []
 
 
 def test_the_life_of_a_key(page, service, kms):
@@ -161,7 +168,7 @@ def test_the_life_of_a_key(page, service, kms):
     change(page, "Add tag", "The tag is added.", Name="team", Value="red")
     expect(page.get_by_role("row").filter(has_text="Decrypt only")).to_have_count(1)
     assert kms.get_key_rotation_status(KeyId=key)["RotationPeriodInDays"] == 90
-    assert barriers(page) == []
+    assert find_accessibility_violations(page) == []
     change(page, "Revoke grant for root", "The grant is revoked.")
     change(page, "Remove tag team", "The tag is removed.")
     assert (kms.list_grants(KeyId=key)["Grants"], kms.list_resource_tags(KeyId=key)["Tags"]) == ([], [])
@@ -177,7 +184,7 @@ def test_the_life_of_a_key(page, service, kms):
     page.keyboard.press("Escape")
     change(page, "Shred", "The key is shredded.", confirm=key[-6:])
     expect(page.get_by_text("shredding is not complete")).to_be_visible()
-    assert barriers(page) == []
+    assert find_accessibility_violations(page) == []
     with pytest.raises(kms.exceptions.NotFoundException):
         kms.describe_key(KeyId=key)
 
@@ -203,7 +210,7 @@ def suspend(page, service, key):
         page.get_by_role("dialog").get_by_role("button", name="Suspend").click()
         expect(page.locator(".notice").filter(has_text=shown)).to_be_visible()
     assert len([url for url in sent if url.endswith("SuspendKey")]) == 1
-    suspension = own_operation(service.endpoint, service.environment, "DescribeSuspension", {"KeyId": key})
+    suspension = call_extension_operation(service.endpoint, service.environment, "DescribeSuspension", {"KeyId": key})
     assert (
         suspension["PublicKeyDigest"]
         == hashlib.sha256(public.public_bytes(serialization.Encoding.DER, form)).hexdigest()
@@ -217,7 +224,7 @@ def test_a_user_has_the_power_of_her_profile_and_the_page_never_sees_it(tabs, se
     (tmp_path / "session.json").write_text(session)
     profile = f"region = us-east-1\nendpoint_url = {service.endpoint}\ncredential_process = cat {tmp_path}/session.json"
     (tmp_path / "config").write_text(f"[profile ada]\n{profile}\n")
-    with console({"AWS_CONFIG_FILE": str(tmp_path / "config")}, tmp_path, "--profile", "ada") as served:
+    with run_console({"AWS_CONFIG_FILE": str(tmp_path / "config")}, tmp_path, "--profile", "ada") as served:
         page, responses = tabs("about:blank"), []
         page.on("response", lambda response: responses.append(response))  # noqa: PLW0108 - Playwright marks its handlers
         page.goto(served.next_link())
@@ -229,7 +236,7 @@ def test_a_user_has_the_power_of_her_profile_and_the_page_never_sees_it(tabs, se
         page.get_by_role("button", name="Disable").click()
         page.get_by_role("button", name="Disable anyway").click()
         expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("user/ada is not authorized")
-        assert barriers(page) == []
+        assert find_accessibility_violations(page) == []
         seen = "".join(
             f"{response.headers}{response.text()}" for response in responses if response.request.method == "POST"
         )
@@ -300,7 +307,7 @@ def test_events_by_key_and_caller(page, kms):
     page.get_by_label("Requests").select_option("failures")
     expect(page.get_by_role("group", name="Events", exact=True).locator("tbody tr")).to_contain_text(["Sign"])
     page.get_by_text("As a table").click()
-    assert barriers(page) == []
+    assert find_accessibility_violations(page) == []
     go(page, f"#/events?key={key}&caller=nobody")
     expect(page.get_by_text("No matching events.")).to_be_visible()
 
@@ -308,9 +315,9 @@ def test_events_by_key_and_caller(page, kms):
 def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
     go(page, "#/domain")
     expect(page.get_by_role("heading", name="Operators decide who sees the domain")).to_be_visible()
-    assert barriers(page) == []
+    assert find_accessibility_violations(page) == []
     put(service, "root", "*", "keystead:DescribeDomain")
-    patiently(lambda: own_operation(service.endpoint, service.environment, "DescribeDomain", {}))
+    retry_until_success(lambda: call_extension_operation(service.endpoint, service.environment, "DescribeDomain", {}))
     for command in (("begin",), ("status", "--follow")):
         assert keystead("rotation", *command, "--data", str(service.data)).returncode == 0
     module = service.role("module-2")
@@ -323,7 +330,7 @@ def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
     expect(page.locator("[aria-current=step]")).to_have_text(re.compile("Retire the old one|Drop it"))
     expect(page.get_by_role("row").filter(has_text="module-1")).to_contain_text("Reachable")
     expect(page.get_by_role("group", name="Versions").locator("tbody tr")).to_contain_text(["2add-domain-key"])
-    assert barriers(page) == []
+    assert find_accessibility_violations(page) == []
 
 
 def test_hours_say_whether_their_events_are_complete(page):
@@ -390,10 +397,12 @@ def test_another_page_in_the_same_browser_can_do_nothing(page, tabs, served, kms
         other.evaluate("(address) => { window.opened = open(address) }", f"{served.origin}/#/keys/{key}")
     expect(opened.value.get_by_role("heading", name="Open the link in your terminal")).to_be_visible()
     other.wait_for_function("() => opened.closed")  # all that is left of its handle
-    assert barriers(opened.value) == []
+    assert find_accessibility_violations(opened.value) == []
     opened.value.evaluate("document.querySelector('main').append(document.createElement('button'))")
-    assert barriers(opened.value) == ["light: button-name: <button></button>"]  # so the judge does judge
+    assert find_accessibility_violations(opened.value) == [
+        "light: button-name: <button></button>"
+    ]  # so the judge does judge
 
-    assert other.goto(served.origin.replace("127.0.0.1", OTHER_NAME)).status == 403
+    assert other.goto(served.origin.replace("127.0.0.1", FOREIGN_HOSTNAME)).status == 403
     assert kms.describe_key(KeyId=key)["KeyMetadata"]["Enabled"]
     assert (page.context.cookies(), "link" in page.url) == ([], False)

@@ -12,11 +12,11 @@ import psutil
 import pytest
 
 from keystead.admin.backup.continuous_status import summarize_continuous_backup
-from keystead.host import roles
+from keystead.host import service_names
 from keystead.transport.monitoring import read_reports
 from keystead.transport.unix import UnixNetwork
-from tests.acceptance.probes import ONCE, answer, wait_until
-from tests.acceptance.service import Service, keystead, running, status
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
+from tests.acceptance.service import Service, keystead, read_status_json, running_keystead
 from tests.acceptance.test_chaos import family_of
 from tests.acceptance.test_documents import follow, steps
 
@@ -32,12 +32,12 @@ def run(*arguments: object) -> str:
 
 def create_ciphertext(service: Service) -> bytes:
     """Return a ciphertext of ``kept`` under a new key."""
-    client = service.client(retries=ONCE)
+    client = service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
     return client.encrypt(KeyId=client.create_key()["KeyMetadata"]["KeyId"], Plaintext=b"kept")["CiphertextBlob"]
 
 
 def require_decrypted(service: Service, ciphertexts: list[bytes]) -> None:
-    client = service.client()
+    client = service.create_client()
     assert ciphertexts
     for ciphertext in ciphertexts:
         assert client.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
@@ -50,7 +50,9 @@ def wait_until_shipped(data: Path) -> None:
     def is_shipped() -> bool:
         elapsed = time.monotonic() - begun
         with chdir(data):  # the absolute path may be too long for a socket
-            reports = asyncio.run(read_reports(UnixNetwork(), {"": roles.monitoring_address(roles.COORDINATOR)}))
+            reports = asyncio.run(
+                read_reports(UnixNetwork(), {"": service_names.format_monitoring_address(service_names.COORDINATOR)})
+            )
         report = summarize_continuous_backup(reports[""])
         return report is not None and report.lag_seconds < elapsed
 
@@ -81,17 +83,17 @@ def is_known(service: Service, access_key: dict[str, str]) -> bool:
         aws_secret_access_key=access_key["AWS_SECRET_ACCESS_KEY"],
     )
     with closing(client):
-        return {"AccessDeniedException": True, "UnrecognizedClientException": False}[answer(client.list_keys)]
+        return {"AccessDeniedException": True, "UnrecognizedClientException": False}[get_outcome(client.list_keys)]
 
 
 def test_the_page_restores_a_key_and_a_user_from_after_the_full_backup(tmp_path: Path) -> None:
     data, transcript = tmp_path / "keystead-data", steps(f"docs/how-to/{PAGE}")
     first_restore = next(index for index, (command, _) in enumerate(transcript) if "restore" in command)
-    with running(data) as service:
+    with running_keystead(data) as service:
         follow(transcript[:first_restore], tmp_path)
         ciphertext, alice = create_ciphertext(service), create_access_key(data, "alice")
         wait_until_shipped(data)
-        assert status(data)["problems"] == []
+        assert read_status_json(data)["problems"] == []
         destroy(service)
     printed = follow(transcript[first_restore:], tmp_path)
     assert [line.partition(" 20")[0] for line in printed[1]] == [
@@ -99,6 +101,6 @@ def test_the_page_restores_a_key_and_a_user_from_after_the_full_backup(tmp_path:
         "keys up to",
         "users and the domain up to",
     ]
-    with running(tmp_path / "restored") as service:
+    with running_keystead(tmp_path / "restored") as service:
         require_decrypted(service, [ciphertext])
         assert is_known(service, alice)

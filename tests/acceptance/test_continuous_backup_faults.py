@@ -11,8 +11,15 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.acceptance.probes import ONCE, answer, wait_until
-from tests.acceptance.service import Service, keystead, only_sqlite, running, server, status
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
+from tests.acceptance.service import (
+    Service,
+    get_postgresql_server,
+    keystead,
+    only_sqlite,
+    read_status_json,
+    running_keystead,
+)
 from tests.acceptance.test_continuous_backup import (
     PAGE,
     create_access_key,
@@ -25,7 +32,7 @@ from tests.acceptance.test_continuous_backup import (
 )
 from tests.acceptance.test_documents import typed
 from tests.hosts import pages
-from tests.integration.test_object_store import OBJECT_STORE_KEY, ObjectStore
+from tests.integration.test_object_store import OBJECT_STORE_KEY_FILE, ObjectStore
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -34,7 +41,7 @@ def wait_for_report(data: Path, **expected: bool) -> dict:
     """Return the output of ``status`` once its continuous backup has these values."""
 
     def read_matching() -> dict | None:
-        report = status(data)
+        report = read_status_json(data)
         return report if expected.items() <= (report["continuous_backup"] or {}).items() else None
 
     return wait_until(read_matching)
@@ -47,10 +54,12 @@ def bucket(tmp_path: Path):
     store = ObjectStore(tmp_path / "store")
     try:
         store.client.create_bucket(Bucket="backups")
-        identifier, secret = (store.folder / OBJECT_STORE_KEY).read_text().split()
+        identifier, secret = (store.folder / OBJECT_STORE_KEY_FILE).read_text().split()
         values = {"ACCESS-KEY-ID": identifier, "SECRET-ACCESS-KEY": secret}
         values["https://s3.example"] = f"http://127.0.0.1:{store.port}"
-        (tmp_path / "s3.toml").write_text(pages.filled(pages.listings(PAGE, "To an S3 bucket", "toml")[0], values))
+        (tmp_path / "s3.toml").write_text(
+            pages.substitute(pages.read_listings(PAGE, "To an S3 bucket", "toml")[0], values)
+        )
         yield store
     finally:
         store.kill()
@@ -94,11 +103,15 @@ def test_a_host_is_lost_under_load_after_kills_an_outage_and_a_rotation(
     engine: str, kind: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     data, backup, folder = tmp_path / "keystead-data", tmp_path / "base.backup", tmp_path / "changes"
-    environment = {"KEYSTEAD_DATABASE": server().url(server().new_database()) if engine == "postgresql" else ""}
+    environment = {
+        "KEYSTEAD_DATABASE": get_postgresql_server().url(get_postgresql_server().new_database())
+        if engine == "postgresql"
+        else ""
+    }
     store = request.getfixturevalue("bucket") if kind == "bucket" else None
     folder.mkdir()
     target = [folder] if store is None else ["s3://backups/keystead", "--s3-settings", tmp_path / "s3.toml"]
-    with running(data, environment=environment) as service:
+    with running_keystead(data, environment=environment) as service:
         writer = Writer(service)
         writer.start()
         try:
@@ -106,7 +119,7 @@ def test_a_host_is_lost_under_load_after_kills_an_outage_and_a_rotation(
             if store is None:
                 run("backup", "continuous", "--data", data, "--to", *target)
             else:
-                typed(pages.commands(PAGE, "To an S3 bucket"), tmp_path)
+                typed(pages.read_commands(PAGE, "To an S3 bucket"), tmp_path)
             wait_for_report(data, needs_full_backup=True)
             run("backup", "--data", data, "--to", backup, "--with-root-slots")
             service.role("coordinator").kill()
@@ -134,11 +147,11 @@ def test_a_host_is_lost_under_load_after_kills_an_outage_and_a_rotation(
     assert changes["stopped_by"] is None
     assert changes["domain_version"] >= 2
     assert changes["keys_until"] > rotated_at
-    with running(data) as service:
+    with running_keystead(data) as service:
         require_decrypted(service, [blob for at, blob in writer.acknowledged if at <= changes["keys_until"]])
         assert (is_known(service, alice), is_known(service, revoked)) == (True, False)
         require_decrypted(service, [create_ciphertext(service)])
-        assert status(data)["problems"] == []
+        assert read_status_json(data)["problems"] == []
         rotate_domain_key(data)
 
 
@@ -151,7 +164,7 @@ def test_a_damaged_bucket_and_replaced_keys_end_the_restore_at_a_state_that_work
     def list_segments() -> list[str]:
         return [entry["Key"] for entry in bucket.client.list_objects_v2(Bucket="backups")["Contents"]]
 
-    with running(data) as service:
+    with running_keystead(data) as service:
         run("backup", "continuous", "--data", data, "--to", *target)
         run("backup", "--data", data, "--to", backup, "--with-root-slots")
         first = create_ciphertext(service)
@@ -163,15 +176,15 @@ def test_a_damaged_bucket_and_replaced_keys_end_the_restore_at_a_state_that_work
         wait_for_report(data, needs_full_backup=True)
     restoring = ["restore", backup, "--changes-from", *target, "--data"]
     assert "replace-keys" in run(*restoring, tmp_path / "before-replacement")
-    with running(tmp_path / "before-replacement") as service:
+    with running_keystead(tmp_path / "before-replacement") as service:
         require_decrypted(service, [first, second])
 
     damaged = list_segments()[intact]
     bucket.client.put_object(Bucket="backups", Key=damaged, Body=b"\x01" + bytes(200))
     assert f"{Path(damaged).name} is missing, damaged or forged" in run(*restoring, tmp_path / "before-damage")
-    with running(tmp_path / "before-damage") as service:
+    with running_keystead(tmp_path / "before-damage") as service:
         require_decrypted(service, [first])
-        assert answer(service.client().decrypt, CiphertextBlob=second) != "served"
+        assert get_outcome(service.create_client().decrypt, CiphertextBlob=second) != "served"
 
     bucket.kill()
     assert keystead(*map(str, [*restoring, tmp_path / "unreachable"])).returncode == 4
@@ -182,26 +195,26 @@ def test_a_damaged_bucket_and_replaced_keys_end_the_restore_at_a_state_that_work
 def test_a_snapshot_of_the_only_host_is_noticed_and_its_keys_come_back_from_the_target(tmp_path: Path) -> None:
     data, snapshot, target = tmp_path / "data", tmp_path / "snapshot", tmp_path / "changes"
     target.mkdir()
-    with running(data) as service:
+    with running_keystead(data) as service:
         run("backup", "continuous", "--data", data, "--to", target)
-        disabled = service.client().create_key()["KeyMetadata"]["KeyId"]
+        disabled = service.create_client().create_key()["KeyMetadata"]["KeyId"]
         run("backup", "--data", data, "--to", tmp_path / "base.backup", "--with-root-slots")
     shutil.copytree(data, snapshot, ignore=shutil.ignore_patterns("run"))
-    with running(data) as service:
+    with running_keystead(data) as service:
         ciphertext = create_ciphertext(service)
-        service.client().disable_key(KeyId=disabled)
+        service.create_client().disable_key(KeyId=disabled)
         create_access_key(data, "alice")
         wait_until_shipped(data)
     shutil.rmtree(data)
     snapshot.rename(data)
-    with running(data) as service:
-        client = service.client(retries=ONCE)
+    with running_keystead(data) as service:
+        client = service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
         report = wait_for_report(data, host_rolled_back=True)
         assert not report["healthy"]
-        assert answer(client.create_key) != "served"
-        wait_until(lambda: answer(client.encrypt, KeyId=disabled, Plaintext=b"x") != "served")
+        assert get_outcome(client.create_key) != "served"
+        wait_until(lambda: get_outcome(client.encrypt, KeyId=disabled, Plaintext=b"x") != "served")
         run("repository", "recover", "--data", data)
-        wait_until(lambda: answer(client.encrypt, KeyId=disabled, Plaintext=b"x") == "DisabledException")
+        wait_until(lambda: get_outcome(client.encrypt, KeyId=disabled, Plaintext=b"x") == "DisabledException")
         require_decrypted(service, [ciphertext])
         wait_for_report(data, failing=False, host_rolled_back=True)
         run("backup", "--data", data, "--to", tmp_path / "newer.backup")
@@ -218,7 +231,7 @@ def test_modules_that_came_after_the_full_backup_do_not_keep_its_keys_from_being
         fingerprint = f"$(grep -om1 'SHA256:[A-Za-z0-9+/]*' keystead-data/logs/{name}.log)"
         typed(["keystead module add || true", f'keystead module add {signing} --fingerprint "{fingerprint}"'], tmp_path)
 
-    with running(data) as service:
+    with running_keystead(data) as service:
         run("backup", "continuous", "--data", data, "--to", target)
         run("backup", "--data", data, "--to", backup, "--with-root-slots")
         add_module("module-3")
@@ -231,5 +244,5 @@ def test_modules_that_came_after_the_full_backup_do_not_keep_its_keys_from_being
         wait_for_report(data, needs_full_backup=True)
         destroy(service)
     assert "all modules of the full backup" in run("restore", backup, "--changes-from", target, "--data", data)
-    with running(data) as service:
+    with running_keystead(data) as service:
         require_decrypted(service, [ciphertext])

@@ -14,7 +14,7 @@ from botocore.exceptions import ClientError
 from pkcs11 import Attribute, ObjectClass
 from pkcs11.exceptions import ObjectHandleInvalid
 
-from tests.acceptance.service import SHREDDABLE, Service, keystead, own_operation, running
+from tests.acceptance.service import SHREDDABLE_POLICY, Service, call_extension_operation, keystead, running_keystead
 from tests.simulators.soft_hsm import LIBRARY, PASSWORD, make_tokens
 from tests.simulators.xks_proxy import ACCESS_KEY, PATH, SECRET, Proxy, running_proxy
 
@@ -123,8 +123,8 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KeyStores]:
     with running_proxy(folder) as proxy:
         (folder / "backing.toml").write_text(BACKING.format(port=proxy.port, library=LIBRARY))
         options = ("--key-stores", str(folder / "backing.toml"))
-        with running(folder / "data", *options, environment=environment) as service:
-            yield KeyStores(service, proxy, service.client(retries={"total_max_attempts": 1}))
+        with running_keystead(folder / "data", *options, environment=environment) as service:
+            yield KeyStores(service, proxy, service.create_client(retries={"total_max_attempts": 1}))
 
 
 def refusal(ask: Any, **members: Any) -> str:
@@ -185,7 +185,7 @@ def test_keys_work_after_the_key_store_process_was_killed(world: KeyStores, name
     kms, key = world.kms, world.key(name)
     blob = kms.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]
     world.service.role("keystores").kill()
-    patient = world.service.client(retries={"mode": "standard", "total_max_attempts": 10})
+    patient = world.service.create_client(retries={"mode": "standard", "total_max_attempts": 10})
     assert patient.decrypt(CiphertextBlob=blob)["Plaintext"] == MESSAGE
 
 
@@ -223,9 +223,9 @@ def test_shredding_a_kms_key_destroys_its_key_in_the_hsm(world: KeyStores) -> No
     """Another key's stays, and works."""
     ended, other = world.key("HSMs")["KeyId"], world.key("HSMs")["KeyId"]
     assert labels(world) >= {ended, other}
-    world.kms.put_key_policy(KeyId=ended, Policy=SHREDDABLE)
+    world.kms.put_key_policy(KeyId=ended, Policy=SHREDDABLE_POLICY)
     service = world.service
-    own_operation(service.endpoint, service.environment, "ShredKey", {"KeyId": ended})
+    call_extension_operation(service.endpoint, service.environment, "ShredKey", {"KeyId": ended})
     while ended in labels(world):
         time.sleep(0.1)
     assert other in labels(world)
@@ -445,8 +445,8 @@ def test_errors_of_the_hsm_are_reported(world: KeyStores) -> None:
 
 def test_a_service_without_key_stores_has_an_empty_list(tmp_path: Path) -> None:
     """Named ones do not exist, and a new one cannot be connected."""
-    with running(tmp_path / "data") as service:
-        kms = service.client()
+    with running_keystead(tmp_path / "data") as service:
+        kms = service.create_client()
         named = {"CustomKeyStoreId": "cks-1234567890abcdef0"}
         assert kms.describe_custom_key_stores()["CustomKeyStores"] == []
         for ask, more in (
@@ -477,5 +477,5 @@ def test_the_key_that_encrypts_key_stores_is_replaced(world: KeyStores) -> None:
     while len(keys()) > 1 or keys() == before:
         time.sleep(0.05)
     world.service.role("keystores").kill()
-    patient = world.service.client(retries={"mode": "standard", "total_max_attempts": 10})
+    patient = world.service.create_client(retries={"mode": "standard", "total_max_attempts": 10})
     assert patient.encrypt(KeyId=key["KeyId"], Plaintext=MESSAGE)["KeyId"] == key["Arn"]

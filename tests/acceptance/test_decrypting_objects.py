@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.host.data_directory import OBJECT_STORE_READ_ONLY_KEY
-from keystead.host.terminal import Exit
+from keystead.host.data_directory import OBJECT_STORE_READ_ONLY_KEY_FILE
+from keystead.host.terminal import ExitStatus
 from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.service import Service
 
@@ -32,7 +32,7 @@ def client(storage: Service) -> Any:
 def decrypt(storage: Service, target: Path, key: str, **changed: str) -> subprocess.CompletedProcess[str]:
     """Run the command in an environment that does not name the storage service."""
     configuration = tomllib.loads((storage.data / "run" / "storage.toml").read_text())
-    credentials = storage.data / OBJECT_STORE_READ_ONLY_KEY
+    credentials = storage.data / OBJECT_STORE_READ_ONLY_KEY_FILE
     environment = {name: value for name, value in storage.environment.items() if name != "AWS_ENDPOINT_URL_S3"}
     where = ("--object-store", configuration["object_store"], "--credentials", str(credentials))
     return subprocess.run(
@@ -73,7 +73,10 @@ def test_the_read_only_access_key_changes_nothing(storage: Service, client: Any)
     """Someone who may decrypt could otherwise store content that the service would serve as verified."""
     client.put_object(Bucket=BUCKET, Key="kept", Body=b"kept")
     url = tomllib.loads((storage.data / "run" / "storage.toml").read_text())["object_store"]
-    reader, name = Backend(url, storage.data / OBJECT_STORE_READ_ONLY_KEY).client, {"Bucket": BUCKET, "Key": "kept"}
+    reader, name = (
+        Backend(url, storage.data / OBJECT_STORE_READ_ONLY_KEY_FILE).client,
+        {"Bucket": BUCKET, "Key": "kept"},
+    )
     rule = {"Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 1}}
     changes = {
         "put_object": name | {"Body": b"other"},
@@ -99,7 +102,7 @@ def test_nothing_is_written_without_permission_or_object(storage: Service, clien
     missing = decrypt(storage, target, "missing")
     assert "InvalidSignatureException" in stranger.stderr
     assert "arn:aws:s3:::without-the-service/missing" in missing.stderr
-    assert [stranger.returncode, missing.returncode] == [Exit.REFUSED, Exit.NOT_FOUND]
+    assert [stranger.returncode, missing.returncode] == [ExitStatus.REFUSED, ExitStatus.NOT_FOUND]
     assert list(tmp_path.iterdir()) == []
 
 
@@ -108,11 +111,11 @@ def test_what_is_no_file_is_not_replaced_by_one(storage: Service, client: Any, t
     client.put_object(Bucket=BUCKET, Key="piped", Body=b"piped")
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
-    assert decrypt(storage, pipe, "piped").returncode == Exit.USAGE
+    assert decrypt(storage, pipe, "piped").returncode == ExitStatus.USAGE
     assert pipe.is_fifo()
 
 
 def test_an_endpoint_that_is_no_url_is_named(storage: Service, client: Any, tmp_path: Path) -> None:
     client.put_object(Bucket=BUCKET, Key="far", Body=b"far")
     ended = decrypt(storage, tmp_path / "opened", "far", AWS_ENDPOINT_URL_KMS="keys")
-    assert (ended.returncode, "keys is not an HTTP URL" in ended.stderr) == (Exit.USAGE, True)
+    assert (ended.returncode, "keys is not an HTTP URL" in ended.stderr) == (ExitStatus.USAGE, True)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.acceptance.aws_cli import folder_with_aws
-from tests.acceptance.service import REPOSITORY, Service, running
+from tests.acceptance.aws_cli import start_aws_cli
+from tests.acceptance.service import REPOSITORY, Service, running_keystead
 from tests.simulators.web_tokens import key_set, signed_token
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a page has up to thirty commands
@@ -72,7 +72,7 @@ def follow(transcript: list[tuple[str, list[str]]], folder: Path) -> list[list[s
 
 def typed(commands: list[str], folder: Path) -> list[list[str]]:
     """Return the output of each command, typed one after another into one shell; fails if a command fails."""
-    path = f"{folder / 'bin'}:{folder_with_aws()}:{REPOSITORY / '.venv' / 'bin'}:{os.environ['PATH']}"
+    path = f"{folder / 'bin'}:{start_aws_cli()}:{REPOSITORY / '.venv' / 'bin'}:{os.environ['PATH']}"
     environment = {"PATH": path, "HOME": str(folder), "AWS_PAGER": "", "LC_ALL": "C.UTF-8"}
     script = f"\necho '{MARK}'\n".join(commands)
     ended = subprocess.run(
@@ -108,7 +108,7 @@ def test_transcripts_about_objects_print_what_they_show(storage: Service, folder
 
 def test_transcripts_about_roles_print_what_they_show(folder: Path) -> None:
     """With the identity service."""
-    with running(folder / "keystead-data", "--identity", "--identity-port", "0"):
+    with running_keystead(folder / "keystead-data", "--identity", "--identity-port", "0"):
         follow(steps("docs/how-to/take-a-role.md"), folder)
         follow(steps("docs/how-to/aws-iam.md"), folder)
 
@@ -138,7 +138,7 @@ def test_transcripts_about_tokens_print_what_they_show(folder: Path) -> None:
     ):
         claims = {"iss": issuer, "aud": ["https://keys.example.com"], "sub": subject, "iat": now, "exp": now + 3600}
         (folder / name).write_text(signed_token(claims))
-    with running(folder / "keystead-data", "--identity", "--identity-port", "0"):
+    with running_keystead(folder / "keystead-data", "--identity", "--identity-port", "0"):
         follow(steps("docs/how-to/web-identity.md"), folder)
         role = "AWS_ROLE_ARN=arn:aws:iam::000000000000:role/deploy AWS_WEB_IDENTITY_TOKEN_FILE=job"
         commands = [
@@ -152,13 +152,13 @@ def test_transcripts_about_tokens_print_what_they_show(folder: Path) -> None:
 @pytest.mark.parametrize("document", ABOUT_THE_SERVICE)
 def test_transcripts_about_the_service_print_what_they_show(document: str, folder: Path) -> None:
     """In a new service."""
-    with running(folder / "keystead-data"):
+    with running_keystead(folder / "keystead-data"):
         follow(steps(document), folder)
 
 
 def test_the_first_instructions_work_and_can_be_repeated(folder: Path) -> None:
     """Those in README and in the start banner, and the tutorial after them."""
-    with running(folder / "keystead-data") as service:
+    with running_keystead(folder / "keystead-data") as service:
         service.wait_for_line("try it in another shell")
         banner = [(service.wait_for_line("").strip(), []) for _ in range(3)]
         printed = follow([*banner, *banner, *steps(README), *steps(README), *steps(TUTORIAL)], folder)

@@ -31,7 +31,7 @@ CONTEXT = {"department": "research", "purpose": "acceptance"}
 @pytest.fixture
 def arn(service: Service) -> str:
     """Return the ARN of a new key."""
-    created: str = service.client().create_key()["KeyMetadata"]["Arn"]
+    created: str = service.create_client().create_key()["KeyMetadata"]["Arn"]
     return created
 
 
@@ -106,7 +106,7 @@ def test_another_encryption_context_is_refused(provider: StrictAwsKmsMasterKeyPr
     with pytest.raises((DecryptKeyError, MasterKeyProviderError)):
         client.decrypt(source=forged, key_provider=provider)
     key = next(iter(header.encrypted_data_keys)).encrypted_data_key
-    kms = service.client()
+    kms = service.create_client()
     opened = kms.decrypt(CiphertextBlob=key, EncryptionContext=dict(header.encryption_context))
     assert len(opened["Plaintext"]) == 32
     with pytest.raises(kms.exceptions.InvalidCiphertextException):
@@ -119,7 +119,7 @@ def test_either_of_two_keys_decrypts_a_message(
     service: Service, counted: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The second data key was made with Encrypt."""
-    arns = [service.client().create_key()["KeyMetadata"]["Arn"] for _ in range(2)]
+    arns = [service.create_client().create_key()["KeyMetadata"]["Arn"] for _ in range(2)]
     client = aws_encryption_sdk.EncryptionSDKClient()
     both = provider_of(service, arns, counted, monkeypatch)
     sealed, _ = client.encrypt(source=b"secret", key_provider=both, encryption_context=CONTEXT)
@@ -136,7 +136,7 @@ def test_a_denial_raises_the_sdk_s_own_errors(
     provider = provider_of(service, [arn], counted, monkeypatch)
     client = aws_encryption_sdk.EncryptionSDKClient()
     sealed, _ = client.encrypt(source=b"secret", key_provider=provider, encryption_context=CONTEXT)
-    service.client().put_key_policy(KeyId=arn, Policy=policy_without_use(arn))
+    service.create_client().put_key_policy(KeyId=arn, Policy=policy_without_use(arn))
     with pytest.raises(GenerateKeyError):
         client.encrypt(source=b"secret", key_provider=provider, encryption_context=CONTEXT)
     with pytest.raises(DecryptKeyError):
@@ -177,7 +177,7 @@ def test_every_commitment_policy_works(provider: StrictAwsKmsMasterKeyProvider, 
 
 
 def test_a_master_key_generates_encrypts_and_decrypts_data_keys(service: Service, arn: str) -> None:
-    master = KMSMasterKey(key_id=arn, client=service.client())
+    master = KMSMasterKey(key_id=arn, client=service.create_client())
     algorithm = identifiers.Algorithm.AES_256_GCM_HKDF_SHA512_COMMIT_KEY
     made = master.generate_data_key(algorithm=algorithm, encryption_context=CONTEXT)
     opened = master.decrypt_data_key(encrypted_data_key=made, algorithm=algorithm, encryption_context=CONTEXT)

@@ -11,8 +11,8 @@ import pytest
 from botocore.config import Config
 
 from keystead.admin.client_model import write_model
-from tests.acceptance.production_hosts import patiently
-from tests.acceptance.service import Service, running
+from tests.acceptance.production_hosts import retry_until_success
+from tests.acceptance.service import Service, running_keystead
 
 PATIENT = Config(retries={"mode": "standard", "max_attempts": 10})
 """For requests that arrive while a process starts again."""
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("event lookup")]
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
     """Return a service with an event reader."""
-    with running(tmp_path_factory.mktemp("data") / "keystead", "--events") as service:
+    with running_keystead(tmp_path_factory.mktemp("data") / "keystead", "--events") as service:
         yield service
 
 
@@ -41,7 +41,7 @@ def keystead(service: Service, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 def test_an_auditor_reads_every_page(service: Service, keystead: Any) -> None:
     """What was done a moment ago is there already."""
-    kms = service.client()
+    kms = service.create_client()
     arn = kms.create_key()["KeyMetadata"]["Arn"]
     for number in range(5):
         kms.encrypt(KeyId=arn, Plaintext=b"x", EncryptionContext={"number": str(number)})
@@ -57,10 +57,10 @@ def test_an_auditor_reads_every_page(service: Service, keystead: Any) -> None:
 
 def test_a_killed_reader_misses_nothing(service: Service, keystead: Any) -> None:
     """Nor does it have an event twice, at whatever moment it was killed while it wrote the index."""
-    kms = service.client()
+    kms = service.create_client()
     arn = kms.create_key()["KeyMetadata"]["Arn"]
     for _ in range(5):
-        reader = patiently(lambda: service.role("events"))
+        reader = retry_until_success(lambda: service.role("events"))
         for _ in range(30):
             kms.encrypt(KeyId=arn, Plaintext=b"x")
         reader.kill()
@@ -73,7 +73,7 @@ def test_a_killed_reader_misses_nothing(service: Service, keystead: Any) -> None
 
 def test_a_killed_module_is_named(service: Service, keystead: Any) -> None:
     """And the answers are complete again once it is back, also if the reader had to build its index again."""
-    kms = service.client()
+    kms = service.create_client()
     arn = kms.create_key()["KeyMetadata"]["Arn"]
     assert keystead.lookup_events()["ModulesAway"] == []
     module = service.role("module-1")
@@ -83,7 +83,7 @@ def test_a_killed_module_is_named(service: Service, keystead: Any) -> None:
     finally:
         module.send_signal(signal.SIGCONT)
     assert [away["CompleteUntil"] <= answer["CompleteUntil"] for away in answer["ModulesAway"]] == [True]
-    reader = patiently(lambda: service.role("events"))
+    reader = retry_until_success(lambda: service.role("events"))
     for path in (service.data / "events").iterdir():
         path.unlink()
     reader.kill()

@@ -19,27 +19,33 @@ import pytest
 from botocore.exceptions import ClientError
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.domain.domain_token import token_hash
+from keystead.core.domain.domain_token import hash_token
 from keystead.core.failpoints import Side, Step
-from keystead.core.format_level import NEWEST
-from keystead.core.protocols.coordination import RotationAction, RotationStatus, Status
+from keystead.core.format_level import NEWEST_LEVEL
+from keystead.core.protocols.coordination import DomainStatus, RotationAction, RotationStatus
 from keystead.errors import KeysteadError
-from keystead.host.data_directory import repository_of
-from keystead.persistence.engine import opened
+from keystead.host.data_directory import locate_repository
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.schema import SqlLevelRepository
-from keystead.transport.coordinator_client import format_levels
+from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.domain_operator import DomainOperator
-from tests.acceptance.failpoint_killer import MANY, FailpointKiller
-from tests.acceptance.observed_modules import greeting_of, read_audit_trails
+from tests.acceptance.failpoint_killer import DEFAULT_MAX_KILLS, FailpointKiller
+from tests.acceptance.observed_modules import read_audit_trails, read_greeting
 from tests.acceptance.recorded_client import RunningService, Worker
-from tests.acceptance.role_processes import PRESENT, ROLES, RoleProcesses, days_ahead, running_roles
-from tests.acceptance.service import keystead, resting_under, store
-from tests.effort import effort
-from tests.simulators.history import Ending, History
-from tests.simulators.invariants import judge
+from tests.acceptance.service import count_records_under, keystead, modify_repository
+from tests.acceptance.service_processes import (
+    CURRENT_PROGRAM,
+    HOST_SERVICES,
+    ServiceProcesses,
+    make_clock_ahead_program,
+    running_services,
+)
+from tests.effort import choose_repetitions
+from tests.simulators.history import CallOutcome, History
+from tests.simulators.invariants import check_invariants
 
-KILLS: Final = effort(0, 200)
+KILLS: Final = choose_repetitions(0, 200)
 """How many there are at least, of the coordinator and of modules; front ends die besides."""
 KEYS: Final = 100
 SECRET: Final = b"attack at dawn"
@@ -80,11 +86,11 @@ OF_ARCHIVING: Final[Plan] = {
 class RotatingInstallation:
     """An installation whose domain key is rotated repeatedly."""
 
-    def __init__(self, roles: RoleProcesses, killer: FailpointKiller) -> None:
+    def __init__(self, roles: ServiceProcesses, killer: FailpointKiller) -> None:
         self.roles = roles
         self.domain_operator = DomainOperator(roles)
         self.killer = killer
-        client = roles.client(max_pool_connections=4)
+        client = roles.create_client(max_pool_connections=4)
         with ThreadPoolExecutor(4) as makers:
             self.keys = list(makers.map(lambda _: client.create_key()["KeyMetadata"]["KeyId"], range(KEYS)))
             self.blobs = list(
@@ -104,7 +110,7 @@ class RotatingInstallation:
         self._retry(lambda: self.domain_operator.drop(old), lambda: self.rotation().stage == "dropped")
         self._give_up()
         assert old not in [entry.id for entry in self.domain_operator.state.domain_keys]
-        assert resting_under(self.roles.data, old) == 0
+        assert count_records_under(self.roles.data, old) == 0
 
     def _give_up(self) -> None:
         version = self.domain().version
@@ -112,7 +118,7 @@ class RotatingInstallation:
         made: list[bytes] = []
         self._retry(lambda: made.append(self.domain_operator.token(AddDomainKey())), lambda: bool(made))
         (token,) = made
-        self._retry(lambda: self.domain_operator.install(token, 0.5), lambda: self._in_flight() == token_hash(token))
+        self._retry(lambda: self.domain_operator.install(token, 0.5), lambda: self._in_flight() == hash_token(token))
         self._retry(lambda: self.domain_operator.abandon(token), lambda: self.domain().stage == "abandoning")
         self.killer.let_go("module-2")
         self._retry(lambda: None, lambda: self._in_flight() is None)
@@ -132,11 +138,11 @@ class RotatingInstallation:
 
     def check(self) -> None:
         """Assert that every original ciphertext decrypts, and that both modules have the same token."""
-        client = self.roles.client(max_pool_connections=4)
+        client = self.roles.create_client(max_pool_connections=4)
         with ThreadPoolExecutor(4) as readers:
             opened = readers.map(lambda blob: client.decrypt(CiphertextBlob=blob)["Plaintext"], self.blobs)
             assert list(opened) == [SECRET] * KEYS
-        greetings = [greeting_of(self.roles.data, name) for name in ("module-1", "module-2")]
+        greetings = [read_greeting(self.roles.data, name) for name in ("module-1", "module-2")]
         assert {greeting and greeting.token_hash for greeting in greetings} == {self.domain_operator.directory.hash}
         assert len(self.domain_operator.state.domain_keys) == 1
 
@@ -144,7 +150,7 @@ class RotatingInstallation:
         """Return the status of the rotation, once the coordinator answers."""
         return self._answered(self.domain_operator.status)
 
-    def domain(self) -> Status:
+    def domain(self) -> DomainStatus:
         """Return the status of the domain, once the coordinator answers."""
         return self._answered(self.domain_operator.installation_status)
 
@@ -200,13 +206,13 @@ def test_every_durable_step_is_covered() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(effort(600, 3_600))
+@pytest.mark.timeout(choose_repetitions(600, 3_600))
 def test_rotations_survive_a_kill_on_both_sides_of_every_step(tmp_path: Path) -> None:
     """Each rotation completes, and no acknowledged change is lost."""
     history = History()
     with (
-        running_roles(tmp_path / "data", rotation_settle=0) as roles,
-        FailpointKiller(roles, effort(1, MANY)) as killer,
+        running_services(tmp_path / "data", rotation_settle=0) as roles,
+        FailpointKiller(roles, choose_repetitions(1, DEFAULT_MAX_KILLS)) as killer,
     ):
         turning = RotatingInstallation(roles, killer)
         with used(roles, history):
@@ -221,17 +227,17 @@ def test_rotations_survive_a_kill_on_both_sides_of_every_step(tmp_path: Path) ->
         print(killer.report())  # noqa: T201 - which steps were hit
     assert killer.unexpected == []
     assert [place for plan in ROUNDS for place in missed(killer, plan)] == []
-    assert any(call.fate is Ending.DONE for call in history.calls)
+    assert any(call.fate is CallOutcome.DONE for call in history.calls)
     read_audit_trails(tmp_path / "data", history)
-    judge(history).require("I1", "I3", "I7", "I9")
+    check_invariants(history).require("I1", "I3", "I7", "I9")
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_exactly_the_due_deletions_happen_despite_kills(tmp_path: Path) -> None:
     """Eight days ahead, the coordinator is killed before and after it stores each deletion."""
-    with running_roles(tmp_path / "data") as roles:
-        client = roles.client()
+    with running_services(tmp_path / "data") as roles:
+        client = roles.create_client()
         keys = [client.create_key()["KeyMetadata"]["KeyId"] for _ in range(5)]
         *due, waiting, used = keys
         blob = client.encrypt(KeyId=used, Plaintext=SECRET)["CiphertextBlob"]
@@ -250,8 +256,8 @@ def test_exactly_the_due_deletions_happen_despite_kills(tmp_path: Path) -> None:
 @pytest.mark.timeout(300)
 def test_each_due_key_rotates_once_despite_kills(tmp_path: Path) -> None:
     """A hundred days ahead, the coordinator is killed before and after it stores each new version."""
-    with running_roles(tmp_path / "data") as roles:
-        client = roles.client()
+    with running_services(tmp_path / "data") as roles:
+        client = roles.create_client()
         keys = [client.create_key()["KeyMetadata"]["KeyId"] for _ in range(4)]
         *due, waiting = keys
         blobs = {key: client.encrypt(KeyId=key, Plaintext=SECRET)["CiphertextBlob"] for key in keys}
@@ -277,8 +283,8 @@ def test_no_audit_record_is_lost_despite_kills(tmp_path: Path) -> None:
     """A module removes each part as soon as it is archived. Archive and module have every answered request."""
     archive = tmp_path / "archive"
     archive.mkdir()
-    with running_roles(tmp_path / "data") as roles:
-        client, answered = roles.client(), set()
+    with running_services(tmp_path / "data") as roles:
+        client, answered = roles.create_client(), set()
 
         def use() -> None:
             answer = client.generate_random(NumberOfBytes=1)
@@ -312,29 +318,31 @@ def test_no_audit_record_is_lost_despite_kills(tmp_path: Path) -> None:
 @pytest.mark.timeout(300)
 def test_an_interrupted_end_of_an_upgrade_can_be_repeated(tmp_path: Path) -> None:
     """The format level is raised, or as before."""
-    with running_roles(tmp_path / "data") as roles:
+    with running_services(tmp_path / "data") as roles:
         roles.kill("coordinator")
 
         async def level() -> int:
-            async with opened(repository_of(roles.data)) as database:
+            async with open_and_close(locate_repository(roles.data)) as database:
                 return await SqlLevelRepository(database).level()
 
-        store(roles.data, ("INSERT INTO alembic_version VALUES ('0006')", ()))  # as after the upgrade of version 0.1.0
-        for side, expected in ((Side.BEFORE, 1), (Side.AFTER, NEWEST)):
+        modify_repository(
+            roles.data, ("INSERT INTO alembic_version VALUES ('0006')", ())
+        )  # as after the upgrade of version 0.1.0
+        for side, expected in ((Side.BEFORE, 1), (Side.AFTER, NEWEST_LEVEL)):
             roles.start("coordinator", f"{side}-{Step.FORMAT_LEVEL}:kill")
             begun = time.monotonic()
             while roles.processes["coordinator"].poll() is None:
                 assert time.monotonic() - begun < PATIENCE, roles.logs()
                 with suppress(KeysteadError):
-                    asyncio.run(format_levels(UnixNetwork(), roles.coordinator, NEWEST))
+                    asyncio.run(fetch_format_levels(UnixNetwork(), roles.coordinator, NEWEST_LEVEL))
                 time.sleep(0.05)
             roles.wait_until_killed("coordinator")
             assert asyncio.run(level()) == expected
 
 
-def _interrupted_sweep(roles: RoleProcesses, days: int, due: int) -> None:
+def _interrupted_sweep(roles: ServiceProcesses, days: int, due: int) -> None:
     """Run a coordinator days ahead that is killed on both sides of each change, then return to the present."""
-    _restart(roles, days_ahead(days))
+    _restart(roles, make_clock_ahead_program(days))
     with FailpointKiller(roles) as killer:
         killer.round(OF_SWEEP)
         begun = time.monotonic()
@@ -347,13 +355,13 @@ def _interrupted_sweep(roles: RoleProcesses, days: int, due: int) -> None:
         "before-key-change",
         "after-key-change",
     ] * due
-    _restart(roles, PRESENT)
+    _restart(roles, CURRENT_PROGRAM)
     roles.wait_until_served()
 
 
-def _restart(roles: RoleProcesses, program: tuple[str, ...]) -> None:
+def _restart(roles: ServiceProcesses, program: tuple[str, ...]) -> None:
     """Restart all roles, in the present or days ahead."""
     roles.program = program
-    for role in ROLES:
+    for role in HOST_SERVICES:
         roles.kill(role)
         roles.start(role)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.host.terminal import Exit
-from tests.acceptance.service import REPOSITORY, Service, aws, keystead, running, status
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.service import REPOSITORY, Service, aws, keystead, read_status_json, running_keystead
 
 pytestmark = pytest.mark.slow
 
@@ -44,17 +44,17 @@ def test_the_aws_cli_reports_a_wrong_secret_access_key(service: Service) -> None
 
 def test_a_restart_keeps_keys_credentials_and_settings(tmp_path: Path) -> None:
     data = tmp_path / "data"
-    with running(data, "--region", "eu-central-1", "--account-id", "123456789012") as first:
-        client = first.client()
+    with running_keystead(data, "--region", "eu-central-1", "--account-id", "123456789012") as first:
+        client = first.create_client()
         key = client.create_key()["KeyMetadata"]
         assert key["Arn"].startswith("arn:aws:kms:eu-central-1:123456789012:key/")
         sealed = client.encrypt(KeyId=key["KeyId"], Plaintext=b"kept")["CiphertextBlob"]
         credentials = first.environment["AWS_SECRET_ACCESS_KEY"]
         assert first.stop() == 0
-    with running(data) as second:
+    with running_keystead(data) as second:
         assert second.environment["AWS_SECRET_ACCESS_KEY"] == credentials
-        assert second.client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
-        seen = status(data)
+        assert second.create_client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
+        seen = read_status_json(data)
         assert seen["keys"] == 1
         assert seen["domain"]["version"] == 1
         assert [module["state"] for module in seen["modules"]] == ["live", "live"]
@@ -64,7 +64,7 @@ def test_a_restart_keeps_keys_credentials_and_settings(tmp_path: Path) -> None:
 def test_a_directory_in_use_is_refused(service: Service) -> None:
     """The error names the process that uses it, and what to do."""
     refused = keystead("up", "--data", str(service.data), "--port", "0")
-    assert refused.returncode == Exit.REFUSED
+    assert refused.returncode == ExitStatus.REFUSED
     assert "in use by another keystead" in refused.stderr
     assert "--data" in refused.stderr
 
@@ -73,12 +73,12 @@ def test_a_port_in_use_is_refused(service: Service, tmp_path: Path) -> None:
     """And nothing is left behind."""
     port = service.endpoint.rpartition(":")[2]
     refused = keystead("up", "--data", str(tmp_path / "other"), "--port", port)
-    assert refused.returncode == Exit.FAILED
+    assert refused.returncode == ExitStatus.FAILED
     assert f"port {port} on 127.0.0.1 is taken" in refused.stderr
 
 
 def test_plain_http_beyond_loopback_is_refused(tmp_path: Path) -> None:
     """Without TLS the service listens only on the loopback interface."""
     refused = keystead("up", "--data", str(tmp_path / "open"), "--host", "0.0.0.0", "--port", "0")  # noqa: S104
-    assert refused.returncode == Exit.REFUSED
+    assert refused.returncode == ExitStatus.REFUSED
     assert "needs TLS" in refused.stderr

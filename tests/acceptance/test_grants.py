@@ -11,7 +11,7 @@ CONTEXT = {"department": "research"}
 
 def test_grants_are_created_listed_used_and_retired(service: Service) -> None:
     """With the pages, tokens, names and errors that boto3 expects."""
-    kms = service.client()
+    kms = service.create_client()
     arn = kms.create_key()["KeyMetadata"]["Arn"]
     account = arn.split(":")[4]
     owner = f"arn:aws:iam::{account}:root"

@@ -8,12 +8,12 @@ from msgspec import json
 from msgspec.structs import replace
 
 from keystead.core.keys.record import KeyRecord
-from keystead.core.protocols.module_session.work import Item, Outcome
-from keystead.core.protocols.proof import LIFETIME, Claims, proof_key
+from keystead.core.protocols.module_session.work import Outcome, WorkItem
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims, derive_proof_key
 from keystead.errors import PeerUnavailable
 from keystead.identifiers import KeyId, root_arn
 from keystead.primitives.digest import sha256
-from tests.acceptance.captured_front_end import CapturedFrontEnd, captured, until_connected
+from tests.acceptance.captured_front_end import CapturedFrontEnd, run_attack, wait_until_connected
 from tests.simulation.installation import ACCOUNT, MODULES, OTHER_ACCOUNT, OTHER_FRONT_END, OTHER_REGION, REGION
 from tests.simulators.proofs import ClaimsProver
 
@@ -27,7 +27,7 @@ def attack(scenario: Attack) -> Callable[[], None]:
     """Make a test of an attack."""
 
     def test() -> None:
-        captured(scenario)
+        run_attack(scenario)
 
     test.__name__, test.__doc__ = scenario.__name__, scenario.__doc__
     return test
@@ -41,7 +41,7 @@ def assert_empty(outcome: Outcome) -> None:
     assert bytes(outcome.body) == b""
 
 
-async def refused(front_end: CapturedFrontEnd, item: Item, voucher: bytes, kind: str) -> None:
+async def refused(front_end: CapturedFrontEnd, item: WorkItem, voucher: bytes, kind: str) -> None:
     """Assert that an item is refused for this reason."""
     assert_empty(await front_end.send(item, voucher))
     assert front_end.refusals()[-1] == kind
@@ -128,9 +128,9 @@ async def test_every_module_applies_the_key_policy(front_end: CapturedFrontEnd) 
         at.roles[other].process.kill()
         item, voucher = await front_end.item("Encrypt", KeyId=key, Plaintext=SECRET)
         assert (await front_end.send(item, voucher)).code == "AccessDeniedException"
-        assert at.modules[asked].membership.current.state == at.published().state
+        assert at.modules[asked].membership.installed_domain.state == at.published().state
         await at.start(other)
-        await until_connected()
+        await wait_until_connected()
 
 
 @attack
@@ -145,7 +145,7 @@ async def test_a_proof_is_useless_to_another_front_end(front_end: CapturedFrontE
     key = await front_end.key()
     item, voucher = await front_end.item("Decrypt", CiphertextBlob=await sealed(front_end, key))
     thief = CapturedFrontEnd(front_end.at, OTHER_FRONT_END)
-    await until_connected()
+    await wait_until_connected()
     await refused(thief, item, voucher, "WrongAudience")
     assert json.decode((await front_end.send(item, voucher)).body)["KeyId"].endswith(key)
 
@@ -186,7 +186,7 @@ async def test_a_proof_expires_after_half_a_minute(front_end: CapturedFrontEnd) 
     key = await front_end.key()
     item, voucher = await front_end.item("Decrypt", CiphertextBlob=await sealed(front_end, key))
     for name in ("module-1", "module-2"):
-        front_end.at.clocks[name].error += LIFETIME
+        front_end.at.clocks[name].error += PROOF_LIFETIME_MS
     await refused(front_end, item, voucher, "ProofExpired")
 
 
@@ -213,7 +213,7 @@ def claims_of(front_end: CapturedFrontEnd, body: bytes, **stated: str) -> Claims
         body=sha256(body),
         audience=front_end.operator,
         issued=now,
-        expires=now + LIFETIME,
+        expires=now + PROOF_LIFETIME_MS,
         context={},
     )
 
@@ -224,7 +224,7 @@ async def test_the_session_of_a_front_end_cannot_sign_proofs(front_end: Captured
     item, _ = await front_end.item("Decrypt", CiphertextBlob=await sealed(front_end, key))
     session = front_end.pool.session
     derived = bytearray(32)
-    proof_key(session.key.view, derived)
+    derive_proof_key(session.key.view, derived)
     forged = ClaimsProver(derived).prove(claims_of(front_end, item.body))
     await refused(front_end, replace(item, proof=forged), session.operator_key_token, "UnknownVoucher")
 
@@ -357,6 +357,6 @@ async def test_an_operator_without_permission_to_serve_is_refused(front_end: Cap
     key = await front_end.key()
     item, voucher = await front_end.item("Decrypt", CiphertextBlob=await sealed(front_end, key))
     coordinator = CapturedFrontEnd(front_end.at, "coordinator")
-    await until_connected()
+    await wait_until_connected()
     with pytest.raises(PeerUnavailable):
         await coordinator.send(item, voucher)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.services.security_module.requests.records import ROLLBACK_GRACE
+from keystead.services.security_module.requests.records import ROLLBACK_GRACE_MS
 from tests.acceptance.service import Service, only_sqlite
 
 pytestmark = [
@@ -109,7 +109,7 @@ class StoredKeys:
 @pytest.fixture
 def scene(service: Service) -> StoredKeys:
     """Return new keys of the running service."""
-    kms = service.client(retries={"total_max_attempts": 1})
+    kms = service.create_client(retries={"total_max_attempts": 1})
     one, other = (kms.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
     alias = f"alias/{one}"
     kms.create_alias(AliasName=alias, TargetKeyId=one)
@@ -307,7 +307,7 @@ def test_restoring_old_rows_does_not_enable_a_disabled_key(service: Service, sce
     scene.disable()
     with service_restored(service):
         put_back(service, enabled)
-        limit = time.monotonic() + ROLLBACK_GRACE / 1000 + PATIENCE
+        limit = time.monotonic() + ROLLBACK_GRACE_MS / 1000 + PATIENCE
         while not alarms(service, "the record is older than another one of this key that the module has seen"):
             with pytest.raises(ClientError) as refused:
                 scene.encrypt()

@@ -8,7 +8,7 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from tests.acceptance.service import Service, keystead, running
+from tests.acceptance.service import Service, keystead, running_keystead
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("identity")]
 
@@ -39,7 +39,7 @@ def make(iam: Any, name: str) -> str:
 def test_whatever_was_answered_is_in_the_trail(tmp_path: Path, side: str) -> None:
     """Users and sessions. The trail is whole, and goes on after each end."""
     armed = {"KEYSTEAD_UNSAFE_FAILPOINTS": "1", "KEYSTEAD_FAILPOINT": f"{side}-audit:kill:5"}
-    with running(tmp_path / "data", "--identity", "--identity-port", "0", environment=armed) as service:
+    with running_keystead(tmp_path / "data", "--identity", "--identity-port", "0", environment=armed) as service:
         iam = client(service, "iam")
         answered = {make(iam, name) for name in NAMES}
         trust = {"Effect": "Allow", "Principal": {"AWS": f"{ACCOUNT}:user/{NAMES[0]}"}, "Action": "sts:AssumeRole"}

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from tests.acceptance.service import Service, own_operation
+from tests.acceptance.service import Service, call_extension_operation
 from tests.simulators.fixed_rsa_keys import private_key, public_key
 
 pytestmark = pytest.mark.slow
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 def test_a_key_is_created_used_suspended_reinstated_and_shredded(service: Service) -> None:
     """With its own policy, and another key in its place at the end."""
-    kms = service.client()
+    kms = service.create_client()
     key, other = (kms.create_key()["KeyMetadata"]["Arn"] for _ in range(2))
     owner = {"AWS": f"arn:aws:iam::{key.split(':')[4]}:root"}
     everything = {"Effect": "Allow", "Principal": owner, "Action": ["kms:*", "keystead:*"], "Resource": "*"}
@@ -21,7 +21,7 @@ def test_a_key_is_created_used_suspended_reinstated_and_shredded(service: Servic
     sealed = kms.encrypt(KeyId=key, Plaintext=b"the plans")["CiphertextBlob"]
 
     def own(operation: str, **members: str) -> dict[str, str]:
-        return own_operation(service.endpoint, service.environment, operation, {"KeyId": key, **members})
+        return call_extension_operation(service.endpoint, service.environment, operation, {"KeyId": key, **members})
 
     own("SuspendKey", PublicKey=base64.b64encode(public_key()).decode())
     with pytest.raises(kms.exceptions.DisabledException):

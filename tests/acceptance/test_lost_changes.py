@@ -8,8 +8,8 @@ from contextlib import closing, suppress
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.acceptance.probes import answer, wait_until
-from tests.acceptance.service import keystead, only_sqlite, running, status, stored
+from tests.acceptance.probes import get_outcome, wait_until
+from tests.acceptance.service import keystead, only_sqlite, query_repository, read_status_json, running_keystead
 from tests.postgresql import running_server
 
 pytestmark = pytest.mark.slow
@@ -21,12 +21,12 @@ def wait_for_evidence(data):
     """Return once the coordinator's copy of the journal has every committed change."""
 
     def is_copied():
-        if stored(data, "SELECT 1 FROM journal_pending"):
+        if query_repository(data, "SELECT 1 FROM journal_pending"):
             return False
         (copy,) = data.glob("coordinator/journal/*.sqlite")
         with closing(sqlite3.connect(copy)) as connection:
             copied = connection.execute("SELECT max(position) FROM journal").fetchall()
-        return copied == stored(data, "SELECT max(position) FROM journal")
+        return copied == query_repository(data, "SELECT max(position) FROM journal")
 
     wait_until(is_copied)
 
@@ -45,8 +45,8 @@ def test_a_promoted_asynchronous_standby_is_noticed_and_its_missing_changes_are_
     data = tmp_path / "data"
     with running_server() as primary, primary.standby() as standby:
         url = f"{primary.url(primary.new_database())},{standby.directory}"
-        with running(data, "--database", url) as service:
-            kms = service.client(**NO_RETRIES)
+        with running_keystead(data, "--database", url) as service:
+            kms = service.create_client(**NO_RETRIES)
             granted, untouched = create_key(kms), create_key(kms)
             root = f"arn:aws:iam::{granted['AWSAccountId']}:root"
             grant = kms.create_grant(KeyId=granted["KeyId"], GranteePrincipal=root, Operations=["Decrypt"])
@@ -63,14 +63,14 @@ def test_a_promoted_asynchronous_standby_is_noticed_and_its_missing_changes_are_
             standby.start("fsync=off")
             standby.promote()
 
-            wait_until(lambda: stored(data, "SELECT 1 FROM lost_changes"))
+            wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
             assert run_command(data, "losses")["keys"] == sorted([granted["KeyId"], created["KeyId"]])
             result = keystead("status", "--data", str(data))
             assert result.returncode != 0
             assert "gone back in time" in result.stdout
             assert "keystead repository recover" in result.stdout
             wait_until(lambda: "changes_lost" in service.logs())
-            wait_until(lambda: answer(kms.encrypt, KeyId=untouched["KeyId"], Plaintext=b"x") == "served")
+            wait_until(lambda: get_outcome(kms.encrypt, KeyId=untouched["KeyId"], Plaintext=b"x") == "served")
             with pytest.raises(ClientError, match="lost changes to it"):
                 kms.encrypt(KeyId=granted["KeyId"], Plaintext=b"x")
             with pytest.raises(ClientError, match="Changes are stopped"):
@@ -82,14 +82,14 @@ def test_a_promoted_asynchronous_standby_is_noticed_and_its_missing_changes_are_
             assert kms.list_grants(KeyId=granted["KeyId"])["Grants"] == []
             assert not kms.describe_key(KeyId=untouched["KeyId"])["KeyMetadata"]["Enabled"]
             create_key(kms)
-            wait_until(lambda: status(data)["healthy"])
+            wait_until(lambda: read_status_json(data)["healthy"])
 
 
 @only_sqlite("it replaces the database's file")
 def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_path):
     data, database = tmp_path / "data", tmp_path / "data" / "repository.sqlite"
-    with running(data) as service:
-        kms = service.client()
+    with running_keystead(data) as service:
+        kms = service.create_client()
         key = create_key(kms)["KeyId"]
         with closing(sqlite3.connect(database)) as live, closing(sqlite3.connect(tmp_path / "snapshot")) as snapshot:
             live.backup(snapshot)
@@ -101,21 +101,21 @@ def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_
         file.unlink()
     shutil.copy(tmp_path / "snapshot", database)
 
-    with running(data) as service:
-        kms = service.client(**NO_RETRIES)
-        wait_until(lambda: stored(data, "SELECT 1 FROM lost_changes"))
-        assert answer(kms.encrypt, KeyId=key, Plaintext=b"x") == INTERNAL
+    with running_keystead(data) as service:
+        kms = service.create_client(**NO_RETRIES)
+        wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
+        assert get_outcome(kms.encrypt, KeyId=key, Plaintext=b"x") == INTERNAL
         assert "has lost changes" in keystead(*request, "add-domain-key").stderr
         unconfirmed = keystead("repository", "accept-loss", "--data", str(data))
         assert unconfirmed.returncode != 0
         assert key in unconfirmed.stdout
-        assert not status(data)["healthy"]
+        assert not read_status_json(data)["healthy"]
 
         assert run_command(data, "accept-loss", "--yes")["accepted"]["keys"] == [key]
         wait_until(lambda: "journal_copy_superseded" in service.logs())
-        assert answer(kms.encrypt, KeyId=key, Plaintext=b"x") == "served"
+        assert get_outcome(kms.encrypt, KeyId=key, Plaintext=b"x") == "served"
         create_key(kms)
-        assert status(data)["healthy"]
+        assert read_status_json(data)["healthy"]
 
         (superseded,) = data.glob("coordinator/journal/*.superseded")
         conflicting = keystead("repository", "recover", "--from", str(superseded), "--data", str(data))
@@ -129,8 +129,8 @@ def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
         url = f"{primary.url(primary.new_database())},{standby.directory}"
         primary.query("ALTER SYSTEM SET synchronous_standby_names = 'standby'")
         primary.query("SELECT pg_reload_conf()")
-        with running(data, "--database", url) as service:
-            kms = service.client(**NO_RETRIES)
+        with running_keystead(data, "--database", url) as service:
+            kms = service.create_client(**NO_RETRIES)
             key = create_key(kms)["KeyId"]
             kms.create_alias(AliasName="alias/payroll", TargetKeyId=key)
             kms.encrypt(KeyId=key, Plaintext=b"x")
@@ -152,9 +152,9 @@ def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
             standby.start("fsync=off")
             standby.promote()
 
-            wait_until(lambda: answer(kms.create_key) == "served")
+            wait_until(lambda: get_outcome(kms.create_key) == "served")
             wait_for_evidence(data)
-            wait_until(lambda: answer(kms.encrypt, KeyId=key, Plaintext=b"x") == "served")
+            wait_until(lambda: get_outcome(kms.encrypt, KeyId=key, Plaintext=b"x") == "served")
             for _ in range(10):
                 kms.encrypt(KeyId=key, Plaintext=b"x")
                 assert kms.list_aliases()["Aliases"]
@@ -163,8 +163,8 @@ def test_a_change_that_only_a_cut_off_primary_had_is_harmless(tmp_path):
 
 def test_a_restored_backup_starts_an_epoch_in_which_older_evidence_does_not_count(tmp_path):
     data, restored, backup = tmp_path / "data", tmp_path / "restored", str(tmp_path / "backup")
-    with running(data) as service:
-        kms = service.client()
+    with running_keystead(data) as service:
+        kms = service.create_client()
         create_key(kms)
         wait_for_evidence(data)
         assert keystead("backup", "--data", str(data), "--to", backup, "--with-root-slots").returncode == 0
@@ -173,7 +173,7 @@ def test_a_restored_backup_starts_an_epoch_in_which_older_evidence_does_not_coun
     assert keystead("restore", backup, "--data", str(restored)).returncode == 0
     assert not (restored / "coordinator" / "journal").exists()
     shutil.copytree(data / "coordinator" / "journal", restored / "coordinator" / "journal")
-    with running(restored) as service:
+    with running_keystead(restored) as service:
         wait_until(lambda: "journal_copy_superseded" in service.logs())
-        create_key(service.client())
+        create_key(service.create_client())
         assert run_command(restored, "losses")["changes"] == 0

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from tests.acceptance.probes import wait_until
-from tests.acceptance.production_hosts import ProductionHost, patiently, reported
-from tests.acceptance.service import keystead, status
+from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
+from tests.acceptance.service import keystead, read_status_json
 from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -32,15 +32,15 @@ class ThreeHosts:
         named = ("--name", "host-a", "--address", first.address, "--identity")
         self.report = first.make("init", "--operator-key", self.key, *named, "--database", database)
         first.start()
-        patiently(first.client(self.report).list_keys)
-        reported("host", "invite", invitation, "--root", str(first.root))
+        retry_until_success(first.client(self.report).list_keys)
+        run_json_command("host", "invite", invitation, "--root", str(first.root))
         for host in others:
             named = ("--name", f"host-{host.root.name}", "--address", host.address, "--identity", "--modules", "1")
             joined = host.make("join", invitation, *named)
             host.start()
             request = ("domain", "request", "--data", str(first.state), "--sign-with", self.key)
             assert_succeeded(keystead(*request, "add-host", joined["application"]))
-            patiently((host.root / "run" / "authentication" / "socket").stat)
+            retry_until_success((host.root / "run" / "authentication" / "socket").stat)
 
     def sign(self, printed: str) -> list[str]:
         """Return the arguments of the request at the end of a text, with the operator's key."""
@@ -55,7 +55,9 @@ def assert_succeeded(ended: subprocess.CompletedProcess[str]) -> None:
 def wait_for_step(host: ProductionHost, words: str) -> str:
     """Return the next step that ``keystead status`` prints with some words."""
     return wait_until(
-        lambda: [found["next_step"] for found in status(host.state)["problems"] if words in found["next_step"]]
+        lambda: [
+            found["next_step"] for found in read_status_json(host.state)["problems"] if words in found["next_step"]
+        ]
     )[0]
 
 
@@ -68,19 +70,21 @@ def domain() -> Iterator[ThreeHosts]:
 def test_the_printed_commands_remove_two_lost_hosts(domain: ThreeHosts) -> None:
     first, second, left = domain.hosts
     client: Any = left.client(domain.report)
-    key = patiently(client.create_key)["KeyMetadata"]["KeyId"]
+    key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
     first.kill()
     second.kill()
     request = ("domain", "request", "--data", str(left.state))
-    wait_until(lambda: [module["state"] for module in status(left.state)["modules"]].count("unreachable") == 3)
+    wait_until(
+        lambda: [module["state"] for module in read_status_json(left.state)["modules"]].count("unreachable") == 3
+    )
 
     # A request that forgets a lost host is not installed, where it would block all others.
     written = keystead(*request, "--output", str(left.root / "request"), "remove-host", "--lost", "host-a")
     assert "remove-host --lost host-a host-b\n" in written.stderr
     refused = keystead(*request, "--sign-with", domain.key, "remove-host", "--lost", "host-a")
     assert "while host-b-module-1 cannot be reached" in refused.stderr
-    assert status(left.state)["domain"]["installing"] is None
+    assert read_status_json(left.state)["domain"]["installing"] is None
 
     # Without --lost it waits, and the modules that it removes are not among those that it waits for.
     waiting = [sys.executable, "-m", "keystead", *request, "--sign-with", domain.key, "remove-host", "host-b"]
@@ -91,7 +95,7 @@ def test_the_printed_commands_remove_two_lost_hosts(domain: ThreeHosts) -> None:
             process.kill()
     assert abandoning.count("--lost") == 3
     assert_succeeded(keystead(*domain.sign(abandoning)))
-    wait_until(lambda: status(left.state)["domain"]["installing"] is None)
+    wait_until(lambda: read_status_json(left.state)["domain"]["installing"] is None)
 
     removing = wait_for_step(left, "remove-host --lost host-a host-b")
     assert domain.sign(removing) == domain.sign(refused.stderr)
@@ -99,5 +103,5 @@ def test_the_printed_commands_remove_two_lost_hosts(domain: ThreeHosts) -> None:
     state = json.loads(keystead("domain", "show", "--data", str(left.state), "--json").stdout)["state"]
     names = {line.split()[0] for line in (*state["members"], *state["operators"])}
     assert {name for name in names if not name.startswith("host-c")} == {"operator"}
-    wait_until(lambda: not status(left.state)["problems"])
-    assert patiently(lambda: client.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
+    wait_until(lambda: not read_status_json(left.state)["problems"])
+    assert retry_until_success(lambda: client.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"

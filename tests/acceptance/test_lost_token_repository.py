@@ -12,14 +12,22 @@ import pytest
 from botocore.exceptions import ClientError
 
 from keystead.core.protocols.coordination import RotationAction
-from keystead.host.data_directory import REPOSITORY
-from keystead.host.roles import PERSON, operator_key_file
-from keystead.host.terminal import Exit
+from keystead.host.data_directory import SQLITE_FILE
+from keystead.host.service_names import HUMAN_OPERATOR, locate_operator_key
+from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator
-from tests.acceptance.downtime import role_process
+from tests.acceptance.downtime import wait_for_service_process
 from tests.acceptance.probes import wait_until
-from tests.acceptance.role_processes import running_roles
-from tests.acceptance.service import Service, keystead, lose_repository, only_sqlite, running, store, stored
+from tests.acceptance.service import (
+    Service,
+    keystead,
+    lose_repository,
+    modify_repository,
+    only_sqlite,
+    query_repository,
+    running_keystead,
+)
+from tests.acceptance.service_processes import running_services
 from tests.acceptance.test_backup import opened, sealed
 
 pytestmark = pytest.mark.slow
@@ -34,10 +42,10 @@ def delete_tokens_after(service: Service, version: int) -> None:
     ]
     statements = (*about_tokens, "DELETE FROM domain_tokens WHERE version > ?")
     coordinator = service.role("coordinator")
-    store(service.data, *((statement, (version,)) for statement in statements))
+    modify_repository(service.data, *((statement, (version,)) for statement in statements))
     with suppress(psutil.NoSuchProcess):  # it has noticed the loss, and ended by itself
         coordinator.kill()
-    role_process(service, "coordinator", other_than=coordinator.pid)
+    wait_for_service_process(service, "coordinator", other_than=coordinator.pid)
 
 
 def change(service: Service, *words: str) -> None:
@@ -51,7 +59,7 @@ def change(service: Service, *words: str) -> None:
 def test_changes_work_after_the_token_repository_was_lost(tmp_path: Path) -> None:
     """All tokens are deleted, then some, then the whole database."""
     data = tmp_path / "data"
-    with running(data) as service:
+    with running_keystead(data) as service:
         _, ciphertext = sealed(service)
         change(service, "add-domain-key")
         delete_tokens_after(service, 0)
@@ -66,9 +74,9 @@ def test_changes_work_after_the_token_repository_was_lost(tmp_path: Path) -> Non
         )  # and the new module installed every version since the genesis
         assert opened(service, ciphertext) == b"before the loss"
     lose_repository(data)
-    with running(data) as service:
-        assert service.client().list_keys()["Keys"] == []
-        wait_until(lambda: stored(data, "SELECT 1 FROM lost_changes"))
+    with running_keystead(data) as service:
+        assert service.create_client().list_keys()["Keys"] == []
+        wait_until(lambda: query_repository(data, "SELECT 1 FROM lost_changes"))
         assert keystead("repository", "recover", "--data", str(data)).returncode == 0
         assert opened(service, ciphertext) == b"before the loss"
         _, ciphertext = sealed(service)
@@ -79,10 +87,10 @@ def test_changes_work_after_the_token_repository_was_lost(tmp_path: Path) -> Non
 @pytest.mark.timeout(300)
 def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_path: Path) -> None:
     """Its keys cannot be used until the operator reinstates that one, as status and health say."""
-    with running_roles(tmp_path / "data", rotation_settle=0) as roles:
-        operator, key = DomainOperator(roles), roles.client().create_key()["KeyMetadata"]["KeyId"]
-        ciphertext = roles.client().encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
-        database = roles.data / REPOSITORY
+    with running_services(tmp_path / "data", rotation_settle=0) as roles:
+        operator, key = DomainOperator(roles), roles.create_client().create_key()["KeyMetadata"]["KeyId"]
+        ciphertext = roles.create_client().encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
+        database = roles.data / SQLITE_FILE
         with closing(sqlite3.connect(database)) as source, closing(sqlite3.connect(tmp_path / "copy")) as copy:
             source.backup(copy)
         operator.order(RotationAction.BEGIN)
@@ -91,7 +99,7 @@ def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_pa
 
         for role in ("cryptography", "coordinator"):
             roles.kill(role)
-        for file in roles.data.glob(f"{REPOSITORY}*"):
+        for file in roles.data.glob(f"{SQLITE_FILE}*"):
             file.unlink()
         shutil.copy(tmp_path / "copy", database)
         shutil.rmtree(roles.data / "coordinator" / "journal")  # or the rewrapped keys could simply be recovered
@@ -99,7 +107,7 @@ def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_pa
             roles.start(role)
         roles.wait_until_served()
         with pytest.raises(ClientError):
-            roles.client(retries={"total_max_attempts": 1}).decrypt(CiphertextBlob=ciphertext)
+            roles.create_client(retries={"total_max_attempts": 1}).decrypt(CiphertextBlob=ciphertext)
         advice = f"keystead domain request reinstate-domain-key {old.hex()[:16]}, then keystead rotation begin"
         assert advice in keystead("status", "--data", str(roles.data)).stdout
         health = subprocess.run(
@@ -109,7 +117,7 @@ def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_pa
             text=True,
             check=False,
         )
-        assert (health.returncode, advice in health.stdout) == (Exit.WAITING, True)
+        assert (health.returncode, advice in health.stdout) == (ExitStatus.WAITING, True)
 
         request = (
             "domain",
@@ -117,12 +125,14 @@ def test_a_database_from_before_a_rotation_says_which_domain_key_it_needs(tmp_pa
             "--data",
             str(roles.data),
             "--sign-with",
-            str(roles.data / operator_key_file(PERSON)),
+            str(roles.data / locate_operator_key(HUMAN_OPERATOR)),
         )
         assert keystead(*request, "reinstate-domain-key", old.hex()[:16]).returncode == 0
-        assert roles.client().decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"old"
+        assert roles.create_client().decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"old"
         assert advice not in keystead("status", "--data", str(roles.data)).stdout
         assert keystead("rotation", "begin", "--data", str(roles.data)).returncode == 0
         operator.wait_for_stage("retired")
-        patient = roles.client(retries={"total_max_attempts": 10})  # sessions under the former key end at once here
+        patient = roles.create_client(
+            retries={"total_max_attempts": 10}
+        )  # sessions under the former key end at once here
         assert patient.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"old"

@@ -32,7 +32,7 @@ def _unharmed(service: Service) -> Iterator[None]:
     before = {name: service.role(name).pid for name in ROLES}
     yield
     assert {name: service.role(name).pid for name in ROLES} == before, service.logs()
-    assert service.client().list_keys()["ResponseMetadata"]["HTTPStatusCode"] == 200
+    assert service.create_client().list_keys()["ResponseMetadata"]["HTTPStatusCode"] == 200
 
 
 def exchange(service: Service, sent: bytes, timeout: float = 30.0) -> bytes:
@@ -82,7 +82,10 @@ def test_hundreds_of_incomplete_requests_do_not_block_others(service: Service) -
     try:
         for connection in held:
             connection.sendall(b"POST / HTTP/1.1\r\nHost: localhost\r\nX-Amz-")
-        assert len(service.client(retries={"total_max_attempts": 1}).generate_random(NumberOfBytes=9)["Plaintext"]) == 9
+        assert (
+            len(service.create_client(retries={"total_max_attempts": 1}).generate_random(NumberOfBytes=9)["Plaintext"])
+            == 9
+        )
     finally:
         for connection in held:
             connection.close()
@@ -180,7 +183,7 @@ def test_a_violated_constraint_is_named_in_the_error(service: Service, name: str
 
 def test_an_altered_ciphertext_is_refused_without_details(service: Service) -> None:
     """Truncated, extended or changed at any place."""
-    kms = service.client()
+    kms = service.create_client()
     key = kms.create_key()["KeyMetadata"]["KeyId"]
     sealed = kms.encrypt(KeyId=key, Plaintext=b"secret")["CiphertextBlob"]
     changed = [sealed[:place] + bytes([sealed[place] ^ 1]) + sealed[place + 1 :] for place in range(len(sealed))]
@@ -245,7 +248,7 @@ def test_a_replaced_body_is_refused(service: Service) -> None:
 
 def test_memory_stays_bounded(service: Service) -> None:
     """After thousands of malformed requests of every size."""
-    kms = service.client()
+    kms = service.create_client()
     processes = [service.role(name) for name in ROLES]
     hostile = [sent for sent, _ in REFUSED.values()]
     for number in range(len(hostile)):

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from tests.acceptance.service import AS_SHIPPED, running
-from tests.effort import effort
+from tests.acceptance.service import DEFAULT_QUOTAS, running_keystead
+from tests.effort import choose_repetitions
 
 THREADS = 16
-OPERATIONS = effort(2_000, 50_000)
+OPERATIONS = choose_repetitions(2_000, 50_000)
 
 pytestmark = pytest.mark.slow
 
@@ -78,7 +78,7 @@ class Worker:
         assert [alias["AliasName"] for alias in aliases] == [self.alias]
 
 
-@pytest.mark.timeout(effort(300, 3_600))
+@pytest.mark.timeout(choose_repetitions(300, 3_600))
 def test_mixed_operations_from_sixteen_threads_all_succeed(tmp_path: Path) -> None:
     """Every answer belongs to its own request.
 
@@ -91,6 +91,6 @@ def test_mixed_operations_from_sixteen_threads_all_succeed(tmp_path: Path) -> No
             worker.step(count)
         return worker.done.total()
 
-    with running(tmp_path / "data", quotas=AS_SHIPPED) as service, ThreadPoolExecutor(THREADS) as pool:
-        workers = [Worker(service.client(), number) for number in range(THREADS)]
+    with running_keystead(tmp_path / "data", quotas=DEFAULT_QUOTAS) as service, ThreadPoolExecutor(THREADS) as pool:
+        workers = [Worker(service.create_client(), number) for number in range(THREADS)]
         assert sum(pool.map(work, workers)) == OPERATIONS

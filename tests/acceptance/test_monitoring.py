@@ -15,7 +15,7 @@ PROCESSES = ["authentication", "coordinator", "cryptography", "metrics", "module
 
 def test_every_process_of_a_host_is_watched_in_one_place(service: Service) -> None:
     """Each reports that it can do its job, and what it did."""
-    service.client().generate_random(NumberOfBytes=1)
+    service.create_client().generate_random(NumberOfBytes=1)
     port = tomllib.loads((service.data / "run" / "metrics.toml").read_text())["port"]
     with urlopen(f"http://127.0.0.1:{port}/metrics") as response:
         page = response.read().decode()

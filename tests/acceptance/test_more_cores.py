@@ -17,12 +17,12 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from keystead.core import metrics
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.transport.monitoring import read_reports
-from keystead.transport.unix import UnixNetwork, all_numbered
+from keystead.transport.unix import UnixNetwork, list_worker_addresses
 from tests.acceptance.downtime import kill
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import Service, running, status
+from tests.acceptance.service import Service, read_status_json, running_keystead
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("more_cores")]
 CORES = 8
@@ -33,7 +33,7 @@ LIMITED = ("--request-quota", "all=inf", "--request-quota", "CreateAlias=0.001")
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
     """Run a service for eight cores, however many there are."""
-    with running(tmp_path_factory.mktemp("cores") / "data", "--cores", str(CORES), quotas=LIMITED) as service:
+    with running_keystead(tmp_path_factory.mktemp("cores") / "data", "--cores", str(CORES), quotas=LIMITED) as service:
         yield service
 
 
@@ -72,9 +72,9 @@ def clients(service: Service, count: int) -> Iterator[Clients]:
             connection.close()
 
 
-def reports(service: Service, role: str) -> Mapping[str, Report | None]:
+def reports(service: Service, role: str) -> Mapping[str, MonitoringReport | None]:
     """Return what each process of a role reports."""
-    addresses = all_numbered(f"unix:{service.data}/run/{role}.monitoring.sock")
+    addresses = list_worker_addresses(f"unix:{service.data}/run/{role}.monitoring.sock")
     return asyncio.run(read_reports(UnixNetwork(), {address: address for address in addresses}))
 
 
@@ -118,7 +118,7 @@ def test_a_front_end_that_is_killed_is_replaced(service: Service) -> None:
     with clients(service, 1) as asking:
         psutil.Process(min(before)).send_signal(signal.SIGKILL)
         assert "Keys" in asking.ask(asking.connections[0], "ListKeys")
-    found = status(service.data)
+    found = read_status_json(service.data)
     assert found["healthy"]
     assert len(found["modules"]) == FRONT_ENDS
     assert parent.is_running()
@@ -126,7 +126,7 @@ def test_a_front_end_that_is_killed_is_replaced(service: Service) -> None:
 
 def test_the_address_stays_when_all_front_ends_are_replaced(tmp_path: Path) -> None:
     """The socket belongs to a process above them, so that clients wait instead of being refused."""
-    with running(tmp_path / "data", "--cores", "4") as service:
+    with running_keystead(tmp_path / "data", "--cores", "4") as service:
         kill(service.role("cryptography"))
         with clients(service, 1) as asking:
             assert "Keys" in asking.ask(asking.connections[0], "ListKeys")

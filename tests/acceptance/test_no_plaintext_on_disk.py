@@ -8,9 +8,15 @@ from typing import Any
 
 import pytest
 
-from tests.acceptance.marked_secrets import MARKS, files, marked, running_marked_service, written_by
+from tests.acceptance.marked_secrets import (
+    MARKS,
+    collect_exposures,
+    count_marked_secrets,
+    list_files,
+    running_marked_service,
+)
 from tests.acceptance.service import Service
-from tests.simulators.checks.secrecy import written_forms
+from tests.simulators.checks.secrecy import list_encodings
 
 pytestmark = pytest.mark.slow
 
@@ -45,18 +51,18 @@ def work(kms: Any) -> bytes:
 
 def hits(content: bytes, marks: dict[str, bytes] | None = None) -> set[str]:
     """Return the marks in the content, in any encoding."""
-    return {name for name, mark in (marks or MARKS).items() if any(form in content for form in written_forms(mark))}
+    return {name for name, mark in (marks or MARKS).items() if any(form in content for form in list_encodings(mark))}
 
 
 def test_no_file_or_output_contains_key_material(service: Service) -> None:
     """Even after restarts. Only the root slots contain their marked secret."""
-    assert work(service.client()).startswith(MARKS["released"])
+    assert work(service.create_client()).startswith(MARKS["released"])
     service.role("module-1").kill()
-    work(service.client())
+    work(service.create_client())
     assert found_outside(service) == ROOT_SLOTS
     service.stop()
     assert found_outside(service) == ROOT_SLOTS
-    made = marked(service)
+    made = count_marked_secrets(service)
     assert made["root"] == 2
     assert made["key"] >= 1 + 4 * KEYS
     assert made["released"] >= 4 * KEYS
@@ -65,7 +71,7 @@ def test_no_file_or_output_contains_key_material(service: Service) -> None:
 
 def found_outside(service: Service) -> set[tuple[str, str]]:
     """Return the places of all marks outside the modules."""
-    return {(exposure.place, name) for exposure in written_by(service) for name in hits(exposure.content)}
+    return {(exposure.place, name) for exposure in collect_exposures(service) for name in hits(exposure.content)}
 
 
 def test_no_other_process_has_key_material_in_memory(service: Service) -> None:
@@ -73,7 +79,7 @@ def test_no_other_process_has_key_material_in_memory(service: Service) -> None:
 
     The same search finds the access key in the front end, so it would find a key.
     """
-    work(service.client())
+    work(service.create_client())
     outermost = service.process.pid
     for pid in (outermost, *(service.role(name).pid for name in OTHERS)):
         content = memory(pid)
@@ -128,4 +134,4 @@ def test_the_search_finds_a_secret_in_every_encoding(tmp_path: Path, name: str) 
     ]
     for number, form in enumerate(forms):
         (tmp_path / f"{number}").write_bytes(os.urandom(1000) + form + os.urandom(1000))
-    assert [hits(path.read_bytes()) for path in files(tmp_path)] == [{name}] * len(forms)
+    assert [hits(path.read_bytes()) for path in list_files(tmp_path)] == [{name}] * len(forms)

@@ -14,10 +14,10 @@ from urllib.request import urlopen
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from tests.acceptance.domain_operator import DomainOperator
-from tests.acceptance.role_processes import PATIENCE, free_port, running_roles
 from tests.acceptance.service import keystead
+from tests.acceptance.service_processes import TIMEOUT_SECONDS, find_free_port, running_services
 
 pytestmark = pytest.mark.slow
 
@@ -46,15 +46,15 @@ def receiver() -> Iterator[tuple[str, SimpleQueue[dict[str, Any]]]]:
 
 def test_operators_are_notified_of_a_missing_member_and_of_its_return(tmp_path: Path) -> None:
     """Each channel names the member. When it returns, the change is installed without further action."""
-    port = free_port()
+    port = find_free_port()
     with (
         receiver() as (url, posted),
-        running_roles(tmp_path / "data", notify=[url], notify_after=1, metrics_port=port) as roles,
+        running_services(tmp_path / "data", notify=[url], notify_after=1, metrics_port=port) as roles,
         ThreadPoolExecutor(1) as operator,
     ):
         roles.kill("module-2")
         changing = operator.submit(DomainOperator(roles).change, AddDomainKey())
-        delayed = posted.get(timeout=PATIENCE)
+        delayed = posted.get(timeout=TIMEOUT_SECONDS)
         assert (delayed["event"], [one["name"] for one in delayed["waiting_for"]]) == (
             "installation_delayed",
             ["module-2"],
@@ -63,9 +63,9 @@ def test_operators_are_notified_of_a_missing_member_and_of_its_return(tmp_path: 
         with urlopen(f"http://127.0.0.1:{port}/metrics") as metrics:
             assert 'keystead_member_waited_for{member="module-2"} 1.0' in metrics.read().decode()
         status = keystead("domain", "status", "--data", str(roles.data))
-        assert status.returncode == Exit.WAITING
+        assert status.returncode == ExitStatus.WAITING
         assert "waiting for module-2" in status.stdout
         roles.start("module-2")
-        until_ended = iter(lambda: posted.get(timeout=PATIENCE)["event"], "installation_delay_ended")
+        until_ended = iter(lambda: posted.get(timeout=TIMEOUT_SECONDS)["event"], "installation_delay_ended")
         assert set(until_ended) <= {"installation_delayed"}  # reported again if the reason changes
-        changing.result(PATIENCE)
+        changing.result(TIMEOUT_SECONDS)

@@ -55,7 +55,7 @@ def test_locked_versions_keep_their_key(storage: Service, monkeypatch: pytest.Mo
     client.put_object(
         Bucket="vault", Key="kept", Body=b"x", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until
     )
-    new = storage.client().create_key()["KeyMetadata"]["Arn"]
+    new = storage.create_client().create_key()["KeyMetadata"]["Arn"]
     for name, value in storage.environment.items():
         monkeypatch.setenv(name, value)
     result = keystead("objects", "rewrap", "vault", "--key-id", new, "--json")

@@ -33,7 +33,7 @@ SIGNING = {"Message": MESSAGE, "SigningAlgorithm": "ECDSA_SHA_256"}
 @pytest.fixture(scope="module")
 def keys(service: Service) -> dict[str, str]:
     """Return the ARNs of two encryption keys, a signing key, and a key that nobody may use."""
-    kms = service.client()
+    kms = service.create_client()
     denied = kms.create_key()["KeyMetadata"]["Arn"]
     kms.put_key_policy(KeyId=denied, Policy=policy_without_use(denied))
     return {
@@ -70,7 +70,7 @@ def test_sdks_encrypt_decrypt_sign_and_are_denied(
     assert answer["verified"] is True
     assert answer["another context"] == "InvalidCiphertextException"
     assert answer["denied"] == "AccessDeniedException"
-    kms = service.client()
+    kms = service.create_client()
     opened = kms.decrypt(CiphertextBlob=base64.b64decode(answer["sealed"]), EncryptionContext=CONTEXT)
     assert (opened["Plaintext"], opened["KeyId"]) == (MESSAGE, keys["sealing"])
     signature = base64.b64decode(answer["signature"])
@@ -84,7 +84,7 @@ def test_tink_encrypts_with_a_key_and_with_data_keys(service: Service, keys: dic
     assert answer["enveloped"].encode() == MESSAGE
     assert "InvalidCiphertextException" in answer["another context"]
     assert "AccessDeniedException" in answer["denied"]
-    opened = service.client().decrypt(CiphertextBlob=base64.b64decode(answer["sealed"]), EncryptionContext=PLACE)
+    opened = service.create_client().decrypt(CiphertextBlob=base64.b64decode(answer["sealed"]), EncryptionContext=PLACE)
     assert (opened["Plaintext"], opened["KeyId"]) == (MESSAGE, keys["sealing"])
 
 

@@ -13,9 +13,9 @@ from urllib.request import urlopen
 import psutil
 import pytest
 
-from keystead.host.terminal import Exit
-from keystead.persistence.engine import opened
-from tests.acceptance.service import REPOSITORY, keystead, running
+from keystead.host.terminal import ExitStatus
+from keystead.persistence.engine import open_and_close
+from tests.acceptance.service import REPOSITORY, keystead, running_keystead
 from tests.postgresql import PostgresqlServer, running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("postgresql")]
@@ -31,7 +31,7 @@ def server() -> Iterator[PostgresqlServer]:
 def command(*arguments: str) -> str:
     """Run a command that must succeed, and return its output."""
     done = keystead(*arguments)
-    assert done.returncode == Exit.DONE, done.stderr
+    assert done.returncode == ExitStatus.DONE, done.stderr
     return done.stdout
 
 
@@ -42,8 +42,8 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
     """The restored service starts on SQLite, and its keys then move to another database."""
     data, restored, backup = tmp_path / "data", tmp_path / "restored", tmp_path / "backup.tar"
     url, other = server.url(server.new_database()), server.url(server.new_database())
-    with running(data, "--database", url) as service:
-        client = service.client()
+    with running_keystead(data, "--database", url) as service:
+        client = service.create_client()
         key = client.create_key()["KeyMetadata"]["KeyId"]
         client.create_alias(AliasName="alias/kept", TargetKeyId=key)
         sealed = client.encrypt(KeyId="alias/kept", Plaintext=b"kept")["CiphertextBlob"]
@@ -54,12 +54,12 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
     command("restore", str(backup), "--data", str(restored), "--against", str(data))
     assert "moved 1 keys" in command("repository", "move", other, "--data", str(restored))
     (restored / "repository.sqlite").unlink()
-    with running(restored) as service:
-        assert service.client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
-        assert service.client().describe_key(KeyId="alias/kept")["KeyMetadata"]["KeyId"] == key
+    with running_keystead(restored) as service:
+        assert service.create_client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
+        assert service.create_client().describe_key(KeyId="alias/kept")["KeyMetadata"]["KeyId"] == key
 
     async def stored() -> tuple[int, bool]:
-        async with opened(url) as database:
+        async with open_and_close(url) as database:
             ((backups,),) = await database.fetch("SELECT count(*) FROM backups")
             ((generation,),) = await database.fetch("SELECT generation FROM registers WHERE name = 'credentials'")
             return backups, generation > 1
@@ -83,10 +83,10 @@ def test_an_interrupted_first_start_is_repeated(server: PostgresqlServer, tmp_pa
             time.sleep(0.05)
         first.kill()
         psutil.wait_procs(processes)
-    with running(tmp_path / "data", "--database", url) as service:
-        assert service.client().create_key()["KeyMetadata"]["Enabled"]
+    with running_keystead(tmp_path / "data", "--database", url) as service:
+        assert service.create_client().create_key()["KeyMetadata"]["Enabled"]
     refused = keystead(*start, str(tmp_path / "other"))
-    assert refused.returncode == Exit.REFUSED
+    assert refused.returncode == ExitStatus.REFUSED
     assert "has the keys of another service" in refused.stdout + refused.stderr
 
 
@@ -95,10 +95,10 @@ def test_a_repository_is_not_taken_over(server: PostgresqlServer, tmp_path: Path
     refused = keystead(
         "up", "--port", "0", "--data", str(tmp_path / "data"), "--database", "postgresql://one:secret@localhost/k"
     )
-    assert refused.returncode == Exit.USAGE
+    assert refused.returncode == ExitStatus.USAGE
     assert "secret" not in refused.stderr
     refused = keystead("repository", "move", server.url(), "--data", str(tmp_path / "missing"))
-    assert refused.returncode == Exit.NOT_FOUND
+    assert refused.returncode == ExitStatus.NOT_FOUND
 
 
 @pytest.mark.timeout(300)
@@ -108,8 +108,8 @@ def test_keys_are_used_from_a_synchronous_standby_until_it_has_taken_over(tmp_pa
         primary.query("ALTER SYSTEM SET synchronous_standby_names = '*'")
         primary.query("SELECT pg_reload_conf()")
         url = f"postgresql://keystead@/postgres?host={primary.directory},{standby.directory}"
-        with running(tmp_path / "data", "--database", url) as service:
-            client = service.client(retries={"total_max_attempts": 1})
+        with running_keystead(tmp_path / "data", "--database", url) as service:
+            client = service.create_client(retries={"total_max_attempts": 1})
             disabled, new = (client.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
             sealed = client.encrypt(KeyId=disabled, Plaintext=b"old")["CiphertextBlob"]
             assert json.loads(command("status", "--json", "--data", str(service.data)))["problems"] == []

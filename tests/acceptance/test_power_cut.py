@@ -19,11 +19,11 @@ from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import KeysteadError
 from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.observed_modules import read_audit_trails
-from tests.acceptance.service import Service, running
+from tests.acceptance.service import Service, running_keystead
 from tests.acceptance.test_chaos import family_of
 from tests.acceptance.test_every_durable_step import used
-from tests.simulators.history import Ending, History
-from tests.simulators.invariants import judge
+from tests.simulators.history import CallOutcome, History
+from tests.simulators.invariants import check_invariants
 
 pytestmark = pytest.mark.slow
 
@@ -83,16 +83,16 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
     """After each restart the interrupted change continues, and in the end all changes are made."""
     data, history = tmp_path / "data", History()
     with ExitStack() as stack:
-        service = stack.enter_context(running(data))
+        service = stack.enter_context(running_keystead(data))
         same_port = ("--port", str(urlsplit(service.endpoint).port))
         with used(service, history):
             for place, ask in CUTS.values():
                 cut(service)
                 armed = {"KEYSTEAD_UNSAFE_FAILPOINTS": "1", "KEYSTEAD_FAILPOINT": f"{place}:stop"}
-                service = stack.enter_context(running(data, *same_port, environment=armed))
+                service = stack.enter_context(running_keystead(data, *same_port, environment=armed))
                 wait_until_stopped(service, ask)
             cut(service)
-            service = stack.enter_context(running(data, *same_port))
+            service = stack.enter_context(running_keystead(data, *same_port))
             domain_operator, limit = DomainOperator(service), time.monotonic() + PATIENCE
             while domain_operator.installation_status().in_flight is not None or domain_operator.status().stage not in {
                 "resealed",
@@ -102,6 +102,6 @@ def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
                 time.sleep(0.1)
         assert domain_operator.status().left == 0
         assert len(domain_operator.state.domain_keys) >= 3
-    assert any(call.fate is Ending.DONE for call in history.calls)
+    assert any(call.fate is CallOutcome.DONE for call in history.calls)
     read_audit_trails(data, history)
-    judge(history).require("I1", "I3", "I7", "I9")
+    check_invariants(history).require("I1", "I3", "I7", "I9")

@@ -88,7 +88,7 @@ def denied(call: Callable[..., Any], **members: Any) -> str:
 def key_with(service: Service, *statements: dict[str, Any], **members: Any) -> str:
     """Return the ARN of a key with these statements in its policy."""
     policy = document(of_account(), *statements)
-    return str(service.client().create_key(Policy=policy, **members)["KeyMetadata"]["Arn"])
+    return str(service.create_client().create_key(Policy=policy, **members)["KeyMetadata"]["Arn"])
 
 
 def test_a_user_needs_an_identity_policy_or_the_key_policy(service: Service, register: Register) -> None:
@@ -103,7 +103,7 @@ def test_a_user_needs_an_identity_policy_or_the_key_policy(service: Service, reg
 
     named = key_with(service, allow("Decrypt", Principal={"AWS": alice}), deny("Encrypt", Principal={"AWS": alice}))
     assert denied(kms.encrypt, KeyId=named, Plaintext=PLAIN) == "with an explicit deny in a resource-based policy"
-    sealed = service.client().encrypt(KeyId=named, Plaintext=PLAIN)["CiphertextBlob"]
+    sealed = service.create_client().encrypt(KeyId=named, Plaintext=PLAIN)["CiphertextBlob"]
     assert kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == PLAIN
 
 
@@ -120,14 +120,16 @@ def test_access_from_another_account_needs_both_policies(service: Service, regis
 
     theirs = root.create_key()["KeyMetadata"]
     assert [key["KeyArn"] for key in root.list_keys()["Keys"]] == [theirs["Arn"]]
-    assert theirs["Arn"] not in {key["KeyArn"] for key in service.client().list_keys()["Keys"]}
-    assert denied(service.client().describe_key, KeyId=theirs["Arn"]).startswith("because the resource does not exist")
+    assert theirs["Arn"] not in {key["KeyArn"] for key in service.create_client().list_keys()["Keys"]}
+    assert denied(service.create_client().describe_key, KeyId=theirs["Arn"]).startswith(
+        "because the resource does not exist"
+    )
 
 
 def test_an_account_cannot_use_the_key_of_another_without_permission(service: Service, register: Register) -> None:
     """By the key's names, by a ciphertext or by a grant token."""
     register(f"arn:aws:iam::{THIRD}:root")
-    both = service.client(), client(service, "key", f"arn:aws:iam::{THIRD}:root")
+    both = service.create_client(), client(service, "key", f"arn:aws:iam::{THIRD}:root")
     for owner, stranger in (both, both[::-1]):
         arn, own = (one.create_key()["KeyMetadata"]["Arn"] for one in (owner, stranger))
         place, _, key = arn.rpartition(":")
@@ -164,7 +166,7 @@ def test_an_arn_with_the_wrong_account_names_no_key(service: Service, register: 
 
 def test_a_new_user_with_an_old_name_gets_none_of_the_old_access(service: Service, register: Register) -> None:
     """Policies and grants still name the deleted user, by its unique id."""
-    arn, owner = register("user/dora"), service.client()
+    arn, owner = register("user/dora"), service.create_client()
     key = key_with(service, allow("Encrypt", Principal={"AWS": arn}))
     owner.create_grant(KeyId=key, GranteePrincipal=arn, RetiringPrincipal=arn, Operations=["Decrypt"])
     client(service, "key", "user/dora").encrypt(KeyId=key, Plaintext=PLAIN)
@@ -188,7 +190,7 @@ def test_a_new_user_with_an_old_name_gets_none_of_the_old_access(service: Servic
 def test_a_grant_gives_another_user_access(service: Service, register: Register) -> None:
     """Within its constraints, until it is retired or revoked."""
     grantee = register("user/grantee")
-    kms, owner, key = client(service, "key", "user/grantee"), service.client(), key_with(service)
+    kms, owner, key = client(service, "key", "user/grantee"), service.create_client(), key_with(service)
     context = {"department": "research"}
     grant = owner.create_grant(
         KeyId=key,
@@ -313,7 +315,7 @@ def test_an_account_policy_applies_to_every_caller_of_the_account(service: Servi
         assert denied(kms.encrypt, KeyId=own, Plaintext=PLAIN) == "with an explicit deny in a service control policy"
         assert denied(kms.encrypt, KeyId=keys[1], Plaintext=PLAIN).startswith("because the resource does not exist")
         kms.describe_key(KeyId=own)
-    service.client().encrypt(KeyId=own, Plaintext=PLAIN)
+    service.create_client().encrypt(KeyId=own, Plaintext=PLAIN)
 
 
 def test_managing_policies_and_using_keys_are_separate(service: Service, register: Register) -> None:

@@ -11,10 +11,10 @@ import pytest
 from botocore.exceptions import ClientError
 
 from keystead.admin.client_model import write_model
-from keystead.host.data_directory import OBJECT_STORE, OBJECT_STORE_KEY
-from keystead.host.production import INCOMING
-from tests.acceptance.production_hosts import ProductionHost, patiently, reported
-from tests.acceptance.service import Service, keystead, running
+from keystead.host.config.production import INCOMING_DIRECTORY
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, OBJECT_STORE_KEY_FILE
+from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
+from tests.acceptance.service import Service, keystead, running_keystead
 from tests.postgresql import running_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -47,10 +47,10 @@ def test_a_new_host_serves_clients(hosts: list[ProductionHost], database: str) -
     assert report["operator_keys"] == keys
     refused = keystead("init", *options, "--root", str(second.root))
     assert "the keys of another service" in refused.stderr
-    assert not (second.state / INCOMING).exists()
+    assert not (second.state / INCOMING_DIRECTORY).exists()
     first.start()
     client = first.client(report)
-    key = patiently(client.create_key)["KeyMetadata"]["KeyId"]
+    key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
     assert client.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
     shown = keystead("domain", "show", "--data", report["data"]).stdout
@@ -59,7 +59,7 @@ def test_a_new_host_serves_clients(hosts: list[ProductionHost], database: str) -
     assert "constitutional: 2 of (ada, ben, cy)" in " ".join(shown.split())
     password = first.root / "new password"
     password.write_text("new")
-    assert reported("host", "password", str(password), "--root", str(first.root))["roles"] == [
+    assert run_json_command("host", "password", str(password), "--root", str(first.root))["roles"] == [
         "authentication",
         "coordinator",
         "cryptography",
@@ -76,23 +76,23 @@ def test_a_backup_is_restored_in_production_and_elsewhere(hosts: list[Production
     report = lost.make("init", "--operator-key", key)
     lost.start()
     client = lost.client(report)
-    kept = patiently(client.create_key)["KeyMetadata"]["KeyId"]
+    kept = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=kept, Plaintext=b"kept")["CiphertextBlob"]
-    reported("backup", "--data", str(lost.state), "--to", backup, "--with-root-slots")
+    run_json_command("backup", "--data", str(lost.state), "--to", backup, "--with-root-slots")
     lost.kill()
 
-    reported("restore", backup, "--data", str(new.state / INCOMING))
+    run_json_command("restore", backup, "--data", str(new.state / INCOMING_DIRECTORY))
     assert new.make("init", "--operator-key", key)["access_key_id"] is None
     new.start()
-    assert patiently(lambda: new.client(report).decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
+    assert retry_until_success(lambda: new.client(report).decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
 
-    reported("restore", backup, "--data", str(tmp_path / "restored"))
-    with running(tmp_path / "restored") as service:
+    run_json_command("restore", backup, "--data", str(tmp_path / "restored"))
+    with running_keystead(tmp_path / "restored") as service:
         service.environment |= {
             "AWS_ACCESS_KEY_ID": report["access_key_id"],
             "AWS_SECRET_ACCESS_KEY": report["secret_access_key"],
         }
-        assert service.client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
+        assert service.create_client().decrypt(CiphertextBlob=sealed)["Plaintext"] == b"kept"
 
 
 def test_a_new_host_archives_its_audit_trails(hosts: list[ProductionHost], database: str) -> None:
@@ -102,10 +102,10 @@ def test_a_new_host_archives_its_audit_trails(hosts: list[ProductionHost], datab
     key = ("--operator-key", str(host.root / "operator_key"))
     report = host.make("init", *key, "--database", database, "--audit-archive", str(archive))
     host.start()
-    patiently(host.client(report).create_key)
+    retry_until_success(host.client(report).create_key)
     host.kill()
     host.start(days=1)  # what was recorded before is old enough
-    patiently(lambda: next(archive.glob("*/*.log")).stat())
+    retry_until_success(lambda: next(archive.glob("*/*.log")).stat())
     assert keystead("audit", "verify", "--data", report["data"], "--archive", str(archive)).returncode == 0
 
 
@@ -115,24 +115,28 @@ def test_hosts_with_a_storage_service_serve_the_same_objects(
 ) -> None:
     """It has an operator's key, the database and the object store from the start, also on a host that joins."""
     first, second = hosts
-    ports, access = (storage.data / OBJECT_STORE / name for name in ("ports.json", OBJECT_STORE_KEY.name))
+    ports, access = (
+        storage.data / OBJECT_STORE_DIRECTORY / name for name in ("ports.json", OBJECT_STORE_KEY_FILE.name)
+    )
     behind = f"http://127.0.0.1:{json.loads(ports.read_text())[0]}"
     store = ("--object-store", behind, "--object-store-credentials", str(access))
     key = str(first.root / "operator_key")
     report = first.make("init", "--operator-key", key, "--name", "host-a", "--database", database, *store)
     first.start()
     client = first.client(report, "s3")
-    patiently(lambda: client.create_bucket(Bucket="on-two-hosts"))
-    patiently(lambda: client.put_object(Bucket="on-two-hosts", Key="kept", Body=b"content"))  # it needs the modules too
+    retry_until_success(lambda: client.create_bucket(Bucket="on-two-hosts"))
+    retry_until_success(
+        lambda: client.put_object(Bucket="on-two-hosts", Key="kept", Body=b"content")
+    )  # it needs the modules too
     invitation = str(first.root / "invitation.json")
-    reported("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
+    run_json_command("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
     joined = second.make("join", invitation, "--name", "host-b", "--address", second.address, *store)
     second.start()
-    reported("host", "accept", joined["application"], "--root", str(first.root))
+    run_json_command("host", "accept", joined["application"], "--root", str(first.root))
     request = ("domain", "request", "--data", str(first.state), "--sign-with", key)
     assert keystead(*request, "add-host", joined["application"]).returncode == 0
     other = second.client(report, "s3")
-    assert patiently(lambda: other.get_object(Bucket="on-two-hosts", Key="kept"))["Body"].read() == b"content"
+    assert retry_until_success(lambda: other.get_object(Bucket="on-two-hosts", Key="kept"))["Body"].read() == b"content"
     shown = keystead("domain", "show", "--data", report["data"]).stdout
     assert "host-b-storage  may serve" in shown
 
@@ -151,7 +155,7 @@ def end_a_session_from_another_host(first: ProductionHost, second: ProductionHos
     role = iam.create_role(RoleName="app", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
     key = iam.create_access_key(UserName="ada")["AccessKey"]
     sts = second.client(credentials(key), "sts")
-    taken = patiently(lambda: sts.assume_role(RoleArn=role, RoleSessionName="ada"))
+    taken = retry_until_success(lambda: sts.assume_role(RoleArn=role, RoleSessionName="ada"))
     session = second.client(credentials(taken["Credentials"]))
 
     def require_refusal(code: str) -> None:
@@ -161,7 +165,7 @@ def end_a_session_from_another_host(first: ProductionHost, second: ProductionHos
 
     require_refusal("AccessDeniedException")  # it is known, and its role may do nothing
     iam.delete_access_key(UserName="ada", AccessKeyId=key["AccessKeyId"])
-    patiently(lambda: require_refusal("UnrecognizedClientException"))
+    retry_until_success(lambda: require_refusal("UnrecognizedClientException"))
 
 
 def test_a_joined_host_continues_when_the_first_one_is_lost(
@@ -180,11 +184,11 @@ def test_a_joined_host_continues_when_the_first_one_is_lost(
     report = first.make("init", "--operator-key", key, *named, "--database", database, *optional)
     first.start()
     client = first.client(report)
-    kept = patiently(client.create_key)["KeyMetadata"]["KeyId"]
+    kept = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=kept, Plaintext=b"kept")["CiphertextBlob"]
 
     invitation = str(first.root / "invitation.json")
-    reported("host", "invite", invitation, "--root", str(first.root))
+    run_json_command("host", "invite", invitation, "--root", str(first.root))
     two = ("--modules", "2")
     joined = second.make("join", invitation, "--name", "host-b", "--address", second.address, *optional, *two)
     second.start()
@@ -193,10 +197,12 @@ def test_a_joined_host_continues_when_the_first_one_is_lost(
     assert keystead(*request, *compared, "add-host", joined["application"]).returncode == 0
 
     other = second.client(report)
-    assert patiently(lambda: other.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
+    assert retry_until_success(lambda: other.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
     members = json.loads(keystead("domain", "status", "--data", str(first.state), "--json").stdout)["modules"]
     assert len(members) == 4
-    patiently((second.root / "run" / "authentication" / "socket").stat)  # it has the key of the users' register
+    retry_until_success(
+        (second.root / "run" / "authentication" / "socket").stat
+    )  # it has the key of the users' register
     end_a_session_from_another_host(first, second, report)
     auditor = second.client(report, "keystead")
 
@@ -213,16 +219,16 @@ def test_a_joined_host_continues_when_the_first_one_is_lost(
         assert {host["Name"]: host["Status"] for host in domain["Hosts"]} == {"host-a": host_a, "host-b": "SERVING"}
         assert sum(member["IsReachable"] for member in domain["Members"]) == reachable
 
-    assert patiently(looked_up) == ["Decrypt", "Encrypt", "CreateKey"]
+    assert retry_until_success(looked_up) == ["Decrypt", "Encrypt", "CreateKey"]
     (tmp_path / "account.json").write_text(json.dumps({"Statement": _SEES_THE_DOMAIN}))
-    reported("principal", "put", "root", "--policy", str(tmp_path / "account.json"), "--data", str(first.state))
-    patiently(lambda: described("SERVING", 4))
+    run_json_command("principal", "put", "root", "--policy", str(tmp_path / "account.json"), "--data", str(first.state))
+    retry_until_success(lambda: described("SERVING", 4))
     first.kill()
-    patiently(lambda: described("UNREACHABLE", 2))
-    assert patiently(second.client(report, "sts").get_caller_identity)["Account"] == report["account_id"]
-    assert patiently(lambda: looked_up(away=2)) == ["Decrypt"]
-    assert patiently(lambda: other.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
-    assert patiently(other.create_key)["KeyMetadata"]["Enabled"]
+    retry_until_success(lambda: described("UNREACHABLE", 2))
+    assert retry_until_success(second.client(report, "sts").get_caller_identity)["Account"] == report["account_id"]
+    assert retry_until_success(lambda: looked_up(away=2)) == ["Decrypt"]
+    assert retry_until_success(lambda: other.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
+    assert retry_until_success(other.create_key)["KeyMetadata"]["Enabled"]
     status = ("domain", "status", "--data", str(second.state), "--json")
-    shown = patiently(lambda: json.loads(keystead(*status).stdout))  # from the coordinator that leads now
+    shown = retry_until_success(lambda: json.loads(keystead(*status).stdout))  # from the coordinator that leads now
     assert (shown["version"], shown["waiting_for"]) == (2, ["host-a-module-1", "host-a-module-2"])

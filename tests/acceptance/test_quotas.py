@@ -5,16 +5,16 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
-from keystead.host.terminal import Exit
-from tests.acceptance.service import keystead, running
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.service import keystead, running_keystead
 
 pytestmark = pytest.mark.slow
 
 
 def test_a_client_is_throttled_at_the_configured_rate(tmp_path: Path) -> None:
     """Other quotas are not affected."""
-    with running(tmp_path / "data", "--request-quota", "CreateKey=0.001") as service:
-        client = service.client(retries={"total_max_attempts": 1})
+    with running_keystead(tmp_path / "data", "--request-quota", "CreateKey=0.001") as service:
+        client = service.create_client(retries={"total_max_attempts": 1})
         key = client.create_key()["KeyMetadata"]["KeyId"]
         with pytest.raises(ClientError) as refused:
             client.create_key()
@@ -25,8 +25,8 @@ def test_a_client_is_throttled_at_the_configured_rate(tmp_path: Path) -> None:
 
 def test_an_account_has_at_most_the_configured_number_of_keys(tmp_path: Path) -> None:
     """In any state; existing keys still work."""
-    with running(tmp_path / "data", "--most-keys", "2") as service:
-        client = service.client(retries={"total_max_attempts": 1})
+    with running_keystead(tmp_path / "data", "--most-keys", "2") as service:
+        client = service.create_client(retries={"total_max_attempts": 1})
         first, _ = (client.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
         client.schedule_key_deletion(KeyId=first)
         with pytest.raises(ClientError) as refused:
@@ -38,6 +38,6 @@ def test_an_account_has_at_most_the_configured_number_of_keys(tmp_path: Path) ->
 def test_an_unknown_quota_is_refused_before_anything_starts(tmp_path: Path) -> None:
     """The error names it and the page that lists all quotas."""
     refused = keystead("up", "--data", str(tmp_path / "data"), "--port", "0", "--request-quota", "Encrypt=5")
-    assert refused.returncode == Exit.USAGE
+    assert refused.returncode == ExitStatus.USAGE
     assert "there is no request quota Encrypt" in refused.stderr
     assert not (tmp_path / "data" / "installation.toml").exists()

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from keystead.admin.store_check.checks import CHECKS
-from keystead.admin.store_check.command import Outcome, run_checks
+from keystead.admin.objects.store_check.checks import CHECKS
+from keystead.admin.objects.store_check.command import Outcome, run_checks
 from keystead.host.object_store import read_signer
 from keystead.host.system import HostClock
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.services.storage import object_store
 from keystead.services.storage.store_products import StoreProduct
 from tests.acceptance.object_cleanup import Backend, check_amendments_follow_their_versions, check_uploads_leave_nothing
@@ -32,7 +32,7 @@ def gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
 def test_the_gateway_is_safe_apart_from_its_known_faults(gateway: Gateway) -> None:
     result = check_store(gateway.url, gateway.credentials, "--json")
     report = json.loads(result.stdout)
-    assert (result.returncode, report["product"], report["usable"]) == (Exit.DONE, "Ceph", True), result.stdout
+    assert (result.returncode, report["product"], report["usable"]) == (ExitStatus.DONE, "Ceph", True), result.stdout
     assert {check["outcome"] for check in report["checks"]} == {"safe", "limited"}, result.stdout
     assert list_temporary_buckets(Backend(gateway.url, gateway.credentials)) == []
 

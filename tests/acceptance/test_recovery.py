@@ -8,12 +8,12 @@ import psutil
 import pytest
 
 from keystead.admin.domain.documents import DomainSource, read_domain
-from keystead.core.domain.state import DomainState, Fate, MemberRole
+from keystead.core.domain.state import DomainState, HolderStatus, MemberRole
 from keystead.core.protocols.coordination import RotationAction
 from keystead.identifiers import ModuleId
 from tests.acceptance.domain_operator import DomainOperator
-from tests.acceptance.role_processes import RoleProcesses, running_roles
-from tests.acceptance.service import SHREDDABLE, Service, keystead, own_operation, running
+from tests.acceptance.service import SHREDDABLE_POLICY, Service, call_extension_operation, keystead, running_keystead
+from tests.acceptance.service_processes import ServiceProcesses, running_services
 from tests.acceptance.test_backup import opened, sealed
 from tests.acceptance.test_chaos import family_of
 
@@ -82,7 +82,7 @@ def test_new_modules_on_new_hardware_serve_all_keys(tmp_path: Path) -> None:
     """
     operator = Operator(tmp_path, tmp_path / "data")
     backup = tmp_path / "keystead.backup"
-    with running(operator.data) as service:
+    with running_keystead(operator.data) as service:
         operator.admit()
         assert keystead("domain", "status", "--data", str(operator.data)).returncode == 0  # nobody waits for it
         for module in ("module-1", "module-2", "recovery"):
@@ -94,37 +94,37 @@ def test_new_modules_on_new_hardware_serve_all_keys(tmp_path: Path) -> None:
     operator.data = tmp_path / "restored"
     operator.done("restore", backup, "--data", operator.data)
     assert [operator.recover(number) for number in range(3)] == [[], [], ["module-3", "module-4"]]
-    with running(operator.data) as service:
+    with running_keystead(operator.data) as service:
         assert opened(service, ciphertext) == b"before the loss"
-        assert service.client().encrypt(KeyId=key, Plaintext=b"after it")["KeyId"].endswith(key)
+        assert service.create_client().encrypt(KeyId=key, Plaintext=b"after it")["KeyId"].endswith(key)
         operator.change("recover", "module-3", "module-4", "--offline", "recovery")
         assert keystead("domain", "status", "--data", str(operator.data)).returncode == 0
         state = operator.state()
         assert {one.name: one.role for one in state.members} == {
             "module-3": MemberRole.ACTIVE, "module-4": MemberRole.ACTIVE, "recovery": MemberRole.RECOVERY,
         }  # fmt: skip
-        fates = {state.member(ModuleId(one.module)): one.fate for one in state.holders}
-        assert fates.pop(None) is Fate.OUTSTANDING  # of the lost modules, whose sealing keys may still exist
-        assert set(fates.values()) == {Fate.HOLDS}
+        fates = {state.find_member(ModuleId(one.module)): one.fate for one in state.holders}
+        assert fates.pop(None) is HolderStatus.OUTSTANDING  # of the lost modules, whose sealing keys may still exist
+        assert set(fates.values()) == {HolderStatus.HOLDS}
         operator.change("add-domain-key")
         assert opened(service, ciphertext) == b"before the loss"
 
 
-def shredding(roles: RoleProcesses, key: str, operation: str = "DescribeShredding") -> str:
+def shredding(roles: ServiceProcesses, key: str, operation: str = "DescribeShredding") -> str:
     """Return the shredding status of a key, or that after an operation."""
     roles.restart_front_end()
-    answer = own_operation(f"http://127.0.0.1:{roles.port}", roles.environment, operation, {"KeyId": key})
+    answer = call_extension_operation(f"http://127.0.0.1:{roles.port}", roles.environment, operation, {"KeyId": key})
     return str(answer["ShreddingStatus"])
 
 
 @pytest.mark.timeout(300)
 def test_shredding_waits_for_the_recovery_member(tmp_path: Path) -> None:
     """A dropped domain key is gone only after the recovery member has replaced its sealing key."""
-    with running_roles(tmp_path / "data", rotation_settle=0) as roles:
+    with running_services(tmp_path / "data", rotation_settle=0) as roles:
         operator, domain_operator = Operator(tmp_path, roles.data), DomainOperator(roles)
         domain_operator.keep_retired_for(0)
         operator.admit()
-        key = roles.client().create_key(Policy=SHREDDABLE)["KeyMetadata"]["KeyId"]
+        key = roles.create_client().create_key(Policy=SHREDDABLE_POLICY)["KeyMetadata"]["KeyId"]
         assert shredding(roles, key, "ShredKey") == "SHRED_PENDING"
         domain_operator.order(RotationAction.BEGIN)
         domain_operator.wait_for_stage("retired")

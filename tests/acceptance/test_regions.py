@@ -11,7 +11,13 @@ from typing import Any
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.acceptance.service import SHREDDABLE, keystead, own_operation, running, status
+from tests.acceptance.service import (
+    SHREDDABLE_POLICY,
+    call_extension_operation,
+    keystead,
+    read_status_json,
+    running_keystead,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -22,14 +28,14 @@ PATIENCE = 60.0
 
 def domain_of(data: Path) -> str:
     """Return the domain id in a region's directory."""
-    return str(status(data)["domain"]["id"])
+    return str(read_status_json(data)["domain"]["id"])
 
 
 def test_a_key_is_created_in_the_region_of_the_signature(tmp_path: Path) -> None:
     """Its ARN names the region, and no other region knows the key."""
     data = tmp_path / "data"
-    with running(data, "--region", NEAR, "--region", FAR) as service:
-        near, far = service.client(NEAR), service.client(FAR)
+    with running_keystead(data, "--region", NEAR, "--region", FAR) as service:
+        near, far = service.create_client(NEAR), service.create_client(FAR)
         arns = {one.meta.region_name: one.create_key()["KeyMetadata"]["Arn"] for one in (near, far)}
         assert {region: arn.split(":")[3] for region, arn in arns.items()} == {NEAR: NEAR, FAR: FAR}
         sealed = {one.meta.region_name: _encrypted(one, arns) for one in (near, far)}
@@ -42,16 +48,16 @@ def test_a_key_is_created_in_the_region_of_the_signature(tmp_path: Path) -> None
         with pytest.raises(ClientError):
             far.decrypt(CiphertextBlob=sealed[NEAR])
         with pytest.raises(ClientError, match=r"InvalidSignatureException|UnrecognizedClientException"):
-            service.client(LATER).list_keys()
+            service.create_client(LATER).list_keys()
         further = data / "regions" / FAR
         assert domain_of(data) != domain_of(further)
-        assert status(data)["further_regions"] == [FAR]
+        assert read_status_json(data)["further_regions"] == [FAR]
     # A region that comes later leaves what was there as it was.
-    with running(data, "--region", NEAR, "--region", LATER) as service:
+    with running_keystead(data, "--region", NEAR, "--region", LATER) as service:
         for region, blob in sealed.items():
-            assert service.client(region).decrypt(CiphertextBlob=blob)["Plaintext"] == region.encode()
-        assert service.client(LATER).list_keys()["Keys"] == []
-        made = service.client(LATER).create_key()["KeyMetadata"]["Arn"]
+            assert service.create_client(region).decrypt(CiphertextBlob=blob)["Plaintext"] == region.encode()
+        assert service.create_client(LATER).list_keys()["Keys"] == []
+        made = service.create_client(LATER).create_key()["KeyMetadata"]["Arn"]
         assert made.split(":")[3] == LATER
         response = keystead("env", "--data", str(data / "regions" / LATER)).stdout
         assert f"export AWS_DEFAULT_REGION={LATER}" in response
@@ -66,8 +72,8 @@ def _encrypted(one: Any, arns: dict[str, str]) -> bytes:
 def test_each_region_is_governed_separately(tmp_path: Path) -> None:
     """With the usual commands in its own directory. A module removed from one region stays in the other."""
     data = tmp_path / "data"
-    with running(data, "--region", NEAR, "--region", FAR) as service:
-        near, far = service.client(NEAR), service.client(FAR)
+    with running_keystead(data, "--region", NEAR, "--region", FAR) as service:
+        near, far = service.create_client(NEAR), service.create_client(FAR)
         key = near.create_key()["KeyMetadata"]["Arn"]
         blob = near.encrypt(KeyId=key, Plaintext=b"near")["CiphertextBlob"]
         domain = keystead("domain", "status", "--json", "--data", str(data / "regions" / FAR))
@@ -82,8 +88,8 @@ def test_each_region_is_governed_separately(tmp_path: Path) -> None:
             str(data / "regions" / FAR),
         )
         assert ended.returncode == 0, ended.stderr
-        assert "module-2" not in {one["name"] for one in status(data / "regions" / FAR)["modules"]}
-        assert [one["name"] for one in status(data)["modules"]] == ["module-1", "module-2"]
+        assert "module-2" not in {one["name"] for one in read_status_json(data / "regions" / FAR)["modules"]}
+        assert [one["name"] for one in read_status_json(data)["modules"]] == ["module-1", "module-2"]
         assert far.create_key()["KeyMetadata"]["Enabled"]
         assert near.decrypt(CiphertextBlob=blob)["Plaintext"] == b"near"
 
@@ -91,23 +97,23 @@ def test_each_region_is_governed_separately(tmp_path: Path) -> None:
 def test_related_keys_agree_after_the_front_end_was_killed_during_rotations(tmp_path: Path) -> None:
     """A shredded replica can be replicated again afterwards."""
     data = tmp_path / "data"
-    with running(data, "--region", NEAR, "--region", FAR) as service:
-        near, far = service.client(NEAR), service.client(FAR)
+    with running_keystead(data, "--region", NEAR, "--region", FAR) as service:
+        near, far = service.create_client(NEAR), service.create_client(FAR)
         key = near.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
-        near.replicate_key(KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE)
+        near.replicate_key(KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE_POLICY)
         blobs = [near.encrypt(KeyId=key, Plaintext=b"0")["CiphertextBlob"]]
         for rotations in range(1, 4):
             near.rotate_key_on_demand(KeyId=key)
             service.role("cryptography").kill()
             wait_until(partial(_rotated, (near, far), key, rotations))
             blobs += [one.encrypt(KeyId=key, Plaintext=b"0")["CiphertextBlob"] for one in (near, far)]
-    with running(data) as service:
+    with running_keystead(data) as service:
         for region in (NEAR, FAR):
-            client = service.client(region)
+            client = service.create_client(region)
             assert [client.decrypt(CiphertextBlob=blob)["Plaintext"] for blob in blobs] == [b"0"] * len(blobs)
-        near, far = service.client(NEAR), service.client(FAR)
+        near, far = service.create_client(NEAR), service.create_client(FAR)
         environment = {**service.environment, "AWS_DEFAULT_REGION": FAR}
-        own_operation(service.endpoint, environment, "ShredKey", {"KeyId": key})
+        call_extension_operation(service.endpoint, environment, "ShredKey", {"KeyId": key})
         with pytest.raises(far.exceptions.NotFoundException):
             far.describe_key(KeyId=key)
         wait_until(lambda: bool(near.replicate_key(KeyId=key, ReplicaRegion=FAR)))
@@ -117,14 +123,14 @@ def test_related_keys_agree_after_the_front_end_was_killed_during_rotations(tmp_
 def test_a_replica_can_be_shredded_after_its_primary_region_was_lost(tmp_path: Path) -> None:
     """Starting without that region removes it from the partners, and nobody waits for it."""
     data = tmp_path / "data"
-    with running(data, "--region", NEAR, "--region", FAR) as service:
-        near, far = service.client(NEAR), service.client(FAR)
+    with running_keystead(data, "--region", NEAR, "--region", FAR) as service:
+        near, far = service.create_client(NEAR), service.create_client(FAR)
         key = far.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
-        far.replicate_key(KeyId=key, ReplicaRegion=NEAR, Policy=SHREDDABLE)
+        far.replicate_key(KeyId=key, ReplicaRegion=NEAR, Policy=SHREDDABLE_POLICY)
         wait_until(lambda: near.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled")
     (data / "regions" / FAR).rename(tmp_path / "lost")
-    with running(data) as service:
-        response = partial(own_operation, service.endpoint, service.environment)
+    with running_keystead(data) as service:
+        response = partial(call_extension_operation, service.endpoint, service.environment)
         response("ShredKey", {"KeyId": key})
         wait_until(lambda: response("DescribeShredding", {"KeyId": key}).get("GivenUpRegion") == FAR)
 

@@ -11,16 +11,16 @@ from typing import Any
 import botocore.auth
 import pytest
 
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from tests.acceptance.released import (
     ReleasedInstallation,
     assert_audit_trails_are_intact,
-    assert_calls_are_answered,
     assert_complete,
-    differences,
-    done,
+    assert_responses_are_unchanged,
+    find_differences,
+    run_successfully,
 )
-from tests.acceptance.service import ON_POSTGRESQL, REPOSITORY, Service, keystead, only_sqlite, running
+from tests.acceptance.service import ON_POSTGRESQL, REPOSITORY, Service, keystead, only_sqlite, running_keystead
 from tests.postgresql import running_server
 from tests.simulators.soft_hsm import LIBRARY
 
@@ -59,7 +59,7 @@ def served(
     """Run a service on the installation's data, or on that which was made of it."""
     options = released.then["options"]
     free_port = ("--storage-port", "0") if "--storage" in options else ()  # tests run side by side
-    with running(data or released.data, *options, *free_port, environment=environment) as service:
+    with running_keystead(data or released.data, *options, *free_port, environment=environment) as service:
         yield service
 
 
@@ -76,9 +76,9 @@ def assert_commands_have_the_same_output(release: Path, data: Path) -> None:
     """The output with ``--json`` has the same members with the same types."""
     for command, then in json.loads((release / "answers.json").read_text()).items():
         ended = keystead(*command.split(), "--data", str(data), "--json")
-        assert ended.returncode in {Exit.DONE, Exit.WAITING}, ended.stderr
+        assert ended.returncode in {ExitStatus.DONE, ExitStatus.WAITING}, ended.stderr
         now = json.loads(ended.stdout.partition("\n{")[0])
-        assert list(differences(form(then), form(now), command)) == []
+        assert list(find_differences(form(then), form(now), command)) == []
 
 
 @of_each(*[archive for name in OF_ONE_HOST for archive in sorted(RELEASES.glob(f"*/{name}.tar.xz"))])
@@ -90,10 +90,10 @@ def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None
     with served(released) as service:
         assert_complete(released, service)
         for receipt in released.folder.glob("*.receipt"):
-            done("shred", "verify", receipt, "--data", released.data)
+            run_successfully("shred", "verify", receipt, "--data", released.data)
         if released.then["backups"]:
             assert_commands_have_the_same_output(released.release, released.data)
-        done("backup", "--data", released.data, "--to", released.folder / "new.backup")
+        run_successfully("backup", "--data", released.data, "--to", released.folder / "new.backup")
     assert_audit_trails_are_intact(released)
 
 
@@ -103,8 +103,8 @@ def test_released_backups_are_restored(released: ReleasedInstallation) -> None:
     released.omit_objects()
     released.then |= {"keys": released.then.get("keys_in_backups", released.then["keys"]), "lookups": []}
     for name, region in sorted(released.then["backups"].items(), key=lambda backup: backup[1]):
-        done("backup", "verify", released.folder / name)
-        done("restore", released.folder / name, "--data", released.folder / "restored" / region)
+        run_successfully("backup", "verify", released.folder / name)
+        run_successfully("restore", released.folder / name, "--data", released.folder / "restored" / region)
     with served(released, released.folder / "restored") as service:
         assert_complete(released, service)
 
@@ -121,22 +121,22 @@ def test_released_temporary_credentials_keep_their_state(
     monkeypatch.setattr(
         botocore.auth, "get_current_datetime", lambda: datetime.fromtimestamp(time.time() + offset_seconds, UTC)
     )
-    with running(
+    with running_keystead(
         released.data, "--identity", "--identity-port", "0", environment={"PYTHONPATH": str(clock)}
     ) as service:
-        assert_calls_are_answered(released, service, released.then["temporary"])
+        assert_responses_are_unchanged(released, service, released.then["temporary"])
 
 
 @of_each(*WITH_RECOVERY)
 def test_a_released_recovery_member_works(released: ReleasedInstallation) -> None:
     """Its medium and a backup without root slots give the region's keys to new modules."""
     recovery, data, request = released.then["recovery"], released.folder / "recovered", released.folder / "request"
-    done("restore", released.folder / recovery["backup"], "--data", data)
-    done("recovery", "begin", "--data", data, "--output", request)
-    done("operator", "sign", request, "--key", data / "operator" / "operator_key")
-    done("operator", "gather", request, f"{request}.sig", "--data", data)
+    run_successfully("restore", released.folder / recovery["backup"], "--data", data)
+    run_successfully("recovery", "begin", "--data", data, "--output", request)
+    run_successfully("operator", "sign", request, "--key", data / "operator" / "operator_key")
+    run_successfully("operator", "gather", request, f"{request}.sig", "--data", data)
     medium = (released.folder / recovery["medium"], "--passphrase-file", released.folder / recovery["passphrase"])
-    done("recovery", "finish", f"{request}.approved", *medium, "--data", data)
+    run_successfully("recovery", "finish", f"{request}.approved", *medium, "--data", data)
     region = next(iter(released.then["keys"]))
     for kind in ("calls", "signatures", "later"):
         released.then[kind] = [one for one in released.then[kind] if one["region"] == region]

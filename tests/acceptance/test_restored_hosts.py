@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from keystead.host.production import INCOMING
-from tests.acceptance.production_hosts import ProductionHost, patiently, reported
+from keystead.host.config.production import INCOMING_DIRECTORY
+from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import keystead
-from tests.effort import effort
+from tests.effort import choose_repetitions
 from tests.postgresql import running_server
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(effort(600, 1_200))]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(choose_repetitions(600, 1_200))]
 
 
 @pytest.fixture
@@ -29,14 +29,14 @@ def hosts() -> Iterator[list[ProductionHost]]:
 
 def sealed(host: ProductionHost, report: dict[str, Any]) -> bytes:
     """Return a ciphertext under a new key."""
-    key = patiently(host.client(report).create_key)["KeyMetadata"]["KeyId"]
+    key = retry_until_success(host.client(report).create_key)["KeyMetadata"]["KeyId"]
     ciphertext: bytes = host.client(report).encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
     return ciphertext
 
 
 def opened(host: ProductionHost, report: dict[str, Any], ciphertext: bytes) -> bytes:
     """Return the plaintext, once the host serves."""
-    plaintext: bytes = patiently(lambda: host.client(report).decrypt(CiphertextBlob=ciphertext))["Plaintext"]
+    plaintext: bytes = retry_until_success(lambda: host.client(report).decrypt(CiphertextBlob=ciphertext))["Plaintext"]
     return plaintext
 
 
@@ -55,17 +55,17 @@ def test_one_new_host_takes_the_place_of_several(hosts: list[ProductionHost]) ->
         report = first.make(*begun, "--database", server.url())
         first.start()
         invitation = str(first.root / "invitation.json")
-        reported("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
+        run_json_command("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
         joined = second.make("join", invitation, "--name", "host-b", "--address", second.address)
         second.start()
-        reported("host", "accept", joined["application"], "--root", str(first.root))
+        run_json_command("host", "accept", joined["application"], "--root", str(first.root))
         done("domain", "request", "--data", str(first.state), "--sign-with", key, "add-host", joined["application"])
         ciphertext = sealed(second, report)
-        reported("backup", "--data", str(first.state), "--to", backup, "--with-root-slots")
+        run_json_command("backup", "--data", str(first.state), "--to", backup, "--with-root-slots")
         first.kill()
         second.kill()
 
-        reported("restore", backup, "--data", str(new.state / INCOMING))
+        run_json_command("restore", backup, "--data", str(new.state / INCOMING_DIRECTORY))
         new.make(*begun, "--database", server.url(server.new_database()))
         new.start()
         assert opened(new, report, ciphertext) == b"kept"
@@ -87,11 +87,11 @@ def test_a_recovery_member_brings_a_host_back_to_production(hosts: list[Producti
     done("recovery", "make", *medium, "--data", str(lost.state), "--output", identity)
     sign = ("domain", "request", "--data", str(lost.state), "--sign-with", key)
     done(*sign, "add-module", "recovery", f"file:{identity}", "--offline")
-    reported("backup", "--data", str(lost.state), "--to", backup)
+    run_json_command("backup", "--data", str(lost.state), "--to", backup)
     lost.kill()
 
-    data = ("--data", str(new.state / INCOMING))
-    reported("restore", backup, *data)
+    data = ("--data", str(new.state / INCOMING_DIRECTORY))
+    run_json_command("restore", backup, *data)
     done("recovery", "begin", *data, "--output", request)
     done("operator", "sign", request, "--key", key)
     done("operator", "gather", request, f"{request}.sig", *data)

@@ -19,9 +19,9 @@ from aws_encryption_sdk import CommitmentPolicy
 from aws_encryption_sdk.key_providers.kms import StrictAwsKmsMasterKeyProvider
 from botocore.exceptions import ClientError
 
-from tests.acceptance.aws_cli import folder_with_aws
-from tests.acceptance.service import REPOSITORY, Service, keystead, running
-from tests.simulators.identity_provider import CLIENT, IdentityProvider
+from tests.acceptance.aws_cli import start_aws_cli
+from tests.acceptance.service import REPOSITORY, Service, keystead, running_keystead
+from tests.simulators.identity_provider import CLIENT_ID, IdentityProvider
 
 pytestmark = [
     pytest.mark.slow,
@@ -69,7 +69,7 @@ def policy(statement: dict[str, Any], size: int = 0) -> str:
 @pytest.fixture(scope="module")
 def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
     """Return a service with an identity service."""
-    with running(tmp_path_factory.mktemp("roles") / "data", "--identity", "--identity-port", "0") as started:
+    with running_keystead(tmp_path_factory.mktemp("roles") / "data", "--identity", "--identity-port", "0") as started:
         yield started
 
 
@@ -121,7 +121,7 @@ def environment(
 @pytest.fixture(scope="module")
 def key(service: Service) -> str:
     """Return the ARN of a key."""
-    created: str = service.client().create_key()["KeyMetadata"]["Arn"]
+    created: str = service.create_client().create_key()["KeyMetadata"]["Arn"]
     return created
 
 
@@ -167,7 +167,7 @@ def test_a_profile_takes_a_role(service: Service, environment: dict[str, str], k
     kms = boto3.Session().client("kms")
     sealed = kms.encrypt(KeyId=key, Plaintext=PLAIN)["CiphertextBlob"]
     shown = subprocess.run(
-        [folder_with_aws() / "aws", "sts", "get-caller-identity", "--query", "Arn", "--output", "text"],
+        [start_aws_cli() / "aws", "sts", "get-caller-identity", "--query", "Arn", "--output", "text"],
         capture_output=True,
         text=True,
         check=True,
@@ -257,14 +257,14 @@ def test_a_person_signs_in_and_needs_no_access_key(
     provider = IdentityProvider()
     keys, surfer = tmp_path / "keys", tmp_path / "browser.py"
     keys.write_text(json.dumps(provider.keys()))
-    command("issuer", "put", "login", "--url", provider.url, "--audience", CLIENT, "--keys", str(keys), of=service)
-    is_ada = {"StringEquals": {"login:aud": CLIENT, "login:sub": provider.claims["sub"]}}
+    command("issuer", "put", "login", "--url", provider.url, "--audience", CLIENT_ID, "--keys", str(keys), of=service)
+    is_ada = {"StringEquals": {"login:aud": CLIENT_ID, "login:sub": provider.claims["sub"]}}
     federated = {"Federated": f"{ACCOUNT}:oidc-provider/login"}
     trust = {"Effect": "Allow", "Principal": federated, "Action": "sts:AssumeRoleWithWebIdentity"}
     iam.create_role(RoleName="people", AssumeRolePolicyDocument=policy(trust | {"Condition": is_ada}))
     login = [sys.executable, "-m", "keystead", "login", f"{ACCOUNT}:role/people", "--issuer", provider.url, "--json"]
     with Path(environment["AWS_CONFIG_FILE"]).open("a") as config:
-        config.write(f"[profile ada]\ncredential_process = {shlex.join([*login, '--client-id', CLIENT])}\n")
+        config.write(f"[profile ada]\ncredential_process = {shlex.join([*login, '--client-id', CLIENT_ID])}\n")
     surfer.write_text("import sys, urllib.request\nurllib.request.urlopen(sys.argv[1]).read()\n")
     monkeypatch.setenv("BROWSER", f"{sys.executable} {surfer} %s")
     caller = boto3.Session(profile_name="ada").client("sts").get_caller_identity()

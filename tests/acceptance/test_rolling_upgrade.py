@@ -19,10 +19,10 @@ from typing import Any
 import boto3
 import pytest
 
-from keystead.core.format_level import NEWEST
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.errors import PeerUnavailable
-from keystead.transport.coordinator_client import format_levels, status
+from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_status
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.service import REPOSITORY, only_sqlite
 
@@ -108,7 +108,7 @@ class Installation:
 
         def complete() -> bool:
             with suppress(PeerUnavailable):
-                modules = asyncio.run(status(UnixNetwork(), self.coordinator)).modules
+                modules = asyncio.run(fetch_status(UnixNetwork(), self.coordinator)).modules
                 if [one.reachable and one.version is not None for one in modules] == [True, True]:
                     client.generate_random(NumberOfBytes=1)
                     return True
@@ -128,7 +128,7 @@ class Installation:
 
     def levels(self) -> FormatLevelStatus:
         """Return what the coordinator tells of the format level."""
-        return asyncio.run(format_levels(UnixNetwork(), self.coordinator))
+        return asyncio.run(fetch_format_levels(UnixNetwork(), self.coordinator))
 
     def client(self, **retries: int) -> Any:
         """Return a client of the root user, with default retries unless the test says otherwise."""
@@ -207,11 +207,11 @@ def test_roles_are_replaced_one_by_one_and_back(tmp_path: Path) -> None:
         with use(installation) as made:
             for role in ORDER:
                 installation.replace(role, is_new=True)
-            installation.wait(lambda: all(one.newest == NEWEST for one in installation.levels().modules))
+            installation.wait(lambda: all(one.newest == NEWEST_LEVEL for one in installation.levels().modules))
             levels = installation.levels()
-            assert levels.level < NEWEST
+            assert levels.level < NEWEST_LEVEL
             assert {one.name: one.newest for one in levels.services} == dict.fromkeys(
-                ("authentication", "coordinator", "cryptography"), NEWEST
+                ("authentication", "coordinator", "cryptography"), NEWEST_LEVEL
             )
             for role in reversed(ORDER):
                 installation.replace(role, is_new=False)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.marked_secrets import running_marked_service
-from tests.acceptance.service import Service, keystead, status
+from tests.acceptance.service import Service, keystead, read_status_json
 from tests.acceptance.test_adding_and_removing_modules import module, wait_for_states
 from tests.acceptance.test_chaos import SEED, loaded
 
@@ -42,7 +42,7 @@ def test_modules_without_a_root_secret_on_disk_serve_and_survive_kills(tmp_path:
     """Two of them replace the first modules, and each is killed while clients work: no request fails."""
     with running_marked_service(tmp_path) as service:
         key = str(service.data / "operator" / "operator_key")
-        assert status(service.data)["warnings"] == []
+        assert read_status_json(service.data)["warnings"] == []
         for name in ("module-3", "module-4"):
             added(service, name)
         assert "no backup restores module-4" in backed_up(service, "mixed.backup")
@@ -50,7 +50,7 @@ def test_modules_without_a_root_secret_on_disk_serve_and_survive_kills(tmp_path:
             module(service, "remove", name, "--sign-with", key)
         both = {"module-3": "live", "module-4": "live"}
         wait_for_states(service, both)
-        (warning,) = status(service.data)["warnings"]
+        (warning,) = read_status_json(service.data)["warnings"]
         assert "every key is lost for good" in warning
         assert warning in keystead("domain", "status", "--data", str(service.data)).stdout
         response = backed_up(service, "memory.backup")

@@ -15,18 +15,18 @@ import pytest
 
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_order
 from keystead.errors import PeerUnavailable, RotationDenied
-from keystead.host.terminal import Exit
-from keystead.transport.coordinator_client import order_rotation, rotation
+from keystead.host.terminal import ExitStatus
+from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
-from tests.acceptance.role_processes import PATIENCE, RoleProcesses, running_roles
-from tests.acceptance.service import keystead, resting_under, store
-from tests.effort import effort
+from tests.acceptance.service import count_records_under, keystead, modify_repository
+from tests.acceptance.service_processes import TIMEOUT_SECONDS, ServiceProcesses, running_services
+from tests.effort import choose_repetitions
 
 pytestmark = pytest.mark.slow
 of_one_service = pytest.mark.xdist_group("rotation")
 """Marks the tests that share ``small``, so that one worker runs them all."""
 
-KEYS = effort(500, 1500)
+KEYS = choose_repetitions(500, 1500)
 RATE = 500
 """Keys that are rewrapped each second, so that clients work meanwhile."""
 LOADERS = 4
@@ -39,9 +39,9 @@ GONE = sha256(bytes(100)).digest()
 class RotatingService:
     """A running service with keys, whose domain key is rotated."""
 
-    def __init__(self, roles: RoleProcesses, keys: int) -> None:
+    def __init__(self, roles: ServiceProcesses, keys: int) -> None:
         self.roles = roles
-        self.client = roles.client(max_pool_connections=LOADERS)
+        self.client = roles.create_client(max_pool_connections=LOADERS)
         with ThreadPoolExecutor(LOADERS) as makers:
             self.keys = list(makers.map(lambda _: self.client.create_key()["KeyMetadata"]["KeyId"], range(keys)))
             self.blobs = list(makers.map(self.encrypt, self.keys))
@@ -56,21 +56,21 @@ class RotatingService:
         begun = time.monotonic()
         while True:
             try:
-                return asyncio.run(rotation(UnixNetwork(), self.roles.coordinator))
+                return asyncio.run(fetch_rotation_status(UnixNetwork(), self.roles.coordinator))
             except PeerUnavailable:
-                assert time.monotonic() - begun < PATIENCE, self.roles.logs()
+                assert time.monotonic() - begun < TIMEOUT_SECONDS, self.roles.logs()
 
     def order(self, action: RotationAction, limit: int = 0) -> RotationStatus:
         """Send an order of the operator, and return the status after it."""
         operator = self.roles.operator()
         signed = sign_order(self.status(), action, operator.operator, operator.key, limit)
-        return asyncio.run(order_rotation(UnixNetwork(), self.roles.coordinator, signed))
+        return asyncio.run(send_rotation_command(UnixNetwork(), self.roles.coordinator, signed))
 
     def wait_until(self, *stages: str) -> RotationStatus:
         """Return the status once the rotation is at one of the stages."""
         begun = time.monotonic()
         while (status := self.status()).stage not in stages:
-            assert time.monotonic() - begun < 2 * PATIENCE, (status, self.roles.logs())
+            assert time.monotonic() - begun < 2 * TIMEOUT_SECONDS, (status, self.roles.logs())
             time.sleep(0.05)
         return status
 
@@ -82,7 +82,7 @@ class RotatingService:
 
     def under(self, domain_key: bytes) -> int:
         """Return how many records the database has under a domain key."""
-        return resting_under(self.roles.data, domain_key)
+        return count_records_under(self.roles.data, domain_key)
 
 
 class Load:
@@ -106,7 +106,7 @@ class Load:
             client.join()
 
     def _run(self, number: int) -> None:
-        client, dice = self.rotating.roles.client(retries=ONCE), Random(number)
+        client, dice = self.rotating.roles.create_client(retries=ONCE), Random(number)
         keys = self.rotating.keys
         while not self._ended.is_set():
             chosen = dice.randrange(number, len(keys), LOADERS)  # each client changes keys of its own
@@ -134,7 +134,7 @@ class Load:
 
 def test_no_request_fails_while_all_keys_are_rewrapped(tmp_path: Path) -> None:
     """All keys end under the new domain key, and the old one is retired."""
-    with running_roles(tmp_path / "data", rotation_settle=SETTLE) as roles:
+    with running_services(tmp_path / "data", rotation_settle=SETTLE) as roles:
         rotating = RotatingService(roles, KEYS)
         with Load(rotating) as load:
             rotating.order(RotationAction.BEGIN)
@@ -157,14 +157,14 @@ def wait_for_load(load: Load, done: int) -> None:
     """Return once the clients have done this many more operations, or failed."""
     begun = time.monotonic()
     while load.done < done and not load.failures:
-        assert time.monotonic() - begun < PATIENCE
+        assert time.monotonic() - begun < TIMEOUT_SECONDS
         time.sleep(0.05)
 
 
 @pytest.fixture(scope="module")
 def small(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RotatingService]:
     """A service with few keys, whose old domain keys are not retired automatically."""
-    with running_roles(tmp_path_factory.mktemp("keystead") / "data", rotation_settle=3600) as roles:
+    with running_services(tmp_path_factory.mktemp("keystead") / "data", rotation_settle=3600) as roles:
         yield RotatingService(roles, 150)
 
 
@@ -255,9 +255,9 @@ def test_a_rotation_is_paused_throttled_resumed_and_ended_by_orders(small: Rotat
     assert (status.limit, status.orders) == (2000, begun.orders + 2)
     operator = small.roles.operator()
     resume = sign_order(status, RotationAction.RESUME, operator.operator, operator.key)
-    assert not asyncio.run(order_rotation(UnixNetwork(), small.roles.coordinator, resume)).paused
+    assert not asyncio.run(send_rotation_command(UnixNetwork(), small.roles.coordinator, resume)).paused
     with pytest.raises(RotationDenied):
-        asyncio.run(order_rotation(UnixNetwork(), small.roles.coordinator, resume))
+        asyncio.run(send_rotation_command(UnixNetwork(), small.roles.coordinator, resume))
     finish(small)
     assert small.status().stage == "aborted"
 
@@ -296,7 +296,7 @@ def test_damaged_keys_stop_a_rotation_until_a_quorum_discards_them(small: Rotati
     blob = small.encrypt(versions)
     small.client.rotate_key_on_demand(KeyId=versions)
     newer = small.encrypt(versions)
-    store(
+    modify_repository(
         data,
         ("UPDATE key_tokens SET token = ? WHERE key_id = ? AND version = 1", (bytes(100), versions)),
         ("UPDATE keys SET head = ?, head_hash = ? WHERE key_id = ?", (bytes(100), GONE, whole)),
@@ -304,11 +304,11 @@ def test_damaged_keys_stop_a_rotation_until_a_quorum_discards_them(small: Rotati
     small.order(RotationAction.BEGIN)
     begun = time.monotonic()
     while f"discard-damaged {' '.join(sorted((versions, whole)))}" not in small.status().trouble:
-        assert time.monotonic() - begun < PATIENCE, small.status()
+        assert time.monotonic() - begun < TIMEOUT_SECONDS, small.status()
         time.sleep(0.1)
     operator = str(data / "operator" / "operator_key")
     request = ("domain", "request", "--data", str(data), "--sign-with", operator, "discard-damaged")
-    assert keystead(*request, small.keys[0]).returncode == Exit.NOT_FOUND  # nothing of it is damaged
+    assert keystead(*request, small.keys[0]).returncode == ExitStatus.NOT_FOUND  # nothing of it is damaged
     done = keystead(*request, versions, whole)
     assert done.returncode == 0, done.stderr
     assert f"key/{whole}, and all data encrypted with it" in done.stderr
@@ -322,7 +322,7 @@ def test_damaged_keys_stop_a_rotation_until_a_quorum_discards_them(small: Rotati
 
 def test_a_domain_key_rotates_after_enough_operations_or_time(tmp_path: Path) -> None:
     """The operations of all modules count together."""
-    with running_roles(tmp_path / "data", rotation_settle=3600, rotation_operations=100) as roles:
+    with running_services(tmp_path / "data", rotation_settle=3600, rotation_operations=100) as roles:
         rotating = RotatingService(roles, 10)
         while rotating.status().number == 0:
             rotating.check_all()

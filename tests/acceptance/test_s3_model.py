@@ -12,11 +12,11 @@ import pytest
 from tests.acceptance.s3_model.history import History
 from tests.acceptance.s3_model.machine import run_histories
 from tests.acceptance.s3_model.random_requests import FUTURE_DATES
-from tests.acceptance.s3_model.store_limits import REFUSAL
+from tests.acceptance.s3_model.store_limits import REJECTION_CODE
 from tests.acceptance.s3_model.targets import NO_RETRIES, create_target
-from tests.acceptance.service import running
+from tests.acceptance.service import running_keystead
 from tests.acceptance.test_storage_service import object_store
-from tests.effort import effort
+from tests.effort import choose_repetitions
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("s3-model")]
 DRAFT = {"Key": "state", "Value": "draft"}
@@ -27,7 +27,7 @@ EXPIRE_DRAFTS = {
 
 @pytest.fixture(scope="module")
 def installation(tmp_path_factory):
-    with running(tmp_path_factory.mktemp("s3-model") / "data", "--storage", "--storage-port", "0") as service:
+    with running_keystead(tmp_path_factory.mktemp("s3-model") / "data", "--storage", "--storage-port", "0") as service:
         yield service
 
 
@@ -55,16 +55,16 @@ def copy_onto_itself(history, version_id=None, **arguments):
     return history.call("copy_object", Key="a", CopySource=source, **arguments)
 
 
-@pytest.mark.timeout(effort(300, 7200))
+@pytest.mark.timeout(choose_repetitions(300, 7200))
 def test_random_histories_match_the_model(target):
-    run_histories(target, effort(10, 300))
+    run_histories(target, choose_repetitions(10, 300))
 
 
 def test_suspended_versioning_never_hides_a_write(history):
     set_versioning(history, "Enabled")
     first, second = write(history, b"first"), write(history, b"second")
     set_versioning(history, "Suspended")
-    assert history.call("delete_object", Key="a").error == REFUSAL
+    assert history.call("delete_object", Key="a").error == REJECTION_CODE
     history.call("put_object", Key="a", Body=b"conditional", IfNoneMatch="*")
     history.call("put_object", Key="a", Body=b"conditional", IfMatch=history.model.find("a").etag)
     write(history, b"null")
@@ -75,7 +75,7 @@ def test_suspended_versioning_never_hides_a_write(history):
     set_versioning(history, "Enabled")
     history.call("put_object", Key="b", Body=b"again")
     third = write(history, b"third")
-    assert history.call("delete_object", Key="a", VersionId=third).error == REFUSAL
+    assert history.call("delete_object", Key="a", VersionId=third).error == REJECTION_CODE
     history.call("delete_object", Key="a", VersionId=second)
     history.call("delete_object", Key="a", VersionId=third)
     history.finish()
@@ -121,7 +121,7 @@ def test_lifecycle_rules_never_act_on_former_tags(history):
     assert "'a' was stored with" in put_rule().message
     history.call("put_object_tagging", Key="a", Tagging={"TagSet": [DRAFT, {"Key": "team", "Value": "x"}]})
     assert put_rule().error is None
-    assert history.call("delete_object_tagging", Key="a").error == REFUSAL
+    assert history.call("delete_object_tagging", Key="a").error == REJECTION_CODE
     copy_onto_itself(history, TaggingDirective="REPLACE", Tagging="state=final")
     history.expire()
     assert [key for key, versions in history.model.objects.items() if versions] == ["a"]

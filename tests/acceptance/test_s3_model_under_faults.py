@@ -14,19 +14,19 @@ from tests.acceptance.radosgw import running_radosgw
 from tests.acceptance.s3_model.history import History
 from tests.acceptance.s3_model.machine import run_histories
 from tests.acceptance.s3_model.reference import ABORT_UPLOAD, DAYS_MEMBERS
-from tests.acceptance.s3_model.store_limits import RADOSGW, REFUSAL, SEAWEEDFS
+from tests.acceptance.s3_model.store_limits import RADOSGW, REJECTION_CODE, SEAWEEDFS
 from tests.acceptance.s3_model.targets import NO_RETRIES, create_target, find_embedded_store
-from tests.acceptance.service import running
+from tests.acceptance.service import running_keystead
 from tests.acceptance.storage_process import running_storage
 from tests.cluster.control_plane import eventually
-from tests.effort import effort
+from tests.effort import choose_repetitions
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("s3-model-under-faults"), pytest.mark.timeout(7200)]
 
 
 @pytest.fixture(scope="module")
 def installation(tmp_path_factory):
-    with running(tmp_path_factory.mktemp("s3-model") / "data", "--storage", "--storage-port", "0") as service:
+    with running_keystead(tmp_path_factory.mktemp("s3-model") / "data", "--storage", "--storage-port", "0") as service:
         yield service
 
 
@@ -66,11 +66,11 @@ def backend(request, installation, store):
 
 @pytest.mark.parametrize("store", [RADOSGW])
 def test_one_client(target):
-    run_histories(target, effort(6, 200))
+    run_histories(target, choose_repetitions(6, 200))
 
 
 def test_concurrent_clients(target):
-    run_histories(target, effort(8, 100), has_races=True)
+    run_histories(target, choose_repetitions(8, 100), has_races=True)
 
 
 def test_killed_storage_service(target, process):
@@ -79,7 +79,7 @@ def test_killed_storage_service(target, process):
         process.kill()
         process.start()
 
-    run_histories(target, effort(3, 30), restarts=[restart])
+    run_histories(target, choose_repetitions(3, 30), restarts=[restart])
 
 
 @pytest.mark.parametrize("store", [SEAWEEDFS])
@@ -101,7 +101,7 @@ def test_killed_object_store(installation, target):
         installation.wait_for_line("object-store ended")
         eventually(is_usable, "the object store")
 
-    run_histories(target, effort(2, 10), restarts=[restart])
+    run_histories(target, choose_repetitions(2, 10), restarts=[restart])
 
 
 @pytest.mark.parametrize("is_versioned", [False, True])
@@ -159,7 +159,7 @@ def test_a_listing_continues_after_the_version_null(target, backend, monkeypatch
     history.call("put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
     history.call("put_object", Key="a", Body=b"newest")
     history.call("list_object_versions", PaginationConfig={"PageSize": 1})
-    monkeypatch.setattr(stored_listings, "MOST", 2)
+    monkeypatch.setattr(stored_listings, "MAX_PAGE_SIZE", 2)
     backend.sweep(days_later=2)
     history.finish()
 
@@ -185,6 +185,6 @@ def test_what_ceph_would_ignore_or_lose_is_refused(target):
     ]
     history.call("put_bucket_versioning", VersioningConfiguration={"Status": "Enabled"})
     refused.append(history.call("put_object", Key="a", Body=b"second", IfNoneMatch="*"))
-    assert {response.error for response in refused} == {REFUSAL}
+    assert {response.error for response in refused} == {REJECTION_CODE}
     complete()
     history.finish()

@@ -13,23 +13,23 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from keystead.bootstrap.configured import pinned_domains
-from keystead.core.protocols.module_session.work import Item, Outcome
-from keystead.core.protocols.proof import LIFETIME, StandingClaims, encoded
-from keystead.host.data_directory import repository_of
-from keystead.host.other_hosts import load_role
-from keystead.host.role_configuration import AuthenticationConfiguration
+from keystead.bootstrap.runtime.service_config import load_pinned_domains
+from keystead.core.protocols.module_session.work import Outcome, WorkItem
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS, SharedClaims, encode_shared_claims
+from keystead.host.config.other_hosts import load_with_other_hosts
+from keystead.host.config.schema import AuthenticationConfiguration
+from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
 from keystead.identifiers import KeyId
-from keystead.persistence.engine import opened
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.server import SessionVouching
-from keystead.transport.connected_modules import DomainSession
-from keystead.transport.module_pool import ModulePool
+from keystead.services.authentication.server import SessionVoucherSource
+from keystead.transport.modules.connected_modules import DomainSession
+from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.unix import UnixNetwork
-from tests.acceptance.aws_cli import folder_with_aws
+from tests.acceptance.aws_cli import start_aws_cli
 from tests.acceptance.service import Service, keystead
 from tests.acceptance.test_other_clients import JAVASCRIPT
 
@@ -82,7 +82,7 @@ def test_boto3_uses_the_key_and_nobody_else_does(service: Service, owner: dict[s
     """The root user of the account can see it, and do no more."""
     sealed = client(owner).encrypt(KeyId=key, Plaintext=MESSAGE)["CiphertextBlob"]
     assert client(owner).decrypt(CiphertextBlob=sealed)["Plaintext"] == MESSAGE
-    root = service.client()
+    root = service.create_client()
     assert root.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled"
     for refused in (lambda: root.decrypt(CiphertextBlob=sealed), lambda: root.schedule_key_deletion(KeyId=key)):
         with pytest.raises(ClientError, match="requires one of its signers to sign the request"):
@@ -104,7 +104,7 @@ def test_the_aws_cli_uses_the_key(owner: dict[str, str], key: str, tmp_path: Pat
 
     def run(*arguments: str) -> dict[str, Any]:
         ended = subprocess.run(
-            [folder_with_aws() / "aws", "kms", *arguments],
+            [start_aws_cli() / "aws", "kms", *arguments],
             capture_output=True,
             text=True,
             check=False,
@@ -142,15 +142,15 @@ class Impostor:
 
     def __init__(self, service: Service) -> None:
         self._data = service.data
-        configuration = load_role(service.data / "run" / "authentication.toml", AuthenticationConfiguration)
+        configuration = load_with_other_hosts(service.data / "run" / "authentication.toml", AuthenticationConfiguration)
         (region,) = configuration.regions
-        ((name, domain),) = pinned_domains(configuration.regions).items()
+        ((name, domain),) = load_pinned_domains(configuration.regions).items()
         self._region = name
         network, clock, randomness = UnixNetwork(), HostClock(), SystemRandomness()
         world = (domain, clock, randomness)
         vouching = DomainSession(network, region.modules, service.operator("authentication"), *world)
         self._front_end = service.operator("cryptography")
-        self._vouching = SessionVouching({name: vouching})
+        self._vouching = SessionVoucherSource({name: vouching})
         self._pool = ModulePool(network, region.modules, self._front_end, *world)
         self._sessions = vouching
 
@@ -159,8 +159,8 @@ class Impostor:
         async with asyncio.TaskGroup() as tasks:
             running = [tasks.create_task(one.run()) for one in (self._sessions, self._pool)]
             async with asyncio.timeout(20):
-                await self._pool.ready()
-                while not self._vouching.vouchers():  # noqa: ASYNC110 - the session tells nobody
+                await self._pool.wait_until_ready()
+                while not self._vouching.get_vouchers():  # noqa: ASYNC110 - the session tells nobody
                     await asyncio.sleep(0.05)
             outcomes = [await self._ask(*request) for request in requests]
             for task in running:
@@ -168,11 +168,11 @@ class Impostor:
         return outcomes
 
     async def _ask(self, action: str, key: KeyId, members: dict[str, Any]) -> Outcome:
-        async with opened(repository_of(self._data)) as database:
-            record = await SqlKeyReader(database).record(key)
+        async with open_and_close(locate_repository(self._data)) as database:
+            record = await SqlKeyReader(database).get_record(key)
         assert record is not None
         body, now = json.dumps(members).encode(), HostClock().now()
-        claims = StandingClaims(
+        claims = SharedClaims(
             principal=f"arn:aws:iam::{ACCOUNT}:root",
             account=ACCOUNT,
             region=self._region,
@@ -180,19 +180,21 @@ class Impostor:
             audience=self._front_end.operator,
             context={},
         )
-        voucher = self._vouching.vouchers()[self._region]
-        proof = voucher.prover.prove(encoded(claims), SystemRandomness().token(16), sha256(body), now, now + LIFETIME)
-        return await self._pool.submit(Item(proof, body, (record,)), voucher.token)
+        voucher = self._vouching.get_vouchers()[self._region]
+        proof = voucher.prover.prove(
+            encode_shared_claims(claims), SystemRandomness().token(16), sha256(body), now, now + PROOF_LIFETIME_MS
+        )
+        return await self._pool.submit(WorkItem(proof, body, (record,)), voucher.token)
 
 
 def test_captured_services_open_ordinary_keys_alone(
     service: Service, owner: dict[str, str], key: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They prove what they like. A key with signers stays closed, and nobody can change it or give it away."""
-    ordinary = service.client().create_key()["KeyMetadata"]["Arn"]
+    ordinary = service.create_client().create_key()["KeyMetadata"]["Arn"]
     sealed = {
         arn: base64.b64encode(by.encrypt(KeyId=arn, Plaintext=MESSAGE)["CiphertextBlob"]).decode()
-        for arn, by in ((ordinary, service.client()), (key, client(owner)))
+        for arn, by in ((ordinary, service.create_client()), (key, client(owner)))
     }
     ids = {arn: KeyId(arn.rpartition("/")[2]) for arn in sealed}
     monkeypatch.chdir(service.data)  # as the roles, whose configuration has relative paths

@@ -17,10 +17,10 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import SSLError
 
-from keystead.host.endpoint import variables
-from keystead.host.terminal import Exit
-from tests.acceptance.service import REPOSITORY, keystead, of_repository, running
-from tests.certificates import for_localhost
+from keystead.host.endpoint import build_client_environment
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.service import REPOSITORY, keystead, prepare_database_environment, running_keystead
+from tests.certificates import create_localhost_certificate
 
 pytestmark = pytest.mark.slow
 
@@ -32,7 +32,7 @@ def test_make_up_takes_data_and_port(tmp_path: Path) -> None:
     with subprocess.Popen(
         command,
         cwd=REPOSITORY,
-        env={**os.environ, **of_repository(data)},
+        env={**os.environ, **prepare_database_environment(data)},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -41,14 +41,14 @@ def test_make_up_takes_data_and_port(tmp_path: Path) -> None:
         try:
             assert process.stdout is not None
             assert any("keystead is ready" in line for line in process.stdout)
-            named = variables(data)
+            named = build_client_environment(data)
             assert not named["AWS_ENDPOINT_URL_KMS"].endswith(":7600")
             status = keystead("status", "--data", str(data))
             assert status.returncode == 0
             assert "isolation: one user (development)" in status.stdout
         finally:
             os.killpg(process.pid, signal.SIGINT)
-    assert keystead("status", "--data", str(data)).returncode == Exit.UNREACHABLE
+    assert keystead("status", "--data", str(data)).returncode == ExitStatus.UNREACHABLE
 
 
 def test_the_service_works_without_its_terminal(tmp_path: Path) -> None:
@@ -57,7 +57,7 @@ def test_the_service_works_without_its_terminal(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     os.close(reading)
     command = [sys.executable, "-m", "keystead", "up", "--data", str(data), "--port", "0"]
-    environment = {**os.environ, **of_repository(data)}
+    environment = {**os.environ, **prepare_database_environment(data)}
     with subprocess.Popen(command, cwd=REPOSITORY, env=environment, stdout=writing, stderr=writing) as process:
         os.close(writing)
         try:
@@ -80,7 +80,7 @@ def test_a_start_names_the_modules_that_it_waits_for(tmp_path: Path) -> None:
     with subprocess.Popen(
         command,
         cwd=REPOSITORY,
-        env={**os.environ, **of_repository(tmp_path / "data"), **held},
+        env={**os.environ, **prepare_database_environment(tmp_path / "data"), **held},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -102,13 +102,13 @@ def test_a_start_names_the_modules_that_it_waits_for(tmp_path: Path) -> None:
 
 def wait_until_served(data: Path) -> None:
     """Return when ``keystead status`` says that keys can be used; the test's own time limit ends it otherwise."""
-    while keystead("status", "--data", str(data)).returncode != Exit.DONE:
+    while keystead("status", "--data", str(data)).returncode != ExitStatus.DONE:
         threading.Event().wait(0.5)  # each command takes processor time that the start needs
 
 
 def test_the_supervisor_keeps_retrying_after_an_error(tmp_path: Path) -> None:
     """It reports the error, and the service recovers once the cause is repaired."""
-    with running(tmp_path / "data") as service:
+    with running_keystead(tmp_path / "data") as service:
         record = service.data / "installation.toml"
         record.rename(tmp_path / "mislaid")
         service.role("supervise").kill()
@@ -116,22 +116,22 @@ def test_the_supervisor_keeps_retrying_after_an_error(tmp_path: Path) -> None:
         service.wait_for_line("is started again")
         (tmp_path / "mislaid").rename(record)
         service.wait_for_line("keystead is ready")
-        assert service.client().list_keys()["Keys"] == []
+        assert service.create_client().list_keys()["Keys"] == []
         assert service.stop() == 0
 
 
 def test_the_status_reports_modules_that_do_not_respond(tmp_path: Path) -> None:
     """Although no process has ended."""
-    with running(tmp_path / "data") as service:
+    with running_keystead(tmp_path / "data") as service:
         modules = [service.role(name) for name in ("module-1", "module-2")]
         for module in modules:
             module.suspend()
-        assert keystead("status", "--data", str(service.data)).returncode == Exit.UNREACHABLE
+        assert keystead("status", "--data", str(service.data)).returncode == ExitStatus.UNREACHABLE
         wait_for_modules("unreachable", service.data)
         for module in modules:
             module.resume()
         wait_for_modules("live", service.data)
-        assert keystead("status", "--data", str(service.data)).returncode == Exit.DONE
+        assert keystead("status", "--data", str(service.data)).returncode == ExitStatus.DONE
 
 
 def wait_for_modules(state: str, data: Path) -> None:
@@ -147,8 +147,8 @@ def test_boto3_works_over_tls(tmp_path: Path) -> None:
 
     A renewed certificate is served without a restart.
     """
-    certificate, key = for_localhost(tmp_path)
-    with running(tmp_path / "data", "--tls-cert", str(certificate), "--tls-key", str(key)) as service:
+    certificate, key = create_localhost_certificate(tmp_path)
+    with running_keystead(tmp_path / "data", "--tls-cert", str(certificate), "--tls-key", str(key)) as service:
         environment = service.environment
         assert service.endpoint.startswith("https://")
         assert service.wait_for_line("endpoint").split()[-1] == service.endpoint
@@ -172,7 +172,7 @@ def test_boto3_works_over_tls(tmp_path: Path) -> None:
             client(None).list_keys()
         assert keystead("status", "--data", str(service.data)).returncode == 0
 
-        for_localhost(tmp_path)  # renewed in place
+        create_localhost_certificate(tmp_path)  # renewed in place
         port = int(service.endpoint.rpartition(":")[2])
         while ssl.get_server_certificate(("127.0.0.1", port)) != certificate.read_text():
             time.sleep(0.05)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from boto3.s3.transfer import TransferConfig
 
-from keystead.host.data_directory import OBJECT_STORE
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from tests.acceptance.service import Service, aws
 from tests.acceptance.test_other_clients import BIN, PROGRAMS, response
 
@@ -28,7 +28,7 @@ def test_boto3_transfers_files_in_parts(storage: Service, tmp_path: Path) -> Non
     assert "-" in client.head_object(Bucket="in-parts", Key="file")["ETag"]
     client.download_file("in-parts", "file", str(received), Config=config)
     assert received.read_bytes() == sent.read_bytes()
-    volumes = list((storage.data / OBJECT_STORE).rglob("in-parts*.dat"))
+    volumes = list((storage.data / OBJECT_STORE_DIRECTORY).rglob("in-parts*.dat"))
     assert sum(path.stat().st_size for path in volumes) > sent.stat().st_size
     assert not [path for path in volumes if LINE in path.read_bytes()]
 
@@ -43,7 +43,7 @@ def test_pyarrow_reads_a_parquet_file_by_ranges(storage: Service) -> None:
 def test_the_s3_encryption_client_encrypts_on_top(storage: Service) -> None:
     """With a data key from the same service, so that the storage service itself never has the plaintext."""
     storage.s3().create_bucket(Bucket="twice")
-    key = storage.client().create_key()["KeyMetadata"]["KeyId"]
+    key = storage.create_client().create_key()["KeyMetadata"]["KeyId"]
     answer = response(storage, S3_ENCRYPTION, {"bucket": "twice", "key": key, "text": LINE.decode()})
     assert answer == {"opened": LINE.decode(), "has plaintext": False}
 

@@ -5,10 +5,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from keystead.admin.backup.archive import unpack
-from keystead.host.data_directory import OBJECT_STORE
-from keystead.host.object_store import program
-from tests.acceptance.service import Service, keystead, running
+from keystead.admin.backup.archive import unpack_archive
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
+from keystead.host.object_store import find_weed_program
+from tests.acceptance.service import Service, keystead, running_keystead
 
 pytestmark = pytest.mark.slow
 OPTIONS = ("--storage", "--storage-port", "0")
@@ -28,7 +28,7 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
 
     A program that the operator supplies then reads the same objects.
     """
-    with running(tmp_path / "data", *OPTIONS) as service:
+    with running_keystead(tmp_path / "data", *OPTIONS) as service:
         client = service.s3(retries=PATIENT)
         client.create_bucket(Bucket="documents")
         client.put_object(Bucket="documents", Key="first", Body=b"before")
@@ -41,8 +41,8 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
         service.process.kill()
         assert psutil.wait_procs(family, timeout=30)[1] == []
     supplied = tmp_path / "weed"
-    supplied.symlink_to(program())
-    with running(tmp_path / "data", *OPTIONS, "--weed", str(supplied)) as service:
+    supplied.symlink_to(find_weed_program())
+    with running_keystead(tmp_path / "data", *OPTIONS, "--weed", str(supplied)) as service:
         assert object_store(service).cmdline()[0] == str(supplied)
         client = service.s3(retries=PATIENT)
         found = [client.get_object(Bucket="documents", Key=name)["Body"].read() for name in ("first", "second")]
@@ -51,7 +51,7 @@ def test_killed_processes_lose_no_object_and_leave_no_orphan(tmp_path: Path) -> 
 
 def test_idle_connections_do_not_delay_the_end(tmp_path: Path) -> None:
     """Clients keep them for later requests. A request in progress may take half a minute."""
-    with running(tmp_path / "data", *OPTIONS) as service:
+    with running_keystead(tmp_path / "data", *OPTIONS) as service:
         client = service.s3()
         client.list_buckets()
         family = psutil.Process(service.process.pid).children(recursive=True)
@@ -67,6 +67,6 @@ def test_a_backup_leaves_the_objects_out(storage: Service, tmp_path: Path) -> No
     backup, content = tmp_path / "backup", tmp_path / "content"
     assert keystead("backup", "--data", str(storage.data), "--to", str(backup)).returncode == 0
     content.mkdir()
-    unpack(backup, content)
+    unpack_archive(backup, content)
     assert (content / "installation.toml").exists()
-    assert not (content / OBJECT_STORE).exists()
+    assert not (content / OBJECT_STORE_DIRECTORY).exists()

@@ -27,12 +27,12 @@ from botocore.exceptions import BotoCoreError, ClientError, HTTPClientError
 
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.layout import object_size
-from keystead.host.object_store import _PORTS, program
+from keystead.host.object_store import _PORT_OPTIONS, find_weed_program
 from keystead.identifiers import AccountId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.segment_cipher import SegmentCipher, new_header
-from tests.acceptance.service import SHREDDABLE, keystead, own_operation
+from tests.acceptance.service import SHREDDABLE_POLICY, call_extension_operation, keystead
 from tests.acceptance.test_principals import principal_command
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
@@ -193,9 +193,9 @@ def test_the_object_store_carries_out_lifecycle_rules(storage, bucket):
     rule = {"Status": "Enabled", "Filter": {"Prefix": "old/"}, "Expiration": {"Date": datetime(2026, 1, 1, tzinfo=UTC)}}
     client.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
     commands = tomllib.loads((folder / "master.toml").read_text())["master"]["maintenance"]["scripts"]
-    ports = dict(zip(_PORTS, json.loads((folder / "ports.json").read_text()), strict=True))
+    ports = dict(zip(_PORT_OPTIONS, json.loads((folder / "ports.json").read_text()), strict=True))
     master, filer = (f"127.0.0.1:{ports[f'{one}.port']}.{ports[f'{one}.port.grpc']}" for one in ("master", "filer"))
-    weed = (program(), f"-config_dir={folder}", "shell", f"-master={master}", f"-filer={filer}")
+    weed = (find_weed_program(), f"-config_dir={folder}", "shell", f"-master={master}", f"-filer={filer}")
     subprocess.run(weed, input=f"lock\n{commands}unlock\n".encode(), cwd=storage.data, check=True, timeout=60)
     assert [one["Key"] for one in client.list_objects_v2(Bucket=bucket)["Contents"]] == ["new"]
 
@@ -437,14 +437,14 @@ def test_the_object_store_has_neither_plaintext_nor_keys(storage, bucket):
 def test_a_shredded_key_takes_its_objects_along(storage, bucket):
     """Copies and old versions included, whatever the object store still has."""
     client, kms, store = storage.s3(), storage.client(), object_store(storage)
-    arn = kms.create_key(Policy=SHREDDABLE)["KeyMetadata"]["Arn"]
+    arn = kms.create_key(Policy=SHREDDABLE_POLICY)["KeyMetadata"]["Arn"]
     client.put_object(Bucket=bucket, Key="key", Body=SECRET, ServerSideEncryption="aws:kms", SSEKMSKeyId=arn)
     client.copy_object(
         Bucket=bucket, Key="copy", CopySource=f"{bucket}/key", ServerSideEncryption="aws:kms", SSEKMSKeyId=arn
     )
     kept = store.get_object(Bucket=bucket, Key="key")
     content = kept["Body"].read()
-    own_operation(storage.endpoint, storage.environment, "ShredKey", {"KeyId": arn})
+    call_extension_operation(storage.endpoint, storage.environment, "ShredKey", {"KeyId": arn})
     store.put_object(Bucket=bucket, Key="restored", Body=content, Metadata=kept["Metadata"])
     for key in ("key", "copy", "restored"):
         assert code_of(client.get_object, Bucket=bucket, Key=key) == "AccessDenied"

@@ -16,7 +16,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
-from tests.acceptance.service import Service, aws, running
+from tests.acceptance.service import Service, aws, running_keystead
 
 pytestmark = pytest.mark.slow
 
@@ -101,7 +101,7 @@ def test_a_key_and_its_alias_are_created_updated_and_destroyed(connect: Callable
 
 def test_a_key_for_a_new_role_is_created_and_destroyed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The provider goes on with what it has just made, and removes it in the reverse order, without a pause."""
-    with running(tmp_path / "data", "--identity", "--identity-port", "0") as service:
+    with running_keystead(tmp_path / "data", "--identity", "--identity-port", "0") as service:
         connect = clients_of(service, monkeypatch)
         iam, kms = connect("iam"), connect("kms")
         user = iam.create_user(UserName="deployer", Path="/ci/")["User"]["Arn"]

@@ -6,18 +6,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.acceptance.service import running
+from tests.acceptance.service import running_keystead
 from tests.acceptance.test_other_clients import PROGRAMS
-from tests.effort import effort
+from tests.effort import choose_repetitions
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("identity"), pytest.mark.timeout(effort(1_200, 1_800))]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.xdist_group("identity"),
+    pytest.mark.timeout(choose_repetitions(1_200, 1_800)),
+]
 GO = ("go", "-C", str(PROGRAMS / "go_terraform"), "run", ".")
 
 
 def test_it_reads_answers_and_errors_by_their_types(tmp_path: Path) -> None:
     """The provider decides by them what it does next."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-    with running(tmp_path / "data", "--identity", "--identity-port", "0") as service:
+    with running_keystead(tmp_path / "data", "--identity", "--identity-port", "0") as service:
         ended = subprocess.run(GO, capture_output=True, text=True, check=False, env=inherited | service.environment)
     assert ended.returncode == 0, ended.stderr
     assert ended.stdout == "arn:aws:iam::000000000000:user/ci/go\n"

@@ -24,19 +24,28 @@ import pytest
 from botocore.config import Config
 from cryptography.x509 import IPAddress
 
-from keystead.host.roles import COORDINATOR
+from keystead.host.service_names import COORDINATOR
 from tests.acceptance.network import Namespace, Network
-from tests.acceptance.probes import ONCE, PATIENCE, PAUSE, STALENESS, KeyCloser, Probe, answer, wait_until
-from tests.acceptance.production_hosts import ProductionHost, patiently, reported
+from tests.acceptance.probes import (
+    MAX_STALENESS_SECONDS,
+    REQUEST_INTERVAL_SECONDS,
+    SINGLE_ATTEMPT_RETRIES,
+    TIMEOUT_SECONDS,
+    KeyDisabler,
+    Probe,
+    get_outcome,
+    wait_until,
+)
+from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.recorded_client import Worker
 from tests.acceptance.service import REPOSITORY, keystead
-from tests.certificates import for_localhost
-from tests.effort import effort, fresh_seed
+from tests.certificates import create_localhost_certificate
+from tests.effort import choose_repetitions, fresh_seed
 from tests.postgresql import USER, PostgresqlServer, running_server
-from tests.simulators.history import Ending, History
-from tests.simulators.invariants import judge
+from tests.simulators.history import CallOutcome, History
+from tests.simulators.invariants import check_invariants
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(effort(1_200, 1_800))]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(choose_repetitions(1_200, 1_800))]
 
 CLIENTS = "10.77.0.1"
 """Where clients and the load balancer are."""
@@ -55,7 +64,7 @@ class Databases:
         self._network, self._stack = network, stack
         self._places = {address: network.join(_port(address), address) for address in DATABASES}
         self._primary_at, self._standby_at = DATABASES
-        certificate, key = for_localhost(folder, *(IPAddress(ip_address(one)) for one in DATABASES))
+        certificate, key = create_localhost_certificate(folder, *(IPAddress(ip_address(one)) for one in DATABASES))
         self.certificate = certificate
         self.url = f"postgresql://keystead@{','.join(DATABASES)}/postgres?sslmode=verify-full&sslrootcert={certificate}"
         with self._places[self._primary_at].entered():
@@ -151,10 +160,10 @@ class Installation:
     def _join(self, name: str, host: ProductionHost, serving: tuple[str, ...]) -> None:
         first = self.hosts["host-a"]
         invitation = str(self._folder / f"{name}.json")
-        reported("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
+        run_json_command("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
         application = host.make("join", invitation, *serving, "--address", host.address)["application"]
         for other in self.hosts.values():
-            reported("host", "accept", application, "--root", str(other.root))
+            run_json_command("host", "accept", application, "--root", str(other.root))
         self.hosts[name] = host
         self.revive()
         request = ("domain", "request", "--data", str(first.state), "--sign-with", self._operator_key)
@@ -173,7 +182,7 @@ class Installation:
         self._stack.callback(balancer.wait)
         self._stack.callback(balancer.kill)
 
-    def client(self, name: str | None = None, **config: Any) -> Any:
+    def create_client(self, name: str | None = None, **config: Any) -> Any:
         """Return a client of the load balancer, or of the front end of a host."""
         return boto3.client(
             "kms",
@@ -204,8 +213,8 @@ class Installation:
     def wait_until_all_serve(self) -> None:
         """Return when each front end has answered a request."""
         for name in HOSTS:
-            client = self.client(name, retries=ONCE, connect_timeout=1)
-            self.wait_until(lambda client=client: answer(client.generate_random, NumberOfBytes=1) == "served")
+            client = self.create_client(name, retries=SINGLE_ATTEMPT_RETRIES, connect_timeout=1)
+            self.wait_until(lambda client=client: get_outcome(client.generate_random, NumberOfBytes=1) == "served")
 
     def leader(self) -> str:
         """Return the host whose coordinator leads."""
@@ -240,7 +249,7 @@ class Installation:
             self.wait_until(lambda: self.leader() != name)
         finally:
             stopped.send_signal(signal.SIGCONT)
-        stopped.wait(PATIENCE)
+        stopped.wait(TIMEOUT_SECONDS)
         yield
 
     @contextmanager
@@ -271,16 +280,16 @@ def test_an_installation_on_three_hosts_survives_each_fault() -> None:
     with fresh_seed() as seed, TemporaryDirectory() as folder, ExitStack() as stack:
         dice = random.Random(seed)
         site, history = Installation(Path(folder), stack), History()
-        workers = [Worker(site, history, number, seed, PAUSE) for number in range(WORKERS)]
-        closer = KeyCloser(site)
-        keys = [patiently(site.client().create_key)["KeyMetadata"]["KeyId"] for _ in HOSTS]
+        workers = [Worker(site, history, number, seed, REQUEST_INTERVAL_SECONDS) for number in range(WORKERS)]
+        closer = KeyDisabler(site)
+        keys = [retry_until_success(site.create_client().create_key)["KeyMetadata"]["KeyId"] for _ in HOSTS]
         reading, writing = ([Probe(site, key, writes=writes) for key in keys] for writes in (False, True))
         clients = (*workers, closer, *reading, *writing)
         stop = threading.Event()
         pool = stack.enter_context(ThreadPoolExecutor(len(clients)))
         stack.callback(stop.set)
         running = [pool.submit(one.run, stop) for one in clients]
-        for fault in [one for _ in range(effort(1, 1)) for one in dice.sample(list(FAULTS), len(FAULTS))]:
+        for fault in [one for _ in range(choose_repetitions(1, 1)) for one in dice.sample(list(FAULTS), len(FAULTS))]:
             victim, before = dice.choice(list(HOSTS)), len(history.calls)
             with FAULTS[fault](site, victim):
                 since = time.monotonic()
@@ -288,18 +297,18 @@ def test_an_installation_on_three_hosts_survives_each_fault() -> None:
                 failing = [max(one.failing_for(since) for one in probes) for probes in (reading, writing)]
             site.wait_until_all_serve()
             calls = history.calls[before:]
-            failed = dict(Counter(call.code for call in calls if call.fate is Ending.UNKNOWN))
+            failed = dict(Counter(call.code for call in calls if call.fate is CallOutcome.UNKNOWN))
             print(  # noqa: T201 - a figure to read with -s
                 f"{fault} ({victim}): errors for {failing[0]:.1f} s, when writing for {failing[1]:.1f} s; "
                 f"{len(calls)} calls that boto3 tries again, of which failed: {failed}",
                 flush=True,
             )
-            judge(replace(history, calls=history.calls[:]), staleness=STALENESS).require("I3")
+            check_invariants(replace(history, calls=history.calls[:]), staleness=MAX_STALENESS_SECONDS).require("I3")
         stop.set()
         for one in running:
             one.result()
         history.closing = time.monotonic()
         for worker in workers:
             worker.read_again()
-        judge(history, staleness=STALENESS).require("I1", "I3", "I8", "I9")
+        check_invariants(history, staleness=MAX_STALENESS_SECONDS).require("I1", "I3", "I8", "I9")
         closer.require_closed()

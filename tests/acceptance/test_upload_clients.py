@@ -10,9 +10,13 @@ import pytest
 
 from tests.acceptance.service import Service
 from tests.acceptance.test_other_clients import BIN, PROGRAMS
-from tests.effort import effort
+from tests.effort import choose_repetitions
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage"), pytest.mark.timeout(effort(1_200, 1_800))]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.xdist_group("storage"),
+    pytest.mark.timeout(choose_repetitions(1_200, 1_800)),
+]
 GO = ("go", "-C", str(PROGRAMS / "go_uploads"), "run", ".")
 JAVA = ("mvn", "-q", "-B", "-f", str(PROGRAMS / "java_uploads"), "compile", "exec:java")
 JAVASCRIPT = (str(BIN / "node"), str(PROGRAMS / "javascript_uploads.js"))

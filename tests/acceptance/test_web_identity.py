@@ -18,15 +18,15 @@ from botocore.config import Config
 from keystead.core.protocols.authentication import AuthenticationRequest
 from keystead.errors import PeerUnavailable
 from keystead.primitives.digest import sha256
-from keystead.transport.identity_client import IdentityClient
+from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance import web_identity
-from tests.acceptance.aws_cli import folder_with_aws
+from tests.acceptance.aws_cli import start_aws_cli
 from tests.acceptance.service import keystead
 from tests.acceptance.test_other_clients import BIN
-from tests.acceptance.web_identity import ACCOUNT, AUDIENCE, ROLE, SUBJECT, Cluster
-from tests.acceptance.web_identity import claims_of_pod as claims
-from tests.simulators.web_tokens import confused_token, signed_token, unsigned_token
+from tests.acceptance.web_identity import ACCOUNT_ARN_PREFIX, AUDIENCE, PAYMENTS_ROLE_ARN, SUBJECT, Cluster
+from tests.acceptance.web_identity import make_pod_claims as claims
+from tests.simulators.web_tokens import forge_hmac_token, signed_token, unsigned_token
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("identity")]
 
@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("identity")]
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Return a cluster that all tests share."""
-    with web_identity.cluster(tmp_path_factory.mktemp("cluster")) as started:
+    with web_identity.running_cluster(tmp_path_factory.mktemp("cluster")) as started:
         yield started
 
 
@@ -54,7 +54,7 @@ def test_boto3_and_the_aws_cli_take_the_role_of_their_pod(cluster: Cluster, monk
     sealed = kms.encrypt(KeyId=key, Plaintext=b"pay 100 to Alice")["CiphertextBlob"]
     assert kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"pay 100 to Alice"
     shown = subprocess.run(
-        [folder_with_aws() / "aws", "sts", "get-caller-identity"], capture_output=True, check=True, env=dict(os.environ)
+        [start_aws_cli() / "aws", "sts", "get-caller-identity"], capture_output=True, check=True, env=dict(os.environ)
     )
     assert json.loads(shown.stdout)["Arn"].startswith(
         "arn:aws:sts::000000000000:assumed-role/payments/botocore-session-"
@@ -63,7 +63,7 @@ def test_boto3_and_the_aws_cli_take_the_role_of_their_pod(cluster: Cluster, monk
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning:aws_encryption_sdk")
 def test_the_encryption_sdk_takes_the_role_of_its_pod(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    key = cluster.service.client().create_key()["KeyMetadata"]["Arn"]
+    key = cluster.service.create_client().create_key()["KeyMetadata"]["Arn"]
     use(cluster, cluster.pod(), monkeypatch)
     client = aws_encryption_sdk.EncryptionSDKClient()
     provider = StrictAwsKmsMasterKeyProvider(key_ids=[key], botocore_session=botocore.session.get_session())
@@ -72,7 +72,7 @@ def test_the_encryption_sdk_takes_the_role_of_its_pod(cluster: Cluster, monkeypa
 
 
 def test_sops_takes_the_role_of_its_pod(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    key = cluster.service.client().create_key()["KeyMetadata"]["Arn"]
+    key = cluster.service.create_client().create_key()["KeyMetadata"]["Arn"]
     use(cluster, cluster.pod(), monkeypatch)
     secrets = cluster.folder / "secrets.yaml"
     secrets.write_text("password: hunter2\n")
@@ -87,7 +87,7 @@ def test_a_new_key_of_the_provider_counts_at_once(cluster: Cluster, monkeypatch:
     """The request waits for it."""
     for cluster.provider.key in (1, 2):
         shown = cluster.provider.token(aud=AUDIENCE)
-        use(cluster, cluster.environment(shown, f"{ACCOUNT}:role/people"), monkeypatch)
+        use(cluster, cluster.environment(shown, f"{ACCOUNT_ARN_PREFIX}:role/people"), monkeypatch)
         assert "/people/" in boto3.Session().client("sts").get_caller_identity()["Arn"]
     shown = keystead("audit", "show", "--operation", "fetch-keys", "--json", "--data", str(cluster.service.data))
     assert shown.stdout.count(" changed") == 2
@@ -95,7 +95,12 @@ def test_a_new_key_of_the_provider_counts_at_once(cluster: Cluster, monkeypatch:
 
 def test_a_captured_front_end_gets_no_session(cluster: Cluster) -> None:
     """With its own operator key, and a valid token that it saw."""
-    form = {"Action": "AssumeRoleWithWebIdentity", "Version": "2011-06-15", "RoleArn": ROLE, "RoleSessionName": "pod"}
+    form = {
+        "Action": "AssumeRoleWithWebIdentity",
+        "Version": "2011-06-15",
+        "RoleArn": PAYMENTS_ROLE_ARN,
+        "RoleSessionName": "pod",
+    }
     body = urlencode({**form, "WebIdentityToken": signed_token(claims())}).encode()
     asked = AuthenticationRequest(b"", b"", (), sha256(body), "", secure=True)
 
@@ -127,7 +132,7 @@ REFUSALS: Mapping[str, tuple[Callable[[], str], str, str]] = {
     "forged": (lambda: signed_token(claims(), number=2), "InvalidIdentityToken", "signature"),
     "unsigned": (lambda: unsigned_token(claims(), "RS256"), "InvalidIdentityToken", "signature"),
     "none": (lambda: unsigned_token(claims()), "InvalidIdentityToken", "signature algorithm"),
-    "confused": (lambda: confused_token(claims()), "InvalidIdentityToken", "signature algorithm"),
+    "confused": (lambda: forge_hmac_token(claims()), "InvalidIdentityToken", "signature algorithm"),
     "early": (lambda: signed_token(claims(nbf=2**33)), "IDPRejectedClaim", "not valid yet"),
     "another subject": (lambda: signed_token(claims(sub=f"{SUBJECT}-2")), "AccessDenied", "Not authorized"),
 }
@@ -141,7 +146,7 @@ def test_other_tokens_are_refused(cluster: Cluster, kind: str) -> None:
     endpoint = cluster.service.environment["AWS_ENDPOINT_URL_STS"]
     sts = boto3.client("sts", "us-east-1", endpoint_url=endpoint, config=Config(signature_version=UNSIGNED))
     with pytest.raises(sts.exceptions.ClientError) as error:
-        sts.assume_role_with_web_identity(RoleArn=ROLE, RoleSessionName="pod", WebIdentityToken=make())
+        sts.assume_role_with_web_identity(RoleArn=PAYMENTS_ROLE_ARN, RoleSessionName="pod", WebIdentityToken=make())
     found = error.value.response["Error"]
     assert found["Code"] == code
     assert message in found["Message"]

@@ -11,20 +11,24 @@ import pytest
 from tests.acceptance import web_identity
 from tests.acceptance.service import keystead
 from tests.acceptance.test_other_clients import BIN, PROGRAMS
-from tests.effort import effort
+from tests.effort import choose_repetitions
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("identity"), pytest.mark.timeout(effort(1_200, 1_800))]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.xdist_group("identity"),
+    pytest.mark.timeout(choose_repetitions(1_200, 1_800)),
+]
 GO = ("go", "-C", str(PROGRAMS / "go_web_identity"), "run", ".")
 JAVA = ("mvn", "-q", "-B", "-f", str(PROGRAMS / "java_web_identity"), "compile", "exec:java")
 JAVASCRIPT = (str(BIN / "node"), str(PROGRAMS / "javascript_web_identity.js"))
 all_sdks = pytest.mark.parametrize("program", [GO, JAVA, JAVASCRIPT], ids=["Go", "Java", "JavaScript"])
-FURTHER = f"{web_identity.ACCOUNT}:role/deploy"
+FURTHER = f"{web_identity.ACCOUNT_ARN_PREFIX}:role/deploy"
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[web_identity.Cluster]:
     """Return a cluster that all SDKs share."""
-    with web_identity.cluster(tmp_path_factory.mktemp("cluster")) as started:
+    with web_identity.running_cluster(tmp_path_factory.mktemp("cluster")) as started:
         yield started
 
 
@@ -45,7 +49,7 @@ def test_an_sdk_takes_the_role_of_its_pod(cluster: web_identity.Cluster, program
 @all_sdks
 def test_an_sdk_takes_the_role_of_its_profile(cluster: web_identity.Cluster, program: Sequence[str]) -> None:
     """With the credentials that another profile leads to."""
-    trust = {"Effect": "Allow", "Principal": {"AWS": web_identity.ROLE}, "Action": "sts:AssumeRole"}
+    trust = {"Effect": "Allow", "Principal": {"AWS": web_identity.PAYMENTS_ROLE_ARN}, "Action": "sts:AssumeRole"}
     (cluster.folder / "further").write_text(json.dumps({"Statement": trust}))
     files = ("--trust", str(cluster.folder / "further"), "--policy", str(cluster.folder / "policy"))
     put = keystead("principal", "put", "role/deploy", *files, "--data", str(cluster.service.data))

@@ -9,16 +9,16 @@ from typing import Any
 
 import msgspec
 
-from tests.acceptance.service import Service, keystead, running
-from tests.certificates import for_localhost
+from tests.acceptance.service import Service, keystead, running_keystead
+from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_provider import IdentityProvider
 from tests.simulators.web_tokens import key_set, signed_token
 
-URL = "https://kubernetes.default.svc.cluster.local"
+ISSUER_URL = "https://kubernetes.default.svc.cluster.local"
 AUDIENCE = "https://keys.example.com"
 SUBJECT = "system:serviceaccount:shop:payments"
-ACCOUNT = "arn:aws:iam::000000000000"
-ROLE = f"{ACCOUNT}:role/payments"
+ACCOUNT_ARN_PREFIX = "arn:aws:iam::000000000000"
+PAYMENTS_ROLE_ARN = f"{ACCOUNT_ARN_PREFIX}:role/payments"
 _POLICY = {"Statement": {"Effect": "Allow", "Action": "kms:*", "Resource": "*"}}
 
 
@@ -31,7 +31,7 @@ class Cluster(msgspec.Struct, frozen=True):
 
     def pod(self) -> dict[str, str]:
         """Return the environment of a new pod."""
-        return self.environment(signed_token(claims_of_pod()), ROLE)
+        return self.environment(signed_token(make_pod_claims()), PAYMENTS_ROLE_ARN)
 
     def environment(self, token: str, role: str) -> dict[str, str]:
         """Return the environment of a program with a token."""
@@ -42,17 +42,17 @@ class Cluster(msgspec.Struct, frozen=True):
         return given | mine
 
 
-def claims_of_pod(**changed: Any) -> dict[str, Any]:
+def make_pod_claims(**changed: Any) -> dict[str, Any]:
     """Return the token claims of a pod that starts now; ``changed`` overrides them."""
     now = int(time.time())
-    return {"iss": URL, "aud": [AUDIENCE], "sub": SUBJECT, "iat": now, "nbf": now, "exp": now + 600, **changed}
+    return {"iss": ISSUER_URL, "aud": [AUDIENCE], "sub": SUBJECT, "iat": now, "nbf": now, "exp": now + 600, **changed}
 
 
-def trust(issuer: str, subject: str) -> str:
+def make_trust_policy(issuer: str, subject: str) -> str:
     """Return a trust policy for tokens of an issuer about a subject."""
     statement = {
         "Effect": "Allow",
-        "Principal": {"Federated": f"{ACCOUNT}:oidc-provider/{issuer}"},
+        "Principal": {"Federated": f"{ACCOUNT_ARN_PREFIX}:oidc-provider/{issuer}"},
         "Action": "sts:AssumeRoleWithWebIdentity",
         "Condition": {"StringEquals": {f"{issuer}:aud": AUDIENCE, f"{issuer}:sub": subject}},
     }
@@ -60,27 +60,27 @@ def trust(issuer: str, subject: str) -> str:
 
 
 @contextmanager
-def cluster(folder: Path) -> Iterator[Cluster]:
+def running_cluster(folder: Path) -> Iterator[Cluster]:
     """Run an installation in which a service account may assume one role, and the provider's user another."""
-    certificate = for_localhost(folder)
+    certificate = create_localhost_certificate(folder)
     provider = IdentityProvider(certificate)
     host = provider.url.removeprefix("https://")
     for name, content in {
         "keys": json.dumps(key_set()),
         "policy": json.dumps(_POLICY),
-        "payments": trust("shop", SUBJECT),
-        "people": trust(host, provider.claims["sub"]),
+        "payments": make_trust_policy("shop", SUBJECT),
+        "people": make_trust_policy(host, provider.claims["sub"]),
     }.items():
         (folder / name).write_text(content)
     role = ("--policy", str(folder / "policy"), "--trust")
     commands = (
-        ("issuer", "put", "shop", "--keys", str(folder / "keys"), "--url", URL, "--audience", AUDIENCE),
+        ("issuer", "put", "shop", "--keys", str(folder / "keys"), "--url", ISSUER_URL, "--audience", AUDIENCE),
         ("issuer", "put", host, "--audience", AUDIENCE),
         *(("put", f"role/{name}", *role, str(folder / name)) for name in ("payments", "people")),
     )
     options = ("--identity", "--identity-port", "0", "--issuer-host", host)
     try:
-        with running(folder / "data", *options, environment={"SSL_CERT_FILE": str(certificate[0])}) as service:
+        with running_keystead(folder / "data", *options, environment={"SSL_CERT_FILE": str(certificate[0])}) as service:
             for command in commands:
                 ended = keystead("principal", *command, "--data", str(service.data))
                 assert ended.returncode == 0, ended.stderr

@@ -15,10 +15,10 @@ from botocore.exceptions import ClientError
 
 MESSAGE = b"attack at dawn"
 CONTEXT = {"purpose": "clients"}
-TOGETHER = 32
+CONCURRENT_REQUESTS = 32
 
 
-async def refusal(call: Awaitable[Any]) -> str:
+async def get_error_code(call: Awaitable[Any]) -> str:
     """Return the code of a call's error, or an empty string."""
     try:
         await call
@@ -27,11 +27,14 @@ async def refusal(call: Awaitable[Any]) -> str:
     return ""
 
 
-async def used(keys: dict[str, str]) -> dict[str, Any]:
+async def exercise_keys(keys: dict[str, str]) -> dict[str, Any]:
     """Encrypt, decrypt, sign and verify, and send denied requests."""
     async with get_session().create_client("kms") as kms:
         encrypted = await asyncio.gather(
-            *(kms.encrypt(KeyId=keys["sealing"], Plaintext=MESSAGE, EncryptionContext=CONTEXT) for _ in range(TOGETHER))
+            *(
+                kms.encrypt(KeyId=keys["sealing"], Plaintext=MESSAGE, EncryptionContext=CONTEXT)
+                for _ in range(CONCURRENT_REQUESTS)
+            )
         )
         sealed = encrypted[-1]["CiphertextBlob"]
         opened = await kms.decrypt(CiphertextBlob=sealed, EncryptionContext=CONTEXT)
@@ -40,14 +43,16 @@ async def used(keys: dict[str, str]) -> dict[str, Any]:
         verified = await kms.verify(**signing, Signature=signed["Signature"])
         return {
             "sealed": base64.b64encode(sealed).decode(),
-            "different": len({one["CiphertextBlob"] for one in encrypted}),
+            "different": len({response["CiphertextBlob"] for response in encrypted}),
             "opened": opened["Plaintext"].decode(),
             "signature": base64.b64encode(signed["Signature"]).decode(),
             "verified": verified["SignatureValid"],
-            "another context": await refusal(kms.decrypt(CiphertextBlob=sealed, EncryptionContext={"purpose": "none"})),
-            "denied": await refusal(kms.encrypt(KeyId=keys["denied"], Plaintext=MESSAGE)),
+            "another context": await get_error_code(
+                kms.decrypt(CiphertextBlob=sealed, EncryptionContext={"purpose": "none"})
+            ),
+            "denied": await get_error_code(kms.encrypt(KeyId=keys["denied"], Plaintext=MESSAGE)),
         }
 
 
 if __name__ == "__main__":
-    print(json.dumps(asyncio.run(used(json.loads(sys.argv[1])))))
+    print(json.dumps(asyncio.run(exercise_keys(json.loads(sys.argv[1])))))

@@ -31,17 +31,17 @@ kms = boto3.client("kms")
 sdk = EncryptionSDKClient()
 
 
-def keyring_of(key: str) -> IKeyring:
+def make_keyring(key: str) -> IKeyring:
     """Return the keyring of one key."""
     return providers.create_aws_kms_keyring(CreateAwsKmsKeyringInput(kms_key_id=key, kms_client=kms))
 
 
-def keyring_of_both(first: str, second: str) -> IKeyring:
+def make_multi_keyring(first: str, second: str) -> IKeyring:
     """Return a multi-keyring; either of its keys decrypts a message."""
     return providers.create_aws_kms_multi_keyring(CreateAwsKmsMultiKeyringInput(generator=first, kms_key_ids=[second]))
 
 
-def discovering(account: str) -> IKeyring:
+def make_discovery_keyring(account: str) -> IKeyring:
     """Return a discovery keyring for the keys of an account."""
     keys = DiscoveryFilter(account_ids=[account], partition="aws")
     return providers.create_aws_kms_discovery_keyring(
@@ -49,48 +49,48 @@ def discovering(account: str) -> IKeyring:
     )
 
 
-def encrypted_by(keyring: IKeyring) -> bytes:
+def encrypt_message(keyring: IKeyring) -> bytes:
     """Return the encrypted message."""
     sealed: bytes = sdk.encrypt(source=MESSAGE, keyring=keyring, encryption_context=CONTEXT)[0]
     return sealed
 
 
-def decrypted_by(keyring: IKeyring, sealed: bytes) -> str:
+def decrypt_message(keyring: IKeyring, sealed: bytes) -> str:
     """Return the decrypted message."""
     return str(sdk.decrypt(source=sealed, keyring=keyring)[0].decode())
 
 
-def refusals(call: Callable[[], object]) -> list[str]:
+def collect_errors(call: Callable[[], object]) -> list[str]:
     """Return the errors of the service during a failed call, and the SDK's own."""
-    told: list[str] = []
-    kms.meta.events.register("after-call.kms", lambda parsed, **_: told.append(parsed["Error"]["Code"]), "refusals")
+    errors: list[str] = []
+    kms.meta.events.register("after-call.kms", lambda parsed, **_: errors.append(parsed["Error"]["Code"]), "refusals")
     try:
         call()
     except (AWSEncryptionSDKClientError, ServiceError) as error:
-        told.append(type(error).__name__)
+        errors.append(type(error).__name__)
     finally:
         kms.meta.events.unregister("after-call.kms", unique_id="refusals")
-    return told
+    return errors
 
 
-def used(keys: dict[str, str]) -> dict[str, Any]:
+def exercise_keys(keys: dict[str, str]) -> dict[str, Any]:
     """Encrypt for two keys, decrypt with either, and send refused requests."""
     first, second = keys["sealing"], keys["second"]
-    sealed = encrypted_by(keyring_of_both(first, second))
+    sealed = encrypt_message(make_multi_keyring(first, second))
     forged = sealed.replace(b"clients", b"friends")
     return {
         "opened": {
-            "both": decrypted_by(keyring_of_both(first, second), sealed),
-            "first": decrypted_by(keyring_of(first), sealed),
-            "second": decrypted_by(keyring_of(second), sealed),
-            "discovered": decrypted_by(discovering(first.split(":")[4]), sealed),
+            "both": decrypt_message(make_multi_keyring(first, second), sealed),
+            "first": decrypt_message(make_keyring(first), sealed),
+            "second": decrypt_message(make_keyring(second), sealed),
+            "discovered": decrypt_message(make_discovery_keyring(first.split(":")[4]), sealed),
         },
-        "another context": refusals(lambda: decrypted_by(keyring_of(first), forged)),
-        "another account": refusals(lambda: decrypted_by(discovering("999999999999"), sealed)),
-        "denied": refusals(lambda: encrypted_by(keyring_of(keys["denied"]))),
+        "another context": collect_errors(lambda: decrypt_message(make_keyring(first), forged)),
+        "another account": collect_errors(lambda: decrypt_message(make_discovery_keyring("999999999999"), sealed)),
+        "denied": collect_errors(lambda: encrypt_message(make_keyring(keys["denied"]))),
     }
 
 
 if __name__ == "__main__":
     logging.disable()  # the SDK logs what it also raises
-    print(json.dumps(used(json.loads(sys.argv[1]))))
+    print(json.dumps(exercise_keys(json.loads(sys.argv[1]))))

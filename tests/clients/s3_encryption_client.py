@@ -15,16 +15,16 @@ CONTEXT = {"purpose": "clients"}
 
 def main() -> None:
     """Store an object and read it, with and without the client's own encryption."""
-    asked = json.loads(sys.argv[1])
-    named = {"Bucket": asked["bucket"], "Key": "sealed twice"}
+    arguments = json.loads(sys.argv[1])
+    named = {"Bucket": arguments["bucket"], "Key": "sealed twice"}
     storage = boto3.client("s3")
     sealing = S3EncryptionClient(
-        storage, S3EncryptionClientConfig(keyring=KmsKeyring(boto3.client("kms"), asked["key"]))
+        storage, S3EncryptionClientConfig(keyring=KmsKeyring(boto3.client("kms"), arguments["key"]))
     )
-    sealing.put_object(**named, Body=asked["text"].encode(), EncryptionContext=CONTEXT)
+    sealing.put_object(**named, Body=arguments["text"].encode(), EncryptionContext=CONTEXT)
     opened = sealing.get_object(**named, EncryptionContext=CONTEXT)["Body"].read()
     stored = boto3.client("s3").get_object(**named)["Body"].read()
-    print(json.dumps({"opened": opened.decode(), "has plaintext": asked["text"].encode() in stored}))
+    print(json.dumps({"opened": opened.decode(), "has plaintext": arguments["text"].encode() in stored}))
 
 
 main()

@@ -13,20 +13,20 @@ from tink import aead
 from tink.integration import awskms
 
 MESSAGE = b"attack at dawn"
-PLACE = b"clients"
+ASSOCIATED_DATA = b"clients"
 PREFIX = "aws-kms://"
 
 
-def remote(key_arn: str) -> aead.Aead:
+def get_remote_aead(key_arn: str) -> aead.Aead:
     """Return the AEAD of a key in the service."""
     return awskms.AwsKmsClient(PREFIX + key_arn, credentials_path=None).get_aead(PREFIX + key_arn)
 
 
-def refusal(primitive: aead.Aead, ciphertext: bytes | None = None) -> str:
+def get_error(primitive: aead.Aead, ciphertext: bytes | None = None) -> str:
     """Return Tink's error for encrypting, or for decrypting with other associated data, or an empty string."""
     try:
         if ciphertext is None:
-            primitive.encrypt(MESSAGE, PLACE)
+            primitive.encrypt(MESSAGE, ASSOCIATED_DATA)
         else:
             primitive.decrypt(ciphertext, b"another place")
     except tink.TinkError as error:
@@ -34,20 +34,20 @@ def refusal(primitive: aead.Aead, ciphertext: bytes | None = None) -> str:
     return ""
 
 
-def used(keys: dict[str, str]) -> dict[str, Any]:
+def exercise_keys(keys: dict[str, str]) -> dict[str, Any]:
     """Encrypt and decrypt with a key and with data keys, and send denied requests."""
     aead.register()
-    sealing = remote(keys["sealing"])
+    sealing = get_remote_aead(keys["sealing"])
     envelope = aead.KmsEnvelopeAead(aead.aead_key_templates.AES256_GCM, sealing)
-    sealed = sealing.encrypt(MESSAGE, PLACE)
+    sealed = sealing.encrypt(MESSAGE, ASSOCIATED_DATA)
     return {
         "sealed": base64.b64encode(sealed).decode(),
-        "opened": sealing.decrypt(sealed, PLACE).decode(),
-        "enveloped": envelope.decrypt(envelope.encrypt(MESSAGE, PLACE), PLACE).decode(),
-        "another context": refusal(sealing, sealed),
-        "denied": refusal(remote(keys["denied"])),
+        "opened": sealing.decrypt(sealed, ASSOCIATED_DATA).decode(),
+        "enveloped": envelope.decrypt(envelope.encrypt(MESSAGE, ASSOCIATED_DATA), ASSOCIATED_DATA).decode(),
+        "another context": get_error(sealing, sealed),
+        "denied": get_error(get_remote_aead(keys["denied"])),
     }
 
 
 if __name__ == "__main__":
-    print(json.dumps(used(json.loads(sys.argv[1]))))
+    print(json.dumps(exercise_keys(json.loads(sys.argv[1]))))

@@ -13,17 +13,17 @@ from cryptography import x509
 
 from tests.acceptance.network import Network
 from tests.acceptance.service import REPOSITORY
-from tests.certificates import for_localhost
+from tests.certificates import create_localhost_certificate
 from tests.cluster.containers import Image
-from tests.cluster.control_plane import PATIENCE, control_plane, program
+from tests.cluster.control_plane import TIMEOUT_SECONDS, find_program, run_control_plane
 from tests.cluster.kubelet import Kubelet
-from tests.cluster.networking import Names
+from tests.cluster.networking import HostsFile
 from tests.postgresql import USER, running_server
 
 _SUBNET = "10.77.0"
-MACHINE = f"{_SUBNET}.1"
+MACHINE_ADDRESS = f"{_SUBNET}.1"
 _PASSWORD = "secret"
-_KUBECTL = """\
+_KUBECTL_WRAPPER = """\
 #!/bin/sh
 [ "$3" = exec ] && exec {python} -I {exec} {pods} "$@"
 exec {kubectl} "$@"
@@ -55,7 +55,7 @@ class Cluster:
             capture_output=True,
             text=True,
             check=False,
-            timeout=3 * PATIENCE,
+            timeout=3 * TIMEOUT_SECONDS,
         )
 
     def type(self, *commands: str) -> str:
@@ -76,52 +76,54 @@ def new_cluster(folder: Path, images: Mapping[str, Image]) -> Iterator[Cluster]:
     desk.mkdir(parents=True)
     (desk / "deploy").symlink_to(REPOSITORY / "deploy")
     environment = {
-        "PATH": f"{_programs(folder)}:{Path(sys.executable).parent}:{os.environ['PATH']}",
+        "PATH": f"{_install_programs(folder)}:{Path(sys.executable).parent}:{os.environ['PATH']}",
         "HOME": str(desk),
         "LC_ALL": "C.UTF-8",
         "KUBECONFIG": str(folder / "control" / "kubeconfig"),
         "AWS_EC2_METADATA_DISABLED": "true",
     }
     network = Network()
-    names = Names(folder / "hosts", dict.fromkeys(("db.example", "bucket.example"), MACHINE))
+    names = HostsFile(folder / "hosts", dict.fromkeys(("db.example", "bucket.example"), MACHINE_ADDRESS))
     with (
-        network.join("machine", MACHINE).entered(),
-        _database(desk),
-        control_plane(folder / "control", MACHINE) as api,
+        network.join("machine", MACHINE_ADDRESS).entered(),
+        _run_database(desk),
+        run_control_plane(folder / "control", MACHINE_ADDRESS) as api,
         Kubelet(api, folder, network, names, images).started(_SUBNET) as kubelet,
     ):
         yield Cluster(kubelet, desk, names.file, environment)
 
 
-def _programs(folder: Path) -> Path:
+def _install_programs(folder: Path) -> Path:
     """Return a new directory with helm and kubectl."""
     programs = folder / "bin"
     programs.mkdir()
-    (programs / "helm").symlink_to(program("helm"))
+    (programs / "helm").symlink_to(find_program("helm"))
     paths = {
         "python": sys.executable,
         "exec": Path(__file__).with_name("kubectl.py"),
         "pods": folder / "pods",
-        "kubectl": program("kubectl"),
+        "kubectl": find_program("kubectl"),
     }
-    (programs / "kubectl").write_text(_KUBECTL.format(**{name: shlex.quote(str(one)) for name, one in paths.items()}))
+    (programs / "kubectl").write_text(
+        _KUBECTL_WRAPPER.format(**{name: shlex.quote(str(path)) for name, path in paths.items()})
+    )
     (programs / "kubectl").chmod(0o700)
     return programs
 
 
 @contextmanager
-def _database(desk: Path) -> Iterator[None]:
+def _run_database(desk: Path) -> Iterator[None]:
     """Run a PostgreSQL server that requires TLS and a password."""
     with running_server() as server:
         server.query("CREATE DATABASE keystead")
         server.query(f"ALTER USER keystead PASSWORD '{_PASSWORD}'")
         server.stop("fast")
-        certificate, key = for_localhost(server.directory, x509.DNSName("db.example"))
+        certificate, key = create_localhost_certificate(server.directory, x509.DNSName("db.example"))
         shutil.chown(key, USER)
         key.chmod(0o600)
         (server.data / "pg_hba.conf").write_text("hostssl all all all scram-sha-256\n")
         tls = ("ssl=on", f"ssl_cert_file={certificate}", f"ssl_key_file={key}")
-        server.start("fsync=off", f"listen_addresses={MACHINE}", *tls)
+        server.start("fsync=off", f"listen_addresses={MACHINE_ADDRESS}", *tls)
         shutil.copy(certificate, desk / "database.crt")
         (desk / "password").write_text(_PASSWORD)
         yield

@@ -13,16 +13,16 @@ from pathlib import Path
 
 import msgspec
 
-from tests.cluster.control_plane import Object
+from tests.cluster.control_plane import KubeObject
 
 PROGRAM_0_2 = Path(__file__).with_name("program-0.2.tar.xz")
 _HOME = Path("/opt/keystead")
-_SYSTEM = (
+_SYSTEM_MOUNTS = (
     *("--ro-bind", "/usr", "/usr"),
     *(word for name in ("bin", "lib", "lib64") for word in ("--ro-bind-try", f"/{name}", f"/{name}")),
     *("--proc", "/proc", "--dev", "/dev"),
 )
-_LIMITING = {"x86_64": (160, 302), "aarch64": (164, 261)}
+_RLIMIT_SYSCALLS = {"x86_64": (160, 302), "aarch64": (164, 261)}
 """Numbers of the system calls setrlimit and prlimit64."""
 
 
@@ -34,7 +34,7 @@ class Image(msgspec.Struct, frozen=True):
     may_set_limits: bool = True
 
 
-def keystead_image(package: Path, folder: Path, *, may_set_limits: bool) -> Image:
+def build_keystead_image(package: Path, folder: Path, *, may_set_limits: bool) -> Image:
     """Return the equivalent of the Containerfile's image, from this package and the tests' libraries."""
     python = Path(sys.executable).resolve()
     libraries = Path(sysconfig.get_path("purelib")).relative_to(sys.prefix)
@@ -48,7 +48,7 @@ def keystead_image(package: Path, folder: Path, *, may_set_limits: bool) -> Imag
         f"#!{_HOME}/bin/python\nfrom keystead.__main__ import main\nraise SystemExit(main())\n"
     )
     (folder / "bin" / "keystead").chmod(0o755)
-    places = {sys.base_prefix: sys.base_prefix, folder: _HOME, Path(sys.prefix, libraries): _HOME / libraries}
+    bindings = {sys.base_prefix: sys.base_prefix, folder: _HOME, Path(sys.prefix, libraries): _HOME / libraries}
     environment = {
         "PATH": f"{_HOME}/bin",
         "PYTHONPATH": f"{_HOME}/src",
@@ -56,28 +56,33 @@ def keystead_image(package: Path, folder: Path, *, may_set_limits: bool) -> Imag
         "PYTHONUTF8": "1",
         "KEYSTEAD_DATA": "/var/lib/keystead",
     }
-    mounts = tuple(word for pair in places.items() for word in mount(*pair))
+    mounts = tuple(word for pair in bindings.items() for word in make_mount_arguments(*pair))
     return Image(("keystead",), environment, mounts, may_set_limits)
 
 
-def mount(source: Path | str, target: Path | str, *, is_written: bool = False) -> tuple[str, ...]:
+def make_mount_arguments(source: Path | str, target: Path | str, *, is_written: bool = False) -> tuple[str, ...]:
     """Return bubblewrap arguments for a mount; without ``--dir``, only root could enter its parent directories."""
     return "--dir", str(Path(target).parent), "--bind" if is_written else "--ro-bind", str(source), str(target)
 
 
-def write_entrance(
-    script: Path, image: Image, security: Object, network: str, mounts: Sequence[str], environment: Mapping[str, str]
+def write_exec_script(
+    script: Path,
+    image: Image,
+    security: KubeObject,
+    network: str,
+    mounts: Sequence[str],
+    environment: Mapping[str, str],
 ) -> None:
     """Write a program that runs its arguments in a container: its command, a probe, or that of ``kubectl exec``."""
     user, group = security["runAsUser"], security["runAsGroup"]
     rules = script.with_suffix(".seccomp")
-    rules.write_bytes(_filter(may_set_limits=image.may_set_limits))
+    rules.write_bytes(_build_seccomp_filter(may_set_limits=image.may_set_limits))
     command = [
         *("setsid", "setpriv", "--pdeathsig=KILL", "nsenter", f"--net={network}"),
         # Bubblewrap gives up the right to kill another user's processes. They end with this namespace around it.
         *("unshare", "--pid", "--fork", "--kill-child", "--mount-proc"),
         *("bwrap", "--unshare-pid", "--as-pid-1", "--seccomp", "9", "--chdir", "/"),
-        *_SYSTEM,
+        *_SYSTEM_MOUNTS,
         *image.mounts,
         *mounts,
         *(("--remount-ro", "/") if security.get("readOnlyRootFilesystem") else ("--perms", "1777", "--dir", "/tmp")),  # noqa: S108
@@ -89,10 +94,10 @@ def write_entrance(
     script.chmod(0o700)
 
 
-def _filter(*, may_set_limits: bool) -> bytes:
+def _build_seccomp_filter(*, may_set_limits: bool) -> bytes:
     """Return a seccomp filter in classic BPF."""
     load, if_equal, end = 0x20, 0x15, 0x06
-    setrlimit, prlimit = _LIMITING[platform.machine()]
+    setrlimit, prlimit = _RLIMIT_SYSCALLS[platform.machine()]
     forbidding = [
         (load, 0, 0, 0),  # the number of the call
         (if_equal, 3, 0, setrlimit),
@@ -102,4 +107,6 @@ def _filter(*, may_set_limits: bool) -> bytes:
         (end, 0, 0, 0x0005_0000 | errno.EPERM),
     ]
     allowing = (end, 0, 0, 0x7FFF_0000)
-    return b"".join(struct.pack("HBBI", *one) for one in (*([] if may_set_limits else forbidding), allowing))
+    return b"".join(
+        struct.pack("HBBI", *instruction) for instruction in (*([] if may_set_limits else forbidding), allowing)
+    )

@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from tests.acceptance.service import REPOSITORY
-from tests.certificates import for_localhost
+from tests.certificates import create_localhost_certificate
 
 T = TypeVar("T")
-Object = dict[str, Any]
-PROGRAMS = REPOSITORY / ".venv-kubernetes" / "bin"
+KubeObject = dict[str, Any]
+PROGRAM_DIRECTORY = REPOSITORY / ".venv-kubernetes" / "bin"
 """``make kubernetes`` installs them."""
-PATIENCE = 600.0
+TIMEOUT_SECONDS = 600.0
 _PORT = 6443
 _CONTROLLERS = (
     "cronjob,deployment,disruption,endpointslice,garbagecollector,job,namespace,persistentvolume-binder,pv-protection,"
@@ -27,14 +27,14 @@ _CONTROLLERS = (
 )
 
 
-def program(name: str) -> Path:
-    assert (PROGRAMS / name).exists(), f"this test needs {name}: make kubernetes installs it"
-    return PROGRAMS / name
+def find_program(name: str) -> Path:
+    assert (PROGRAM_DIRECTORY / name).exists(), f"this test needs {name}: make kubernetes installs it"
+    return PROGRAM_DIRECTORY / name
 
 
 def eventually(found: Callable[[], T], what: str) -> T:
     """Poll until a function returns a true result, and return that result."""
-    limit = time.monotonic() + PATIENCE
+    limit = time.monotonic() + TIMEOUT_SECONDS
     while not (result := found()):
         assert time.monotonic() < limit, f"timed out waiting for {what}"
         threading.Event().wait(2)
@@ -42,7 +42,7 @@ def eventually(found: Callable[[], T], what: str) -> T:
 
 
 @contextmanager
-def server(log: Path, *command: str | Path) -> Iterator[None]:
+def run_background_process(log: Path, *command: str | Path) -> Iterator[None]:
     """Run a program within the block. It also ends if the test is killed."""
     with log.open("ab") as file:
         process = subprocess.Popen(
@@ -66,11 +66,11 @@ class Api:
         self._tls = ssl.create_default_context(cafile=certificate)
         self._token = token
 
-    def ask(self, method: str, path: str, body: Object | None = None) -> Object:
+    def ask(self, method: str, path: str, body: KubeObject | None = None) -> KubeObject:
         """Return the response; it is empty if the object does not exist or was replaced."""
         kind = "merge-patch+json" if method == "PATCH" else "json"
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": f"application/{kind}"}
-        with closing(HTTPSConnection("localhost", _PORT, context=self._tls, timeout=PATIENCE)) as connection:
+        with closing(HTTPSConnection("localhost", _PORT, context=self._tls, timeout=TIMEOUT_SECONDS)) as connection:
             connection.request(method, path, body and json.dumps(body), headers)
             response = connection.getresponse()
             content = response.read()
@@ -80,7 +80,7 @@ class Api:
             raise ConnectionError(f"{method} {path}: {content.decode()}")
         return json.loads(content) if content.startswith(b"{") else {"text": content}
 
-    def all(self, path: str) -> list[Object]:
+    def all(self, path: str) -> list[KubeObject]:
         return self.ask("GET", path)["items"]
 
     def is_ready(self) -> bool:
@@ -90,10 +90,10 @@ class Api:
 
 
 @contextmanager
-def control_plane(folder: Path, address: str) -> Iterator[Api]:
+def run_control_plane(folder: Path, address: str) -> Iterator[Api]:
     """Run etcd, API server, controllers and scheduler of a new cluster. Clients use the file ``kubeconfig``."""
     folder.mkdir()
-    certificate, key = for_localhost(folder)
+    certificate, key = create_localhost_certificate(folder)
     token, configuration, signing = secrets.token_hex(), folder / "kubeconfig", folder / "service-accounts.key"
     (folder / "tokens").write_text(f"{token},admin,admin,system:masters\n")
     subprocess.run(["openssl", "genrsa", "-out", signing, "2048"], check=True, capture_output=True)
@@ -110,7 +110,7 @@ def control_plane(folder: Path, address: str) -> Iterator[Api]:
     with ExitStack() as stack:
 
         def start(name: str, *options: str) -> None:
-            stack.enter_context(server(folder / f"{name}.log", program(name), *options))
+            stack.enter_context(run_background_process(folder / f"{name}.log", find_program(name), *options))
 
         start("etcd", "--data-dir=etcd", "--unsafe-no-fsync")
         start(

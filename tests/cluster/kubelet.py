@@ -9,18 +9,18 @@ from pathlib import Path
 from tests.acceptance.network import Network
 from tests.cluster import networking, volumes
 from tests.cluster.containers import Image
-from tests.cluster.control_plane import Api, Object
+from tests.cluster.control_plane import Api, KubeObject
 from tests.cluster.pods import Pod
 
 _NODES = ("node-1", "node-2")
 _FIRST_ADDRESS = 10
-_MOST_PODS = 240
+_MAX_PODS = 240
 """The limit over a cluster's lifetime, because addresses are never reused."""
 
 
 class Kubelet:
     def __init__(
-        self, api: Api, folder: Path, network: Network, names: networking.Names, images: Mapping[str, Image]
+        self, api: Api, folder: Path, network: Network, names: networking.HostsFile, images: Mapping[str, Image]
     ) -> None:
         self.pods: dict[str, Pod] = {}
         """Every pod that ever ran, by UID."""
@@ -28,7 +28,7 @@ class Kubelet:
         """The name of each deleted pod, with the names of the pods that were ready at that time."""
         self.disks = folder / "disks"
         self._api, self._folder, self._network, self._names, self._images = api, folder, network, names, images
-        self._threads = ThreadPoolExecutor(_MOST_PODS)
+        self._threads = ThreadPoolExecutor(_MAX_PODS)
         self._work: list[Future[None]] = []
 
     def running(self) -> dict[str, Pod]:
@@ -41,10 +41,10 @@ class Kubelet:
 
     @contextmanager
     def started(self, subnet: str) -> Iterator["Kubelet"]:
-        room = {"cpu": "16", "memory": "64Gi", "pods": "100"}
+        capacity = {"cpu": "16", "memory": "64Gi", "pods": "100"}
         for name in _NODES:
             metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}}
-            self._api.ask("POST", "/api/v1/nodes", {"metadata": metadata, "status": {"capacity": room}})
+            self._api.ask("POST", "/api/v1/nodes", {"metadata": metadata, "status": {"capacity": capacity}})
         ending = threading.Event()
         following = self._threads.submit(self._follow, subnet, ending)
         try:
@@ -74,7 +74,7 @@ class Kubelet:
                     pod.is_deleted.set()
                     self.stopped.append((pod.name, {name for name, one in self.running().items() if one.is_ready}))
 
-    def _admit(self, found: Object, subnet: str) -> Pod:
+    def _admit(self, found: KubeObject, subnet: str) -> Pod:
         address = f"{subnet}.{_FIRST_ADDRESS + len(self.pods)}"
         folder = self._folder / "pods" / f"{found['metadata']['name']}.{len(self.pods)}"
         folder.mkdir(parents=True)
@@ -90,6 +90,6 @@ class Kubelet:
         policies = self._api.all("/apis/networking.k8s.io/v1/networkpolicies")
         pods = {pod.address: pod.found for pod in self.pods.values()}
         for pod in self.running().values():
-            if (rules := networking.firewall(pod.found, policies, pods)) != pod.rules:
-                networking.enforce(pod.network, rules)
+            if (rules := networking.make_firewall_rules(pod.found, policies, pods)) != pod.rules:
+                networking.apply_firewall_rules(pod.network, rules)
                 pod.rules = rules

@@ -6,14 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from tests.acceptance.network import Namespace
-from tests.cluster.control_plane import Api, Object
+from tests.cluster.control_plane import Api, KubeObject
 
-_REMEMBERED = 30.0
+_DNS_CACHE_SECONDS = 30.0
 """How long CoreDNS, as clusters configure it, returns a pod's former address."""
-_SIZE = 1 << 13
+_HOSTS_FILE_BYTES = 1 << 13
 
 
-class Names:
+class HostsFile:
     """The file ``/etc/hosts`` of all pods.
 
     The name of a service with an address of its own leads straight to its ready pods, so it cannot change the port.
@@ -34,19 +34,19 @@ class Names:
             names = f"{service}.{one['metadata']['namespace']}.svc {service}"
             addresses = [end["addresses"][0] for end in one["endpoints"] or () if end["conditions"]["ready"]]
             if addresses and self._known.get(names, (0.0,))[0] <= now:
-                self._known[names] = now + _REMEMBERED * ("service.kubernetes.io/headless" in labels), addresses
+                self._known[names] = now + _DNS_CACHE_SECONDS * ("service.kubernetes.io/headless" in labels), addresses
         self._write()
 
     def _write(self) -> None:
         lines = [f"{address} {name}\n" for name, address in self._others.items()]
         lines += [f"{address} {names}\n" for names, (_, addresses) in self._known.items() for address in addresses]
-        content = "".join(lines).ljust(_SIZE)
+        content = "".join(lines).ljust(_HOSTS_FILE_BYTES)
         if content != self.file.read_text():
             with self.file.open("r+") as file:  # in place and at once, because containers have it mounted
                 file.write(content)
 
 
-def firewall(pod: Object, policies: Sequence[Object], pods: Mapping[str, Object]) -> str:
+def make_firewall_rules(pod: KubeObject, policies: Sequence[KubeObject], pods: Mapping[str, KubeObject]) -> str:
     """Return the rules for iptables by which a pod gets only the TCP connections that the policies allow.
 
     ``pods`` has all pods by their addresses.
@@ -56,12 +56,12 @@ def firewall(pod: Object, policies: Sequence[Object], pods: Mapping[str, Object]
     own = [one["spec"] for one in policies if one["metadata"]["namespace"] == namespace]
     lines = ["-A INPUT -i lo -j ACCEPT", "-A OUTPUT -o lo -j ACCEPT"]
     for kind, field, chain in (("Ingress", "from", "INPUT -s"), ("Egress", "to", "OUTPUT -d")):
-        applying = [one for one in own if kind in one["policyTypes"] and _selects(one["podSelector"], pod)]
+        applying = [one for one in own if kind in one["policyTypes"] and _matches_selector(one["podSelector"], pod)]
         lines += [
             f"-A {chain} {peer} -p tcp --dport {port['port']} -j ACCEPT"
             for policy in applying
             for rule in policy.get(kind.lower(), ())
-            for peer in _peers(rule.get(field), near)
+            for peer in _list_peer_addresses(rule.get(field), near)
             for port in rule["ports"]
             if port["protocol"] == "TCP"
         ]
@@ -70,20 +70,20 @@ def firewall(pod: Object, policies: Sequence[Object], pods: Mapping[str, Object]
     return "\n".join(("*filter", *lines, "COMMIT\n"))
 
 
-def enforce(network: Namespace, rules: str) -> None:
+def apply_firewall_rules(network: Namespace, rules: str) -> None:
     with network.entered():
         subprocess.run(["iptables-restore", "-w"], input=rules, text=True, check=True)
 
 
-def _peers(peers: Sequence[Object] | None, pods: Mapping[str, Object]) -> Iterator[str]:
+def _list_peer_addresses(peers: Sequence[KubeObject] | None, pods: Mapping[str, KubeObject]) -> Iterator[str]:
     for peer in peers or [{"ipBlock": {"cidr": "0.0.0.0/0"}}]:
         if "ipBlock" in peer:
             yield peer["ipBlock"]["cidr"]
         else:
-            yield from (address for address, pod in pods.items() if _selects(peer["podSelector"], pod))
+            yield from (address for address, pod in pods.items() if _matches_selector(peer["podSelector"], pod))
 
 
-def _selects(selector: Object, pod: Object) -> bool:
+def _matches_selector(selector: KubeObject, pod: KubeObject) -> bool:
     labels = pod["metadata"].get("labels", {})
     expressions = selector.get("matchExpressions", ())
     assert all(one["operator"] == "In" for one in expressions)

@@ -10,42 +10,44 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests import object_store
-from tests.cluster.cluster import MACHINE, Cluster
+from tests.cluster.cluster import MACHINE_ADDRESS, Cluster
 from tests.cluster.control_plane import eventually
 from tests.hosts import pages
 
 PLAINTEXT = "an old secret"
-KUBE = "kubectl --namespace kms"
+NAMESPACED_KUBECTL = "kubectl --namespace kms"
 BUCKET_PORT = object_store.PORT
-BUCKET = {
+BUCKET_ENVIRONMENT = {
     "AWS_ACCESS_KEY_ID": object_store.ACCESS_KEY,
     "AWS_SECRET_ACCESS_KEY": object_store.SECRET,
     "AWS_DEFAULT_REGION": "us-east-1",
     "AWS_ENDPOINT_URL_S3": f"http://bucket.example:{BUCKET_PORT}",
     "AWS_EC2_METADATA_DISABLED": "true",
 }
-S3 = "env $(cat bucket.env) aws s3"
-_RESTRICTED = "kubectl label namespace kms pod-security.kubernetes.io/enforce=restricted"
+S3_COMMAND = "env $(cat bucket.env) aws s3"
+_ENFORCE_RESTRICTED_PODS = "kubectl label namespace kms pod-security.kubernetes.io/enforce=restricted"
 
 
-def section(heading: str) -> list[str]:
-    return pages.commands("kubernetes.md", heading)
+def read_section_commands(heading: str) -> list[str]:
+    return pages.read_commands("kubernetes.md", heading)
 
 
 def install(cluster: Cluster, founding: str = "", values: str = "", prepared: Sequence[str] = ()) -> None:
     """Install with further options for ``keystead init`` and for Helm, where only confined pods may run."""
-    init, create, *applying, helm, delete = section("Run Keystead on Kubernetes")
-    cluster.type(f"{init} {founding}", create, _RESTRICTED, *applying, *prepared, f"{helm} {values}", delete)
+    init, create, *applying, helm, delete = read_section_commands("Run Keystead on Kubernetes")
+    cluster.type(
+        f"{init} {founding}", create, _ENFORCE_RESTRICTED_PODS, *applying, *prepared, f"{helm} {values}", delete
+    )
 
 
-def as_client(cluster: Cluster, *commands: str) -> str:
+def run_as_client(cluster: Cluster, *commands: str) -> str:
     """Connect a client, run these commands, and return the last line of their output."""
-    return cluster.type(*section("Connect a client"), *commands).splitlines()[-1]
+    return cluster.type(*read_section_commands("Connect a client"), *commands).splitlines()[-1]
 
 
 def encrypt(cluster: Cluster) -> None:
     """Write the file ``sealed``, with a new key."""
-    as_client(
+    run_as_client(
         cluster,
         "key=$(aws kms create-key --query KeyMetadata.KeyId --output text)",
         f"printf '{PLAINTEXT}' > plain",
@@ -56,14 +58,14 @@ def encrypt(cluster: Cluster) -> None:
 
 def decrypt(cluster: Cluster, *before: str) -> str:
     command = "aws kms decrypt --ciphertext-blob fileb://sealed --query Plaintext --output text | base64 -d"
-    return as_client(cluster, *before, command)
+    return run_as_client(cluster, *before, command)
 
 
 @contextmanager
-def failures(cluster: Cluster) -> Iterator[list[tuple[float, str]]]:
+def record_failures(cluster: Cluster) -> Iterator[list[tuple[float, str]]]:
     """Decrypt throughout the block. After it, the list has the time and the error of each request that failed."""
     client = shlex.join(("exec", sys.executable, "-I", str(Path(__file__).with_name("decrypting.py"))))
-    connecting = [line for line in section("Connect a client") if line.startswith("export ")]
+    connecting = [line for line in read_section_commands("Connect a client") if line.startswith("export ")]
     failed: list[tuple[float, str]] = []
     with subprocess.Popen(cluster.shell(*connecting, client), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         yield failed
@@ -72,28 +74,28 @@ def failures(cluster: Cluster) -> Iterator[list[tuple[float, str]]]:
     failed += [(moment, outcome) for moment, outcome in outcomes if outcome != PLAINTEXT]
 
 
-def versions(cluster: Cluster) -> dict[str, str]:
+def list_image_tags(cluster: Cluster) -> dict[str, str]:
     """Return the tag of each pod's image."""
     running = cluster.kubelet.running()
     return {name: pod.found["spec"]["containers"][0]["image"].rpartition(":")[2] for name, pod in running.items()}
 
 
-def volumes(cluster: Cluster) -> dict[str, str]:
+def list_volumes(cluster: Cluster) -> dict[str, str]:
     """Return the volume names by claim name."""
-    claims = json.loads(cluster.type(f"{KUBE} get persistentvolumeclaims --output json"))["items"]
-    return {one["metadata"]["name"]: one["spec"]["volumeName"] for one in claims}
+    claims = json.loads(cluster.type(f"{NAMESPACED_KUBECTL} get persistentvolumeclaims --output json"))["items"]
+    return {claim["metadata"]["name"]: claim["spec"]["volumeName"] for claim in claims}
 
 
 @contextmanager
-def bucket(cluster: Cluster) -> Iterator[None]:
+def running_bucket(cluster: Cluster) -> Iterator[None]:
     """Run an object store with the bucket ``kept``; the file ``bucket.env`` is for its clients."""
-    (cluster.desk / "bucket.env").write_text("".join(f"{name}={value}\n" for name, value in BUCKET.items()))
-    with object_store.running_object_store(cluster.desk.parent / "bucket", MACHINE):
-        eventually(lambda: cluster.attempt(f"{S3} mb s3://kept").returncode == 0, "the bucket")
+    (cluster.desk / "bucket.env").write_text("".join(f"{name}={value}\n" for name, value in BUCKET_ENVIRONMENT.items()))
+    with object_store.running_object_store(cluster.desk.parent / "bucket", MACHINE_ADDRESS):
+        eventually(lambda: cluster.attempt(f"{S3_COMMAND} mb s3://kept").returncode == 0, "the bucket")
         yield
 
 
-def keep(cluster: Cluster, safe: Path) -> None:
+def copy_recovery_files(cluster: Cluster, safe: Path) -> None:
     """Copy the files that the guide has operators store outside the cluster, and a client's files."""
     shutil.copytree(cluster.desk / "medium", safe / "medium")
     for name in ("FILE.backup", "passphrase", "operator_key", "credentials", "sealed"):
@@ -102,12 +104,12 @@ def keep(cluster: Cluster, safe: Path) -> None:
 
 def make_recovery_member(cluster: Cluster) -> None:
     (cluster.desk / "passphrase").write_text("six words that dice have chosen\n")
-    cluster.type(*section("Back up"), *section("Make a recovery member"))
+    cluster.type(*read_section_commands("Back up"), *read_section_commands("Make a recovery member"))
 
 
 def restore(cluster: Cluster, safe: Path, values: str = "") -> None:
     shutil.copytree(safe, cluster.desk, dirs_exist_ok=True)
-    *recovering, finishing = section("Restore into an empty cluster")
+    *recovering, finishing = read_section_commands("Restore into an empty cluster")
     cluster.type(*recovering)
     install(cluster, values=values)
     cluster.type(finishing)

@@ -17,19 +17,19 @@ import psutil
 
 from tests.acceptance.network import Namespace
 from tests.cluster import volumes
-from tests.cluster.containers import Image, mount, write_entrance
-from tests.cluster.control_plane import PATIENCE, Api, Object
+from tests.cluster.containers import Image, make_mount_arguments, write_exec_script
+from tests.cluster.control_plane import TIMEOUT_SECONDS, Api, KubeObject
 
-_BACKOFF = 10.0
-_LOOK = 0.5
-_PROBING = threading.Semaphore(2)
+_RESTART_DELAY_SECONDS = 10.0
+_POLL_INTERVAL_SECONDS = 0.5
+_PROBE_SLOTS = threading.Semaphore(2)
 """Probes queue here and ignore their own timeouts, so a busy machine makes tests slow but does not fail them."""
 
 
 class Container:
     """Runs a command until it is stopped or exits without a restart."""
 
-    def __init__(self, spec: Object, command: list[str], entrance: Path, network: Namespace, policy: str) -> None:
+    def __init__(self, spec: KubeObject, command: list[str], entrance: Path, network: Namespace, policy: str) -> None:
         self.spec, self.entrance = spec, entrance
         self.is_ready = False
         self.restarts = 0
@@ -55,7 +55,7 @@ class Container:
             self.thread.join(deadline - time.monotonic())
         while self.thread.is_alive():
             self.kill()
-            self.thread.join(_LOOK)
+            self.thread.join(_POLL_INTERVAL_SECONDS)
 
     def kill(self) -> None:
         self._stopping.set()
@@ -74,7 +74,7 @@ class Container:
             status = self._probe_until_it_ends(self._process)
             self.is_ready = False
             is_repeated = self._policy == "Always" or (self._policy == "OnFailure" and status != 0)
-            if not is_repeated or self._stopping.wait(_BACKOFF):
+            if not is_repeated or self._stopping.wait(_RESTART_DELAY_SECONDS):
                 self.status = status
                 return
             self.restarts += 1
@@ -87,20 +87,20 @@ class Container:
         while process.poll() is None:
             for kind, probe in probes.items():
                 if time.monotonic() >= due[kind] and not self._stopping.is_set():
-                    with _PROBING:
+                    with _PROBE_SLOTS:
                         if self._stopping.is_set():
                             break
-                        failures[kind] = 0 if self._succeeds(probe, PATIENCE) else failures[kind] + 1
+                        failures[kind] = 0 if self._succeeds(probe, TIMEOUT_SECONDS) else failures[kind] + 1
                     due[kind] = time.monotonic() + probe["periodSeconds"]
                     has_failed = failures[kind] >= probe["failureThreshold"]
                     if kind == "readinessProbe":
                         self.is_ready = not failures[kind] or (self.is_ready and not has_failed)
                     elif has_failed:
                         process.kill()
-            threading.Event().wait(_LOOK)
+            threading.Event().wait(_POLL_INTERVAL_SECONDS)
         return process.returncode
 
-    def _succeeds(self, action: Object, seconds: float) -> bool:
+    def _succeeds(self, action: KubeObject, seconds: float) -> bool:
         try:
             if "exec" in action:
                 command = [self.entrance, *action["exec"]["command"]]
@@ -118,7 +118,7 @@ class Container:
 class Pod:
     """A pod that the scheduler has given to a node."""
 
-    def __init__(self, api: Api, found: Object, folder: Path, network: Namespace, address: str) -> None:
+    def __init__(self, api: Api, found: KubeObject, folder: Path, network: Namespace, address: str) -> None:
         self.found, self.folder, self.network, self.address = found, folder, network, address
         self.name = found["metadata"]["name"]
         self.containers: dict[str, Container] = {}
@@ -127,7 +127,7 @@ class Pod:
         """The pod's current firewall rules."""
         self._api, self._spec = api, found["spec"]
         self._path = f"/api/v1/namespaces/{found['metadata']['namespace']}/pods/{self.name}"
-        self._reported: Object = {}
+        self._reported: KubeObject = {}
 
     @property
     def is_ready(self) -> bool:
@@ -150,16 +150,16 @@ class Pod:
         own = {"uid": self.found["metadata"]["uid"]}
         self._api.ask("DELETE", self._path, {"gracePeriodSeconds": 0, "preconditions": own})
 
-    def _sidecars(self) -> list[Object]:
+    def _sidecars(self) -> list[KubeObject]:
         return [one for one in self._spec.get("initContainers", ()) if one.get("restartPolicy") == "Always"]
 
     def _until(self, is_done: Callable[[], bool]) -> None:
         while not self.is_deleted.is_set() and not is_done():
             main = self.containers.get(self._spec["containers"][0]["name"])
             self._report("Running" if main and main.thread.ident else "Pending")
-            self.is_deleted.wait(_LOOK)
+            self.is_deleted.wait(_POLL_INTERVAL_SECONDS)
 
-    def _start(self, spec: Object) -> Container | None:
+    def _start(self, spec: KubeObject) -> Container | None:
         if self.is_deleted.is_set():
             return None
         self.containers[spec["name"]].thread.start()
@@ -188,19 +188,19 @@ class Pod:
             return False
         return True
 
-    def _container(self, spec: Object, image: Image, folders: Mapping[str, Path], hosts: Path) -> Container:
+    def _container(self, spec: KubeObject, image: Image, folders: Mapping[str, Path], hosts: Path) -> Container:
         environment = self._environment(spec)
         written = {
             one["name"] for one in self._spec.get("volumes", ()) if {"emptyDir", "persistentVolumeClaim"} & {*one}
         }
-        mounts = mount(hosts, "/etc/hosts")
+        mounts = make_mount_arguments(hosts, "/etc/hosts")
         for one in sorted(spec.get("volumeMounts", ()), key=itemgetter("mountPath")):
             is_written = one["name"] in written and not one.get("readOnly")
             source = folders[one["name"]] / one.get("subPath", "")
-            mounts += mount(source, one["mountPath"], is_written=is_written)
+            mounts += make_mount_arguments(source, one["mountPath"], is_written=is_written)
         security = self._spec["securityContext"] | spec.get("securityContext", {})
         entrance = self.folder / spec["name"]
-        write_entrance(entrance, image, security, self.network.path, mounts, environment)
+        write_exec_script(entrance, image, security, self.network.path, mounts, environment)
         words = (*spec.get("command", image.entrypoint), *spec.get("args", ()))
         command = [re.sub(r"\$\((\w+)\)", lambda name: environment[name[1]], word) for word in words]
         policy = self._spec["restartPolicy"]
@@ -211,10 +211,10 @@ class Pod:
         container.sub_paths = [folders[each["name"]] / each["subPath"] for each in volume_mounts if "subPath" in each]
         return container
 
-    def _environment(self, spec: Object) -> dict[str, str]:
+    def _environment(self, spec: KubeObject) -> dict[str, str]:
         found = {}
         for source in spec.get("envFrom", ()):
-            content = volumes.contents(self._api, self.found, source.get("secretRef"), source.get("configMapRef"))
+            content = volumes.read_data(self._api, self.found, source.get("secretRef"), source.get("configMapRef"))
             found |= {name: value.decode() for name, value in content.items()}
         for one in spec.get("env", ()):
             field = one.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath")
@@ -226,6 +226,11 @@ class Pod:
         if status != self._reported:
             since = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
             ready = {"type": "Ready", "status": status["ready"], "lastTransitionTime": since}
-            told = {"phase": phase, "conditions": [ready], "podIP": self.address, "podIPs": [{"ip": self.address}]}
-            self._api.ask("PATCH", f"{self._path}/status", {"status": told})
+            pod_status = {
+                "phase": phase,
+                "conditions": [ready],
+                "podIP": self.address,
+                "podIPs": [{"ip": self.address}],
+            }
+            self._api.ask("PATCH", f"{self._path}/status", {"status": pod_status})
             self._reported = status

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 import yaml
 
-from keystead.admin.kubernetes import objects
+from keystead.admin.provision.kubernetes import build_objects
+from keystead.host.config.pods import format_host_name, list_pod_services
+from keystead.host.config.production import IdentityServiceSettings, ProductionSettings
 from keystead.host.data_directory import Installation
-from keystead.host.pods import host_of, running
-from keystead.host.production import Choices, IdentityService
-from keystead.host.roles import link_key_file
-from tests.cluster.control_plane import program
+from keystead.host.service_names import locate_link_key
+from tests.cluster.control_plane import find_program
 
 pytestmark = pytest.mark.slow
 CHART = Path(__file__).parents[2] / "deploy" / "helm" / "keystead"
@@ -33,7 +33,7 @@ MODULES = dict.fromkeys(("module-1", "module-2"), False)
 def rendered(*values: str) -> dict[tuple[str, str], dict[str, Any]]:
     """Return the objects that the chart makes with these values, by kind and name."""
     chosen = chain.from_iterable(("--set", value) for value in ("image=keystead", *values))
-    command = (program("helm"), "template", "keystead", CHART, "--kube-version", "1.29", *chosen)
+    command = (find_program("helm"), "template", "keystead", CHART, "--kube-version", "1.29", *chosen)
     ended = subprocess.run(command, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stderr
     return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(ended.stdout) if one}
@@ -55,20 +55,20 @@ def pods(found: dict[tuple[str, str], dict[str, Any]]) -> list[tuple[dict[str, A
 @pytest.mark.parametrize("values", [(), (*(f"{one}.enabled=true" for one in SERVICES), *FURTHER)], ids=["few", "all"])
 def test_pods_mount_what_there_is(values: tuple[str, ...], tmp_path: Path) -> None:
     """Every volume that a container mounts, and every secret and configuration map that ``keystead init`` makes."""
-    choices = Choices(
+    choices = ProductionSettings(
         domain="ab" * 32,
         region="us-east-1",
         modules=MODULES,
         database="postgresql://keystead@db/keystead",
-        identity=IdentityService(),
+        identity=IdentityServiceSettings(),
         events=True,
         audit_archives=("s3://trails/keystead",),
     )
-    for role in running(tuple(MODULES), identity=True):
+    for role in list_pod_services(tuple(MODULES), identity=True):
         for file in (
             Path(role) / "key",
-            link_key_file(host_of(role)),
-            link_key_file(host_of(role)).with_suffix(".pub"),
+            locate_link_key(format_host_name(role)),
+            locate_link_key(format_host_name(role)).with_suffix(".pub"),
         ):
             (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
             (tmp_path / file).touch()
@@ -77,7 +77,7 @@ def test_pods_mount_what_there_is(values: tuple[str, ...], tmp_path: Path) -> No
         (tmp_path / file).touch()
     decided = Installation(account_id="111122223333", region=choices.region, domain=choices.domain)
     certificates = dict.fromkeys(("keystead-tls", "keystead-identity-tls"), (b"certificate", b"key"))
-    made = {one["metadata"]["name"]: one for one in objects(tmp_path, choices, decided, certificates)["items"]}
+    made = {one["metadata"]["name"]: one for one in build_objects(tmp_path, choices, decided, certificates)["items"]}
     found = rendered(*values)
     made |= {name: one for (kind, name), one in found.items() if kind == "ConfigMap"}
     for pod, claims in pods(found):

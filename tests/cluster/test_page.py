@@ -8,23 +8,23 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.acceptance.service import running
+from tests.acceptance.service import running_keystead
 from tests.acceptance.test_documents import BLOCK, PROMPT
 from tests.cluster import operating
 from tests.cluster.cluster import Cluster, new_cluster
 from tests.cluster.containers import PROGRAM_0_2
 from tests.cluster.control_plane import eventually
 from tests.cluster.operating import (
-    BUCKET,
+    BUCKET_ENVIRONMENT,
     BUCKET_PORT,
-    KUBE,
+    NAMESPACED_KUBECTL,
     PLAINTEXT,
-    S3,
+    S3_COMMAND,
     decrypt,
     encrypt,
     install,
-    section,
-    versions,
+    list_image_tags,
+    read_section_commands,
 )
 from tests.hosts import pages
 
@@ -33,13 +33,18 @@ MODULES = ("keystead-module-1", "keystead-module-2")
 AUTHENTICATION = ("keystead-authentication-0", "keystead-authentication-1")
 MONITORING = ("ServiceMonitor", "PrometheusRule")
 UPGRADE = "helm upgrade keystead deploy/helm/keystead --namespace kms --reset-then-reuse-values"
-PRINCIPAL = f"{KUBE} exec --stdin keystead-authentication-0 --container authentication -- keystead principal"
-BUCKET_SECRET = f"{KUBE} create secret generic bucket --from-env-file bucket.env"
+PRINCIPAL = (
+    f"{NAMESPACED_KUBECTL} exec --stdin keystead-authentication-0 --container authentication -- keystead principal"
+)
+BUCKET_SECRET = f"{NAMESPACED_KUBECTL} create secret generic bucket --from-env-file bucket.env"
 
 
 def refusal(cluster: Cluster, command: str) -> str:
     """Return why a command fails; it must have left every pod with its controller."""
-    workloads = f"{KUBE} get statefulsets,deployments --output 'jsonpath={{.items[*].metadata.uid}} {{..generation}}'"
+    workloads = (
+        f"{NAMESPACED_KUBECTL} get statefulsets,deployments --output 'jsonpath={{.items[*].metadata.uid}} "
+        f"{{..generation}}'"
+    )
     before = cluster.type(workloads)
     ended = cluster.attempt(command)
     assert ended.returncode != 0
@@ -50,23 +55,23 @@ def refusal(cluster: Cluster, command: str) -> str:
 def test_an_installation_is_upgraded_while_it_serves_and_then_removed(cluster: Cluster) -> None:
     install(cluster)
     encrypt(cluster)
-    assert "version 2 is installed" in cluster.type(*section("Run commands"))
+    assert "version 2 is installed" in cluster.type(*read_section_commands("Run commands"))
     eventually(lambda: list(cluster.kubelet.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
     assert "--set modules.count=2" in refusal(cluster, f"{UPGRADE} --set modules.count=3")
     assert "founded without --identity" in refusal(cluster, f"{UPGRADE} --set identity.enabled=true")
 
-    begin, wait, go_on, wait_again, finish = section("Upgrade")
-    with operating.failures(cluster) as failed:
+    begin, wait, go_on, wait_again, finish = read_section_commands("Upgrade")
+    with operating.record_failures(cluster) as failed:
         cluster.type(begin, wait)
-        assert [name for name, version in versions(cluster).items() if version != "NEW"] == [MODULES[0]]
+        assert [name for name, version in list_image_tags(cluster).items() if version != "NEW"] == [MODULES[0]]
         cluster.type(go_on, wait_again, finish)
-    assert set(versions(cluster).values()) == {"NEW"}
+    assert set(list_image_tags(cluster).values()) == {"NEW"}
     assert failed == []
     for pair in (MODULES, AUTHENTICATION):
         stopped = [(name, ready & {*pair}) for name, ready in cluster.kubelet.stopped if name in pair]
         assert stopped == [(pair[1], {pair[0]}), (pair[0], {pair[1]})]
 
-    note, uninstall, install_again, destroy = section("Remove")
+    note, uninstall, install_again, destroy = read_section_commands("Remove")
     cluster.type(note, uninstall)
     assert not cluster.kubelet.running()
     cluster.type(install_again)
@@ -78,14 +83,16 @@ def test_an_installation_is_upgraded_while_it_serves_and_then_removed(cluster: C
 def test_an_upgrade_is_taken_back_and_nodes_are_drained_while_it_serves(cluster: Cluster) -> None:
     install(cluster, values="--set 'modules.annotations.team=keys,modules.env[0].name=TZ,modules.env[0].value=UTC'")
     encrypt(cluster)
-    of_module = f"{KUBE} get pod {MODULES[0]} --output"
+    of_module = f"{NAMESPACED_KUBECTL} get pod {MODULES[0]} --output"
     assert cluster.type(f"{of_module} 'jsonpath={{.metadata.annotations.team}}'") == "keys"
-    assert cluster.type(f"{KUBE} exec {MODULES[0]} --container module -- /usr/bin/printenv TZ") == "UTC"
-    begin, wait, *_ = section("Upgrade")
-    with operating.failures(cluster) as failed:
+    assert cluster.type(f"{NAMESPACED_KUBECTL} exec {MODULES[0]} --container module -- /usr/bin/printenv TZ") == "UTC"
+    begin, wait, *_ = read_section_commands("Upgrade")
+    with operating.record_failures(cluster) as failed:
         cluster.type(begin, wait)
-        cluster.type(f"{pages.quoted('kubernetes.md', 'Upgrade', 'helm rollback')} keystead --namespace kms", wait)
-        assert set(versions(cluster).values()) == {"TAG"}
+        cluster.type(
+            f"{pages.find_inline_code('kubernetes.md', 'Upgrade', 'helm rollback')} keystead --namespace kms", wait
+        )
+        assert set(list_image_tags(cluster).values()) == {"TAG"}
         cluster.type(eviction(MODULES[1]))
         assert "disruption budget" in cluster.attempt(eviction(MODULES[0])).stderr
     assert failed == []
@@ -99,24 +106,30 @@ def eviction(pod: str) -> str:
 
 def test_a_scheduled_backup_is_restored_from_a_bucket_into_an_empty_cluster(tmp_path: Path, images) -> None:
     """With a user, a key and a domain key that the secrets of the first cluster never had."""
-    with new_cluster(tmp_path / "lost", images) as lost, operating.bucket(lost):
+    with new_cluster(tmp_path / "lost", images) as lost, operating.running_bucket(lost):
         install(lost)
-        lost.type(*section("Run commands"))
+        lost.type(*read_section_commands("Run commands"))
         encrypt(lost)
         policy = json.dumps({"Statement": {"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*"}})
         lost.type(f"echo '{policy}' | {PRINCIPAL} put user/ada --policy /dev/stdin")
         as_ada = lost.type(f"{PRINCIPAL} key user/ada")
         operating.make_recovery_member(lost)
 
-        (values,) = pages.listings("kubernetes.md", "Copy backups to a bucket", "yaml")
-        mine = {"BUCKET": "kept", "https://bucket.example": BUCKET["AWS_ENDPOINT_URL_S3"], "443": str(BUCKET_PORT)}
-        (lost.desk / "bucket.yaml").write_text(pages.filled(values, mine))
-        (upgrade,) = section("Copy backups to a bucket")
+        (values,) = pages.read_listings("kubernetes.md", "Copy backups to a bucket", "yaml")
+        mine = {
+            "BUCKET": "kept",
+            "https://bucket.example": BUCKET_ENVIRONMENT["AWS_ENDPOINT_URL_S3"],
+            "443": str(BUCKET_PORT),
+        }
+        (lost.desk / "bucket.yaml").write_text(pages.substitute(values, mine))
+        (upgrade,) = read_section_commands("Copy backups to a bucket")
         lost.type(BUCKET_SECRET, f"{upgrade} --set backup.schedule='* * * * *' --set backup.keep=1")
-        listed = eventually(lambda: lost.attempt(f"{S3} ls s3://kept/keystead/").stdout, "a backup in the bucket")
+        listed = eventually(
+            lambda: lost.attempt(f"{S3_COMMAND} ls s3://kept/keystead/").stdout, "a backup in the bucket"
+        )
         newest = listed.split()[-1]
-        lost.type(f"{S3} cp s3://kept/keystead/{newest} FILE.backup")
-        operating.keep(lost, tmp_path / "safe")
+        lost.type(f"{S3_COMMAND} cp s3://kept/keystead/{newest} FILE.backup")
+        operating.copy_recovery_files(lost, tmp_path / "safe")
 
     with new_cluster(tmp_path / "empty", images) as empty:
         operating.restore(empty, tmp_path / "safe")
@@ -129,21 +142,21 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
     with new_cluster(tmp_path / "old", images) as cluster:
         install_version_0_2(cluster)
         encrypt(cluster)
-        before = operating.volumes(cluster)
-        (script,) = section("Upgrade from version 0.2")
+        before = operating.list_volumes(cluster)
+        (script,) = read_section_commands("Upgrade from version 0.2")
         assert "need their volumes" in refusal(cluster, script[script.index("helm upgrade") :])
-        assert "replicas=1" in refusal(cluster, pages.filled(script, {"--set authentication.replicas=1": ""}))
+        assert "replicas=1" in refusal(cluster, pages.substitute(script, {"--set authentication.replicas=1": ""}))
         assert not cluster.kubelet.stopped
 
-        with operating.failures(cluster) as failed:
+        with operating.record_failures(cluster) as failed:
             # Helm passes the rehearsal, and fails when the pods have lost their controllers.
             (cluster.desk / "interrupted").write_text('[ "$1" = --dry-run=server ]')
             assert cluster.attempt("deploy/helm/upgrade-from-0.2 kms sh interrupted").returncode != 0
-            cluster.type(script, section("Upgrade")[1])
+            cluster.type(script, read_section_commands("Upgrade")[1])
         print(f"{len(failed)} requests failed, within {failed and failed[-1][0] - failed[0][0]} s")  # noqa: T201
-        assert set(versions(cluster).values()) == {"NEW"}
+        assert set(list_image_tags(cluster).values()) == {"NEW"}
         moved = {name.removesuffix("-0") if "module" in name else name: one for name, one in before.items()}
-        assert operating.volumes(cluster) == moved
+        assert operating.list_volumes(cluster) == moved
         policies = cluster.type("kubectl get persistentvolumes --output 'jsonpath={..persistentVolumeReclaimPolicy}'")
         assert set(policies.split()) == {"Delete"}
         modules = [(name, {*filter(lambda one: "module" in one, ready)}) for name, ready in cluster.kubelet.stopped]
@@ -151,11 +164,11 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
             ("keystead-module-1-0", {"keystead-module-2-0"}),
             ("keystead-module-2-0", {"keystead-module-1"}),
         ]
-        cluster.type(section("Upgrade")[-1])
+        cluster.type(read_section_commands("Upgrade")[-1])
         assert decrypt(cluster) == PLAINTEXT
         operating.make_recovery_member(cluster)
-        cluster.type(*section("Back up"))
-        operating.keep(cluster, tmp_path / "safe")
+        cluster.type(*read_section_commands("Back up"))
+        operating.copy_recovery_files(cluster, tmp_path / "safe")
 
     with new_cluster(tmp_path / "empty", images) as empty:
         operating.restore(empty, tmp_path / "safe", "--set authentication.replicas=1")
@@ -166,12 +179,13 @@ def install_version_0_2(cluster: Cluster) -> None:
     """As its own page said. Its chart could not take the authority of a database."""
     for name, archive in {"chart": Path(__file__).with_name("chart-0.2.tar.xz"), "program": PROGRAM_0_2}.items():
         shutil.unpack_archive(archive, cluster.desk / name)
-    init, *applying, _, _ = section("Run Keystead on Kubernetes")
+    init, *applying, _, _ = read_section_commands("Run Keystead on Kubernetes")
     cluster.type(
-        "PYTHONPATH=$PWD/program " + pages.filled(init, {"db.example/keystead": "db.example/keystead?sslmode=require"}),
+        "PYTHONPATH=$PWD/program "
+        + pages.substitute(init, {"db.example/keystead": "db.example/keystead?sslmode=require"}),
         *applying,
         "helm install keystead chart/keystead --namespace kms --wait --timeout 10m --set image=REGISTRY/keystead:0.2",
-        f"{KUBE} delete secret keystead-authentication keystead-module-1 keystead-module-2",
+        f"{NAMESPACED_KUBECTL} delete secret keystead-authentication keystead-module-1 keystead-module-2",
     )
 
 
@@ -182,10 +196,10 @@ def test_a_pod_takes_a_role_and_all_services_do_their_jobs(cluster: Cluster) -> 
         "kubectl --namespace shop create serviceaccount payments",
         *(f"echo '{json.dumps(definition(kind))}' | kubectl create --filename -" for kind in MONITORING),
     )
-    section_of_tokens = pages.section("web-identity.md", "Kubernetes service accounts")
+    section_of_tokens = pages.read_section("web-identity.md", "Kubernetes service accounts")
     transcript = "".join(BLOCK.findall(section_of_tokens)).splitlines()
     typed = [line.removeprefix(PROMPT) for line in transcript if line.startswith(PROMPT)]
-    with running(cluster.desk / "keystead-data", "--identity", "--identity-port", "0"):
+    with running_keystead(cluster.desk / "keystead-data", "--identity", "--identity-port", "0"):
         assert cluster.type(*typed).splitlines() == [line for line in transcript if not line.startswith(PROMPT)]
 
     founding = (
@@ -197,11 +211,11 @@ def test_a_pod_takes_a_role_and_all_services_do_their_jobs(cluster: Cluster) -> 
         f"'archiver.envFrom[0].secretRef.name=bucket',networkPolicy.archive.port={BUCKET_PORT}",
         "metrics.serviceMonitor=true,modules.antiAffinity=required",
     )
-    with operating.bucket(cluster):
+    with operating.running_bucket(cluster):
         install(cluster, " ".join(founding), f"--set {','.join(values)}", prepared=[BUCKET_SECRET])
         encrypt(cluster)
         (issuer,) = [line for line in typed if line.startswith("ISSUER=")]
-        operating.as_client(cluster, issuer, *section("Let pods take roles"))
+        operating.run_as_client(cluster, issuer, *read_section_commands("Let pods assume roles"))
         (cluster.desk / "pod.json").write_text(json.dumps(pod_that_decrypts(section_of_tokens)))
         cluster.type(
             "cat keystead.crt identity.crt > bundle",
@@ -210,9 +224,11 @@ def test_a_pod_takes_a_role_and_all_services_do_their_jobs(cluster: Cluster) -> 
             "kubectl --namespace shop wait pod/app --for='jsonpath={.status.phase}=Succeeded' --timeout=5m",
         )
         assert (cluster.kubelet.running()["app"].folder / "app.log").read_text().strip() == PLAINTEXT
-        eventually(lambda: cluster.attempt(f"{S3} ls --recursive s3://kept/trails/").stdout, "an archived trail")
+        eventually(
+            lambda: cluster.attempt(f"{S3_COMMAND} ls --recursive s3://kept/trails/").stdout, "an archived trail"
+        )
 
-    found = f"{KUBE} get endpointslices --selector kubernetes.io/service-name=keystead-metrics"
+    found = f"{NAMESPACED_KUBECTL} get endpointslices --selector kubernetes.io/service-name=keystead-metrics"
     addresses = cluster.type(f"{found} --output 'jsonpath={{..addresses[0]}}'").split()
     assert len(addresses) == len(cluster.kubelet.running()) - 1
     for address in addresses:

@@ -6,7 +6,7 @@ import stat
 from base64 import b64decode
 from pathlib import Path
 
-from tests.cluster.control_plane import Api, Object
+from tests.cluster.control_plane import Api, KubeObject
 
 _DRIVER = "folders.example"
 _VOLUMES = "/api/v1/persistentvolumes"
@@ -37,7 +37,7 @@ def provision(api: Api, disks: Path) -> None:
             api.ask("DELETE", f"{_VOLUMES}/{volume['metadata']['name']}")
 
 
-def prepare(api: Api, pod: Object, volume: Object, folder: Path, disks: Path) -> Path:
+def prepare(api: Api, pod: KubeObject, volume: KubeObject, folder: Path, disks: Path) -> Path:
     """Return the directory with a volume of a pod; raises MissingError."""
     security = pod["spec"]["securityContext"]
     group = security.get("fsGroup")
@@ -45,25 +45,25 @@ def prepare(api: Api, pod: Object, volume: Object, folder: Path, disks: Path) ->
         folder = disks / read(api, pod, "persistentvolumeclaims", claim["claimName"])["spec"]["volumeName"]
         is_done = folder.stat().st_gid == group and security.get("fsGroupChangePolicy") == "OnRootMismatch"
         if group and not is_done and not claim.get("readOnly"):
-            _give(folder, group, 0o660)
+            _grant_group_access(folder, group, 0o660)
     elif "emptyDir" in volume:
         folder.mkdir(parents=True, exist_ok=True)
         folder.chmod(0o1777 if volume["emptyDir"].get("medium") else 0o777)
         if group:
-            _give(folder, group, 0o660)
+            _grant_group_access(folder, group, 0o660)
     elif not folder.exists():
         sources = volume.get("projected", {}).get("sources", [volume])
-        files = {name: content for source in sources for name, content in _files(api, pod, source).items()}
+        files = {name: content for source in sources for name, content in _read_source_files(api, pod, source).items()}
         (folder / "..data").mkdir(parents=True)
         for name, content in files.items():
             (folder / "..data" / name).write_bytes(content)
             (folder / name).symlink_to(f"..data/{name}")
         if group:
-            _give(folder, group, 0o440)
+            _grant_group_access(folder, group, 0o440)
     return folder
 
 
-def read(api: Api, pod: Object, kind: str, name: str, *, optional: bool = False) -> Object:
+def read(api: Api, pod: KubeObject, kind: str, name: str, *, optional: bool = False) -> KubeObject:
     """Return an object in the namespace of a pod; raises MissingError."""
     found = api.ask("GET", f"/api/v1/namespaces/{pod['metadata']['namespace']}/{kind}/{name}")
     if not found and not optional:
@@ -71,30 +71,34 @@ def read(api: Api, pod: Object, kind: str, name: str, *, optional: bool = False)
     return found
 
 
-def _files(api: Api, pod: Object, source: Object) -> dict[str, bytes]:
+def _read_source_files(api: Api, pod: KubeObject, source: KubeObject) -> dict[str, bytes]:
     if token := source.get("serviceAccountToken"):
         metadata, account = pod["metadata"], pod["spec"]["serviceAccountName"]
         bound = {"apiVersion": "v1", "kind": "Pod", "name": metadata["name"], "uid": metadata["uid"]}
         path = f"/api/v1/namespaces/{metadata['namespace']}/serviceaccounts/{account}/token"
         made = api.ask("POST", path, {"spec": {"audiences": [token["audience"]], "boundObjectRef": bound}})
         return {token["path"]: made["status"]["token"].encode()}
-    files = contents(api, pod, source.get("secret"), source.get("configMap"))
+    files = read_data(api, pod, source.get("secret"), source.get("configMap"))
     items = (source.get("secret") or source["configMap"]).get("items")
     if missing := [item["key"] for item in items or () if item["key"] not in files]:
         raise MissingError(f"{source} lacks {missing}")
     return {item["path"]: files[item["key"]] for item in items} if items else files
 
 
-def contents(api: Api, pod: Object, secret: Object | None, configuration: Object | None) -> dict[str, bytes]:
+def read_data(
+    api: Api, pod: KubeObject, secret: KubeObject | None, configuration: KubeObject | None
+) -> dict[str, bytes]:
     """Return the data of a Secret or ConfigMap; raises MissingError."""
     named = secret or configuration or {}
     kind, name = "secrets" if secret else "configmaps", named.get("secretName") or named["name"]
     found = read(api, pod, kind, name, optional=named.get("optional", False))
     texts, encoded = ({}, found.get("data", {})) if secret else (found.get("data", {}), found.get("binaryData", {}))
-    return {key: text.encode() for key, text in texts.items()} | {key: b64decode(one) for key, one in encoded.items()}
+    return {key: text.encode() for key, text in texts.items()} | {
+        key: b64decode(value) for key, value in encoded.items()
+    }
 
 
-def _give(folder: Path, group: int, mode: int) -> None:
+def _grant_group_access(folder: Path, group: int, mode: int) -> None:
     for path in (folder, *folder.rglob("*")):
         if not path.is_symlink():
             os.chown(path, -1, group)

@@ -14,46 +14,50 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from tests.acceptance.service import Service, running
+from tests.acceptance.service import Service, running_keystead
 
-ELSEWHERE = os.environ.get("AWS_REPLICA_REGION", "us-west-2")
+REPLICA_REGION = os.environ.get("AWS_REPLICA_REGION", "us-west-2")
 
 
 @pytest.fixture(scope="session")
-def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service | None]:
+def local_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service | None]:
     """Return a service that the tests start, or None if the environment names an endpoint."""
     if "AWS_ENDPOINT_URL_KMS" in os.environ:
         yield None
         return
     folder = tmp_path_factory.mktemp("keystead")
-    nothing = folder / "key-stores.toml"  # enables key stores, without any backend
-    nothing.touch()
-    regions = ("--region", "us-east-1", "--region", ELSEWHERE)
-    with running(folder / "data", *regions, "--key-stores", str(nothing)) as service:
+    key_stores_file = folder / "key-stores.toml"  # enables key stores, without any backend
+    key_stores_file.touch()
+    regions = ("--region", "us-east-1", "--region", REPLICA_REGION)
+    with running_keystead(folder / "data", *regions, "--key-stores", str(key_stores_file)) as service:
         yield service
 
 
 @pytest.fixture(scope="session")
-def environment(own: Service | None) -> dict[str, str]:
+def environment(local_service: Service | None) -> dict[str, str]:
     """Return the variables that configure every AWS client for the service under test."""
-    return {**os.environ, **({} if own is None else own.environment)}
+    return {**os.environ, **({} if local_service is None else local_service.environment)}
 
 
 @pytest.fixture(scope="session")
-def connect(own: Service | None) -> Callable[..., Any]:
+def connect(local_service: Service | None) -> Callable[..., Any]:
     """Return a function that makes a boto3 client with this number of attempts, by default in the first region.
 
     Parameters are not validated by the client, so that the service has to.
     """
 
-    def made(attempts: int, region: str | None = None) -> Any:
-        habits: dict[str, Any] = {
+    def make_client(attempts: int, region: str | None = None) -> Any:
+        options: dict[str, Any] = {
             "retries": {"mode": "standard", "total_max_attempts": attempts},
             "parameter_validation": False,
         }
-        return boto3.client("kms", region, config=Config(**habits)) if own is None else own.client(region, **habits)
+        return (
+            boto3.client("kms", region, config=Config(**options))
+            if local_service is None
+            else local_service.create_client(region, **options)
+        )
 
-    return made
+    return make_client
 
 
 @pytest.fixture(scope="session")
@@ -63,23 +67,23 @@ def kms(connect: Callable[..., Any]) -> Any:
 
 
 @pytest.fixture(scope="session")
-def elsewhere(connect: Callable[..., Any]) -> Any:
+def replica_kms(connect: Callable[..., Any]) -> Any:
     """Return a client of the second region."""
-    return connect(10, ELSEWHERE)
+    return connect(10, REPLICA_REGION)
 
 
 @pytest.fixture(scope="session")
-def once(connect: Callable[..., Any]) -> Any:
+def kms_without_retries(connect: Callable[..., Any]) -> Any:
     """Return a client that retries only throttled requests.
 
     SDKs also retry requests that exceed any other limit.
     """
     client = connect(1)
-    client.meta.events.register("needs-retry.kms", pause)
+    client.meta.events.register("needs-retry.kms", get_throttling_delay)
     return client
 
 
-def pause(response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> float | None:
+def get_throttling_delay(response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> float | None:
     """Return the seconds to wait before retrying a throttled request, or None for any other response."""
     if response is None or response[1].get("Error", {}).get("Code") != "ThrottlingException":
         return None

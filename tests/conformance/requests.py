@@ -10,10 +10,10 @@ from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from tests.simulators.importing import OAEP_256, wrap
+from tests.simulators.key_import import OAEP_256, wrap_key_material
 
 MESSAGE = b"pay 100 to Alice"
-KINDS = {
+KEY_KINDS = {
     "symmetric": ("SYMMETRIC_DEFAULT", "ENCRYPT_DECRYPT"),
     "signing": ("ECC_NIST_P256", "SIGN_VERIFY"),
     "mac": ("HMAC_256", "GENERATE_VERIFY_MAC"),
@@ -21,7 +21,7 @@ KINDS = {
     "encapsulation": ("ML_KEM_768", "ENCAPSULATE_DECAPSULATE"),
 }
 """Spec and usage of a key of each kind."""
-KIND_OF = {
+KEY_KIND_BY_OPERATION = {
     "Decapsulate": "encapsulation",
     "DeriveSharedSecret": "agreement",
     "Encapsulate": "encapsulation",
@@ -32,7 +32,7 @@ KIND_OF = {
     "VerifyMac": "mac",
 }
 """The kind of key that an operation is for, if not a symmetric one."""
-CRYPTOGRAPHIC = (
+CRYPTOGRAPHIC_OPERATIONS = (
     "Decapsulate",
     "Decrypt",
     "DeriveSharedSecret",
@@ -49,11 +49,11 @@ CRYPTOGRAPHIC = (
     "VerifyMac",
 )
 """Operations that use a key's material."""
-OF_IMPORTED = frozenset({"DeleteImportedKeyMaterial", "GetParametersForImport", "ImportKeyMaterial"})
+IMPORT_OPERATIONS = frozenset({"DeleteImportedKeyMaterial", "GetParametersForImport", "ImportKeyMaterial"})
 """Operations on keys with imported material."""
 MATERIAL = b"the owner's first material......"
-FOREVER = {"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
-NAMED_OTHERWISE = frozenset({"CreateAlias", "DeleteAlias", "ReEncrypt", "UpdateAlias"})
+NO_EXPIRATION = {"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
+OPERATIONS_WITHOUT_KEY_ID = frozenset({"CreateAlias", "DeleteAlias", "ReEncrypt", "UpdateAlias"})
 SIGNING = {"Message": MESSAGE, "SigningAlgorithm": "ECDSA_SHA_256"}
 MAC = {"Message": MESSAGE, "MacAlgorithm": "HMAC_SHA_256"}
 KEM = {"EncapsulationAlgorithm": "ML_KEM"}
@@ -67,7 +67,7 @@ def send(client: Any, operation: str, **members: Any) -> dict[str, Any]:
     return answer
 
 
-def refusal(client: Any, operation: str, **members: Any) -> tuple[str, str]:
+def expect_error(client: Any, operation: str, **members: Any) -> tuple[str, str]:
     """Send a request that must fail, and return its error code and message."""
     with pytest.raises(ClientError) as caught:
         send(client, operation, **members)
@@ -76,39 +76,43 @@ def refusal(client: Any, operation: str, **members: Any) -> tuple[str, str]:
     return str(response["Error"]["Code"]), str(response["Error"]["Message"])
 
 
-def new_key(client: Any, kind: str = "symmetric", **members: Any) -> dict[str, Any]:
+def create_key(client: Any, kind: str = "symmetric", **members: Any) -> dict[str, Any]:
     """Return the metadata of a new key of a kind."""
-    spec, usage = KINDS[kind]
+    spec, usage = KEY_KINDS[kind]
     metadata: dict[str, Any] = send(client, "CreateKey", KeySpec=spec, KeyUsage=usage, **members)["KeyMetadata"]
     return metadata
 
 
-def imported_key(client: Any) -> dict[str, Any]:
+def create_imported_key(client: Any) -> dict[str, Any]:
     """Return the metadata of a new symmetric key with imported material that does not expire."""
-    key = new_key(client, Origin="EXTERNAL")
-    send(client, "ImportKeyMaterial", KeyId=key["KeyId"], **wrapped(client, key), **FOREVER)
+    key = create_key(client, Origin="EXTERNAL")
+    send(client, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(client, key), **NO_EXPIRATION)
     metadata: dict[str, Any] = send(client, "DescribeKey", KeyId=key["KeyId"])["KeyMetadata"]
     return metadata
 
 
-def wrapped(
+def make_import_members(
     client: Any, key: dict[str, Any], material: bytes = MATERIAL, algorithm: str = OAEP_256, spec: str = "RSA_2048"
 ) -> dict[str, Any]:
     """Return the members of a request that imports this material."""
     names = {"WrappingAlgorithm": algorithm, "WrappingKeySpec": spec}
     given = send(client, "GetParametersForImport", KeyId=key["KeyId"], **names)
-    sealed = wrap(given["PublicKey"], algorithm, material)
+    sealed = wrap_key_material(given["PublicKey"], algorithm, material)
     return {"ImportToken": given["ImportToken"], "EncryptedKeyMaterial": sealed}
 
 
-def prepared(client: Any, operation: str) -> tuple[dict[str, Any], dict[str, Any]]:
+def prepare_request(client: Any, operation: str) -> tuple[dict[str, Any], dict[str, Any]]:
     """Create a key, and return its metadata and the members of a valid request."""
-    key = imported_key(client) if operation in OF_IMPORTED else new_key(client, KIND_OF.get(operation, "symmetric"))
-    more = MEMBERS[operation](client, key) if operation in MEMBERS else {}
-    return key, more if operation in NAMED_OTHERWISE else {"KeyId": key["KeyId"], **more}
+    key = (
+        create_imported_key(client)
+        if operation in IMPORT_OPERATIONS
+        else create_key(client, KEY_KIND_BY_OPERATION.get(operation, "symmetric"))
+    )
+    more = MEMBER_FACTORIES[operation](client, key) if operation in MEMBER_FACTORIES else {}
+    return key, more if operation in OPERATIONS_WITHOUT_KEY_ID else {"KeyId": key["KeyId"], **more}
 
 
-def policy(account: str, *statements: dict[str, Any]) -> str:
+def make_key_policy(account: str, *statements: dict[str, Any]) -> str:
     """Return a key policy that gives the account full access, with these additional statements."""
     root = {"AWS": f"arn:aws:iam::{account}:root"}
     everything = {"Effect": "Allow", "Principal": root, "Action": "kms:*", "Resource": "*"}
@@ -116,25 +120,30 @@ def policy(account: str, *statements: dict[str, Any]) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": [everything, *others]})
 
 
-def new_alias(client: Any, key: dict[str, Any]) -> str:
+def create_alias(client: Any, key: dict[str, Any]) -> str:
     """Create an alias for a key and return its name."""
     name = f"alias/conformance/{key['KeyId']}"
     send(client, "CreateAlias", AliasName=name, TargetKeyId=key["KeyId"])
     return name
 
 
-def principal_of(key: dict[str, Any], name: str = "alice") -> str:
+def make_principal_arn(key: dict[str, Any], name: str = "alice") -> str:
     """Return a principal of the key's account: a federated user, which needs no registration."""
     return f"arn:aws:sts::{key['AWSAccountId']}:federated-user/{name[:32]}"
 
 
-def new_grant(client: Any, key: dict[str, Any], **members: Any) -> dict[str, Any]:
+def create_grant(client: Any, key: dict[str, Any], **members: Any) -> dict[str, Any]:
     """Grant DescribeKey to a principal of the key's account; ``members`` overrides the request."""
-    grant = {"KeyId": key["KeyId"], "GranteePrincipal": principal_of(key), "Operations": ["DescribeKey"], **members}
+    grant = {
+        "KeyId": key["KeyId"],
+        "GranteePrincipal": make_principal_arn(key),
+        "Operations": ["DescribeKey"],
+        **members,
+    }
     return send(client, "CreateGrant", **grant)
 
 
-def peer() -> bytes:
+def generate_peer_key() -> bytes:
     """Return a peer's public key for key agreement."""
     public = ec.generate_private_key(ec.SECP256R1()).public_key()
     return public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
@@ -163,20 +172,20 @@ def _decapsulate(client: Any, key: dict[str, Any]) -> dict[str, Any]:
 
 
 def _grant(client: Any, key: dict[str, Any]) -> dict[str, Any]:
-    return {"GrantId": new_grant(client, key)["GrantId"]}
+    return {"GrantId": create_grant(client, key)["GrantId"]}
 
 
 def _update_alias(client: Any, key: dict[str, Any]) -> dict[str, Any]:
-    return {"AliasName": new_alias(client, new_key(client)), "TargetKeyId": key["KeyId"]}
+    return {"AliasName": create_alias(client, create_key(client)), "TargetKeyId": key["KeyId"]}
 
 
-MEMBERS: dict[str, Callable[[Any, dict[str, Any]], dict[str, Any]]] = {
+MEMBER_FACTORIES: dict[str, Callable[[Any, dict[str, Any]], dict[str, Any]]] = {
     "CreateAlias": lambda _, key: {"AliasName": f"alias/conformance/{key['KeyId']}", "TargetKeyId": key["KeyId"]},
-    "CreateGrant": lambda _, key: {"GranteePrincipal": principal_of(key), "Operations": ["Encrypt"]},
+    "CreateGrant": lambda _, key: {"GranteePrincipal": make_principal_arn(key), "Operations": ["Encrypt"]},
     "Decapsulate": _decapsulate,
     "Decrypt": _decrypt,
-    "DeleteAlias": lambda client, key: {"AliasName": new_alias(client, key)},
-    "DeriveSharedSecret": lambda *_: {"PublicKey": peer(), "KeyAgreementAlgorithm": "ECDH"},
+    "DeleteAlias": lambda client, key: {"AliasName": create_alias(client, key)},
+    "DeriveSharedSecret": lambda *_: {"PublicKey": generate_peer_key(), "KeyAgreementAlgorithm": "ECDH"},
     "Encapsulate": lambda *_: KEM,
     "Encrypt": lambda *_: {"Plaintext": MESSAGE},
     "GenerateDataKey": lambda *_: {"KeySpec": "AES_256"},
@@ -185,8 +194,8 @@ MEMBERS: dict[str, Callable[[Any, dict[str, Any]], dict[str, Any]]] = {
     "GenerateDataKeyWithoutPlaintext": lambda *_: {"KeySpec": "AES_128"},
     "GenerateMac": lambda *_: MAC,
     "GetParametersForImport": lambda *_: {"WrappingAlgorithm": OAEP_256, "WrappingKeySpec": "RSA_2048"},
-    "ImportKeyMaterial": lambda client, key: {**wrapped(client, key), **FOREVER},
-    "PutKeyPolicy": lambda _, key: {"Policy": policy(key["AWSAccountId"])},
+    "ImportKeyMaterial": lambda client, key: {**make_import_members(client, key), **NO_EXPIRATION},
+    "PutKeyPolicy": lambda _, key: {"Policy": make_key_policy(key["AWSAccountId"])},
     "ReEncrypt": _reencrypt,
     "RetireGrant": _grant,
     "RevokeGrant": _grant,

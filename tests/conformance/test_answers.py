@@ -11,11 +11,11 @@ from tests.conformance.requests import (
     CONTEXT,
     MESSAGE,
     SIGNING,
-    new_alias,
-    new_grant,
-    new_key,
-    prepared,
-    principal_of,
+    create_alias,
+    create_grant,
+    create_key,
+    make_principal_arn,
+    prepare_request,
     send,
 )
 
@@ -118,7 +118,7 @@ def test_a_new_multi_region_key_is_a_primary_without_replicas(kms: Any) -> None:
 
 def test_a_deletion_can_be_scheduled_and_cancelled(kms: Any) -> None:
     """The default is thirty days. After a cancellation the key is disabled until its owner enables it."""
-    key = new_key(kms)
+    key = create_key(kms)
     for members, days in (({"PendingWindowInDays": 7}, 7), ({}, 30)):
         response = send(kms, "ScheduleKeyDeletion", KeyId=key["KeyId"], **members)
         due = response.pop("DeletionDate")
@@ -139,7 +139,7 @@ def test_a_deletion_can_be_scheduled_and_cancelled(kms: Any) -> None:
 
 
 def test_a_description_can_be_replaced_and_removed(kms: Any) -> None:
-    key = new_key(kms, Description="first")
+    key = create_key(kms, Description="first")
     for text in ("second, with ü and \U0001f511", ""):
         assert send(kms, "UpdateKeyDescription", KeyId=key["KeyId"], Description=text) == {}
         assert send(kms, "DescribeKey", KeyId=key["KeyId"])["KeyMetadata"]["Description"] == text
@@ -147,8 +147,8 @@ def test_a_description_can_be_replaced_and_removed(kms: Any) -> None:
 
 def test_an_alias_is_listed_with_its_key_and_dates(kms: Any) -> None:
     """TargetKeyId is an id, not an ARN, and the update date changes when the alias moves."""
-    key, other = new_key(kms), new_key(kms)
-    name = new_alias(kms, key)
+    key, other = create_key(kms), create_key(kms)
+    name = create_alias(kms, key)
     (first,) = send(kms, "ListAliases", KeyId=key["KeyId"])["Aliases"]
     assert (first["AliasName"], first["TargetKeyId"]) == (name, key["KeyId"])
     assert first["AliasArn"] == f"{key['Arn'].rpartition(':')[0]}:{name}"
@@ -174,7 +174,7 @@ def test_an_alias_is_listed_with_its_key_and_dates(kms: Any) -> None:
 )
 def test_a_data_key_has_the_requested_size(kms: Any, operation: str, members: dict[str, Any], size: int) -> None:
     """It decrypts only with its encryption context, and the answer names the key material."""
-    key = new_key(kms)
+    key = create_key(kms)
     made = send(kms, operation, KeyId=key["KeyId"], EncryptionContext=CONTEXT, **members)
     opened = send(kms, "Decrypt", CiphertextBlob=made["CiphertextBlob"], EncryptionContext=CONTEXT)
     assert len(opened["Plaintext"]) == size
@@ -187,7 +187,7 @@ def test_a_data_key_has_the_requested_size(kms: Any, operation: str, members: di
 @pytest.mark.parametrize("operation", ["GenerateDataKeyPair", "GenerateDataKeyPairWithoutPlaintext"])
 def test_a_data_key_pair_has_the_requested_spec(kms: Any, operation: str, spec: str) -> None:
     """Its private key is encrypted with the encryption context."""
-    key = new_key(kms)
+    key = create_key(kms)
     made = send(kms, operation, KeyId=key["KeyId"], KeyPairSpec=spec, EncryptionContext=CONTEXT)
     assert (made["KeyId"], made["KeyPairSpec"]) == (key["Arn"], spec)
     assert made["KeyMaterialId"] == key["CurrentKeyMaterialId"]
@@ -198,7 +198,7 @@ def test_a_data_key_pair_has_the_requested_spec(kms: Any, operation: str, spec: 
 
 def test_reencrypt_reports_both_keys(kms: Any) -> None:
     """Algorithms, material ids and ARNs, with another context and another algorithm."""
-    key, other = new_key(kms), new_key(kms)
+    key, other = create_key(kms), create_key(kms)
     rsa = send(kms, "CreateKey", KeySpec="RSA_2048", KeyUsage="ENCRYPT_DECRYPT")["KeyMetadata"]
     sealed = send(kms, "Encrypt", KeyId=key["KeyId"], Plaintext=MESSAGE, EncryptionContext=CONTEXT)["CiphertextBlob"]
     moved = send(
@@ -234,7 +234,7 @@ def test_reencrypt_reports_both_keys(kms: Any) -> None:
 
 def test_rotations_are_listed_with_or_without_the_first_material(kms: Any) -> None:
     """The newest one is the current material."""
-    key = new_key(kms)
+    key = create_key(kms)
     assert send(kms, "RotateKeyOnDemand", KeyId=key["KeyId"])["KeyId"] == key["Arn"]
     whole = send(kms, "ListKeyRotations", KeyId=key["KeyId"], IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]
     assert (
@@ -265,9 +265,9 @@ def test_a_grant_can_allow_every_operation_of_its_key_type(kms: Any) -> None:
         "encapsulation": ["Decapsulate", "Encapsulate", "GetPublicKey"],
     }
     for kind, operations in of_kind.items():
-        key = new_key(kms, kind)
+        key = create_key(kms, kind)
         members = {"Name": "app", "Operations": [*general, *operations]}
-        first, second = new_grant(kms, key, **members), new_grant(kms, key, **members)
+        first, second = create_grant(kms, key, **members), create_grant(kms, key, **members)
         assert first["GrantId"] == second["GrantId"]
         assert first["GrantToken"] != second["GrantToken"]
         (listed,) = send(kms, "ListGrants", KeyId=key["KeyId"])["Grants"]
@@ -276,11 +276,11 @@ def test_a_grant_can_allow_every_operation_of_its_key_type(kms: Any) -> None:
 
 def test_retirable_grants_are_listed_like_other_grants(kms: Any) -> None:
     """With both kinds of constraints."""
-    key = new_key(kms)
-    principal = principal_of(key, key["KeyId"])
+    key = create_key(kms)
+    principal = make_principal_arn(key, key["KeyId"])
     for kind in ("EncryptionContextEquals", "EncryptionContextSubset"):
         more = {"Operations": ["Decrypt"], "Constraints": {kind: CONTEXT}}
-        new_grant(kms, key, RetiringPrincipal=principal, Name=kind, **more)
+        create_grant(kms, key, RetiringPrincipal=principal, Name=kind, **more)
     listed = send(kms, "ListGrants", KeyId=key["KeyId"])["Grants"]
     assert sorted(grant["Name"] for grant in listed if grant["Constraints"] == {grant["Name"]: CONTEXT}) == [
         "EncryptionContextEquals",
@@ -296,7 +296,7 @@ def test_retirable_grants_are_listed_like_other_grants(kms: Any) -> None:
 
 def test_no_shared_keys_are_listed(kms: Any) -> None:
     """Every listed key belongs to the account."""
-    new_key(kms)
+    create_key(kms)
     assert send(kms, "ListKeys", ResourceOwners=["OTHER_ACCOUNTS_VIA_RAM"]) == {"Keys": [], "Truncated": False}
     (own,) = send(kms, "ListKeys", ResourceOwners=["SELF"], Limit=1)["Keys"]
     assert own["KeyArn"].endswith(f":key/{own['KeyId']}")
@@ -304,11 +304,11 @@ def test_no_shared_keys_are_listed(kms: Any) -> None:
 
 def test_a_message_or_its_digest_can_be_signed(kms: Any) -> None:
     """RAW is the default."""
-    _, members = prepared(kms, "Verify")
+    _, members = prepare_request(kms, "Verify")
     assert send(kms, "Verify", MessageType="RAW", **members)["SignatureValid"] is True
     pure = send(kms, "CreateKey", KeySpec="ML_DSA_44", KeyUsage="SIGN_VERIFY")["KeyMetadata"]["KeyId"]
     mu = {"KeyId": pure, "Message": bytes(64), "MessageType": "EXTERNAL_MU", "SigningAlgorithm": "ML_DSA_SHAKE_256"}
     signed = send(kms, "Sign", **mu)
     assert send(kms, "Verify", Signature=signed["Signature"], **mu)["SignatureValid"] is True
-    key, _ = prepared(kms, "Sign")
+    key, _ = prepare_request(kms, "Sign")
     assert send(kms, "Sign", KeyId=key["KeyId"], **SIGNING)["SigningAlgorithm"] == "ECDSA_SHA_256"

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.requests import new_key, refusal
+from tests.conformance.requests import create_key, expect_error
 
 pytestmark = pytest.mark.slow
 
@@ -44,7 +44,7 @@ def test_the_rotation_period_is_reported_until_rotation_is_disabled(kms: Any, ke
 def test_a_rotation_period_out_of_bounds_is_refused(kms: Any, key: dict[str, Any]) -> None:
     clause = "Value '2561' at 'rotationPeriodInDays' failed to satisfy constraint"
     message = f"1 validation error detected: {clause}: Member must have value less than or equal to 2560"
-    response = refusal(kms, "EnableKeyRotation", KeyId=key["KeyId"], RotationPeriodInDays=2561)
+    response = expect_error(kms, "EnableKeyRotation", KeyId=key["KeyId"], RotationPeriodInDays=2561)
     assert response == ("ValidationException", message)
 
 
@@ -52,14 +52,14 @@ def test_a_rotation_period_out_of_bounds_is_refused(kms: Any, key: dict[str, Any
 def test_a_key_that_cannot_rotate_is_refused(kms: Any, key: dict[str, Any], operation: str) -> None:
     """Other key types, and keys that are disabled, pending deletion or missing."""
     name, arn = key["KeyId"], key["Arn"]
-    other = new_key(kms, "mac")["KeyId"]
-    assert refusal(kms, operation, KeyId=other)[0] == "UnsupportedOperationException"
+    other = create_key(kms, "mac")["KeyId"]
+    assert expect_error(kms, operation, KeyId=other)[0] == "UnsupportedOperationException"
     kms.disable_key(KeyId=name)
-    assert refusal(kms, operation, KeyId=name) == ("DisabledException", f"{arn} is disabled.")
+    assert expect_error(kms, operation, KeyId=name) == ("DisabledException", f"{arn} is disabled.")
     kms.schedule_key_deletion(KeyId=name, PendingWindowInDays=7)
-    assert refusal(kms, operation, KeyId=name) == ("KMSInvalidStateException", f"{arn} is pending deletion.")
-    assert refusal(kms, operation, KeyId="867f5ebb-d842-8939-a284-749b636cee34")[0] == "NotFoundException"
-    assert refusal(kms, operation, KeyId="arn:aws:kms")[0] in {"InvalidArnException", "NotFoundException"}
+    assert expect_error(kms, operation, KeyId=name) == ("KMSInvalidStateException", f"{arn} is pending deletion.")
+    assert expect_error(kms, operation, KeyId="867f5ebb-d842-8939-a284-749b636cee34")[0] == "NotFoundException"
+    assert expect_error(kms, operation, KeyId="arn:aws:kms")[0] in {"InvalidArnException", "NotFoundException"}
 
 
 def test_a_rotation_on_demand_keeps_the_date_of_the_next_one(kms: Any, key: dict[str, Any]) -> None:

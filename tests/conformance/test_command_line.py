@@ -9,8 +9,8 @@ from typing import Any, TypeAlias
 
 import pytest
 
-from tests.acceptance.aws_cli import folder_with_aws
-from tests.conformance.requests import MESSAGE, new_grant, new_key, send
+from tests.acceptance.aws_cli import start_aws_cli
+from tests.conformance.requests import MESSAGE, create_grant, create_key, send
 
 pytestmark = pytest.mark.slow
 
@@ -22,7 +22,7 @@ def aws(environment: dict[str, str]) -> Run:
     """Return a function that runs ``aws kms`` with these arguments."""
 
     def run(*arguments: str) -> subprocess.CompletedProcess[str]:
-        command = [folder_with_aws() / "aws", "kms", *arguments, "--output", "json"]
+        command = [start_aws_cli() / "aws", "kms", *arguments, "--output", "json"]
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
     return run
@@ -30,7 +30,7 @@ def aws(environment: dict[str, str]) -> Run:
 
 def test_a_file_is_encrypted_and_decrypted(aws: Run, kms: Any, tmp_path: Path) -> None:
     """With its encryption context."""
-    key, bound = new_key(kms), ("--encryption-context", "department=research")
+    key, bound = create_key(kms), ("--encryption-context", "department=research")
     plain, sealed = tmp_path / "plain", tmp_path / "sealed"
     plain.write_bytes(MESSAGE)
     response = json.loads(aws("encrypt", "--key-id", key["KeyId"], "--plaintext", f"fileb://{plain}", *bound).stdout)
@@ -40,14 +40,14 @@ def test_a_file_is_encrypted_and_decrypted(aws: Run, kms: Any, tmp_path: Path) -
 
 
 def test_a_list_is_complete_with_any_page_size(aws: Run, kms: Any) -> None:
-    key = new_key(kms)
-    made = {new_grant(kms, key)["GrantId"] for _ in range(5)}
+    key = create_key(kms)
+    made = {create_grant(kms, key)["GrantId"] for _ in range(5)}
     response = json.loads(aws("list-grants", "--key-id", key["KeyId"], "--page-size", "2").stdout)
     assert sorted(grant["GrantId"] for grant in response["Grants"]) == sorted(made)
 
 
 def test_an_error_is_printed_with_its_name_and_message(aws: Run, kms: Any) -> None:
-    key = new_key(kms)
+    key = create_key(kms)
     send(kms, "DisableKey", KeyId=key["KeyId"])
     refused = aws("generate-data-key", "--key-id", key["KeyId"], "--key-spec", "AES_256")
     assert refused.returncode != 0

@@ -7,7 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 from botocore.session import get_session
 
-from tests.conformance.boundaries import cases
+from tests.conformance.boundaries import generate_cases
 
 pytestmark = pytest.mark.slow
 
@@ -38,20 +38,20 @@ def in_order(clause: str) -> str:
 
 
 @pytest.mark.parametrize("operation", MODEL.operation_names)
-def test_each_constraint_is_enforced_exactly_at_its_bound(once: Any, operation: str) -> None:
+def test_each_constraint_is_enforced_exactly_at_its_bound(kms_without_retries: Any, operation: str) -> None:
     """With one clause for each violation."""
     most = NARROWER.get(operation)
     shape = MODEL.operation_model(operation).input_shape
     assert shape is not None
-    for members, expected in cases(shape):
+    for members, expected in generate_cases(shape):
         if most is not None and members.get("Limit", 0) > most and not expected:
             continue
-        told = clauses(once, operation, REQUIRED.get(operation, {}) | members)
+        told = clauses(kms_without_retries, operation, REQUIRED.get(operation, {}) | members)
         assert sorted(map(in_order, told)) == sorted(map(in_order, expected)), members
 
 
 @pytest.mark.parametrize("operation", NARROWER)
-def test_the_page_size_limit_is_the_documented_one(kms: Any, once: Any, operation: str) -> None:
+def test_the_page_size_limit_is_the_documented_one(kms: Any, kms_without_retries: Any, operation: str) -> None:
     most = NARROWER[operation]
     key = kms.create_key()["KeyMetadata"]
     members = {
@@ -59,7 +59,7 @@ def test_the_page_size_limit_is_the_documented_one(kms: Any, once: Any, operatio
         "ListResourceTags": {"KeyId": key["KeyId"]},
         "ListRetirableGrants": {"RetiringPrincipal": f"arn:aws:iam::{key['AWSAccountId']}:root"},
     }.get(operation, {})
-    assert clauses(once, operation, {**members, "Limit": most}) == []
+    assert clauses(kms_without_retries, operation, {**members, "Limit": most}) == []
     demand = f"Member must have value less than or equal to {most}"
     refused = f"Value '{most + 1}' at 'limit' failed to satisfy constraint: {demand}"
-    assert clauses(once, operation, {**members, "Limit": most + 1}) == [refused]
+    assert clauses(kms_without_retries, operation, {**members, "Limit": most + 1}) == [refused]

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from botocore.session import get_session
 
-from tests.conformance.requests import new_key, prepared, refusal, send
+from tests.conformance.requests import create_key, expect_error, prepare_request, send
 
 pytestmark = pytest.mark.slow
 
@@ -27,35 +27,37 @@ def everything(kms: Any, key: dict[str, Any]) -> list[dict[str, Any]]:
 @pytest.mark.parametrize("operation", DRY)
 def test_a_dry_run_changes_nothing(kms: Any, operation: str) -> None:
     """The error says that the request would succeed, which it then does without DryRun."""
-    key, members = prepared(kms, operation)
+    key, members = prepare_request(kms, operation)
     before = everything(kms, key)
-    assert refusal(kms, operation, DryRun=True, **members) == WOULD
+    assert expect_error(kms, operation, DryRun=True, **members) == WOULD
     assert everything(kms, key) == before
     send(kms, operation, DryRun=False, **members)
 
 
 @pytest.mark.parametrize("operation", DRY)
 def test_a_dry_run_fails_like_the_real_request(kms: Any, operation: str) -> None:
-    key, members = prepared(kms, operation)
+    key, members = prepare_request(kms, operation)
     wrong = {**members, "GrantId": "0" * 64} if "GrantId" in members else members
     if wrong is members:
         send(kms, "DisableKey", KeyId=key["KeyId"])
-    response = refusal(kms, operation, DryRun=True, **wrong)
-    assert response == refusal(kms, operation, **wrong)
+    response = expect_error(kms, operation, DryRun=True, **wrong)
+    assert response == expect_error(kms, operation, **wrong)
     assert response[0] == ("DisabledException" if wrong is members else "NotFoundException")
 
 
 def test_a_dry_run_can_ignore_the_ciphertext(kms: Any) -> None:
     """Decrypt and ReEncrypt then check only the permission."""
-    key, _ = prepared(kms, "Decrypt")
+    key, _ = prepare_request(kms, "Decrypt")
     name, ignore = key["KeyId"], {"DryRun": True, "DryRunModifiers": ["IGNORE_CIPHERTEXT"]}
     for more in ({}, {"CiphertextBlob": b"none"}):
-        assert refusal(kms, "Decrypt", KeyId=name, **more, **ignore) == WOULD
-        assert refusal(kms, "ReEncrypt", SourceKeyId=name, DestinationKeyId=name, **more, **ignore) == WOULD
-    assert refusal(kms, "Decrypt", KeyId=name, CiphertextBlob=b"none", DryRun=True)[0] == "InvalidCiphertextException"
-    code, message = refusal(kms, "Decrypt", CiphertextBlob=b"none", **ignore)
+        assert expect_error(kms, "Decrypt", KeyId=name, **more, **ignore) == WOULD
+        assert expect_error(kms, "ReEncrypt", SourceKeyId=name, DestinationKeyId=name, **more, **ignore) == WOULD
+    assert (
+        expect_error(kms, "Decrypt", KeyId=name, CiphertextBlob=b"none", DryRun=True)[0] == "InvalidCiphertextException"
+    )
+    code, message = expect_error(kms, "Decrypt", CiphertextBlob=b"none", **ignore)
     assert (code, "'keyId'" in message) == ("ValidationException", True)
-    other = new_key(kms, "mac")["KeyId"]
-    assert refusal(kms, "Decrypt", KeyId=other, **ignore)[0] == "InvalidKeyUsageException"
+    other = create_key(kms, "mac")["KeyId"]
+    assert expect_error(kms, "Decrypt", KeyId=other, **ignore)[0] == "InvalidKeyUsageException"
     send(kms, "DisableKey", KeyId=name)
-    assert refusal(kms, "Decrypt", KeyId=name, **ignore)[0] == "DisabledException"
+    assert expect_error(kms, "Decrypt", KeyId=name, **ignore)[0] == "DisabledException"

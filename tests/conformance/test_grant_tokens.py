@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from botocore.session import get_session
 
-from tests.conformance.requests import new_grant, new_key, prepared, refusal, send
+from tests.conformance.requests import create_grant, create_key, expect_error, prepare_request, send
 
 pytestmark = pytest.mark.slow
 
@@ -18,14 +18,20 @@ TAKING = [
 
 
 @pytest.mark.parametrize("operation", TAKING)
-def test_grant_tokens_are_accepted_and_invalid_ones_refused(once: Any, operation: str) -> None:
+def test_grant_tokens_are_accepted_and_invalid_ones_refused(kms_without_retries: Any, operation: str) -> None:
     """Up to ten. Tokens of other keys or of ended grants are valid, but have no effect."""
-    key, members = prepared(once, operation)
-    grant, other = new_grant(once, key), new_grant(once, new_key(once))
-    send(once, "RevokeGrant", KeyId=key["KeyId"], GrantId=grant["GrantId"])
-    own = new_grant(once, key)["GrantToken"]
-    send(once, operation, GrantTokens=[own], **members)
-    again = prepared(once, operation)[1]
-    send(once, operation, GrantTokens=[*[own] * 8, grant["GrantToken"], other["GrantToken"]], **again)
+    key, members = prepare_request(kms_without_retries, operation)
+    grant, other = (
+        create_grant(kms_without_retries, key),
+        create_grant(kms_without_retries, create_key(kms_without_retries)),
+    )
+    send(kms_without_retries, "RevokeGrant", KeyId=key["KeyId"], GrantId=grant["GrantId"])
+    own = create_grant(kms_without_retries, key)["GrantToken"]
+    send(kms_without_retries, operation, GrantTokens=[own], **members)
+    again = prepare_request(kms_without_retries, operation)[1]
+    send(kms_without_retries, operation, GrantTokens=[*[own] * 8, grant["GrantToken"], other["GrantToken"]], **again)
     for wrong in ("x", own[:-4], own.swapcase()):
-        assert refusal(once, operation, GrantTokens=[own, wrong], **again)[0] == "InvalidGrantTokenException"
+        assert (
+            expect_error(kms_without_retries, operation, GrantTokens=[own, wrong], **again)[0]
+            == "InvalidGrantTokenException"
+        )

@@ -8,14 +8,23 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
 from cryptography.hazmat.primitives.hashes import SHA256
 
-from tests.conformance.requests import FOREVER, MATERIAL, MESSAGE, imported_key, new_key, refusal, send, wrapped
-from tests.simulators.importing import HYBRID_256, OAEP_256, pkcs8
+from tests.conformance.requests import (
+    MATERIAL,
+    MESSAGE,
+    NO_EXPIRATION,
+    create_imported_key,
+    create_key,
+    expect_error,
+    make_import_members,
+    send,
+)
+from tests.simulators.key_import import HYBRID_256, OAEP_256, encode_pkcs8
 
 pytestmark = pytest.mark.slow
 
 SECOND = b"the owner's second material....."
 GRANT = {"GranteePrincipal": "arn:aws:iam::111122223333:user/alice", "Operations": ["Decrypt"]}
-NEW = {"ImportType": "NEW_KEY_MATERIAL", **FOREVER}
+NEW = {"ImportType": "NEW_KEY_MATERIAL", **NO_EXPIRATION}
 TELLING = ("CurrentKeyMaterialId", "Enabled", "ExpirationModel", "KeyState", "ValidTo")
 
 
@@ -41,13 +50,17 @@ def materials(kms: Any, key: dict[str, Any]) -> list[dict[str, Any]]:
     ],
 )
 def test_a_key_is_usable_once_its_material_is_imported(kms: Any, algorithm: str, spec: str) -> None:
-    key = new_key(kms, Origin="EXTERNAL")
+    key = create_key(kms, Origin="EXTERNAL")
     assert description(kms, key) == {"Enabled": False, "KeyState": "PendingImport"}
     pending = ("KMSInvalidStateException", f"{key['Arn']} is pending import.")
     for operation, members in (("Encrypt", {"Plaintext": MESSAGE}), ("EnableKey", {}), ("CreateGrant", GRANT)):
-        assert refusal(kms, operation, KeyId=key["KeyId"], **members) == pending
+        assert expect_error(kms, operation, KeyId=key["KeyId"], **members) == pending
     answer = send(
-        kms, "ImportKeyMaterial", KeyId=key["KeyId"], **wrapped(kms, key, MATERIAL, algorithm, spec), **FOREVER
+        kms,
+        "ImportKeyMaterial",
+        KeyId=key["KeyId"],
+        **make_import_members(kms, key, MATERIAL, algorithm, spec),
+        **NO_EXPIRATION,
     )
     assert answer["KeyId"] == key["Arn"]
     assert description(kms, key) == {
@@ -61,7 +74,7 @@ def test_a_key_is_usable_once_its_material_is_imported(kms: Any, algorithm: str,
 
 
 def test_import_parameters_expire_after_a_day(kms: Any) -> None:
-    key = new_key(kms, Origin="EXTERNAL")
+    key = create_key(kms, Origin="EXTERNAL")
     names = {"WrappingAlgorithm": OAEP_256, "WrappingKeySpec": "RSA_2048"}
     given = send(kms, "GetParametersForImport", KeyId=key["KeyId"], **names)
     assert given["KeyId"] == key["Arn"]
@@ -70,7 +83,7 @@ def test_import_parameters_expire_after_a_day(kms: Any) -> None:
 
 def test_deleted_material_can_only_be_replaced_by_the_same(kms: Any) -> None:
     """Earlier ciphertexts decrypt again, and the material may have an expiry date now."""
-    key = imported_key(kms)
+    key = create_imported_key(kms)
     sealed = send(kms, "Encrypt", KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]
     material = {"KeyMaterialId": key["CurrentKeyMaterialId"]}
     assert send(kms, "DeleteImportedKeyMaterial", KeyId=key["KeyId"], **material) == {"KeyId": key["Arn"], **material}
@@ -81,10 +94,12 @@ def test_deleted_material_can_only_be_replaced_by_the_same(kms: Any) -> None:
     }
     (removed,) = materials(kms, key)
     assert removed == {**material, "KeyMaterialState": "CURRENT", "ImportState": "PENDING_IMPORT"}
-    status = refusal(kms, "GetKeyRotationStatus", KeyId=key["KeyId"])
+    status = expect_error(kms, "GetKeyRotationStatus", KeyId=key["KeyId"])
     words = f"{key['Arn']} origin is EXTERNAL which is not valid for this operation."
     assert status == ("UnsupportedOperationException", words)
-    other = refusal(kms, "ImportKeyMaterial", KeyId=key["KeyId"], **wrapped(kms, key, SECOND), **FOREVER)
+    other = expect_error(
+        kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key, SECOND), **NO_EXPIRATION
+    )
     assert other[0] == "IncorrectKeyMaterialException"
     expires = datetime.now(key["CreationDate"].tzinfo).replace(microsecond=0) + timedelta(days=30)
     again = {
@@ -94,7 +109,7 @@ def test_deleted_material_can_only_be_replaced_by_the_same(kms: Any) -> None:
         "KeyMaterialDescription": "from the safe",
         **material,
     }
-    answer = send(kms, "ImportKeyMaterial", KeyId=key["KeyId"], **wrapped(kms, key), **again)
+    answer = send(kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key), **again)
     assert answer == {"KeyId": key["Arn"], **material}
     assert description(kms, key) == {
         "CurrentKeyMaterialId": key["CurrentKeyMaterialId"],
@@ -117,16 +132,20 @@ def test_deleted_material_can_only_be_replaced_by_the_same(kms: Any) -> None:
 
 def test_new_material_waits_for_a_rotation(kms: Any) -> None:
     """Only one at a time. After the rotation it encrypts, and the previous material still decrypts."""
-    key = imported_key(kms)
+    key = create_imported_key(kms)
     sealed = send(kms, "Encrypt", KeyId=key["KeyId"], Plaintext=MESSAGE)["CiphertextBlob"]
     nothing = ("KMSInvalidStateException", f"No available key material pending rotation for the key: {key['Arn']}.")
-    assert refusal(kms, "RotateKeyOnDemand", KeyId=key["KeyId"]) == nothing
-    second = send(kms, "ImportKeyMaterial", KeyId=key["KeyId"], **wrapped(kms, key, SECOND), **NEW)["KeyMaterialId"]
+    assert expect_error(kms, "RotateKeyOnDemand", KeyId=key["KeyId"]) == nothing
+    second = send(kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key, SECOND), **NEW)[
+        "KeyMaterialId"
+    ]
     assert [(each["KeyMaterialId"], each["KeyMaterialState"]) for each in materials(kms, key)] == [
         (key["CurrentKeyMaterialId"], "CURRENT"),
         (second, "PENDING_ROTATION"),
     ]
-    third = refusal(kms, "ImportKeyMaterial", KeyId=key["KeyId"], **wrapped(kms, key, bytes(32)), **NEW)
+    third = expect_error(
+        kms, "ImportKeyMaterial", KeyId=key["KeyId"], **make_import_members(kms, key, bytes(32)), **NEW
+    )
     assert third[0] == "KMSInvalidStateException"
     assert third[1].startswith("New key material (id: ")
     assert third[1].endswith(
@@ -140,29 +159,29 @@ def test_new_material_waits_for_a_rotation(kms: Any) -> None:
 
 def test_an_invalid_import_is_refused(kms: Any) -> None:
     """Material for another key, altered or in another format. Keys of other origins have other operations."""
-    key, other = new_key(kms, Origin="EXTERNAL"), new_key(kms, Origin="EXTERNAL")
-    right = {"KeyId": key["KeyId"], **wrapped(kms, key), **FOREVER}
+    key, other = create_key(kms, Origin="EXTERNAL"), create_key(kms, Origin="EXTERNAL")
+    right = {"KeyId": key["KeyId"], **make_import_members(kms, key), **NO_EXPIRATION}
     for wrong, code in (
-        ({"ImportToken": wrapped(kms, other)["ImportToken"]}, "InvalidImportTokenException"),
+        ({"ImportToken": make_import_members(kms, other)["ImportToken"]}, "InvalidImportTokenException"),
         ({"EncryptedKeyMaterial": bytes(256)}, "InvalidCiphertextException"),
-        (wrapped(kms, key, MATERIAL[:-1]), "IncorrectKeyMaterialException"),
+        (make_import_members(kms, key, MATERIAL[:-1]), "IncorrectKeyMaterialException"),
     ):
-        assert refusal(kms, "ImportKeyMaterial", **{**right, **wrong})[0] == code
-    no_date = refusal(kms, "ImportKeyMaterial", **{**right, "ExpirationModel": "KEY_MATERIAL_EXPIRES"})
+        assert expect_error(kms, "ImportKeyMaterial", **{**right, **wrong})[0] == code
+    no_date = expect_error(kms, "ImportKeyMaterial", **{**right, "ExpirationModel": "KEY_MATERIAL_EXPIRES"})
     words = "A validTo date must be set if the ExpirationModel is KEY_MATERIAL_EXPIRES"
     assert no_date == ("ValidationException", words)
     former = {"WrappingAlgorithm": "RSAES_PKCS1_V1_5", "WrappingKeySpec": "RSA_2048"}
-    told_so = refusal(kms, "GetParametersForImport", KeyId=key["KeyId"], **former)
+    told_so = expect_error(kms, "GetParametersForImport", KeyId=key["KeyId"], **former)
     assert told_so[0] == "UnsupportedOperationException"
-    own = new_key(kms)
+    own = create_key(kms)
     words = f"{own['Arn']} origin is AWS_KMS which is not valid for this operation."
     for operation, members in (
         ("GetParametersForImport", {**former, "WrappingAlgorithm": OAEP_256}),
         ("ImportKeyMaterial", {name: value for name, value in right.items() if name != "KeyId"}),
         ("DeleteImportedKeyMaterial", {}),
     ):
-        assert refusal(kms, operation, KeyId=own["KeyId"], **members) == ("UnsupportedOperationException", words)
-    missing = refusal(kms, "DeleteImportedKeyMaterial", KeyId=key["KeyId"], KeyMaterialId="0" * 64)
+        assert expect_error(kms, operation, KeyId=own["KeyId"], **members) == ("UnsupportedOperationException", words)
+    missing = expect_error(kms, "DeleteImportedKeyMaterial", KeyId=key["KeyId"], KeyMaterialId="0" * 64)
     assert missing[0] == "NotFoundException"
 
 
@@ -170,7 +189,13 @@ def test_a_private_key_is_imported_as_pkcs_8(kms: Any) -> None:
     """It produces valid signatures, and GetPublicKey returns its public key."""
     brought = rsa.generate_private_key(65537, 2048)
     key = send(kms, "CreateKey", Origin="EXTERNAL", KeySpec="RSA_2048", KeyUsage="SIGN_VERIFY")["KeyMetadata"]
-    send(kms, "ImportKeyMaterial", KeyId=key["KeyId"], **wrapped(kms, key, pkcs8(brought), HYBRID_256), **FOREVER)
+    send(
+        kms,
+        "ImportKeyMaterial",
+        KeyId=key["KeyId"],
+        **make_import_members(kms, key, encode_pkcs8(brought), HYBRID_256),
+        **NO_EXPIRATION,
+    )
     members = {"KeyId": key["KeyId"], "Message": MESSAGE, "SigningAlgorithm": "RSASSA_PKCS1_V1_5_SHA_256"}
     signed = send(kms, "Sign", **members)["Signature"]
     assert signed == brought.sign(MESSAGE, PKCS1v15(), SHA256())

@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.requests import CRYPTOGRAPHIC, prepared, refusal, send
+from tests.conformance.requests import CRYPTOGRAPHIC_OPERATIONS, expect_error, prepare_request, send
 
 pytestmark = pytest.mark.slow
 
-USES = (*CRYPTOGRAPHIC, "CreateGrant", "DisableKeyRotation", "EnableKeyRotation", "RotateKeyOnDemand")
+USES = (*CRYPTOGRAPHIC_OPERATIONS, "CreateGrant", "DisableKeyRotation", "EnableKeyRotation", "RotateKeyOnDemand")
 CHANGES = (
     "CreateAlias",
     "DisableKey",
@@ -58,7 +58,7 @@ REFUSED = {
 @pytest.mark.parametrize("operation", [*USES, *CHANGES, *ALWAYS, "CancelKeyDeletion"])
 def test_the_key_state_decides_which_operations_succeed(kms: Any, operation: str, state: str) -> None:
     """The error begins with the key's ARN, and leaves the state unchanged."""
-    key, members = prepared(kms, operation)
+    key, members = prepare_request(kms, operation)
     for name, more in STATES[state].items():
         send(kms, name, KeyId=key["KeyId"], **more)
     expected = REFUSED.get((operation, state))
@@ -66,6 +66,6 @@ def test_the_key_state_decides_which_operations_succeed(kms: Any, operation: str
         send(kms, operation, **members)
         return
     code, words = expected
-    assert refusal(kms, operation, **members) == (code, f"{key['Arn']} {words}")
+    assert expect_error(kms, operation, **members) == (code, f"{key['Arn']} {words}")
     response = send(kms, "DescribeKey", KeyId=key["KeyId"])["KeyMetadata"]
     assert (response["KeyState"], response["Enabled"]) == (state, state == "Enabled")

@@ -9,7 +9,7 @@ from botocore import xform_name
 from cryptography.hazmat.primitives.asymmetric.mlkem import MLKEM768PublicKey
 from cryptography.hazmat.primitives.serialization import load_der_public_key
 
-from tests.conformance.requests import CRYPTOGRAPHIC, KEM, new_key, prepared, refusal, send
+from tests.conformance.requests import CRYPTOGRAPHIC_OPERATIONS, KEM, create_key, expect_error, prepare_request, send
 
 pytestmark = pytest.mark.slow
 
@@ -19,12 +19,12 @@ LATER_USES = frozenset({"Decapsulate", "Decrypt", "ReEncrypt", "Verify", "Verify
 """Those that need another use before them."""
 
 
-@pytest.mark.parametrize("operation", sorted({*CRYPTOGRAPHIC} - LATER_USES))
+@pytest.mark.parametrize("operation", sorted({*CRYPTOGRAPHIC_OPERATIONS} - LATER_USES))
 def test_only_successful_uses_are_reported(kms: Any, operation: str) -> None:
     """By key id or ARN. Descriptions and refused requests do not count."""
-    key, members = prepared(kms, operation)
+    key, members = prepare_request(kms, operation)
     send(kms, "DescribeKey", KeyId=key["KeyId"])
-    assert refusal(kms, operation, DryRun=True, **members)[0] == "DryRunOperationException"
+    assert expect_error(kms, operation, DryRun=True, **members)[0] == "DryRunOperationException"
     created = key["CreationDate"]
     unused = {"KeyId": key["KeyId"], "KeyLastUsage": {}, "KeyCreationDate": created, "TrackingStartDate": created}
     assert send(kms, "GetKeyLastUsage", KeyId=key["KeyId"]) == unused
@@ -37,15 +37,15 @@ def test_only_successful_uses_are_reported(kms: Any, operation: str) -> None:
 
 def test_reencrypt_counts_as_a_use_of_the_destination_key(kms: Any) -> None:
     """The source key was already used within the hour."""
-    _, members = prepared(kms, "ReEncrypt")
-    other = new_key(kms)["KeyId"]
+    _, members = prepare_request(kms, "ReEncrypt")
+    other = create_key(kms)["KeyId"]
     send(kms, "ReEncrypt", **{**members, "DestinationKeyId": other})
     assert send(kms, "GetKeyLastUsage", KeyId=other)["KeyLastUsage"]["Operation"] == "ReEncrypt"
 
 
 def test_decapsulation_counts_as_a_use(kms: Any) -> None:
     """GetPublicKey does not."""
-    key = new_key(kms, "encapsulation")["KeyId"]
+    key = create_key(kms, "encapsulation")["KeyId"]
     public = load_der_public_key(send(kms, "GetPublicKey", KeyId=key)["PublicKey"])
     assert isinstance(public, MLKEM768PublicKey)
     shared, encapsulated = public.encapsulate()

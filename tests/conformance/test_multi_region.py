@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 
 from tests.conformance.requests import (
-    FOREVER,
-    KINDS,
+    KEY_KINDS,
     MAC,
     MATERIAL,
     MESSAGE,
+    NO_EXPIRATION,
     SIGNING,
-    new_key,
-    policy,
-    refusal,
+    create_key,
+    expect_error,
+    make_import_members,
+    make_key_policy,
     send,
-    wrapped,
 )
 
 pytestmark = pytest.mark.slow
@@ -48,44 +48,44 @@ def wait_until(holds: Callable[[], bool]) -> None:
 
 def replicated(kms: Any, elsewhere: Any, kind: str = "symmetric") -> str:
     """Return the id of a new key with a usable replica."""
-    key = new_key(kms, kind, MultiRegion=True)["KeyId"]
+    key = create_key(kms, kind, MultiRegion=True)["KeyId"]
     send(kms, "ReplicateKey", KeyId=key, ReplicaRegion=region(elsewhere))
     wait_until(lambda: description(elsewhere, key)["KeyState"] == "Enabled")
     return str(key)
 
 
-@pytest.mark.parametrize("kind", KINDS)
-def test_a_new_replica_has_the_metadata_of_its_primary(kms: Any, elsewhere: Any, kind: str) -> None:
+@pytest.mark.parametrize("kind", KEY_KINDS)
+def test_a_new_replica_has_the_metadata_of_its_primary(kms: Any, replica_kms: Any, kind: str) -> None:
     """Except for the region, and what the request sets for the replica."""
-    primary = new_key(kms, kind, MultiRegion=True, Description="a primary key")
+    primary = create_key(kms, kind, MultiRegion=True, Description="a primary key")
     own: dict[str, Any] = {
         "Description": "a replica",
-        "Policy": policy(primary["AWSAccountId"], {"Effect": "Deny", "Action": "kms:PutKeyPolicy"}),
+        "Policy": make_key_policy(primary["AWSAccountId"], {"Effect": "Deny", "Action": "kms:PutKeyPolicy"}),
         "BypassPolicyLockoutSafetyCheck": True,
         "Tags": [{"TagKey": "of", "TagValue": kind}],
     }
-    answer = send(kms, "ReplicateKey", KeyId=primary["Arn"], ReplicaRegion=region(elsewhere), **own)
+    answer = send(kms, "ReplicateKey", KeyId=primary["Arn"], ReplicaRegion=region(replica_kms), **own)
     replica = answer["ReplicaKeyMetadata"]
     assert (replica["KeyState"], replica["Enabled"]) == ("Creating", False)
     assert (answer["ReplicaPolicy"], answer["ReplicaTags"]) == (own["Policy"], own["Tags"])
     where = {
         "PrimaryKey": {"Arn": primary["Arn"], "Region": region(kms)},
-        "ReplicaKeys": [{"Arn": replica["Arn"], "Region": region(elsewhere)}],
+        "ReplicaKeys": [{"Arn": replica["Arn"], "Region": region(replica_kms)}],
     }
     assert replica["MultiRegionConfiguration"] == {"MultiRegionKeyType": "REPLICA", **where}
     changed = {name for name, value in replica.items() if primary.get(name) != value}
     assert changed == {"Arn", "CreationDate", "Description", "Enabled", "KeyState", "MultiRegionConfiguration"}
-    wait_until(lambda: description(elsewhere, primary["KeyId"])["Enabled"])
+    wait_until(lambda: description(replica_kms, primary["KeyId"])["Enabled"])
     assert description(kms, primary["KeyId"])["MultiRegionConfiguration"] == {"MultiRegionKeyType": "PRIMARY", **where}
 
 
-def test_ciphertexts_decrypt_in_the_other_region(kms: Any, elsewhere: Any) -> None:
+def test_ciphertexts_decrypt_in_the_other_region(kms: Any, replica_kms: Any) -> None:
     """Before and after a rotation, in both directions."""
-    key = replicated(kms, elsewhere)
-    clients = (kms, elsewhere)
+    key = replicated(kms, replica_kms)
+    clients = (kms, replica_kms)
     blobs = [send(one, "Encrypt", KeyId=key, Plaintext=MESSAGE)["CiphertextBlob"] for one in clients]
     send(kms, "RotateKeyOnDemand", KeyId=key)
-    wait_until(lambda: len(send(elsewhere, "ListKeyRotations", KeyId=key)["Rotations"]) == 1)
+    wait_until(lambda: len(send(replica_kms, "ListKeyRotations", KeyId=key)["Rotations"]) == 1)
     blobs += [send(one, "Encrypt", KeyId=key, Plaintext=MESSAGE)["CiphertextBlob"] for one in clients]
     for blob in blobs:
         opened = [send(one, "Decrypt", CiphertextBlob=blob) for one in clients]
@@ -93,9 +93,9 @@ def test_ciphertexts_decrypt_in_the_other_region(kms: Any, elsewhere: Any) -> No
         assert len({one["KeyMaterialId"] for one in opened}) == 1
 
 
-def test_each_region_reports_its_own_last_use(kms: Any, elsewhere: Any) -> None:
+def test_each_region_reports_its_own_last_use(kms: Any, replica_kms: Any) -> None:
     """Decrypting or verifying in the other region is that region's first use."""
-    key, pair, mac = (replicated(kms, elsewhere, kind) for kind in ("symmetric", "signing", "mac"))
+    key, pair, mac = (replicated(kms, replica_kms, kind) for kind in ("symmetric", "signing", "mac"))
     uses: dict[str, dict[str, Any]] = {
         "Decrypt": {
             "KeyId": key,
@@ -105,43 +105,43 @@ def test_each_region_reports_its_own_last_use(kms: Any, elsewhere: Any) -> None:
         "VerifyMac": {"KeyId": mac, "Mac": send(kms, "GenerateMac", KeyId=mac, **MAC)["Mac"], **MAC},
     }
     for operation, members in uses.items():
-        assert send(elsewhere, "GetKeyLastUsage", KeyId=members["KeyId"])["KeyLastUsage"] == {}
-        send(elsewhere, operation, **members)
-        assert send(elsewhere, "GetKeyLastUsage", KeyId=members["KeyId"])["KeyLastUsage"]["Operation"] == operation
+        assert send(replica_kms, "GetKeyLastUsage", KeyId=members["KeyId"])["KeyLastUsage"] == {}
+        send(replica_kms, operation, **members)
+        assert send(replica_kms, "GetKeyLastUsage", KeyId=members["KeyId"])["KeyLastUsage"]["Operation"] == operation
 
 
-def test_material_is_imported_into_each_region(kms: Any, elsewhere: Any) -> None:
+def test_material_is_imported_into_each_region(kms: Any, replica_kms: Any) -> None:
     """A new replica has none, and the key does not rotate to material that one region lacks."""
-    key = new_key(kms, Origin="EXTERNAL", MultiRegion=True)
+    key = create_key(kms, Origin="EXTERNAL", MultiRegion=True)
     name = {"KeyId": key["KeyId"]}
 
     def bring(client: Any, material: bytes, **more: str) -> None:
-        send(client, "ImportKeyMaterial", **name, **wrapped(client, key, material), **FOREVER, **more)
+        send(client, "ImportKeyMaterial", **name, **make_import_members(client, key, material), **NO_EXPIRATION, **more)
 
     def states(client: Any) -> list[str]:
         listed = send(client, "ListKeyRotations", **name, IncludeKeyMaterial="ALL_KEY_MATERIAL")["Rotations"]
         return [each["KeyMaterialState"] for each in listed]
 
     bring(kms, MATERIAL)
-    send(kms, "ReplicateKey", **name, ReplicaRegion=region(elsewhere))
-    wait_until(lambda: description(elsewhere, key["KeyId"])["KeyState"] == "PendingImport")
-    bring(elsewhere, MATERIAL)
+    send(kms, "ReplicateKey", **name, ReplicaRegion=region(replica_kms))
+    wait_until(lambda: description(replica_kms, key["KeyId"])["KeyState"] == "PendingImport")
+    bring(replica_kms, MATERIAL)
     sealed = send(kms, "Encrypt", **name, Plaintext=MESSAGE)["CiphertextBlob"]
-    assert send(elsewhere, "Decrypt", CiphertextBlob=sealed)["Plaintext"] == MESSAGE
+    assert send(replica_kms, "Decrypt", CiphertextBlob=sealed)["Plaintext"] == MESSAGE
     bring(kms, bytes(32), ImportType="NEW_KEY_MATERIAL")
     waiting = ["CURRENT", "PENDING_MULTI_REGION_IMPORT_AND_ROTATION"]
-    wait_until(lambda: states(kms) == states(elsewhere) == waiting)
-    assert refusal(kms, "RotateKeyOnDemand", **name)[0] == "KMSInvalidStateException"
-    bring(elsewhere, bytes(32), ImportType="EXISTING_KEY_MATERIAL")
+    wait_until(lambda: states(kms) == states(replica_kms) == waiting)
+    assert expect_error(kms, "RotateKeyOnDemand", **name)[0] == "KMSInvalidStateException"
+    bring(replica_kms, bytes(32), ImportType="EXISTING_KEY_MATERIAL")
     wait_until(lambda: states(kms) == ["CURRENT", "PENDING_ROTATION"])
 
 
-def test_the_primary_region_can_change(kms: Any, elsewhere: Any) -> None:
+def test_the_primary_region_can_change(kms: Any, replica_kms: Any) -> None:
     """Only a primary key can be replicated, rotated or replaced as primary."""
-    key = replicated(kms, elsewhere)
+    key = replicated(kms, replica_kms)
     not_primary = (
         "UnsupportedOperationException",
-        f"{description(elsewhere, key)['Arn']} is not a multi-region primary key.",
+        f"{description(replica_kms, key)['Arn']} is not a multi-region primary key.",
     )
     deciding: dict[str, dict[str, str]] = {
         "ReplicateKey": {"ReplicaRegion": region(kms)},
@@ -151,18 +151,18 @@ def test_the_primary_region_can_change(kms: Any, elsewhere: Any) -> None:
         "DisableKeyRotation": {},
     }
     for operation, members in deciding.items():
-        assert refusal(elsewhere, operation, KeyId=key, **members) == not_primary
-    send(kms, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=region(elsewhere))
-    wait_until(lambda: description(elsewhere, key)["MultiRegionConfiguration"]["MultiRegionKeyType"] == "PRIMARY")
+        assert expect_error(replica_kms, operation, KeyId=key, **members) == not_primary
+    send(kms, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=region(replica_kms))
+    wait_until(lambda: description(replica_kms, key)["MultiRegionConfiguration"]["MultiRegionKeyType"] == "PRIMARY")
     wait_until(lambda: description(kms, key)["KeyState"] == "Enabled")
     configuration = description(kms, key)["MultiRegionConfiguration"]
     assert configuration["MultiRegionKeyType"] == "REPLICA"
-    assert configuration["PrimaryKey"]["Region"] == region(elsewhere)
+    assert configuration["PrimaryKey"]["Region"] == region(replica_kms)
 
 
-def test_a_primary_key_is_not_deleted_before_its_replicas(kms: Any, elsewhere: Any) -> None:
+def test_a_primary_key_is_not_deleted_before_its_replicas(kms: Any, replica_kms: Any) -> None:
     """It waits without a date. After a cancellation it is disabled like any other key."""
-    key = replicated(kms, elsewhere)
+    key = replicated(kms, replica_kms)
     scheduled = send(kms, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
     assert scheduled == {
         "KeyId": description(kms, key)["Arn"],
@@ -174,43 +174,51 @@ def test_a_primary_key_is_not_deleted_before_its_replicas(kms: Any, elsewhere: A
     words = f"{waiting['Arn']} is pending replica deletion."
     using: dict[str, dict[str, Any]] = {
         "Encrypt": {"Plaintext": MESSAGE},
-        "ReplicateKey": {"ReplicaRegion": region(elsewhere)},
-        "UpdatePrimaryRegion": {"PrimaryRegion": region(elsewhere)},
+        "ReplicateKey": {"ReplicaRegion": region(replica_kms)},
+        "UpdatePrimaryRegion": {"PrimaryRegion": region(replica_kms)},
     }
     for operation, members in using.items():
-        assert refusal(kms, operation, KeyId=key, **members) == ("KMSInvalidStateException", words)
-    again = refusal(kms, "ScheduleKeyDeletion", KeyId=key)
+        assert expect_error(kms, operation, KeyId=key, **members) == ("KMSInvalidStateException", words)
+    again = expect_error(kms, "ScheduleKeyDeletion", KeyId=key)
     assert again == ("KMSInvalidStateException", f"{waiting['Arn']} is pending deletion.")  # as Terraform knows it
-    assert send(elsewhere, "ScheduleKeyDeletion", KeyId=key)["KeyState"] == "PendingDeletion"
+    assert send(replica_kms, "ScheduleKeyDeletion", KeyId=key)["KeyState"] == "PendingDeletion"
     send(kms, "CancelKeyDeletion", KeyId=key)
     assert description(kms, key)["KeyState"] == "Disabled"
 
 
 @pytest.mark.parametrize("operation", ["ReplicateKey", "UpdatePrimaryRegion"])
-def test_a_key_that_cannot_be_replicated_is_refused(kms: Any, elsewhere: Any, operation: str) -> None:
+def test_a_key_that_cannot_be_replicated_is_refused(kms: Any, replica_kms: Any, operation: str) -> None:
     """Single-Region, disabled and missing keys."""
     member = {"ReplicateKey": "ReplicaRegion", "UpdatePrimaryRegion": "PrimaryRegion"}[operation]
-    where = {member: region(elsewhere)}
-    single = new_key(kms)
-    told_so = refusal(kms, operation, KeyId=single["KeyId"], **where)
+    where = {member: region(replica_kms)}
+    single = create_key(kms)
+    told_so = expect_error(kms, operation, KeyId=single["KeyId"], **where)
     assert told_so == ("UnsupportedOperationException", f"{single['Arn']} is not a multi-region primary key.")
-    key = new_key(kms, MultiRegion=True)
+    key = create_key(kms, MultiRegion=True)
     send(kms, "DisableKey", KeyId=key["KeyId"])
-    assert refusal(kms, operation, KeyId=key["KeyId"], **where) == ("DisabledException", f"{key['Arn']} is disabled.")
-    assert refusal(kms, operation, KeyId=NONE, **where)[0] == "NotFoundException"
+    assert expect_error(kms, operation, KeyId=key["KeyId"], **where) == (
+        "DisabledException",
+        f"{key['Arn']} is disabled.",
+    )
+    assert expect_error(kms, operation, KeyId=NONE, **where)[0] == "NotFoundException"
 
 
-def test_an_invalid_replica_is_refused(kms: Any, once: Any, elsewhere: Any) -> None:
+def test_an_invalid_replica_is_refused(kms: Any, kms_without_retries: Any, replica_kms: Any) -> None:
     """There is one per region, and its policy and tags must be valid for a new key."""
-    key = new_key(kms, MultiRegion=True)["KeyId"]
-    there = {"KeyId": key, "ReplicaRegion": region(elsewhere)}
-    assert refusal(kms, "ReplicateKey", **there, Policy="{}")[0] == "MalformedPolicyDocumentException"
+    key = create_key(kms, MultiRegion=True)["KeyId"]
+    there = {"KeyId": key, "ReplicaRegion": region(replica_kms)}
+    assert expect_error(kms, "ReplicateKey", **there, Policy="{}")[0] == "MalformedPolicyDocumentException"
     twice = [{"TagKey": "a", "TagValue": "1"}, {"TagKey": "a", "TagValue": "2"}]
-    assert refusal(kms, "ReplicateKey", **there, Tags=twice) == ("TagException", "Duplicate tag keys")
-    assert refusal(once, "ReplicateKey", **there, Policy=f"{{{' ' * 32768}}}")[0] == "LimitExceededException"
-    assert refusal(kms, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=region(elsewhere))[0] == "NotFoundException"
-    assert refusal(elsewhere, "DescribeKey", KeyId=key)[0] == "NotFoundException"
+    assert expect_error(kms, "ReplicateKey", **there, Tags=twice) == ("TagException", "Duplicate tag keys")
+    assert (
+        expect_error(kms_without_retries, "ReplicateKey", **there, Policy=f"{{{' ' * 32768}}}")[0]
+        == "LimitExceededException"
+    )
+    assert (
+        expect_error(kms, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=region(replica_kms))[0] == "NotFoundException"
+    )
+    assert expect_error(replica_kms, "DescribeKey", KeyId=key)[0] == "NotFoundException"
     send(kms, "ReplicateKey", **there)
     words = "You can create only one replica of each primary key in each AWS Region."
-    assert refusal(kms, "ReplicateKey", **there) == ("AlreadyExistsException", words)
-    assert refusal(kms, "ReplicateKey", KeyId=key, ReplicaRegion=region(kms))[0] == "AlreadyExistsException"
+    assert expect_error(kms, "ReplicateKey", **there) == ("AlreadyExistsException", words)
+    assert expect_error(kms, "ReplicateKey", KeyId=key, ReplicaRegion=region(kms))[0] == "AlreadyExistsException"

@@ -6,7 +6,15 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.requests import CONTEXT, new_alias, new_grant, new_key, principal_of, refusal, send
+from tests.conformance.requests import (
+    CONTEXT,
+    create_alias,
+    create_grant,
+    create_key,
+    expect_error,
+    make_principal_arn,
+    send,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -18,7 +26,7 @@ def _of_key(fill: Callable[[Any, dict[str, Any], int], Any]) -> Callable[[Any], 
     """Return a function that creates a key with entries, and returns the members of the list request."""
 
     def made(client: Any) -> dict[str, Any]:
-        key = new_key(client)
+        key = create_key(client)
         for number in range(ENTRIES):
             fill(client, key, number)
         return {"KeyId": key["KeyId"]}
@@ -28,28 +36,28 @@ def _of_key(fill: Callable[[Any, dict[str, Any], int], Any]) -> Callable[[Any], 
 
 def _keys(client: Any) -> dict[str, Any]:
     for _ in range(ENTRIES):
-        new_key(client)
+        create_key(client)
     return {}
 
 
 def _aliases(client: Any) -> dict[str, Any]:
     for _ in range(ENTRIES):
-        new_alias(client, new_key(client))
+        create_alias(client, create_key(client))
     return {}
 
 
 def _retirable(client: Any) -> dict[str, Any]:
     """Return a principal with grants on several keys."""
-    keys = [new_key(client) for _ in range(2)]
-    principal = principal_of(keys[0], keys[0]["KeyId"])
+    keys = [create_key(client) for _ in range(2)]
+    principal = make_principal_arn(keys[0], keys[0]["KeyId"])
     for number in range(ENTRIES):
-        new_grant(client, keys[number % 2], RetiringPrincipal=principal)
+        create_grant(client, keys[number % 2], RetiringPrincipal=principal)
     return {"RetiringPrincipal": principal}
 
 
 LISTS: dict[str, tuple[str, Callable[[Any], dict[str, Any]]]] = {
     "ListAliases": ("Aliases", _aliases),
-    "ListGrants": ("Grants", _of_key(lambda client, key, _: new_grant(client, key))),
+    "ListGrants": ("Grants", _of_key(lambda client, key, _: create_grant(client, key))),
     "ListKeyRotations": (
         "Rotations",
         _of_key(lambda client, key, _: send(client, "RotateKeyOnDemand", KeyId=key["KeyId"])),
@@ -100,21 +108,21 @@ def test_an_invalid_marker_is_refused(kms: Any, operation: str) -> None:
     LISTS[other][1](kms)
     own = send(kms, operation, Limit=1, **members)["NextMarker"]
     for marker in ("x", own[1:], f"{own}AAAA", send(kms, other, Limit=1)["NextMarker"]):
-        assert refusal(kms, operation, Marker=marker, **members)[0] == "InvalidMarkerException"
+        assert expect_error(kms, operation, Marker=marker, **members)[0] == "InvalidMarkerException"
 
 
 def test_the_list_of_key_policies_has_one_page(kms: Any) -> None:
     """Every key has one policy."""
-    listed = send(kms, "ListKeyPolicies", KeyId=new_key(kms)["KeyId"], Limit=1)
+    listed = send(kms, "ListKeyPolicies", KeyId=create_key(kms)["KeyId"], Limit=1)
     assert listed == {"PolicyNames": ["default"], "Truncated": False}
 
 
 def test_the_aliases_of_one_key_are_paginated(kms: Any) -> None:
-    key, other = new_key(kms), new_key(kms)
-    names = [new_alias(kms, key), f"alias/conformance/a/{key['KeyId']}", f"alias/conformance/z/{key['KeyId']}"]
+    key, other = create_key(kms), create_key(kms)
+    names = [create_alias(kms, key), f"alias/conformance/a/{key['KeyId']}", f"alias/conformance/z/{key['KeyId']}"]
     for name in names[1:]:
         send(kms, "CreateAlias", AliasName=name, TargetKeyId=key["KeyId"])
-    new_alias(kms, other)
+    create_alias(kms, other)
     found = pages(kms, "ListAliases", 1, {"KeyId": key["Arn"]})
     assert sorted(entry["AliasName"] for page in found for entry in page["Aliases"]) == sorted(names)
     assert {entry["TargetKeyId"] for page in found for entry in page["Aliases"]} == {key["KeyId"]}
@@ -122,20 +130,20 @@ def test_the_aliases_of_one_key_are_paginated(kms: Any) -> None:
 
 def test_grants_can_be_listed_by_id_and_by_grantee(kms: Any) -> None:
     """With all members of their requests."""
-    key = new_key(kms)
+    key = create_key(kms)
     account = key["AWSAccountId"]
     named = {
-        "GranteePrincipal": principal_of(key, "bob"),
+        "GranteePrincipal": make_principal_arn(key, "bob"),
         "RetiringPrincipal": f"arn:aws:iam::{account}:root",
     }
     constraints = {"EncryptionContextSubset": CONTEXT}
     asked = {**named, "Name": "backup", "Operations": ["Decrypt", "Encrypt"], "Constraints": constraints}
-    made, other = new_grant(kms, key, **asked)["GrantId"], new_grant(kms, key)["GrantId"]
+    made, other = create_grant(kms, key, **asked)["GrantId"], create_grant(kms, key)["GrantId"]
     (listed,) = send(kms, "ListGrants", KeyId=key["KeyId"], GrantId=made)["Grants"]
     assert abs((listed.pop("CreationDate") - key["CreationDate"]).total_seconds()) < 300
     issuer = {"IssuingAccount": f"arn:aws:iam::{account}:root"}
     assert listed == {**asked, **issuer, "KeyId": key["Arn"], "GrantId": made}
-    found = send(kms, "ListGrants", KeyId=key["Arn"], GranteePrincipal=principal_of(key))["Grants"]
+    found = send(kms, "ListGrants", KeyId=key["Arn"], GranteePrincipal=make_principal_arn(key))["Grants"]
     assert [(grant["GrantId"], grant["Name"], "Constraints" in grant) for grant in found] == [(other, "", False)]
     assert send(kms, "ListGrants", KeyId=key["KeyId"], GranteeServicePrincipal="s3.amazonaws.com")["Grants"] == []
-    assert refusal(kms, "ListGrants", KeyId=key["KeyId"], GrantId="none")[0] == "InvalidGrantIdException"
+    assert expect_error(kms, "ListGrants", KeyId=key["KeyId"], GrantId="none")[0] == "InvalidGrantIdException"

@@ -4,11 +4,18 @@ from typing import Any
 
 import pytest
 
-from tests.conformance.requests import CRYPTOGRAPHIC, new_alias, new_key, prepared, refusal, send
+from tests.conformance.requests import (
+    CRYPTOGRAPHIC_OPERATIONS,
+    create_alias,
+    create_key,
+    expect_error,
+    prepare_request,
+    send,
+)
 
 pytestmark = pytest.mark.slow
 
-BY_ANY_NAME = (*(name for name in CRYPTOGRAPHIC if name != "ReEncrypt"), "DescribeKey", "GetPublicKey")
+BY_ANY_NAME = (*(name for name in CRYPTOGRAPHIC_OPERATIONS if name != "ReEncrypt"), "DescribeKey", "GetPublicKey")
 BY_KEY = (
     "CreateGrant",
     "DeleteImportedKeyMaterial",
@@ -46,8 +53,8 @@ def alias_arn(key: dict[str, Any], alias: str) -> str:
 @pytest.mark.parametrize("operation", BY_ANY_NAME)
 def test_cryptographic_operations_accept_any_identifier(kms: Any, operation: str) -> None:
     """The answer contains the key's ARN."""
-    key, members = prepared(kms, operation)
-    alias = new_alias(kms, key)
+    key, members = prepare_request(kms, operation)
+    alias = create_alias(kms, key)
     for name in (key["KeyId"], key["Arn"], alias, alias_arn(key, alias)):
         answer = send(kms, operation, **{**members, "KeyId": name})
         assert answer.get("KeyId", key["Arn"]) == key["Arn"]
@@ -57,10 +64,10 @@ def test_cryptographic_operations_accept_any_identifier(kms: Any, operation: str
 def test_management_operations_accept_only_id_and_arn(kms: Any, operation: str) -> None:
     """Aliases are refused, as users of boto report for grants, policies and rotation."""
     for form in ("KeyId", "Arn"):
-        key, members = prepared(kms, operation)
-        alias = new_alias(kms, key)
+        key, members = prepare_request(kms, operation)
+        alias = create_alias(kms, key)
         for name in (alias, alias_arn(key, alias)):
-            assert refusal(kms, operation, **{**members, "KeyId": name}) == NO_ALIAS
+            assert expect_error(kms, operation, **{**members, "KeyId": name}) == NO_ALIAS
         answer = send(kms, operation, **{**members, "KeyId": key[form]})
         if "KeyId" in answer:
             assert answer["KeyId"] in {key["Arn"], key["KeyId"]}
@@ -77,13 +84,13 @@ def test_management_operations_accept_only_id_and_arn(kms: Any, operation: str) 
 )
 def test_an_unsupported_alias_is_refused_before_other_errors(kms: Any, operation: str, members: dict[str, str]) -> None:
     """Although the key is not pending deletion, not multi-Region or has no such grant."""
-    assert refusal(kms, operation, KeyId=new_alias(kms, new_key(kms)), **members) == NO_ALIAS
+    assert expect_error(kms, operation, KeyId=create_alias(kms, create_key(kms)), **members) == NO_ALIAS
 
 
 @pytest.mark.parametrize("operation", [*BY_ANY_NAME, *BY_KEY, "CancelKeyDeletion"])
 def test_a_missing_key_is_not_found(kms: Any, operation: str) -> None:
     """In this region or another, or with an impossible id."""
-    key, members = prepared(kms, operation)
+    key, members = prepare_request(kms, operation)
     missing = key["Arn"].replace(key["KeyId"], NOBODY)
     elsewhere = key["Arn"].replace(key["Arn"].split(":")[3], "mars-north-1")
     for name, message in (
@@ -94,43 +101,43 @@ def test_a_missing_key_is_not_found(kms: Any, operation: str) -> None:
         (NOBODY.replace("-", ""), f"Invalid keyId '{NOBODY.replace('-', '')}'"),
         (NOBODY.upper(), f"Invalid keyId '{NOBODY.upper()}'"),
     ):
-        assert refusal(kms, operation, **{**members, "KeyId": name}) == ("NotFoundException", message)
+        assert expect_error(kms, operation, **{**members, "KeyId": name}) == ("NotFoundException", message)
 
 
 @pytest.mark.parametrize("operation", ["Encrypt", "DescribeKey", "GenerateMac", "ListGrants", "GetKeyPolicy"])
 def test_a_missing_key_of_another_account_is_reported_as_access_denied(kms: Any, operation: str) -> None:
     """As kubernetes-sigs/aws-encryption-provider records it for EKS with keys of another account."""
-    key, members = prepared(kms, operation)
+    key, members = prepare_request(kms, operation)
     missing = key["Arn"].replace(key["KeyId"], NOBODY).replace(key["AWSAccountId"], "111122223333")
     words = (
         f"User: arn:aws:iam::{key['AWSAccountId']}:root is not authorized to perform: kms:{operation} on this resource "
         "because the resource does not exist in this Region, no resource-based policies allow access, "
         "or a resource-based policy explicitly denies access"
     )
-    assert refusal(kms, operation, **{**members, "KeyId": missing}) == ("AccessDeniedException", words)
+    assert expect_error(kms, operation, **{**members, "KeyId": missing}) == ("AccessDeniedException", words)
 
 
 def test_reencrypt_accepts_any_identifier_for_both_keys(kms: Any) -> None:
     """The answer contains both ARNs."""
-    key, members = prepared(kms, "ReEncrypt")
-    other = new_key(kms)
-    alias, others = new_alias(kms, key), new_alias(kms, other)
+    key, members = prepare_request(kms, "ReEncrypt")
+    other = create_key(kms)
+    alias, others = create_alias(kms, key), create_alias(kms, other)
     for source, destination in ((key["Arn"], others), (alias, alias_arn(other, others))):
         names = {"SourceKeyId": source, "DestinationKeyId": destination}
         answer = send(kms, "ReEncrypt", **{**members, **names})
         assert (answer["SourceKeyId"], answer["KeyId"]) == (key["Arn"], other["Arn"])
     missing = key["Arn"].replace(key["KeyId"], NOBODY)
     for member in ("SourceKeyId", "DestinationKeyId"):
-        response = refusal(kms, "ReEncrypt", **{**members, member: NOBODY})
+        response = expect_error(kms, "ReEncrypt", **{**members, member: NOBODY})
         assert response == ("NotFoundException", f"Key '{missing}' does not exist")
 
 
 def test_a_missing_alias_is_not_found(kms: Any) -> None:
     """The error contains its ARN."""
-    key = new_key(kms)
+    key = create_key(kms)
     arn = alias_arn(key, "alias/nobody")
     for name in ("alias/nobody", arn):
-        assert refusal(kms, "DescribeKey", KeyId=name) == ("NotFoundException", f"Alias {arn} is not found.")
+        assert expect_error(kms, "DescribeKey", KeyId=name) == ("NotFoundException", f"Alias {arn} is not found.")
     for operation, members in (("DeleteAlias", {}), ("UpdateAlias", {"TargetKeyId": key["KeyId"]})):
-        response = refusal(kms, operation, AliasName="alias/nobody", **members)
+        response = expect_error(kms, operation, AliasName="alias/nobody", **members)
         assert response == ("NotFoundException", f"Alias {arn} is not found.")

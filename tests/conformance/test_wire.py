@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.conformance.requests import new_key, send
+from tests.conformance.requests import create_key, send
 
 pytestmark = pytest.mark.slow
 
@@ -56,7 +56,7 @@ def test_an_answer_is_json_with_numeric_timestamps(kms: Any, post: Callable[...,
 
     Header names have the capitals of AWS, because some clients, such as MongoDB's, compare them exactly.
     """
-    key = new_key(kms)["KeyId"]
+    key = create_key(kms)["KeyId"]
     answer = post("TrentService.DescribeKey", json.dumps({"KeyId": key}))
     assert answer.status == 200
     assert answer.headers["Content-Type"] == JSON
@@ -70,7 +70,7 @@ def test_an_answer_is_json_with_numeric_timestamps(kms: Any, post: Callable[...,
 @pytest.mark.parametrize("operation", ["EnableKey", "DisableKey", "TagResource"])
 def test_an_operation_without_output_has_an_empty_body(kms: Any, post: Callable[..., Answer], operation: str) -> None:
     """Not an empty object."""
-    body = {"KeyId": new_key(kms)["KeyId"], "Tags": [{"TagKey": "a", "TagValue": ""}]}
+    body = {"KeyId": create_key(kms)["KeyId"], "Tags": [{"TagKey": "a", "TagValue": ""}]}
     answer = post(f"TrentService.{operation}", json.dumps(body))
     assert (answer.status, answer.body, answer.headers["Content-Length"]) == (200, "", "0")
 
@@ -148,7 +148,7 @@ def test_cross_origin_requests_are_allowed(kms: Any, post: Callable[..., Answer]
 
 
 def test_null_and_unknown_members_are_ignored(kms: Any, post: Callable[..., Answer]) -> None:
-    key = new_key(kms)["KeyId"]
+    key = create_key(kms)["KeyId"]
     body = {"KeyId": key, "GrantTokens": None, "Unknown": {"a": [None, 1.5]}, "keyid": 7}
     assert post("TrentService.DescribeKey", json.dumps(body)).status == 200
     wrong = post("TrentService.DescribeKey", json.dumps({"KeyId": None}))

@@ -11,16 +11,16 @@ from pathlib import Path
 import psutil
 
 from tests.acceptance.probes import wait_until
-from tests.cluster.control_plane import program, server
+from tests.cluster.control_plane import find_program, run_background_process
 
-_TRUSTED = "/etc/ssl/certs/ca-certificates.crt"
-_DEBIAN = (
+_CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
+_BUILD_DEBIAN_IMAGE = (
     "mmdebstrap --quiet --variant=apt --include=postgresql"
-    f" --customize-hook='upload {_TRUSTED} /etc/trusted.pem' bookworm -"
+    f" --customize-hook='upload {_CA_BUNDLE} /etc/trusted.pem' bookworm -"
     " | docker import --change 'ENV PIP_CERT=/etc/trusted.pem' - debian:bookworm-slim"
 )
 """The image's pip trusts the same certificate authorities as this machine."""
-_POSTGRESQL = f"docker build --tag postgres:17 {Path(__file__).with_name('postgres')}"
+_BUILD_POSTGRESQL_IMAGE = f"docker build --tag postgres:17 {Path(__file__).with_name('postgres')}"
 _CONTROL_GROUP = "keystead-test-containers"
 
 
@@ -31,7 +31,7 @@ class Engine:
         self._folder = folder
         plugins = folder / "home" / ".docker" / "cli-plugins"
         plugins.mkdir(parents=True)
-        (plugins / "docker-compose").symlink_to(program("docker-compose"))
+        (plugins / "docker-compose").symlink_to(find_program("docker-compose"))
         self._environment = {
             "PATH": f"/usr/sbin:/usr/bin:{Path(sys.executable).parent}",
             "HOME": str(folder / "home"),
@@ -48,7 +48,7 @@ class Engine:
         engine = shlex.join(("dockerd", *places, f"--cgroup-parent={_CONTROL_GROUP}", *options))
         apart = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
         script = f"mount -t tmpfs run /run && mount -t tmpfs none /etc/docker && mount --make-rshared / && {engine}"
-        with server(self._folder / "log", *apart, "sh", "-c", script):
+        with run_background_process(self._folder / "log", *apart, "sh", "-c", script):
             try:
                 wait_until(lambda: self.attempt("docker info").returncode == 0)
                 yield
@@ -59,7 +59,7 @@ class Engine:
 
     def make_base_images(self) -> None:
         """Build substitutes for the Debian and PostgreSQL images; this needs Debian's packages."""
-        self.type(_DEBIAN, _POSTGRESQL)
+        self.type(_BUILD_DEBIAN_IMAGE, _BUILD_POSTGRESQL_IMAGE)
 
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
         """Run commands in one shell until one fails."""

@@ -31,12 +31,12 @@ def engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]:
     if not can_lock_memory():
         compose = folder / "checkout" / "deploy" / "container" / "compose.yaml"
         _, allowed = resource.getrlimit(resource.RLIMIT_MEMLOCK)
-        compose.write_text(pages.filled(compose.read_text(), {"memlock: -1": f"memlock: {allowed}"}))
+        compose.write_text(pages.substitute(compose.read_text(), {"memlock: -1": f"memlock: {allowed}"}))
     made = Engine(folder)
     with made.running("--bridge=none", "--iptables=false", "--ip-forward=false"):
         made.make_base_images()
-        (building,) = pages.commands(PAGE, "The image")
-        made.type("cd checkout", pages.filled(building, {"podman build": "docker build --network host"}))
+        (building,) = pages.read_commands(PAGE, "The image")
+        made.type("cd checkout", pages.substitute(building, {"podman build": "docker build --network host"}))
         (folder / "network.yaml").write_text("services: {init: {build: {network: host}}}")
         made.type(THERE, f"docker compose --file compose.yaml --file {folder}/network.yaml build")
         made.type("docker tag keystead earlier && docker rmi keystead")
@@ -46,7 +46,7 @@ def engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]:
 
 
 def test_a_service_is_founded_used_and_restored(engine: Engine) -> None:
-    entering, starting, copying, exporting, creating = pages.commands(PAGE, "Containers")
+    entering, starting, copying, exporting, creating = pages.read_commands(PAGE, "Containers")
     engine.type("cd checkout", entering, starting, copying)
     engine.type(
         THERE,
@@ -60,17 +60,17 @@ def test_a_service_is_founded_used_and_restored(engine: Engine) -> None:
         return engine.type(THERE, exporting, f"{DECRYPT} {ENDPOINT}")
 
     old = decrypted()
-    of_table = re.findall(r"\| `(docker compose .*?)` \|", pages.section(PAGE, "Containers"))
+    of_table = re.findall(r"\| `(docker compose .*?)` \|", pages.read_section(PAGE, "Containers"))
     engine.type(THERE, *of_table)
-    engine.type("cd checkout", *pages.commands("identity-service.md", "In containers"))
+    engine.type("cd checkout", *pages.read_commands("identity-service.md", "In containers"))
     engine.type(THERE, "docker compose --profile '*' up --detach --wait")
     ready = engine.type("curl --silent --fail http://127.0.0.1:9464/metrics | grep ^keystead_ready").splitlines()
     assert {line.split()[-1] for line in ready} == {"1.0"}
     engine.type(THERE, "docker compose restart database")
     wait_until(lambda: engine.attempt(THERE, exporting, f"aws kms list-keys {ENDPOINT}").returncode == 0)
 
-    engine.type(THERE, *pages.commands(PAGE, "Upgrade"))
+    engine.type(THERE, *pages.read_commands(PAGE, "Upgrade"))
     assert decrypted() == old
-    engine.type(THERE, *pages.commands(PAGE, "Restore a backup"))
+    engine.type(THERE, *pages.read_commands(PAGE, "Restore a backup"))
     engine.type(THERE, copying.partition(" && ")[2])
     assert decrypted() == old

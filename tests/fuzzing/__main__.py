@@ -8,18 +8,18 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.effort import TIMES
+from tests.effort import SOAK_MULTIPLIER
 from tests.fuzzing.targets import TARGETS
 
-FAULTS = Path("build/fuzzing")
+FAILURE_DIRECTORY = Path("build/fuzzing")
 PROCESSES = 2
 
 
 def fuzz(name):
     """Fuzz a target in its own process, print the number of inputs, and return whether all of them passed."""
     started = time.monotonic()
-    inputs = TARGETS[name].inputs * 1_000 * max(TIMES, 1)
-    with TemporaryDirectory(dir=FAULTS) as folder:
+    inputs = TARGETS[name].inputs * 1_000 * max(SOAK_MULTIPLIER, 1)
+    with TemporaryDirectory(dir=FAILURE_DIRECTORY) as folder:
         command = [sys.executable, "-m", "tests.fuzzing.one_target", name, str(inputs), folder]
         ended = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
     found = dict(re.findall(r"stat::(\w+):\s+(\d+)", ended.stderr))
@@ -32,7 +32,7 @@ def fuzz(name):
 
 def main():
     """Fuzz the named targets, or all; return 1 if one has a fault."""
-    FAULTS.mkdir(parents=True, exist_ok=True)
+    FAILURE_DIRECTORY.mkdir(parents=True, exist_ok=True)
     with ThreadPoolExecutor(PROCESSES) as pool:
         return 0 if all(list(pool.map(fuzz, sys.argv[1:] or TARGETS))) else 1
 

@@ -12,7 +12,7 @@ import msgspec
 import keystead.core
 from keystead.core.encoding import DocumentCodec, StrictCodec
 from keystead.core.keys import attachments, metadata
-from keystead.core.tokens.ciphertext_blob import OuterLayer, decode_any
+from keystead.core.tokens.ciphertext_blob import OuterLayer, decode_any_blob
 from keystead.core.tokens.envelope import Envelope, SealedClass
 from keystead.errors import FormatError, RecordError
 from keystead.primitives import openssh
@@ -21,7 +21,7 @@ _ROOT = Path(__file__).parents[2]
 _VECTORS = (*_ROOT.glob("spec/vectors/*.json"), *_ROOT.glob("tests/releases/*/messages.json"))
 
 
-def _codecs():
+def _list_codecs():
     """Yield every codec of the core, in the order of its modules."""
     for module in pkgutil.walk_packages(keystead.core.__path__, "keystead.core."):
         for value in vars(import_module(module.name)).values():
@@ -30,36 +30,36 @@ def _codecs():
 
 
 _FORMATS = (
-    *dict.fromkeys(_codecs()),
-    (metadata.decode, metadata.encode),
-    (attachments.read_tags, attachments.write_tags),
-    (attachments.read_aliases, attachments.write_aliases),
-    (attachments.read_grants, attachments.write_grants),
-    (decode_any, lambda blob: blob.encode()),
+    *dict.fromkeys(_list_codecs()),
+    (metadata.decode_metadata, metadata.encode_metadata),
+    (attachments.decode_tags, attachments.encode_tags),
+    (attachments.decode_aliases, attachments.encode_aliases),
+    (attachments.decode_grants, attachments.encode_grants),
+    (decode_any_blob, lambda blob: blob.encode()),
     (OuterLayer.decode, OuterLayer.encode),
     *[(lambda encoded, kind=kind: Envelope.decode(encoded, kind), Envelope.encode) for kind in SealedClass],
-    (openssh.OperatorPublic.from_wire, openssh.OperatorPublic.wire),
+    (openssh.OperatorPublicKey.from_wire, openssh.OperatorPublicKey.to_wire),
 )
 
 
-def _blobs(value):
+def _extract_blobs(value):
     """Yield all bytes in a file of vectors, and those inside of them."""
     if isinstance(value, str):
         with suppress(ValueError):
-            yield from _blobs(bytes.fromhex(value))
+            yield from _extract_blobs(bytes.fromhex(value))
     elif isinstance(value, bytes) and value:
         # Some messages begin with their kind and version, and end with a signature.
         yield from (value, value[1:], value[2:], value[1:-64])
         for load in (cbor2.loads, msgspec.msgpack.decode):
             with suppress(ValueError, cbor2.CBORError):
                 loaded = load(value)
-                yield from _blobs(loaded) if isinstance(loaded, list) else ()
+                yield from _extract_blobs(loaded) if isinstance(loaded, list) else ()
     elif isinstance(value, dict | list | tuple):
-        for one in value.values() if isinstance(value, dict) else value:
-            yield from _blobs(one)
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _extract_blobs(item)
 
 
-def _reencoded(number, encoded):
+def _reencode(number, encoded):
     """Decode and encode again; return None if the input was rejected."""
     decode, encode = _FORMATS[number]
     try:
@@ -72,11 +72,13 @@ def _reencoded(number, encoded):
 def check(data):
     """Check one input, whose first byte chooses the format."""
     if data:
-        assert _reencoded(data[0] % len(_FORMATS), data[1:]) in (None, data[1:])
+        assert _reencode(data[0] % len(_FORMATS), data[1:]) in (None, data[1:])
 
 
-_ENCODED = dict.fromkeys(blob for file in sorted(_VECTORS) for blob in _blobs(json.loads(file.read_text())) if blob)
+_ENCODED = dict.fromkeys(
+    blob for file in sorted(_VECTORS) for blob in _extract_blobs(json.loads(file.read_text())) if blob
+)
 SEEDS = tuple(
-    bytes((number,)) + blob for blob in _ENCODED for number in range(len(_FORMATS)) if _reencoded(number, blob) == blob
+    bytes((number,)) + blob for blob in _ENCODED for number in range(len(_FORMATS)) if _reencode(number, blob) == blob
 )
 """Each test vector, once for every format that decodes it."""

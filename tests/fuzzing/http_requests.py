@@ -1,10 +1,10 @@
 """HTTP parsing: requests do not depend on how the network splits them, and survive a round trip."""
 
-from keystead.transport.http.parsing import HeldBytes, Limits, RequestReader, RequestRejected
+from keystead.transport.http.parsing import BufferedBytes, HttpLimits, RequestReader, RequestRejected
 
-LIMITS = Limits(head_bytes=600, headers=10, body_bytes=256, held_bytes=100_000)
+LIMITS = HttpLimits(max_head_bytes=600, max_headers=10, max_body_bytes=256, max_buffered_bytes=100_000)
 """Small enough to be reached."""
-_FRAMING = (b"content-length", b"transfer-encoding", b"connection", b"upgrade", b"expect")
+_FRAMING_HEADERS = (b"content-length", b"transfer-encoding", b"connection", b"upgrade", b"expect")
 _HEAD = b"POST / HTTP/1.1\r\nHost: kms.example\r\nX-Amz-Target: TrentService.Encrypt\r\n"
 SEEDS = (
     _HEAD + b"Content-Length: 2\r\n\r\n{}" + _HEAD + b"Connection: close\r\n\r\n",
@@ -18,46 +18,49 @@ SEEDS = (
 
 def check(data):
     """Check one input, whose first byte chooses where the network splits the rest."""
-    place, stream = data[:1], data[1:]
-    middle = len(stream) * int.from_bytes(place) // 255
+    split, stream = data[:1], data[1:]
+    middle = len(stream) * int.from_bytes(split) // 255
     whole = _read(stream)
     assert _read(stream[:middle], stream[middle:]) == whole
     for request in whole[0]:
-        ((again,), rejection) = _read(_written(request))
+        ((again,), rejection) = _read(_serialize(request))
         assert rejection is None
-        assert _meaning(again) == _meaning(request)
+        assert _get_meaning(again) == _get_meaning(request)
 
 
 def _read(*pieces):
     """Return the requests, and why the client is rejected."""
-    held = HeldBytes()
+    held = BufferedBytes()
     reader = RequestReader(LIMITS, held, "192.0.2.7", secure=True)
     rejection = None
     try:
         for piece in pieces:
             reader.feed(piece)
     except RequestRejected as rejected:
-        rejection = rejected.why
+        rejection = rejected.reason
     requests = list(reader.requests)
-    assert held.size <= LIMITS.held_bytes + len(b"".join(pieces))
-    reader.end()
+    assert held.size <= LIMITS.max_buffered_bytes + len(b"".join(pieces))
+    reader.close()
     assert held.size == 0
     return requests, rejection
 
 
-def _meaning(request):
-    return request.method, request.path, request.query, _headers(request), request.body
+def _get_meaning(request):
+    return request.method, request.path, request.query, _list_end_to_end_headers(request), request.body
 
 
-def _headers(request):
+def _list_end_to_end_headers(request):
     """Return all headers but those about the connection."""
     names = request.names.text.split(b";") if request.values else ()
-    return [pair for pair in zip(names, request.values, strict=True) if pair[0] not in _FRAMING]
+    return [pair for pair in zip(names, request.values, strict=True) if pair[0] not in _FRAMING_HEADERS]
 
 
-def _written(request):
+def _serialize(request):
     """Return the request with the simplest framing."""
     target = request.path + (b"?" + request.query if request.query else b"")
-    headers = [b"%b: %b\r\n" % pair for pair in (*_headers(request), (b"content-length", b"%d" % len(request.body)))]
+    headers = [
+        b"%b: %b\r\n" % pair
+        for pair in (*_list_end_to_end_headers(request), (b"content-length", b"%d" % len(request.body)))
+    ]
     version = b"1.0" if request.names.host is None else b"1.1"
     return b"".join((request.method, b" ", target, b" HTTP/%b\r\n" % version, *headers, b"\r\n", request.body))

@@ -4,9 +4,9 @@ import json
 from contextlib import suppress
 from urllib.parse import quote_plus
 
-from keystead.core.identities.issuers import Issuer, read_key_set, strict_json
-from keystead.core.identities.web_tokens import read_token
-from keystead.core.protocols.aws_query.decoding import VERSIONS, decode
+from keystead.core.identities.issuers import Issuer, parse_key_set, parse_strict_json
+from keystead.core.identities.web_tokens import verify_token
+from keystead.core.protocols.aws_query.decoding import API_VERSIONS, decode
 from keystead.errors import FormatError, ServiceError
 from tests.simulators.web_tokens import key_set, signed_token
 
@@ -16,7 +16,7 @@ _ISSUER = Issuer(
     name="issuer.example",
     url="https://issuer.example",
     audiences=("keystead",),
-    keys=read_key_set(json.dumps(key_set()).encode()),
+    keys=parse_key_set(json.dumps(key_set()).encode()),
 )
 
 FORM_SEEDS = (
@@ -35,19 +35,19 @@ _P256 = {
 KEY_SEEDS = tuple([json.dumps({"keys": [*key_set()["keys"], one]}).encode() for one in (_ED25519, _P256)])
 
 
-def _flat(value, name):
+def _flatten(value, name):
     """Return the parameters of a value as a client writes them."""
     if isinstance(value, str):
         return [(name, value)]
     pairs = value.items() if isinstance(value, dict) else [(f"member.{n}", one) for n, one in enumerate(value, 1)]
-    return [pair for key, one in pairs for pair in _flat(one, f"{name}.{key}".removeprefix("."))]
+    return [pair for key, one in pairs for pair in _flatten(one, f"{name}.{key}".removeprefix("."))]
 
 
 def check_form(data):
     """Check that an accepted form survives a round trip."""
     with suppress(ServiceError):
         form = decode(data)
-        pairs = [("Action", form.action), ("Version", VERSIONS[form.service]), *_flat(form.parameters, "")]
+        pairs = [("Action", form.action), ("Version", API_VERSIONS[form.service]), *_flatten(form.parameters, "")]
         written = "&".join([f"{quote_plus(name)}={quote_plus(value)}" for name, value in pairs])
         assert decode(written.encode()) == form
 
@@ -55,11 +55,11 @@ def check_form(data):
 def check_token(data):
     """Check that only the exact bytes that the issuer signed are accepted as a token."""
     with suppress(ServiceError):
-        read_token(data.decode("latin-1"), [_ISSUER], _NOW * 1000)
+        verify_token(data.decode("latin-1"), [_ISSUER], _NOW * 1000)
         assert data in TOKEN_SEEDS
 
 
 def check_keys(data):
     """Check that an accepted key set survives a round trip."""
     with suppress(FormatError):
-        assert read_key_set(json.dumps(strict_json(data)).encode()) == read_key_set(data)
+        assert parse_key_set(json.dumps(parse_strict_json(data)).encode()) == parse_key_set(data)

@@ -13,22 +13,22 @@ from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
 from keystead.core.identities.entry_fields import record_version
-from keystead.core.identities.issuers import Issuer, read_key_set, with_fetched_keys
+from keystead.core.identities.issuers import Issuer, apply_fetched_keys, parse_key_set
 from keystead.errors import PeerUnavailable, Refusal
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.services.authentication.issuer_keys import IssuerKeys
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.services.authentication.issuer_keys import IssuerKeyRefresher
 from keystead.services.authentication.reconciling import StoreReconciler
-from keystead.services.authentication.sharing import is_current
+from keystead.services.authentication.sharing import is_key_state_current
 from keystead.services.authentication.store_codec import encode_store
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.simulators.parties import person
-from tests.simulators.simulated_host import START, MemoryDisk, SeededRandomness
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 from tests.simulators.web_tokens import key_set, signed_token
 from tests.unit.core.identities import test_merging as stores
 from tests.unit.services.authentication.joined_services import Domain
 from tests.unit.services.authentication.test_identity_requests import signed_request
 
-_DICE = SeededRandomness(1, "fuzzed stores")
+_RANDOMNESS = SeededRandomness(1, "fuzzed stores")
 _SERVICE = person("fuzzed service", Permission.VOUCH)
 _DOMAIN = Domain(_SERVICE)
 _URL = "https://issuer.example"
@@ -36,14 +36,14 @@ _ISSUER = Issuer(
     name="issuer.example",
     url=_URL,
     audiences=("keys",),
-    keys=read_key_set(json.dumps(key_set()).encode()),
+    keys=parse_key_set(json.dumps(key_set()).encode()),
     is_fetched=True,
 )
-_AWKWARD = "a\ud83d\ude00\u00e9\u2028"
+_NON_ASCII_STRING = "a\ud83d\ude00\u00e9\u2028"
 """In JSON it has the escapes from which a mutation makes lone surrogates and control characters."""
 _TRUST = {
     "Effect": "Allow",
-    "Principal": {"Federated": _ISSUER.arn(ACCOUNT)},
+    "Principal": {"Federated": _ISSUER.format_arn(ACCOUNT)},
     "Action": "sts:AssumeRoleWithWebIdentity",
     "Condition": {"StringLike": {"issuer.example:aud": "keys", "issuer.example:sub": "repo:acme/*"}},
 }
@@ -53,7 +53,7 @@ _POLICY = json.dumps(
             "Effect": "Deny",
             "Action": "kms:*",
             "Resource": "*",
-            "Condition": {"StringEquals": {"aws:userid": _AWKWARD}},
+            "Condition": {"StringEquals": {"aws:userid": _NON_ASCII_STRING}},
         }
     }
 )
@@ -61,9 +61,11 @@ _seconds = count()
 _ED25519 = {"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}
 
 KEY_SEEDS = tuple(
-    json.dumps({"keys": [_ED25519 | {"kid": kid}]}).encode() for kid in ("a\U0001f600", "\ud800", _AWKWARD)
+    json.dumps({"keys": [_ED25519 | {"kid": kid}]}).encode() for kid in ("a\U0001f600", "\ud800", _NON_ASCII_STRING)
 )
-CLAIM_SEEDS = (json.dumps({"sub": "repo:acme/\U0001f600", "name": _AWKWARD, "groups": ["a", 1], "nbf": 1.5}).encode(),)
+CLAIM_SEEDS = (
+    json.dumps({"sub": "repo:acme/\U0001f600", "name": _NON_ASCII_STRING, "groups": ["a", 1], "nbf": 1.5}).encode(),
+)
 REQUEST_SEEDS = tuple(
     urlencode(form).encode()
     for form in (
@@ -86,7 +88,7 @@ STORE_SEEDS = (
 def _start_service():
     """Return a service with an issuer and a role for it, and the files on its disk."""
     service = IdentityClients()
-    service.credentials.store(replace(service.credentials.stored, issuers=(_ISSUER,)))
+    service.credentials.store(replace(service.credentials.current, issuers=(_ISSUER,)))
     service.client("iam").create_role(RoleName="ci", AssumeRolePolicyDocument=json.dumps({"Statement": _TRUST}))
     return service, service.disk.snapshot()
 
@@ -102,9 +104,9 @@ def _reset_service():
 
 def _restart(disk):
     """Do what a service does with its store when it starts."""
-    credentials = SealedCredentials(disk, _DICE)
-    is_current(credentials.keys, _SERVICE.operator.id, _DOMAIN.state, {}, START)
-    for identity in credentials.register:
+    credentials = CredentialStore(disk, _RANDOMNESS)
+    is_key_state_current(credentials.without_identities, _SERVICE.operator.id, _DOMAIN.state, {}, DEFAULT_TIME_MS)
+    for identity in credentials.identities:
         for key in identity.keys:
             credentials.find(key.id, None)
 
@@ -112,7 +114,7 @@ def _restart(disk):
 def _send(kind, body, now, *, is_signed):
     service = _reset_service()
     request = signed_request(kind, body, service.root if is_signed else None, now=now)
-    response = asyncio.run(service.requests.answer(request, now))
+    response = asyncio.run(service.requests.handle(request, now))
     assert response.status < 500, service.reported
     if response.status == 200:
         _restart(service.disk)
@@ -125,12 +127,14 @@ def check_fetched_keys(data):
         return data
 
     async def store(url, keys):
-        stored = service.credentials.stored
-        service.credentials.store(replace(stored, issuers=with_fetched_keys(stored.issuers, url, keys)))
+        stored = service.credentials.current
+        service.credentials.store(replace(stored, issuers=apply_fetched_keys(stored.issuers, url, keys)))
 
     async def seek():
         try:
-            await IssuerKeys(lambda: service.credentials.keys.issuers, fetch, store, problems.append).seek(_URL)
+            await IssuerKeyRefresher(
+                lambda: service.credentials.without_identities.issuers, fetch, store, problems.append
+            ).refresh_on_demand(_URL)
         except PeerUnavailable:
             assert "unexpected" not in problems[0]
         else:
@@ -141,7 +145,7 @@ def check_fetched_keys(data):
 
 def check_signed_claims(data):
     """Check arbitrary claims, which the provider signs so that they pass signature verification."""
-    now = START + 1_000 * next(_seconds)  # within every request quota
+    now = DEFAULT_TIME_MS + 1_000 * next(_seconds)  # within every request quota
     try:
         token = signed_token({"iss": _URL, "aud": "keys", "exp": now // 1_000 + 60, **json.loads(data)})
     except (ValueError, TypeError, RecursionError):
@@ -151,13 +155,13 @@ def check_signed_claims(data):
 
 
 def check_request(data):
-    _send("iam", data.decode("latin-1"), START + 1_000 * next(_seconds), is_signed=True)
+    _send("iam", data.decode("latin-1"), DEFAULT_TIME_MS + 1_000 * next(_seconds), is_signed=True)
 
 
 def check_store_of_other_host(data):
     """Check an arbitrary store that is sealed with the right key, at the same or a higher generation."""
-    disk = MemoryDisk(_DICE)
-    credentials = SealedCredentials(disk, _DICE)
+    disk = MemoryDisk(_RANDOMNESS)
+    credentials = CredentialStore(disk, _RANDOMNESS)
     credentials.store(stores.BASE)
     sealed = credentials.file.seal(data, 1 + len(data) % 2)
     before = disk.snapshot()

@@ -5,16 +5,16 @@ from pathlib import Path
 
 import atheris
 
-from tests.effort import TIMES
+from tests.effort import SOAK_MULTIPLIER
 
 with atheris.instrument_imports(include=["keystead"]):
     from tests.fuzzing.targets import TARGETS
 
-SLOW = 10
+INPUT_TIMEOUT_SECONDS = 10
 """Seconds after which an input counts as a hang."""
-MEMORY = 256
+MAX_MEMORY_MIB = 256
 """The process needs 100 MiB before the first input."""
-LONGEST = 1_800
+MAX_DURATION_SECONDS = 1_800
 """The time limit per target with ``TIMES=1``, regardless of the number of inputs."""
 
 
@@ -23,7 +23,12 @@ def main(name, inputs, folder):
     check, seeds, _ = TARGETS[name]
     for number, seed in enumerate(seeds):
         (Path(folder) / str(number)).write_bytes(seed)
-    limits = {"runs": inputs, "max_total_time": LONGEST * max(TIMES, 1), "timeout": SLOW, "rss_limit_mb": MEMORY}
+    limits = {
+        "runs": inputs,
+        "max_total_time": MAX_DURATION_SECONDS * max(SOAK_MULTIPLIER, 1),
+        "timeout": INPUT_TIMEOUT_SECONDS,
+        "rss_limit_mb": MAX_MEMORY_MIB,
+    }
     options = [f"-{option}={value}" for option, value in limits.items()]
     faults = f"-artifact_prefix={Path(folder).parent}/"
     atheris.Setup([sys.argv[0], *options, faults, "-print_final_stats=1", folder], check)

@@ -16,7 +16,7 @@ from tests.hosts.site import Site
 def image() -> Iterator[Disk]:
     """Return a disk image with this version of the program installed."""
     with TemporaryDirectory(prefix="keystead-image-") as folder:
-        yield images.of_this_version(Path(folder) / "disk")
+        yield images.build_current_image(Path(folder) / "disk")
 
 
 @pytest.fixture

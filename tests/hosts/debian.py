@@ -84,16 +84,16 @@ def _export(revision: str, target: Path) -> Path:
 def _read_installation_commands(source: Path) -> str:
     """Return what the pages of a version have operators type on each host before the first ``keystead`` command."""
     page = str(source / "docs" / "how-to" / own_database.PAGE)
-    with_arguments = re.search(r"`(deploy/systemd/install [^`]+)`", pages.section(page, "Set it up"))
+    with_arguments = re.search(r"`(deploy/systemd/install [^`]+)`", pages.read_section(page, "Set it up"))
     installation = with_arguments[1] if with_arguments else "deploy/systemd/install"
-    preparation = takewhile(lambda command: not command.startswith("keystead "), pages.commands(page, "Set it up"))
+    preparation = takewhile(lambda command: not command.startswith("keystead "), pages.read_commands(page, "Set it up"))
     # One on each line, because `bash -e` ignores a failure before `&&`.
     return "\n".join([installation, *preparation]).replace(" && ", "\n")
 
 
 def _run_with_network(disk: Disk, commands: str) -> None:
     group = ControlGroup()
-    container = disk.container(
+    container = disk.build_container_command(
         "--resolv-conf=replace-host",
         f"--bind-ro={_TRUSTED_CERTIFICATES}:/run/trusted.pem",
         "--setenv=PIP_CERT=/run/trusted.pem",
@@ -104,6 +104,6 @@ def _run_with_network(disk: Disk, commands: str) -> None:
         *("bash", "-e", "-c", f"{commands}\ntruncate --size=0 /etc/resolv.conf"),
     )
     try:
-        subprocess.run(group.around(container), stdin=subprocess.DEVNULL, check=True)
+        subprocess.run(group.wrap_command(container), stdin=subprocess.DEVNULL, check=True)
     finally:
         group.remove()

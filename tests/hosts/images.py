@@ -12,17 +12,17 @@ from pathlib import Path
 
 from tests.acceptance.service import REPOSITORY
 from tests.hosts.machines import ControlGroup, Disk
-from tests.postgresql import programs
+from tests.postgresql import find_program_directory
 
 CHECKOUT = "/srv/keystead"
 """The path of this version's source files on each machine."""
 NEWER_POSTGRESQL = "/opt/postgresql"
-_KEPT = REPOSITORY / "build" / "hosts"
+_CACHE = REPOSITORY / "build" / "hosts"
 """Caches the packages and the last disk, because installing them takes a minute."""
-_INSTALLED = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "deploy", "requirements", "src")
+_CHECKOUT_PATHS = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "deploy", "requirements", "src")
 _LOCKS = ("run", "build", "hsm", "s3", "storage", "patroni")
-_PIP = "[global]\nno-index = true\nfind-links = /opt/packages\n"
-_RELEASE = f"""
+_PIP_CONFIGURATION = "[global]\nno-index = true\nfind-links = /opt/packages\n"
+_INSTALL_RELEASE_SCRIPT = f"""
 rm -r /opt/keystead-*
 cd {CHECKOUT}
 "$(.ci/python)" -m venv /opt/keystead
@@ -42,38 +42,38 @@ chmod 0700 /root  # as on Debian
 """The last release has the same lock files as this version."""
 
 
-def of_this_version(folder: Path) -> Disk:
+def build_current_image(folder: Path) -> Disk:
     """Return a disk in a new directory, after ``deploy/systemd/install`` of this checkout."""
-    _KEPT.mkdir(parents=True, exist_ok=True)
-    with (_KEPT / "lock").open("w") as lock:
+    _CACHE.mkdir(parents=True, exist_ok=True)
+    with (_CACHE / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        disk, stamp = Disk(_KEPT / "disk"), _KEPT / "installed"
+        disk, stamp = Disk(_CACHE / "disk"), _CACHE / "installed"
         checkout = disk.files / CHECKOUT.lstrip("/")
         digest = copy_checkout(checkout)
         if not stamp.exists() or stamp.read_text() != digest:
             stamp.unlink(missing_ok=True)
-            offer_packages(disk, checkout)
-            install(disk, f"{CHECKOUT}/deploy/systemd/install patroni")
+            download_packages(disk, checkout)
+            run_on_disk(disk, f"{CHECKOUT}/deploy/systemd/install patroni")
             stamp.write_text(digest)
         subprocess.run(["cp", "--archive", disk.folder, folder], check=True)
     return Disk(folder)
 
 
-def of_the_release(folder: Path, base: Disk) -> Disk:
+def build_release_image(folder: Path, base: Disk) -> Disk:
     """Return a disk with the last release in place of this version, installed as its own docs describe."""
     disk = Disk(folder, base)
     for name in ("program", "units"):
         shutil.copy(max((REPOSITORY / "tests" / "releases").glob(f"*/{name}.tar.xz")), disk.files)
-    install(disk, _RELEASE)
+    run_on_disk(disk, _INSTALL_RELEASE_SCRIPT)
     return disk
 
 
-def newer_postgresql() -> Path:
+def install_newer_postgresql() -> Path:
     """Return a directory with a newer PostgreSQL for ``NEWER_POSTGRESQL``, from conda-forge: Debian has one version."""
-    folder = _KEPT / "postgresql"
+    folder = _CACHE / "postgresql"
     if not (folder / "bin" / "pg_upgrade").exists():
         assert shutil.which("micromamba"), "this test needs micromamba, for a second version of PostgreSQL"
-        wanted = f"postgresql>={int(programs().parent.name) + 1}"
+        wanted = f"postgresql>={int(find_program_directory().parent.name) + 1}"
         places = (f"--prefix={folder}", f"--relocate-prefix={NEWER_POSTGRESQL}")
         subprocess.run(
             ["micromamba", "create", "--yes", "--quiet", "--channel=conda-forge", *places, wanted], check=True
@@ -85,27 +85,27 @@ def copy_checkout(target: Path) -> str:
     """Replace a directory with the files of this checkout that an installation needs, and return their digest."""
     shutil.rmtree(target, ignore_errors=True)
     target.mkdir(parents=True)
-    subprocess.run(["cp", "--archive", *_INSTALLED, target], cwd=REPOSITORY, check=True)
+    subprocess.run(["cp", "--archive", *_CHECKOUT_PATHS, target], cwd=REPOSITORY, check=True)
     for compiled in list(target.rglob("__pycache__")):
         shutil.rmtree(compiled)
     files = sorted(path for path in target.rglob("*") if path.is_file())
     return sha256(b"".join(bytes(path) + path.read_bytes() for path in files)).hexdigest()
 
 
-def offer_packages(disk: Disk, checkout: Path) -> None:
+def download_packages(disk: Disk, checkout: Path) -> None:
     """Download the packages that a checkout needs to where a disk's pip finds them."""
     (disk.files / "etc").mkdir(exist_ok=True)
-    (disk.files / "etc" / "pip.conf").write_text(_PIP)
+    (disk.files / "etc" / "pip.conf").write_text(_PIP_CONFIGURATION)
     locks = [f"--requirement={checkout}/requirements/{name}.lock" for name in _LOCKS]
     download = [sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet", "download", "--require-hashes"]
     subprocess.run([*download, *locks, "--dest", disk.files / "opt" / "packages"], check=True)
 
 
-def install(disk: Disk, commands: str) -> None:
+def run_on_disk(disk: Disk, commands: str) -> None:
     """Run commands on a disk, without booting it."""
     group = ControlGroup()
-    container = disk.container("--private-network", "--pipe", "--as-pid2", "bash", "-e", "-c", commands)
+    container = disk.build_container_command("--private-network", "--pipe", "--as-pid2", "bash", "-e", "-c", commands)
     try:
-        subprocess.run(group.around(container), stdin=subprocess.DEVNULL, check=True)
+        subprocess.run(group.wrap_command(container), stdin=subprocess.DEVNULL, check=True)
     finally:
         group.remove()

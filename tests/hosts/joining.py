@@ -2,74 +2,74 @@
 
 import re
 
-from tests.acceptance.production_hosts import patiently
+from tests.acceptance.production_hosts import retry_until_success
 from tests.hosts import pages
 from tests.hosts.machines import Machine
 from tests.hosts.site import Site
 
 PAGE = "join-hosts.md"
-NAMES = ("host-a", "host-b", "host-c")
+HOST_NAMES = ("host-a", "host-b", "host-c")
 
 
-def three_hosts(site: Site) -> list[Machine]:
+def set_up_three_hosts(site: Site) -> list[Machine]:
     """Return hosts that serve behind the load balancer. The first one has the operators' keys."""
     site.start_database()
-    first, *others = hosts = [site.machine(name) for name in NAMES]
-    found(site, first)
+    first, *others = hosts = [site.create_machine(name) for name in HOST_NAMES]
+    create_domain(site, first)
     fingerprint = invite(site, first)
     for host in others:
         join(site, host, first, fingerprint)
-    site.balance()
+    site.configure_load_balancer()
     return hosts
 
 
-def found(site: Site, host: Machine) -> None:
+def create_domain(site: Site, host: Machine) -> None:
     """Create the domain on its first host."""
-    site.type(host, pages.commands(PAGE, "Add a host")[0])
-    site.serve_from(host)
+    site.type_command(host, pages.read_commands(PAGE, "Add a host")[0])
+    site.add_serving_host(host)
 
 
 def invite(site: Site, host: Machine) -> str:
     """Write an invitation, and return its fingerprint."""
-    return fingerprint_in(site.type(host, pages.commands(PAGE, "Add a host")[1]))
+    return find_fingerprint(site.type_command(host, pages.read_commands(PAGE, "Add a host")[1]))
 
 
 def join(site: Site, host: Machine, inviting: Machine, fingerprint: str) -> None:
     """Apply with a host's invitation, and approve the application there with a quorum."""
-    applying, *approving = pages.commands(PAGE, "Add a host")[2:]
+    applying, *approving = pages.read_commands(PAGE, "Add a host")[2:]
     inviting.copy("invitation.json", host)
-    site.type(host, pages.filled(applying, {"SHA256:...": fingerprint, "host-b": host.name}))
+    site.type_command(host, pages.substitute(applying, {"SHA256:...": fingerprint, "host-b": host.name}))
     host.copy("/var/lib/keystead/application.json", inviting)
     for command in approving:
-        site.type(inviting, command.replace("host-b", host.name))
-    site.serve_from(host)
+        site.type_command(inviting, command.replace("host-b", host.name))
+    site.add_serving_host(host)
 
 
-def fingerprint_in(printed: str) -> str:
+def find_fingerprint(printed: str) -> str:
     """Return the first fingerprint in the output of a command."""
     return re.findall(r"SHA256:[\w+/]+", printed)[0]
 
 
 def approve(site: Site, host: Machine, request: str, signers: tuple[str, ...] = ("ada", "cy")) -> str:
     """Run a ``keystead domain request`` command, then sign and install the request with a quorum."""
-    file = re.findall(r"written: (\S+);", site.type(host, request))[0]
+    file = re.findall(r"written: (\S+);", site.type_command(host, request))[0]
     for signer in signers:
-        site.type(host, f"keystead operator sign {file} --key {signer} --output {file}.{signer}")
-    return site.type(host, f"keystead domain install {file} {' '.join(f'{file}.{one}' for one in signers)}")
+        site.type_command(host, f"keystead operator sign {file} --key {signer} --output {file}.{signer}")
+    return site.type_command(host, f"keystead domain install {file} {' '.join(f'{file}.{name}' for name in signers)}")
 
 
-def printed_command(printed: str, beginning: str) -> str:
+def find_printed_command(printed: str, beginning: str) -> str:
     """Return the command with a given beginning that another command's output suggests."""
     found = re.search(rf"(?:runuser .* -- )?{beginning}[^;,\n]*", printed)
     assert found, printed
     return found[0]
 
 
-def status_with(host: Machine, words: str) -> str:
+def wait_for_status(host: Machine, words: str) -> str:
     """Wait until the output of ``keystead status`` contains ``words``, and return it."""
-    return patiently(lambda: _having(host.attempt("keystead status").stdout, words))
+    return retry_until_success(lambda: _require_words(host.try_run("keystead status").stdout, words))
 
 
-def _having(printed: str, words: str) -> str:
+def _require_words(printed: str, words: str) -> str:
     assert words in printed, printed
     return printed

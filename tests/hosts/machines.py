@@ -23,18 +23,18 @@ from uuid import uuid4
 import psutil
 
 from tests.acceptance.network import Namespace
-from tests.acceptance.probes import PATIENCE, wait_until
-from tests.hosts.pages import filled
+from tests.acceptance.probes import TIMEOUT_SECONDS, wait_until
+from tests.hosts.pages import substitute
 
 _ENVIRONMENT = {"HOME": "/root", "LANG": "C.UTF-8", "PATH": "/usr/local/bin:/usr/sbin:/usr/bin"}
-_OF_THIS_MACHINE = ("alternatives", "dbus-1", "debian_version", "group", "ld.so.*", "login.defs", "os-release")
-_OF_THIS_MACHINE += ("pam.d", "passwd", "python3*", "security", "ssl/openssl.cnf")
+_COPIED_ETC_PATTERNS = ("alternatives", "dbus-1", "debian_version", "group", "ld.so.*", "login.defs", "os-release")
+_COPIED_ETC_PATTERNS += ("pam.d", "passwd", "python3*", "security", "ssl/openssl.cnf")
 """What the programs in ``/usr`` need of ``/etc``."""
-_MASKED = ("console-getty.service", "getty-static.service", "systemd-logind.service")
+_MASKED_UNITS = ("console-getty.service", "getty-static.service", "systemd-logind.service")
 _EXT4_IOC_SHUTDOWN = 0x8004587D
 _EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 _EXT4_BLOCK_BYTES = 4096
-_PARENT = ThreadPoolExecutor(1)
+_PARENT_THREAD = ThreadPoolExecutor(1)
 """Starts all machines. A machine is killed when the thread that started it ends, and this thread ends last."""
 
 
@@ -57,7 +57,7 @@ class Disk:
             if base is None and system is None:
                 _make_bare_system(self.files)
 
-    def container(self, *arguments: str) -> list[str]:
+    def build_container_command(self, *arguments: str) -> list[str]:
         """Return the command that runs systemd-nspawn on this disk."""
         root = self.folder / "mounted"
         container = ["systemd-nspawn", "--quiet", f"--directory={root}", "--register=no", "--keep-unit"]
@@ -74,16 +74,16 @@ class Disk:
 
     def _list_mount_commands(self, root: Path) -> list[str]:
         return [
-            self._overlay("files", self.system or self.folder / "empty", root),
-            self._overlay("usr", (self.system or Path("/")) / "usr", root / "usr"),
+            self._build_overlay_command("files", self.system or self.folder / "empty", root),
+            self._build_overlay_command("usr", (self.system or Path("/")) / "usr", root / "usr"),
         ]
 
-    def _overlay(self, part: str, lowest: Path, place: Path) -> str:
-        lower = ":".join(map(str, (*(one / part for one in self._bases()), lowest)))
+    def _build_overlay_command(self, part: str, lowest: Path, mount_point: Path) -> str:
+        lower = ":".join(map(str, (*(layer / part for layer in self._list_base_directories()), lowest)))
         options = f"lowerdir={lower},upperdir={self._writable / part},workdir={self._writable / part}.work"
-        return shlex.join(["mount", "-t", "overlay", "overlay", "-o", options, str(place)])
+        return shlex.join(["mount", "-t", "overlay", "overlay", "-o", options, str(mount_point)])
 
-    def _bases(self) -> Iterator[Path]:
+    def _list_base_directories(self) -> Iterator[Path]:
         base = self._base
         while base is not None:
             yield base.folder
@@ -156,10 +156,10 @@ def _make_bare_system(root: Path) -> None:
         (root / name).chmod(0o1777)
     for name in ("bin", "lib", "lib64", "sbin"):
         (root / name).symlink_to(f"usr/{name}")
-    found = [path.relative_to("/") for pattern in _OF_THIS_MACHINE for path in Path("/etc").glob(pattern)]
+    found = [path.relative_to("/") for pattern in _COPIED_ETC_PATTERNS for path in Path("/etc").glob(pattern)]
     subprocess.run(["cp", "--archive", "--parents", *found, root], cwd="/", check=True)
     (root / "etc" / "machine-id").touch()
-    for unit in _MASKED:
+    for unit in _MASKED_UNITS:
         (root / "etc" / "systemd" / "system" / unit).symlink_to(os.devnull)
 
 
@@ -177,7 +177,7 @@ class ControlGroup:
         for folder in self._folders:
             folder.mkdir()
 
-    def around(self, command: list[str]) -> list[str]:
+    def wrap_command(self, command: list[str]) -> list[str]:
         """Return a command that runs another one in this group."""
         entering = "".join(f"echo $$ > {shlex.quote(str(one / 'cgroup.procs'))} && " for one in self._folders)
         return ["sh", "-c", f'{entering}exec "$@"', "sh", *command]
@@ -206,7 +206,7 @@ class Machine:
     def boot(self) -> None:
         """Start the machine, and wait until systemd has started the enabled units."""
         group, console = ControlGroup(), self._disk.folder / "console"
-        command = self._disk.container(
+        command = self._disk.build_container_command(
             "--boot",
             f"--hostname={self.name}",
             f"--network-namespace-path={self.network.path}",
@@ -216,7 +216,9 @@ class Machine:
         )
         with console.open("ab") as output:
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-            container = _PARENT.submit(subprocess.Popen, group.around(command), env=_ENVIRONMENT, **streams).result()
+            container = _PARENT_THREAD.submit(
+                subprocess.Popen, group.wrap_command(command), env=_ENVIRONMENT, **streams
+            ).result()
         self._running = container, group
 
         def has_started() -> bool:
@@ -225,7 +227,7 @@ class Machine:
                 for child in psutil.Process(container.pid).children():
                     if child.name() == "systemd":
                         self._systemd = child.pid
-                        return self.attempt("systemctl is-system-running").stdout.strip() in {"running", "degraded"}
+                        return self.try_run("systemctl is-system-running").stdout.strip() in {"running", "degraded"}
             return False
 
         wait_until(has_started)
@@ -262,36 +264,36 @@ class Machine:
         """Return all its processes except systemd itself."""
         return psutil.Process(self._systemd).children(recursive=True)
 
-    def attempt(self, command: str, typed: bytes = b"") -> subprocess.CompletedProcess[str]:
+    def try_run(self, command: str, stdin: bytes = b"") -> subprocess.CompletedProcess[str]:
         """Run a bash script as root in ``/root``. The result's ``stdout`` also contains the standard error."""
-        ended = self._enter(f"exec 2>&1\n{command}", typed)
-        return subprocess.CompletedProcess(command, ended.returncode, (ended.stdout + ended.stderr).decode())
+        result = self._run_in_container(f"exec 2>&1\n{command}", stdin)
+        return subprocess.CompletedProcess(command, result.returncode, (result.stdout + result.stderr).decode())
 
-    def run(self, command: str, typed: bytes = b"") -> str:
+    def run(self, command: str, stdin: bytes = b"") -> str:
         """Run a bash script, require that it succeeds, and return its output."""
-        ended = self.attempt(command, typed)
-        assert ended.returncode == 0, f"{self.name}# {command}\n{ended.stdout}"
-        return ended.stdout.strip()
+        result = self.try_run(command, stdin)
+        assert result.returncode == 0, f"{self.name}# {command}\n{result.stdout}"
+        return result.stdout.strip()
 
     def read(self, path: str) -> bytes:
         """Return the content of a file."""
-        ended = self._enter(f"cat {shlex.quote(path)}", b"")
-        assert ended.returncode == 0, ended.stderr
-        return ended.stdout
+        result = self._run_in_container(f"cat {shlex.quote(path)}", b"")
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
-    def read_all(self, *paths: str) -> bytes:
+    def read_archive(self, *paths: str) -> bytes:
         """Return a tar archive of files and directories."""
         self.run(f"tar --create --file /run/archive {shlex.join(paths)}")
         return self.read("/run/archive")
 
     def write(self, path: str, content: str | bytes, mode: int = 0o644, owner: str = "root") -> None:
         """Create or replace a file, with its parent directories."""
-        typed = content.encode() if isinstance(content, str) else content
-        self.run(f"install -D -m {mode:o} -o {owner} <(cat) {shlex.quote(path)}", typed)
+        stdin = content.encode() if isinstance(content, str) else content
+        self.run(f"install -D -m {mode:o} -o {owner} <(cat) {shlex.quote(path)}", stdin)
 
     def edit(self, path: str, changes: dict[str, str]) -> None:
         """Replace strings in a file, which must contain them."""
-        self.run(f"cat > {shlex.quote(path)}", filled(self.read(path).decode(), changes).encode())
+        self.run(f"cat > {shlex.quote(path)}", substitute(self.read(path).decode(), changes).encode())
 
     def prepend(self, path: str, lines: str) -> None:
         """Add lines to the top of a file, where settings belong to no table."""
@@ -301,7 +303,7 @@ class Machine:
         """Copy a file into ``/root`` of another machine."""
         to.write(Path(path).name, self.read(path), 0o600)
 
-    def unpack(self, *packages: str) -> None:
+    def unpack_packages(self, *packages: str) -> None:
         """Copy the files outside ``/usr`` of the test machine's Debian packages. Their users exist already."""
         listed = subprocess.check_output(["dpkg-query", "--listfiles", *packages], text=True).splitlines()
         files = "\n".join(one for one in listed if one.startswith(("/etc/", "/var/")) and "/init.d" not in one)
@@ -312,12 +314,18 @@ class Machine:
         """Create the home directory of a package's user, as the package's installation does."""
         self.run(f"install -d -o {user} -g {user} {pwd.getpwnam(user).pw_dir}")
 
-    def _enter(self, script: str, typed: bytes) -> subprocess.CompletedProcess[bytes]:
+    def _run_in_container(self, script: str, stdin: bytes) -> subprocess.CompletedProcess[bytes]:
         assert self.is_on, f"{self.name} is off"
         entering = ["nsenter", f"--target={self._systemd}", "--all", "--root", "--wdns=/root"]
         command = [*entering, "bash", "-e", "-o", "pipefail", "-c", script]
         return subprocess.run(
-            command, input=typed, capture_output=True, check=False, env=_ENVIRONMENT, timeout=3 * PATIENCE, umask=0o022
+            command,
+            input=stdin,
+            capture_output=True,
+            check=False,
+            env=_ENVIRONMENT,
+            timeout=3 * TIMEOUT_SECONDS,
+            umask=0o022,
         )
 
 

@@ -3,7 +3,7 @@
 import json
 
 from keystead.core.database_hosts import POSTGRESQL_PORT
-from keystead.host.own_database import PUBLIC, SOCKETS
+from keystead.host.builtin_database import PUBLIC_DIRECTORY, SOCKET_DIRECTORY
 from tests.acceptance.probes import wait_until
 from tests.hosts import joining, pages
 from tests.hosts.machines import Disk, Machine
@@ -12,53 +12,53 @@ from tests.hosts.site import Site
 PAGE = "database-failover.md"
 
 
-def three_hosts(site: Site, image: Disk | None = None) -> list[Machine]:
+def set_up_three_hosts(site: Site, image: Disk | None = None) -> list[Machine]:
     """Return hosts that serve behind the load balancer. The first one has the operators' keys."""
-    first, *others = hosts = [machine(site, name, image) for name in joining.NAMES]
-    _, founding, inviting, _ = pages.commands(PAGE, "Set it up")
-    site.type(first, founding)
-    site.serve_from(first)
-    fingerprint = joining.fingerprint_in(site.type(first, inviting))
+    first, *others = hosts = [create_machine(site, name, image) for name in joining.HOST_NAMES]
+    _, founding, inviting, _ = pages.read_commands(PAGE, "Set it up")
+    site.type_command(first, founding)
+    site.add_serving_host(first)
+    fingerprint = joining.find_fingerprint(site.type_command(first, inviting))
     for host in others:
         join(site, host, first, fingerprint)
-    site.balance()
-    wait_until_complete(site)
+    site.configure_load_balancer()
+    wait_for_healthy_cluster(site)
     return hosts
 
 
-def machine(site: Site, name: str, image: Disk | None = None) -> Machine:
+def create_machine(site: Site, name: str, image: Disk | None = None) -> Machine:
     """Return a new machine. It has the test machine's packages, so only the masking command is run."""
-    new = site.machine(name, image)
-    masking = pages.commands(PAGE, "Set it up")[0].partition(" && ")[0]
-    site.type(new, masking)
+    new = site.create_machine(name, image)
+    masking = pages.read_commands(PAGE, "Set it up")[0].partition(" && ")[0]
+    site.type_command(new, masking)
     return new
 
 
 def join(site: Site, host: Machine, inviting: Machine, fingerprint: str) -> None:
     """Apply with a host's invitation, and approve the application there with a quorum."""
     inviting.copy("invitation.json", host)
-    applying = pages.commands(PAGE, "Set it up")[-1]
-    site.type(host, pages.filled(applying, {"SHA256:...": fingerprint, "host-b": host.name}))
+    applying = pages.read_commands(PAGE, "Set it up")[-1]
+    site.type_command(host, pages.substitute(applying, {"SHA256:...": fingerprint, "host-b": host.name}))
     host.copy("/var/lib/keystead/application.json", inviting)
-    for command in pages.commands(joining.PAGE, "Add a host")[3:]:
-        site.type(inviting, command.replace("host-b", host.name))
-    site.serve_from(host)
+    for command in pages.read_commands(joining.PAGE, "Add a host")[3:]:
+        site.type_command(inviting, command.replace("host-b", host.name))
+    site.add_serving_host(host)
 
 
-def standings(host: Machine) -> dict[str, str]:
+def read_standings(host: Machine) -> dict[str, str]:
     """Return the standing of each database server, as ``keystead status`` on one host reports it."""
-    status = json.loads(host.attempt("keystead status --json").stdout)
-    return {one["host"]: one["standing"] for one in status["database_servers"]}
+    status = json.loads(host.try_run("keystead status --json").stdout)
+    return {server["host"]: server["standing"] for server in status["database_servers"]}
 
 
-def wait_until_complete(site: Site) -> dict[str, Machine]:
+def wait_for_healthy_cluster(site: Site) -> dict[str, Machine]:
     """Wait until every host has a working database server, and return the hosts by standing."""
     found: dict[str, str] = {}
     wanted = sorted(["primary", "synchronous", "standby"][: len(site.hosts)])
 
     def is_complete() -> bool:
         found.clear()
-        found.update(standings(next(iter(site.hosts.values()))))
+        found.update(read_standings(next(iter(site.hosts.values()))))
         return sorted(found.values()) == wanted
 
     wait_until(is_complete)
@@ -67,18 +67,18 @@ def wait_until_complete(site: Site) -> dict[str, Machine]:
 
 def query(host: Machine, statement: str) -> str:
     """Return the result of a statement on the server of a host, as the superuser."""
-    psql = f"psql -XAtq -v ON_ERROR_STOP=1 -h {SOCKETS} -p {POSTGRESQL_PORT} -U postgres keystead"
+    psql = f"psql -XAtq -v ON_ERROR_STOP=1 -h {SOCKET_DIRECTORY} -p {POSTGRESQL_PORT} -U postgres keystead"
     return host.run(f"cd / && runuser -u keystead-database -- {psql}", statement.encode())
 
 
 def wait_for_service_users(site: Site) -> None:
     """Wait until the services of all hosts are logged in as their own database users."""
     for host in site.hosts.values():
-        wait_until(lambda host=host: not host.attempt(f"test -e {PUBLIC}/users-active").returncode)
+        wait_until(lambda host=host: not host.try_run(f"test -e {PUBLIC_DIRECTORY}/users-active").returncode)
     sessions = (
         "SELECT DISTINCT usename FROM pg_stat_activity WHERE usename LIKE 'keystead%' AND client_addr IS NOT NULL"
     )
     expected = {"keystead_authentication", "keystead_coordinator", "keystead_cryptography"}
-    primary = wait_until_complete(site)["primary"]
+    primary = wait_for_healthy_cluster(site)["primary"]
     wait_until(lambda: set(query(primary, sessions).split()) == expected)
-    assert json.loads(primary.attempt("keystead status --json").stdout)["keys"] is not None
+    assert json.loads(primary.try_run("keystead status --json").stdout)["keys"] is not None

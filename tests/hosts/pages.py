@@ -11,40 +11,40 @@ _INDENTED = re.compile(r"(?<=\n\n)(?: {4,}\S.*\n)+")
 _CONTINUED = re.compile(r" *\\\n *")
 
 
-def section(page: str, heading: str) -> str:
+def read_section(page: str, heading: str) -> str:
     """Return a page's text from a heading to the next one. A page without a directory is a how-to guide."""
     text = (REPOSITORY / (page if "/" in page else f"docs/how-to/{page}")).read_text()
     _, *parts = _HEADING.split(text)
     return dict(zip(parts[::2], parts[1::2], strict=True))[heading]
 
 
-BACKUP = re.findall("as root: `(.*?)`", section("back-up-and-restore.md", "Back up"))[0]
+BACKUP_COMMAND = re.findall("as root: `(.*?)`", read_section("back-up-and-restore.md", "Back up"))[0]
 """The backup command for a host under systemd."""
 
 
-def blocks(page: str, heading: str) -> list[str]:
+def read_blocks(page: str, heading: str) -> list[str]:
     """Return the indented blocks of a section."""
-    return list(map(textwrap.dedent, _INDENTED.findall(_FENCED.sub("", section(page, heading)))))
+    return list(map(textwrap.dedent, _INDENTED.findall(_FENCED.sub("", read_section(page, heading)))))
 
 
-def commands(page: str, heading: str) -> list[str]:
+def read_commands(page: str, heading: str) -> list[str]:
     """Return the commands in the indented blocks of a section, each on one line."""
-    return [line for block in blocks(page, heading) for line in _CONTINUED.sub(" ", block).splitlines()]
+    return [line for block in read_blocks(page, heading) for line in _CONTINUED.sub(" ", block).splitlines()]
 
 
-def listings(page: str, heading: str, language: str) -> list[str]:
+def read_listings(page: str, heading: str, language: str) -> list[str]:
     """Return the fenced code blocks of a section that have a given language."""
-    return [text for named, text in _FENCED.findall(section(page, heading)) if named == language]
+    return [text for named, text in _FENCED.findall(read_section(page, heading)) if named == language]
 
 
-def quoted(page: str, heading: str, beginning: str) -> str:
+def find_inline_code(page: str, heading: str, beginning: str) -> str:
     """Return the first inline code of a section that has a given beginning."""
-    found = re.search(rf"`({re.escape(beginning)}[^`]*)`", section(page, heading))
+    found = re.search(rf"`({re.escape(beginning)}[^`]*)`", read_section(page, heading))
     assert found, f"{page} no longer has {beginning!r}"
     return " ".join(found[1].split())
 
 
-def filled(command: str, values: dict[str, str]) -> str:
+def substitute(command: str, values: dict[str, str]) -> str:
     """Replace a page's example values in a command, which must contain all of them."""
     for written, value in values.items():
         assert written in command, f"the page no longer has {written!r} in: {command}"

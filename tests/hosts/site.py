@@ -13,30 +13,32 @@ from botocore.config import Config
 from cryptography.x509 import DNSName
 
 from tests.acceptance.network import Network
-from tests.acceptance.probes import ONCE, answer, wait_until
-from tests.acceptance.production_hosts import patiently
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
+from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.service import REPOSITORY
-from tests.certificates import for_localhost
+from tests.certificates import create_localhost_certificate
 from tests.hosts import pages
 from tests.hosts.machines import Disk, Ext4Disk, Machine, can_lock_memory
-from tests.postgresql import programs
+from tests.postgresql import find_program_directory
 
-DOMAIN = "example"
+DNS_SUFFIX = "example"
 """The machine ``db`` is ``db.example`` to all others."""
 BALANCER = "keys"
-CLIENTS = "10.77.0.1"
+CLIENT_ADDRESS = "10.77.0.1"
 """The address of the test itself."""
 PORT = 7600
 PASSWORD = "of the database"
 """Root has it in the file ``password`` on each machine."""
-AUTHORITY = "/etc/ssl/database.pem"
+DATABASE_CA_PATH = "/etc/ssl/database.pem"
 """Where each machine has the root certificate of the database."""
-DATABASE = "postgresql://keystead@db.example/keystead"
+DATABASE_URL = "postgresql://keystead@db.example/keystead"
 """The URL as the documentation writes it."""
-_KEY = "/etc/ssl/database.key"
-_SERVING = f"listen_addresses = '*'\nssl = on\nssl_cert_file = '{AUTHORITY}'\nssl_key_file = '{_KEY}'\n"
-_LOG = "journalctl --no-hostname --output=short-precise | grep -vE ' (systemd|dbus|runuser)' | tail -n 40"
-_FOUNDING = re.compile(r"\bkeystead (init|join) .*")
+_DATABASE_KEY_PATH = "/etc/ssl/database.key"
+_POSTGRESQL_SETTINGS = (
+    f"listen_addresses = '*'\nssl = on\nssl_cert_file = '{DATABASE_CA_PATH}'\nssl_key_file = '{_DATABASE_KEY_PATH}'\n"
+)
+_SHOW_LOG_COMMAND = "journalctl --no-hostname --output=short-precise | grep -vE ' (systemd|dbus|runuser)' | tail -n 40"
+_INIT_OR_JOIN = re.compile(r"\bkeystead (init|join) .*")
 
 
 class Site:
@@ -58,17 +60,17 @@ class Site:
         """What the operator has typed so far."""
         self.credentials: dict[str, str] = {}
         """The arguments for boto3, from the output of ``keystead init``."""
-        self.certificate, self.certificate_key = for_localhost(folder, DNSName(f"db.{DOMAIN}"))
+        self.certificate, self.certificate_key = create_localhost_certificate(folder, DNSName(f"db.{DNS_SUFFIX}"))
         """Those of the database."""
         self._trusted = folder / "trusted.pem"
-        stack.enter_context(self.network.join("clients", CLIENTS).entered())
+        stack.enter_context(self.network.join("clients", CLIENT_ADDRESS).entered())
         stack.enter_context(patch("socket.getaddrinfo", self._look_up))
 
     def _look_up(self, name: str, port: int, *_: object, **__: object) -> list[tuple[Any, ...]]:
-        address = name if name[0].isdigit() else self.machines[name.removesuffix(f".{DOMAIN}")].address
+        address = name if name[0].isdigit() else self.machines[name.removesuffix(f".{DNS_SUFFIX}")].address
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (address, port))]
 
-    def machine(self, name: str, image: Disk | None = None) -> Machine:
+    def create_machine(self, name: str, image: Disk | None = None) -> Machine:
         """Boot and return a new machine. An existing machine with that name is destroyed."""
         if name in self.machines:
             self.machines[name].lose_power()
@@ -77,10 +79,10 @@ class Site:
         address, folder, base = f"10.77.0.{number}", self._folder / str(number), image or self._image
         disk = Disk(folder, base) if self._disk_bytes is None else Ext4Disk(folder, base, self._disk_bytes)
         machine = self.machines[name] = Machine(name, address, disk, self.network.join(name, address))
-        self._stack.callback(self._end, machine)
+        self._stack.callback(self._power_off, machine)
         machine.boot()
         machine.write("password", f"{PASSWORD}\n", 0o600)
-        machine.write(AUTHORITY, self.certificate.read_bytes())
+        machine.write(DATABASE_CA_PATH, self.certificate.read_bytes())
         self.publish_names()
         return machine
 
@@ -92,26 +94,26 @@ class Site:
         if publishes:
             self.publish_names()
 
-    def _end(self, machine: Machine) -> None:
+    def _power_off(self, machine: Machine) -> None:
         try:
             if machine.is_on:
-                log = machine.attempt(_LOG).stdout
+                log = machine.try_run(_SHOW_LOG_COMMAND).stdout
                 print(f"== {machine.name}\n{log}")  # noqa: T201 - shown when the test fails
         finally:
             machine.lose_power()
 
     def publish_names(self) -> None:
         """Write all machines' addresses to ``/etc/hosts`` of the running machines, in place of DNS."""
-        lines = "".join(f"{one.address} {name}.{DOMAIN} {name}\n" for name, one in self.machines.items())
+        lines = "".join(f"{one.address} {name}.{DNS_SUFFIX} {name}\n" for name, one in self.machines.items())
         for machine in self.machines.values():
             if machine.is_on:
                 machine.run("cat > /etc/hosts", f"127.0.0.1 localhost\n{lines}".encode())
 
-    def type(self, machine: Machine, command: str) -> str:
+    def type_command(self, machine: Machine, command: str) -> str:
         """Run a documented command, adjusted for this site as the docs describe, and return its output."""
-        command = command.replace(DATABASE, f"'{self.url()}'")
+        command = command.replace(DATABASE_URL, f"'{self.format_database_url()}'")
         if not can_lock_memory():
-            command = _FOUNDING.sub(r"\g<0> --no-strict", command)
+            command = _INIT_OR_JOIN.sub(r"\g<0> --no-strict", command)
         self.typed.append(command)
         printed = machine.run(command)
         shown = dict(re.findall(r"^  (region|access key|secret key) +(\S+)$", printed, re.MULTILINE))
@@ -123,26 +125,26 @@ class Site:
             }
         return printed
 
-    def url(self, user: str = "keystead") -> str:
+    def format_database_url(self, user: str = "keystead") -> str:
         """Return the URL of the database for one of its users."""
-        return f"{DATABASE.replace('//keystead', f'//{user}')}?sslmode=verify-full&sslrootcert={AUTHORITY}"
+        return f"{DATABASE_URL.replace('//keystead', f'//{user}')}?sslmode=verify-full&sslrootcert={DATABASE_CA_PATH}"
 
-    def follow(self, machine: Machine, page: str, heading: str) -> str:
+    def type_section(self, machine: Machine, page: str, heading: str) -> str:
         """Type all commands of a section into one shell, and return their output."""
-        return self.type(machine, "\n".join(pages.commands(page, heading)))
+        return self.type_command(machine, "\n".join(pages.read_commands(page, heading)))
 
     def start_database(self) -> Machine:
         """Return the new machine ``db`` with PostgreSQL, and the empty database that ``postgresql.md`` makes."""
-        machine = self.machine("db")
-        machine.unpack("postgresql-common")
+        machine = self.create_machine("db")
+        machine.unpack_packages("postgresql-common")
         machine.make_home("postgres")
-        machine.write(_KEY, self.certificate_key.read_bytes(), 0o600, "postgres")
-        version = programs().parent.name
+        machine.write(_DATABASE_KEY_PATH, self.certificate_key.read_bytes(), 0o600, "postgres")
+        version = find_program_directory().parent.name
         machine.run(f"pg_createcluster {version} main -- --no-sync")
-        machine.run(f"cat >> /etc/postgresql/{version}/main/postgresql.conf", _SERVING.encode())
+        machine.run(f"cat >> /etc/postgresql/{version}/main/postgresql.conf", _POSTGRESQL_SETTINGS.encode())
         machine.run(f"echo hostssl all all samenet scram-sha-256 >> /etc/postgresql/{version}/main/pg_hba.conf")
         machine.run(f"systemctl enable --now postgresql@{version}-main")
-        self.query(pages.listings("postgresql.md", "Keep keys in PostgreSQL", "sql")[0])
+        self.query(pages.read_listings("postgresql.md", "Keep keys in PostgreSQL", "sql")[0])
         self.query(f"ALTER USER keystead PASSWORD '{PASSWORD}'")
         return machine
 
@@ -151,10 +153,10 @@ class Site:
         psql = f"cd / && runuser -u postgres -- psql -XAtq -v ON_ERROR_STOP=1 {database}"
         return self.machines["db"].run(psql, statements.encode())
 
-    def balance(self) -> None:
+    def configure_load_balancer(self) -> None:
         """Run HAProxy on the machine ``keys`` in front of the hosts, with the shipped configuration."""
         if BALANCER not in self.machines:
-            self.machine(BALANCER).unpack("haproxy")
+            self.create_machine(BALANCER).unpack_packages("haproxy")
         lines = []
         for line in (REPOSITORY / "deploy" / "haproxy" / "haproxy.cfg").read_text().splitlines(keepends=True):
             if "server host-a" in line:
@@ -164,7 +166,7 @@ class Site:
         self.machines[BALANCER].write("/etc/haproxy/haproxy.cfg", "".join(lines))
         self.machines[BALANCER].run("systemctl enable haproxy && systemctl reload-or-restart haproxy")
 
-    def serve_from(self, host: Machine) -> None:
+    def add_serving_host(self, host: Machine) -> None:
         """Make clients trust a host's TLS certificate, and wait until its front end serves them."""
         self.hosts[host.name] = host
         with self._trusted.open("ab") as trusted:
@@ -174,16 +176,16 @@ class Site:
     def wait_until_served(self, *names: str) -> None:
         """Wait until the front ends of the named hosts, or of all hosts, have served a request."""
         for name in names or self.hosts:
-            client = self.client(name, retries=ONCE, connect_timeout=1, read_timeout=5)
-            wait_until(lambda client=client: answer(client.generate_random, NumberOfBytes=1) == "served")
+            client = self.create_client(name, retries=SINGLE_ATTEMPT_RETRIES, connect_timeout=1, read_timeout=5)
+            wait_until(lambda client=client: get_outcome(client.generate_random, NumberOfBytes=1) == "served")
 
-    def client(self, name: str | None = None, service: str = "kms", port: int = PORT, **config: Any) -> Any:
+    def create_client(self, name: str | None = None, service: str = "kms", port: int = PORT, **config: Any) -> Any:
         """Return a client of the load balancer, or of the front end of a host."""
-        url = f"https://{name or BALANCER}.{DOMAIN}:{port}"
-        chosen = {"verify": str(self._trusted), "config": Config(proxies={}, **config), **self.credentials}
-        client = boto3.Session().client(service, endpoint_url=url, **chosen)
+        url = f"https://{name or BALANCER}.{DNS_SUFFIX}:{port}"
+        options = {"verify": str(self._trusted), "config": Config(proxies={}, **config), **self.credentials}
+        client = boto3.Session().client(service, endpoint_url=url, **options)
         # Every certificate is for the name of the load balancer.
-        client._endpoint.http_session._manager.connection_pool_kw["server_hostname"] = f"{BALANCER}.{DOMAIN}"  # noqa: SLF001
+        client._endpoint.http_session._manager.connection_pool_kw["server_hostname"] = f"{BALANCER}.{DNS_SUFFIX}"  # noqa: SLF001
         self._stack.callback(client.close)
         return client
 
@@ -191,16 +193,19 @@ class Site:
 class Ciphertext:
     """Data that a client has encrypted, and must be able to decrypt whatever operators do afterwards."""
 
-    def __init__(self, site: Site, **of_key: str) -> None:
+    def __init__(self, site: Site, **key_options: str) -> None:
         """Encrypt under a new key."""
         self._site = site
-        client = site.client(next(iter(site.hosts)))
-        self.key = client.create_key(**of_key)["KeyMetadata"]["KeyId"]
+        client = site.create_client(next(iter(site.hosts)))
+        self.key = client.create_key(**key_options)["KeyMetadata"]["KeyId"]
         self._blob = client.encrypt(KeyId=self.key, Plaintext=b"old")["CiphertextBlob"]
 
     def require_decrypted(self) -> None:
         """Wait until each host serves, and require that it decrypts the ciphertext."""
         self._site.wait_until_served()
         for name in self._site.hosts:
-            client = self._site.client(name)
-            assert patiently(lambda client=client: client.decrypt(CiphertextBlob=self._blob))["Plaintext"] == b"old"
+            client = self._site.create_client(name)
+            assert (
+                retry_until_success(lambda client=client: client.decrypt(CiphertextBlob=self._blob))["Plaintext"]
+                == b"old"
+            )

@@ -14,7 +14,7 @@ import pytest
 
 from tests.acceptance.probes import wait_until
 from tests.hosts import joining, own_database
-from tests.hosts.load import loaded
+from tests.hosts.load import run_load
 from tests.hosts.machines import Machine
 from tests.hosts.site import BALANCER, Site
 
@@ -77,7 +77,7 @@ def wrong_clock(site: Site, seconds: int) -> Iterator[None]:
     host.write(CLOCK, f"[Service]\nEnvironment={faked}\n")
     host.run("systemctl daemon-reload && systemctl restart keystead.target")
     told = rf"that of host-c is \d{{3}} s {'ahead' if seconds > 0 else 'behind'}"
-    wait_until(lambda: re.search(told, site.hosts["host-a"].attempt("keystead status").stdout))
+    wait_until(lambda: re.search(told, site.hosts["host-a"].try_run("keystead status").stdout))
     yield
     host.run(f"rm {CLOCK} && systemctl daemon-reload && systemctl restart keystead.target")
 
@@ -103,37 +103,37 @@ def test_clients_lose_nothing_by_any_fault(site: Site, *, has_own_database: bool
     def wait_until_whole() -> None:
         site.wait_until_served()
         if has_own_database:
-            own_database.wait_until_complete(site)
+            own_database.wait_for_healthy_cluster(site)
 
-    with loaded(site, lagging=["host-b"] if has_own_database else []) as load:
+    with run_load(site, lagging=["host-b"] if has_own_database else []) as load:
         for name, fault in FAULTS.items():
             with ExitStack() as repair:
-                with load.watching(name):
+                with load.report_errors(name):
                     repair.enter_context(fault(site))
                     threading.Event().wait(LASTS)
-                with load.watching("  repaired"):
+                with load.report_errors("  repaired"):
                     repair.close()
                     wait_until_whole()
-        with load.watching("one host after the other restarts its roles"):
+        with load.report_errors("one host after the other restarts its roles"):
             for host in hosts:
                 host.run("systemctl restart keystead.target")
                 wait_until_whole()
-        with load.watching("the load balancer is reloaded"):
-            site.balance()
+        with load.report_errors("the load balancer is reloaded"):
+            site.configure_load_balancer()
 
 
 def test_clients_lose_nothing_while_the_only_database_server_is_away(site: Site) -> None:
-    joining.three_hosts(site)
-    with loaded(site) as load:
+    joining.set_up_three_hosts(site)
+    with run_load(site) as load:
         for name, host in site.hosts.items():  # one of them has clients
-            with load.watching(f"{name} does not reach the only database server"):
+            with load.report_errors(f"{name} does not reach the only database server"):
                 host.network.drop("INPUT", "OUTPUT", peers=[site.machines["db"].address])
                 threading.Event().wait(LASTS)
             host.network.drop_nothing()
             site.wait_until_served()
-        with load.watching("the only database server is killed, and started after 5 s"):
+        with load.report_errors("the only database server is killed, and started after 5 s"):
             site.machines["db"].run("systemctl kill --signal=KILL 'postgresql@*'")
             threading.Event().wait(5)
             site.machines["db"].run("systemctl restart --all 'postgresql@*'")
-        with load.watching(f"the only database server is unreachable for {OUTAGE:.0f} s"), unplugged(site, "db"):
+        with load.report_errors(f"the only database server is unreachable for {OUTAGE:.0f} s"), unplugged(site, "db"):
             threading.Event().wait(OUTAGE)

@@ -12,30 +12,30 @@ from cryptography.x509 import DNSName
 
 from keystead.admin.client_model import write_model
 from tests import object_store
-from tests.acceptance.probes import PATIENCE, wait_until
-from tests.acceptance.production_hosts import patiently
+from tests.acceptance.probes import TIMEOUT_SECONDS, wait_until
+from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.web_identity import AUDIENCE
-from tests.certificates import for_localhost
+from tests.certificates import create_localhost_certificate
 from tests.hosts import images, joining, pages
 from tests.hosts.hsms import (
-    HSMS,
-    KEY_STORES,
-    TOKENS,
-    connected_key_store,
-    describe_key_stores,
-    give_tokens_to,
+    HSM_PAGE,
+    KEY_STORE_PAGE,
+    TOKEN_DIRECTORY,
+    create_connected_key_store,
+    grant_token_access,
     prepare_hsm,
+    write_key_store_files,
 )
-from tests.hosts.joining import approve, status_with
+from tests.hosts.joining import approve, wait_for_status
 from tests.hosts.machines import Machine
-from tests.hosts.one_host import OPERATOR, SERVING, add_module, founded
-from tests.hosts.pages import filled
-from tests.hosts.site import CLIENTS, Ciphertext, Site
+from tests.hosts.one_host import OPERATOR_KEYS, PUBLIC_LISTEN_OPTIONS, add_module, set_up_host
+from tests.hosts.pages import substitute
+from tests.hosts.site import CLIENT_ADDRESS, Ciphertext, Site
 from tests.simulators.identity_provider import IdentityProvider
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
-STORE = f"http://{CLIENTS}:{object_store.PORT}"
+STORE = f"http://{CLIENT_ADDRESS}:{object_store.PORT}"
 ACCESS = f"{object_store.ACCESS_KEY}\n{object_store.SECRET}\n"
 STORAGE_PORT = 7680
 OWN_DATABASE = " --own-database --name host-a --address host-a.example:7601"
@@ -45,74 +45,78 @@ RENEWAL = ("tls.md", "Renew the certificate")
 @pytest.fixture
 def stored(site: Site, tmp_path: Path) -> Iterator[Site]:
     """Return a site that has an object store."""
-    with object_store.running_object_store(tmp_path / "store", CLIENTS):
+    with object_store.running_object_store(tmp_path / "store", CLIENT_ADDRESS):
         yield site
 
 
 def require_objects_outlast_a_power_cut(site: Site, host: Machine) -> None:
-    s3 = site.client(host.name, service="s3", port=STORAGE_PORT, s3={"addressing_style": "path"})
-    patiently(lambda: s3.create_bucket(Bucket="kept"))
-    patiently(lambda: s3.put_object(Bucket="kept", Key="old", Body=b"content"))
+    s3 = site.create_client(host.name, service="s3", port=STORAGE_PORT, s3={"addressing_style": "path"})
+    retry_until_success(lambda: s3.create_bucket(Bucket="kept"))
+    retry_until_success(lambda: s3.put_object(Bucket="kept", Key="old", Body=b"content"))
     host.lose_power()
     host.boot()
-    assert patiently(lambda: s3.get_object(Bucket="kept", Key="old"))["Body"].read() == b"content"
-    assert "next:" not in status_with(host, "keys can be used")
+    assert retry_until_success(lambda: s3.get_object(Bucket="kept", Key="old"))["Body"].read() == b"content"
+    assert "next:" not in wait_for_status(host, "keys can be used")
 
 
 def test_a_host_is_founded_with_a_storage_service(stored: Site) -> None:
-    host = stored.machine("host-a")
+    host = stored.create_machine("host-a")
     host.write("access-key", ACCESS, 0o600)
-    installing, founding, *_ = pages.commands("store-objects.md", "Under systemd")
-    stored.type(host, f"cd {images.CHECKOUT} && {installing}")
-    stored.type(host, filled(founding, {"https://s3.example": STORE}) + SERVING)
-    stored.serve_from(host)
+    installing, founding, *_ = pages.read_commands("store-objects.md", "Under systemd")
+    stored.type_command(host, f"cd {images.CHECKOUT} && {installing}")
+    stored.type_command(host, substitute(founding, {"https://s3.example": STORE}) + PUBLIC_LISTEN_OPTIONS)
+    stored.add_serving_host(host)
     require_objects_outlast_a_power_cut(stored, host)
 
 
 @pytest.mark.parametrize("database", ["", OWN_DATABASE], ids=["sqlite", "own database"])
 def test_a_host_gets_a_storage_service_later(stored: Site, database: str) -> None:
-    host = founded(stored, database)
+    host = set_up_host(stored, database)
     host.write("access-key", ACCESS, 0o600)
-    installing, _, adding = pages.commands("store-objects.md", "Under systemd")
-    stored.type(host, f"cd {images.CHECKOUT} && {installing}")
-    approve(stored, host, filled(adding, {"https://s3.example": STORE}), OPERATOR)
+    installing, _, adding = pages.read_commands("store-objects.md", "Under systemd")
+    stored.type_command(host, f"cd {images.CHECKOUT} && {installing}")
+    approve(stored, host, substitute(adding, {"https://s3.example": STORE}), OPERATOR_KEYS)
     require_objects_outlast_a_power_cut(stored, host)
 
 
 def test_a_host_is_founded_with_hsms_and_gets_another_one(site: Site) -> None:
-    host = site.machine("host-a")
+    host = site.create_machine("host-a")
     prepare_hsm(site, host, "keystead")
     for name in ("first.toml", "second.toml"):
-        host.write(name, pages.listings(HSMS, "Prepare", "toml")[0])
-    (options,) = (one.removeprefix("keystead up") for one in pages.commands(HSMS, "A new service"))
-    site.type(host, f"keystead init --operator-key operator_key{options}{SERVING}")
-    give_tokens_to(host, "keystead-device@")
+        host.write(name, pages.read_listings(HSM_PAGE, "Prepare", "toml")[0])
+    (options,) = (
+        one.removeprefix("keystead up") for one in pages.read_commands(HSM_PAGE, "Use HSMs in a new installation")
+    )
+    site.type_command(host, f"keystead init --operator-key operator_key{options}{PUBLIC_LISTEN_OPTIONS}")
+    grant_token_access(host, "keystead-device@")
     host.run("systemctl enable --now keystead.target")
-    site.serve_from(host)
+    site.add_serving_host(host)
     old = Ciphertext(site, Origin="AWS_CLOUDHSM", CustomKeyStoreId="hsm")
 
-    making, of_module = pages.blocks(HSMS, "One more module under systemd")
+    making, of_module = pages.read_blocks(HSM_PAGE, "Add a module with an HSM under systemd")
     example = host.read(f"{images.CHECKOUT}/deploy/systemd/configuration/device-1.toml").decode()
     host.write("/etc/keystead/device-3.toml", "domain_keys = true\n" + example.replace("device-1", "device-3"))
-    site.type(host, making)
+    site.type_command(host, making)
     host.write("/var/lib/keystead/device-3/domain", host.read("/var/lib/keystead/module-1/pin"))
-    add_module(site, host, of_module, pages.quoted(HSMS, "One more module under systemd", "systemctl"))
-    assert site.type(host, "keystead domain show").count("slot pkcs11 with domain keys") == 3
+    add_module(
+        site, host, of_module, pages.find_inline_code(HSM_PAGE, "Add a module with an HSM under systemd", "systemctl")
+    )
+    assert site.type_command(host, "keystead domain show").count("slot pkcs11 with domain keys") == 3
     host.lose_power()
     host.boot()
-    status_with(host, "3, 3 of them live")
+    wait_for_status(host, "3, 3 of them live")
     old.require_decrypted()
 
 
 def test_a_module_has_its_root_secret_in_the_memory_of_others(site: Site) -> None:
-    host = founded(site)
+    host = set_up_host(site)
     old = Ciphertext(site)
     page = ("keep-root-secrets-in-memory.md", "With systemd or another service manager")
-    add_module(site, host, *pages.blocks(*page), pages.quoted(*page, "systemctl"))
-    assert "module-3  active  slot memory" in site.type(host, "keystead domain show")
+    add_module(site, host, *pages.read_blocks(*page), pages.find_inline_code(*page, "systemctl"))
+    assert "module-3  active  slot memory" in site.type_command(host, "keystead domain show")
     wait_until(lambda: "root secret kept" in host.run("journalctl -u keystead-module@3"))
     host.run("systemctl restart keystead-module@3")
-    status_with(host, "3, 3 of them live")
+    wait_for_status(host, "3, 3 of them live")
     host.run("systemctl stop keystead-module@1 keystead-module@2")
     old.require_decrypted()
 
@@ -120,19 +124,19 @@ def test_a_module_has_its_root_secret_in_the_memory_of_others(site: Site) -> Non
 def add_key_store_service(site: Site, host: Machine) -> None:
     """Do all that the page says for one host."""
     prepare_hsm(site, host, "payments")
-    describe_key_stores(host)
-    give_tokens_to(host, "keystead-keystores")
-    site.follow(host, KEY_STORES, "Under systemd")
+    write_key_store_files(host)
+    grant_token_access(host, "keystead-keystores")
+    site.type_section(host, KEY_STORE_PAGE, "Under systemd")
 
 
 def ciphertext_in_hsm(site: Site) -> Ciphertext:
     """Return one under a key in a new key store."""
-    store = connected_key_store(site.client(next(iter(site.hosts))))
+    store = create_connected_key_store(site.create_client(next(iter(site.hosts))))
     return Ciphertext(site, Origin="AWS_CLOUDHSM", CustomKeyStoreId=store)
 
 
 def test_a_host_gets_a_key_store_service(site: Site) -> None:
-    host = founded(site)
+    host = set_up_host(site)
     add_key_store_service(site, host)
     old = ciphertext_in_hsm(site)
     host.lose_power()
@@ -143,10 +147,10 @@ def test_a_host_gets_a_key_store_service(site: Site) -> None:
 def test_the_key_store_service_of_another_host_takes_over(site: Site) -> None:
     """Both have a copy of one token, as two clients of one cluster of HSMs have."""
     site.start_database()
-    first, second = hosts = [site.machine(name) for name in joining.NAMES[:2]]
-    joining.found(site, first)
+    first, second = hosts = [site.create_machine(name) for name in joining.HOST_NAMES[:2]]
+    joining.create_domain(site, first)
     joining.join(site, second, first, joining.invite(site, first))
-    site.query(pages.listings("postgresql.md", "Keep keys in PostgreSQL", "sql")[2], "keystead")
+    site.query(pages.read_listings("postgresql.md", "Keep keys in PostgreSQL", "sql")[2], "keystead")
     site.query("ALTER USER keystead_key_stores PASSWORD 'of key stores'")
     for host in hosts:
         add_key_store_service(site, host)
@@ -156,79 +160,82 @@ def test_the_key_store_service_of_another_host_takes_over(site: Site) -> None:
         passwords = "/var/lib/keystead/keystores/pgpass"
         host.write(passwords, "*:*:*:keystead_key_stores:of key stores\n", 0o600, "keystead-keystores")
         host.prepend(
-            "/etc/keystead/keystores.toml", f'register = "{site.url("keystead_key_stores")}&passfile={passwords}"'
+            "/etc/keystead/keystores.toml",
+            f'register = "{site.format_database_url("keystead_key_stores")}&passfile={passwords}"',
         )
         host.run("systemctl restart keystead.target")
     old = ciphertext_in_hsm(site)
-    lost, left = hosts if first.run(f"find {TOKENS} -name '*.object' ! -name token.object") else hosts[::-1]
-    left.run(f"rm -r {TOKENS}/* && tar --extract --absolute-names --directory /", lost.read_all(TOKENS))
+    lost, left = hosts if first.run(f"find {TOKEN_DIRECTORY} -name '*.object' ! -name token.object") else hosts[::-1]
+    left.run(
+        f"rm -r {TOKEN_DIRECTORY}/* && tar --extract --absolute-names --directory /", lost.read_archive(TOKEN_DIRECTORY)
+    )
     site.hosts.pop(lost.name).lose_power()
     old.require_decrypted()
 
 
 def test_a_host_gets_an_event_reader_later(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    host = founded(site)
+    host = set_up_host(site)
     old = Ciphertext(site)
-    _, setting_up = pages.blocks("audit-trail.md", "Let accounts look up their events")
-    site.type(host, setting_up)
+    _, setting_up = pages.read_blocks("audit-trail.md", "Let accounts look up their events")
+    site.type_command(host, setting_up)
     old.require_decrypted()
     write_model(tmp_path, as_json=False)
     monkeypatch.setenv("AWS_DATA_PATH", str(tmp_path))
-    own = site.client(host.name, service="keystead")
+    own = site.create_client(host.name, service="keystead")
     decrypts = [{"AttributeKey": "EventName", "AttributeValue": "Decrypt"}]
-    events = wait_until(lambda: patiently(lambda: own.lookup_events(LookupAttributes=decrypts))["Events"])
+    events = wait_until(lambda: retry_until_success(lambda: own.lookup_events(LookupAttributes=decrypts))["Events"])
     assert old.key in json.dumps(events, default=str)
 
 
 def test_a_host_gets_a_fetcher_later(site: Site, tmp_path: Path) -> None:
-    host = founded(site)
-    certificate = for_localhost(tmp_path)
+    host = set_up_host(site)
+    certificate = create_localhost_certificate(tmp_path)
     with host.network.entered():
         provider = IdentityProvider(certificate)
     with closing(provider):
         name = provider.url.removeprefix("https://")
-        _, setting_up = pages.blocks("web-identity.md", "Have keys fetched")
-        site.type(host, filled(setting_up, {"token.actions.githubusercontent.com": name}))
+        _, setting_up = pages.read_blocks("web-identity.md", "Fetch a provider's keys automatically")
+        site.type_command(host, substitute(setting_up, {"token.actions.githubusercontent.com": name}))
         host.write("/etc/keystead/authorities.pem", certificate[0].read_bytes())
         host.prepend("/etc/keystead/fetcher.toml", 'authorities = "/etc/keystead/authorities.pem"')
         host.run("systemctl restart keystead-fetcher")
         principal = "runuser -u keystead-authentication -- keystead principal"
-        site.type(host, f"{principal} issuer put {name} --audience {AUDIENCE}")
+        site.type_command(host, f"{principal} issuer put {name} --audience {AUDIENCE}")
         wait_until(lambda: json.loads(host.run(f"{principal} issuer list --json"))[0]["keys"])
 
 
 def test_a_webhook_is_told_of_a_change_that_waits(site: Site) -> None:
-    host = founded(site)
+    host = set_up_host(site)
     with host.network.entered():
         receiver = socket.create_server(("127.0.0.1", 0))
     with receiver:
-        (line,) = pages.commands("health-and-metrics.md", "Webhooks")
-        line = filled(line, {"https://hooks.example": f"http://127.0.0.1:{receiver.getsockname()[1]}"})
+        (line,) = pages.read_commands("health-and-metrics.md", "Webhooks")
+        line = substitute(line, {"https://hooks.example": f"http://127.0.0.1:{receiver.getsockname()[1]}"})
         host.prepend("/etc/keystead/coordinator.toml", f"{line}\nnotify_after = 1")
-        _, drop_in = pages.blocks("health-and-metrics.md", "Under systemd")
+        _, drop_in = pages.read_blocks("health-and-metrics.md", "Under systemd")
         host.write("/etc/systemd/system/keystead-coordinator.service.d/override.conf", drop_in)
         host.run("systemctl daemon-reload && systemctl restart keystead-coordinator")
-        status_with(host, "2, 2 of them live")
+        wait_for_status(host, "2, 2 of them live")
         host.run("systemctl stop keystead-module@2")
         host.run("systemd-run --same-dir keystead domain request --sign-with operator_key add-domain-key")
-        receiver.settimeout(PATIENCE)
+        receiver.settimeout(TIMEOUT_SECONDS)
         with receiver.accept()[0] as notice:
             assert notice.recv(1 << 16).startswith(b"POST /keystead ")
 
 
 def test_a_certificate_is_renewed_and_others_are_told_when_it_ends(site: Site, tmp_path: Path) -> None:
     site.start_database()
-    first, second = (site.machine(name) for name in joining.NAMES[:2])
-    joining.found(site, first)
+    first, second = (site.create_machine(name) for name in joining.HOST_NAMES[:2])
+    joining.create_domain(site, first)
     joining.join(site, second, first, joining.invite(site, first))
     old, running = Ciphertext(site), second.run("pgrep keystead")
-    certificate, key = for_localhost(tmp_path, DNSName("keys.example"), ends=time.time() + 3 * 86_400)
-    second.run(f"cat > {pages.quoted(*RENEWAL, '/etc')}", certificate.read_bytes())
+    certificate, key = create_localhost_certificate(tmp_path, DNSName("keys.example"), ends=time.time() + 3 * 86_400)
+    second.run(f"cat > {pages.find_inline_code(*RENEWAL, '/etc')}", certificate.read_bytes())
     wait_until(lambda: "certificate_not_followed" in second.run("journalctl -u keystead-cryptography"))
     old.require_decrypted()
-    second.run(f"cat > {pages.quoted(*RENEWAL, '/var/lib')}", key.read_bytes())
-    status_with(second, "the certificate of this host ends in 3 days")
-    status_with(first, "the certificate of host-b ends in 3 days")
-    site.serve_from(second)
+    second.run(f"cat > {pages.find_inline_code(*RENEWAL, '/var/lib')}", key.read_bytes())
+    wait_for_status(second, "the certificate of this host ends in 3 days")
+    wait_for_status(first, "the certificate of host-b ends in 3 days")
+    site.add_serving_host(second)
     old.require_decrypted()
     assert second.run("pgrep keystead") == running

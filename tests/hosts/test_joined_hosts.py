@@ -5,11 +5,11 @@ import time
 import pytest
 
 from tests.acceptance.probes import wait_until
-from tests.acceptance.production_hosts import patiently
+from tests.acceptance.production_hosts import retry_until_success
 from tests.hosts import joining, pages
-from tests.hosts.joining import approve, printed_command, status_with
-from tests.hosts.one_host import domain_of
-from tests.hosts.pages import filled
+from tests.hosts.joining import approve, find_printed_command, wait_for_status
+from tests.hosts.one_host import read_domain_id
+from tests.hosts.pages import substitute
 from tests.hosts.site import BALANCER, Ciphertext, Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
@@ -18,18 +18,18 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 def test_three_hosts_are_set_up_by_their_page_and_survive_a_power_cut(site: Site) -> None:
     """``-s`` shows how long that took."""
     begun = time.monotonic()
-    hosts = joining.three_hosts(site)
-    key = site.client().create_key()["KeyMetadata"]["KeyId"]
-    site.client().encrypt(KeyId=key, Plaintext=b"first")
+    hosts = joining.set_up_three_hosts(site)
+    key = site.create_client().create_key()["KeyMetadata"]["KeyId"]
+    site.create_client().encrypt(KeyId=key, Plaintext=b"first")
     print(f"{len(site.typed)} commands and {time.monotonic() - begun:.0f} s to the first Encrypt")  # noqa: T201
     assert len(site.typed) == 12
     old = Ciphertext(site)
     for host in hosts:
-        told = status_with(host, "4, 4 of them live")
+        told = wait_for_status(host, "4, 4 of them live")
         assert "3, all connected" in told
         assert len(told.splitlines()) <= 10
     hosts[1].run("systemctl stop keystead-cryptography")
-    status_with(hosts[0], "host-b serves no clients")
+    wait_for_status(hosts[0], "host-b serves no clients")
     for machine in site.machines.values():
         machine.lose_power()
     for machine in site.machines.values():
@@ -39,165 +39,175 @@ def test_three_hosts_are_set_up_by_their_page_and_survive_a_power_cut(site: Site
 
 def test_a_host_joins_with_the_commands_that_are_printed_and_gets_another_module(site: Site) -> None:
     site.start_database()
-    first, second = site.machine("host-a"), site.machine("host-b")
-    joining.found(site, first)
+    first, second = site.create_machine("host-a"), site.create_machine("host-b")
+    joining.create_domain(site, first)
     old = Ciphertext(site)
-    joins = printed_command(site.type(first, "keystead host invite invitation.json"), "keystead join")
+    joins = find_printed_command(site.type_command(first, "keystead host invite invitation.json"), "keystead join")
     first.copy("invitation.json", second)
-    applied = site.type(second, filled(joins, {"NAME": "host-b", "HOST": "host-b.example", "FILE": "password"}))
+    applied = site.type_command(
+        second, substitute(joins, {"NAME": "host-b", "HOST": "host-b.example", "FILE": "password"})
+    )
     second.copy("/var/lib/keystead/application.json", first)
-    signs = printed_command(site.type(first, printed_command(applied, "keystead domain")), "keystead operator sign")
-    installs = printed_command(site.type(first, filled(signs, {"FILE": "ada"})), "keystead domain install")
-    site.type(first, filled(signs, {"FILE": "ben --output ben.sig"}))
-    site.type(first, f"{installs} ben.sig")
-    site.serve_from(second)
+    signs = find_printed_command(
+        site.type_command(first, find_printed_command(applied, "keystead domain")), "keystead operator sign"
+    )
+    installs = find_printed_command(
+        site.type_command(first, substitute(signs, {"FILE": "ada"})), "keystead domain install"
+    )
+    site.type_command(first, substitute(signs, {"FILE": "ben --output ben.sig"}))
+    site.type_command(first, f"{installs} ben.sig")
+    site.add_serving_host(second)
     old.require_decrypted()
 
-    *starting, identifying, request = pages.commands(
+    *starting, identifying, request = pages.read_commands(
         "add-and-remove-modules.md", "With systemd or another service manager"
     )
-    site.type(second, filled("\n".join(starting), {'"module-2", ': ""}))
-    patiently(lambda: site.type(second, identifying))
+    site.type_command(second, substitute("\n".join(starting), {'"module-2", ': ""}))
+    retry_until_success(lambda: site.type_command(second, identifying))
     for name in ("ada", "cy"):
         first.copy(name, second)
-    approve(site, second, filled(request, {"add-module ": "add-module host-b-"}))
-    status_with(first, "4, 4 of them live")
+    approve(site, second, substitute(request, {"add-module ": "add-module host-b-"}))
+    wait_for_status(first, "4, 4 of them live")
     old.require_decrypted()
 
 
 def test_hosts_move_and_leave(site: Site) -> None:
-    first, second, third = joining.three_hosts(site)
+    first, second, third = joining.set_up_three_hosts(site)
     old = Ciphertext(site)
 
     site.move(second)
-    site.balance()
-    status_with(first, "3, all connected")
+    site.configure_load_balancer()
+    wait_for_status(first, "3, all connected")
     old.require_decrypted()
-    (line,) = pages.commands(joining.PAGE, "Move a host to another address")
+    (line,) = pages.read_commands(joining.PAGE, "Move a host to another address")
     site.move(third, publishes=False)
-    third.run(f"sed -i '/^address = /c {filled(line, {'192.0.2.7': third.address})}' /etc/keystead/link.toml")
+    third.run(f"sed -i '/^address = /c {substitute(line, {'192.0.2.7': third.address})}' /etc/keystead/link.toml")
     wait_until(lambda: third.address.encode() in first.read("/var/lib/keystead/domain/hosts"))
-    status_with(first, "4, 4 of them live")
+    wait_for_status(first, "4, 4 of them live")
     site.publish_names()
     old.require_decrypted()
 
-    removing, stopping = pages.commands(joining.PAGE, "Remove a host")
+    removing, stopping = pages.read_commands(joining.PAGE, "Remove a host")
     approve(site, first, removing)
-    site.type(second, stopping)
+    site.type_command(second, stopping)
     del site.hosts[second.name]
-    site.balance()
-    status_with(third, "2, all connected")
+    site.configure_load_balancer()
+    wait_for_status(third, "2, all connected")
     wait_until(lambda: len(site.machines[BALANCER].run("pgrep haproxy").split()) == 2)  # its master, and one worker
 
     for name in ("ada", "cy"):
         first.copy(name, third)
     site.network.unplug(first.name)
     site.hosts.pop(first.name).lose_power()
-    told = status_with(third, "3, 1 of them live")
+    told = wait_for_status(third, "3, 1 of them live")
     assert "hosts      2, not connected: host-a" in told
-    approve(site, third, printed_command(told, "keystead domain request"))
-    status_with(third, "1, 1 of them live")
+    approve(site, third, find_printed_command(told, "keystead domain request"))
+    wait_for_status(third, "1, 1 of them live")
     old.require_decrypted()
 
 
 def test_secrets_are_replaced(site: Site) -> None:
     """The database's password, an operator's key that was lost, and the domain key."""
-    first, second, _ = hosts = joining.three_hosts(site)
+    first, second, _ = hosts = joining.set_up_three_hosts(site)
     old = Ciphertext(site)
 
-    altering, telling = pages.commands("postgresql.md", "Replace the password")
+    altering, telling = pages.read_commands("postgresql.md", "Replace the password")
     site.query(altering)
-    status_with(second, "keystead host password FILE")
+    wait_for_status(second, "keystead host password FILE")
     for host in hosts:
         host.write("new", "new", 0o600)
-        site.type(host, filled(telling, {"FILE": "new"}))
+        site.type_command(host, substitute(telling, {"FILE": "new"}))
     site.query("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = 'keystead'")
     old.require_decrypted()
 
     first.run("rm ben new && ssh-keygen -q -t ed25519 -N '' -f new")
-    for request in pages.commands("operators-and-quorums.md", "When operators lose their keys"):
+    for request in pages.read_commands("operators-and-quorums.md", "When operators lose their keys"):
         approve(site, first, request)
-    assert " ben " not in site.type(first, "keystead domain show")
+    assert " ben " not in site.type_command(first, "keystead domain show")
 
-    site.type(first, "keystead domain request --sign-with ada --sign-with new change-parameters --retirement 1s")
-    site.type(first, "keystead rotation begin --key new")
-    wait_until(lambda: ": retired" in first.attempt("keystead rotation status").stdout)
-    site.type(second, pages.BACKUP)
-    dropping = patiently(lambda: printed_command(first.run("keystead rotation status"), "keystead domain request drop"))
+    site.type_command(
+        first, "keystead domain request --sign-with ada --sign-with new change-parameters --retirement 1s"
+    )
+    site.type_command(first, "keystead rotation begin --key new")
+    wait_until(lambda: ": retired" in first.try_run("keystead rotation status").stdout)
+    site.type_command(second, pages.BACKUP_COMMAND)
+    dropping = retry_until_success(
+        lambda: find_printed_command(first.run("keystead rotation status"), "keystead domain request drop")
+    )
     approve(site, first, dropping, ("ada", "new"))
-    assert "can be restored" in site.type(second, "keystead status")
+    assert "can be restored" in site.type_command(second, "keystead status")
     metrics = "".join(host.run("curl -s http://127.0.0.1:9464/metrics") for host in hosts)
     assert 'keystead_backup_restorable{process="coordinator"} 1.0' in metrics
     old.require_decrypted()
 
 
 def test_the_database_is_restored_to_a_point_before_a_rotation(site: Site) -> None:
-    database, host = site.start_database(), site.machine("host-a")
-    joining.found(site, host)
+    database, host = site.start_database(), site.create_machine("host-a")
+    joining.create_domain(site, host)
     old = Ciphertext(site)
     database.run("cd / && runuser -u postgres -- pg_basebackup --checkpoint fast --pgdata /var/lib/postgresql/kept")
-    site.type(host, "keystead domain request --sign-with ada --sign-with ben change-parameters --retirement 1s")
-    site.type(host, "keystead rotation begin --key ada")
-    wait_until(lambda: ": retired" in host.attempt("keystead rotation status").stdout)
+    site.type_command(host, "keystead domain request --sign-with ada --sign-with ben change-parameters --retirement 1s")
+    site.type_command(host, "keystead rotation begin --key ada")
+    wait_until(lambda: ": retired" in host.try_run("keystead rotation status").stdout)
 
     database.run("systemctl stop 'postgresql@*' && cd /var/lib/postgresql/[0-9]* && rm -r main && mv ../kept main")
     database.run("systemctl start --all 'postgresql@*'")
     host.run("systemctl restart keystead.target")
-    reinstating, rotating = pages.commands("postgresql.md", "Restore the database")
-    needed = printed_command(status_with(host, "reinstate-domain-key"), "reinstate-domain-key").split()[1]
-    approve(site, host, filled(reinstating, {"KEY": needed}))
-    site.type(host, filled(rotating, {"operator_key": "ada"}))
+    reinstating, rotating = pages.read_commands("postgresql.md", "Restore the database")
+    needed = find_printed_command(wait_for_status(host, "reinstate-domain-key"), "reinstate-domain-key").split()[1]
+    approve(site, host, substitute(reinstating, {"KEY": needed}))
+    site.type_command(host, substitute(rotating, {"operator_key": "ada"}))
     old.require_decrypted()
-    status_with(host, "keys can be used")
+    wait_for_status(host, "keys can be used")
 
 
 def test_a_link_is_joined_by_hand(site: Site) -> None:
     site.start_database()
-    first, third = site.machine("host-a"), site.machine("host-c")
-    joining.found(site, first)
-    making, requesting = pages.commands(joining.PAGE, "Join roles by hand")
-    site.type(third, making)
+    first, third = site.create_machine("host-a"), site.create_machine("host-c")
+    joining.create_domain(site, first)
+    making, requesting = pages.read_commands(joining.PAGE, "Connect services manually")
+    site.type_command(third, making)
     first.write("host-c.pub", third.read("/var/lib/keystead/link/operator_key.pub"))
     approve(site, first, requesting)
-    third.run("tar --extract --absolute-names", first.read_all("--absolute-names", "/var/lib/keystead/domain"))
-    (configuration,) = pages.listings(joining.PAGE, "Join roles by hand", "toml")
-    third.write("link.toml", filled(configuration, {"DOMAIN": domain_of(first)}))
-    serving = pages.quoted(joining.PAGE, "Join roles by hand", "keystead serve")
+    third.run("tar --extract --absolute-names", first.read_archive("--absolute-names", "/var/lib/keystead/domain"))
+    (configuration,) = pages.read_listings(joining.PAGE, "Connect services manually", "toml")
+    third.write("link.toml", substitute(configuration, {"DOMAIN": read_domain_id(first)}))
+    serving = pages.find_inline_code(joining.PAGE, "Connect services manually", "keystead serve")
     third.run(f"systemd-run --unit=keystead-link --same-dir {serving}")
-    identifying = pages.quoted(joining.PAGE, "Join roles by hand", "keystead identify")
-    assert "SHA256:" in patiently(lambda: site.type(third, identifying))
-    site.type(first, "keystead domain request --sign-with ada --sign-with ben add-domain-key")
+    identifying = pages.find_inline_code(joining.PAGE, "Connect services manually", "keystead identify")
+    assert "SHA256:" in retry_until_success(lambda: site.type_command(third, identifying))
+    site.type_command(first, "keystead domain request --sign-with ada --sign-with ben add-domain-key")
     documents = "ls /var/lib/keystead/domain/*[0-9]*"
     wait_until(lambda: third.run(documents) == first.run(documents))
 
 
 @pytest.mark.parametrize("backed_up", ["host-a", "host-b"])
 def test_all_is_lost_and_restored_from_the_backup_of_one_host(site: Site, backed_up: str) -> None:
-    first, *_ = joining.three_hosts(site)
+    first, *_ = joining.set_up_three_hosts(site)
     old = Ciphertext(site)
-    site.type(site.hosts[backed_up], pages.BACKUP)
+    site.type_command(site.hosts[backed_up], pages.BACKUP_COMMAND)
     kept = {"keystead.backup": site.hosts[backed_up].read("keystead.backup")}
     kept |= {name: first.read(name) for name in ("ada", "ben", "cy")}
     while site.hosts:
         site.hosts.popitem()[1].lose_power()
 
     site.start_database()
-    host = site.machine(backed_up)
+    host = site.create_machine(backed_up)
     for name, content in kept.items():
         host.write(name, content, 0o600)
-    site.type(host, pages.commands("back-up-and-restore.md", "Restore a production host")[0])
-    founding = pages.commands(joining.PAGE, "Add a host")[0].replace("host-a", backed_up)
-    assert "has no operator dee" in host.attempt(f"{founding} --operator-key dee").stdout
-    site.type(host, founding)
-    site.serve_from(host)
+    site.type_command(host, pages.read_commands("back-up-and-restore.md", "Restore a production host")[0])
+    founding = pages.read_commands(joining.PAGE, "Add a host")[0].replace("host-a", backed_up)
+    assert "has no operator dee" in host.try_run(f"{founding} --operator-key dee").stdout
+    site.type_command(host, founding)
+    site.add_serving_host(host)
     old.require_decrypted()
 
-    recovering, removing = pages.commands("back-up-and-restore.md", "Restore several hosts")
+    recovering, removing = pages.read_commands("back-up-and-restore.md", "Restore several hosts")
     if backed_up != "host-a":
-        recovering = filled(recovering, {"host-a-module-1 host-a-module-2": f"{backed_up}-module-1"})
+        recovering = substitute(recovering, {"host-a-module-1 host-a-module-2": f"{backed_up}-module-1"})
     approve(site, host, recovering)
-    for lost in set(joining.NAMES) - {backed_up}:
-        approve(site, host, filled(removing, {"host-b": lost}))
-    assert site.type(host, "keystead domain show").count("may vouch") == 1
-    joining.join(site, site.machine("host-d"), host, joining.invite(site, host))
+    for lost in set(joining.HOST_NAMES) - {backed_up}:
+        approve(site, host, substitute(removing, {"host-b": lost}))
+    assert site.type_command(host, "keystead domain show").count("may vouch") == 1
+    joining.join(site, site.create_machine("host-d"), host, joining.invite(site, host))
     old.require_decrypted()

@@ -20,9 +20,9 @@ import psutil
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from keystead.host.data_directory import OBJECT_STORE
-from tests.acceptance.service import Service, running
-from tests.effort import effort, fresh_seed
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
+from tests.acceptance.service import Service, running_keystead
+from tests.effort import choose_repetitions, fresh_seed
 
 pytestmark = pytest.mark.slow
 
@@ -169,18 +169,18 @@ def cut_power_under_load(service: Service, disk: Disk, writers: list[Writer], ch
 def test_acknowledged_changes_survive_power_cuts(tmp_path: Path) -> None:
     """Writes, overwrites, multipart uploads, tags and deletions, in buckets with and without versions."""
     data = tmp_path / "data"
-    with running(data):
+    with running_keystead(data):
         pass  # the folder of the object store can only be added to an existing data directory
-    disk = Disk(tmp_path / "image", data / OBJECT_STORE)
+    disk = Disk(tmp_path / "image", data / OBJECT_STORE_DIRECTORY)
     with fresh_seed() as seed:
         random = Random(seed)
         writers = [Writer(f"bucket-{number}", seed + number, versioned=number % 2 == 1) for number in range(4)]
-        for cut in range(effort(3, 12)):
-            with disk.mounted(), running(data, *OPTIONS) as service:
+        for cut in range(choose_repetitions(3, 12)):
+            with disk.mounted(), running_keystead(data, *OPTIONS) as service:
                 for writer in writers:
                     (writer.verify if cut else writer.create_bucket)(service.s3())
                 cut_power_under_load(service, disk, writers, random.randint(20, 80))
-        with disk.mounted(), running(data, *OPTIONS) as service:
+        with disk.mounted(), running_keystead(data, *OPTIONS) as service:
             for writer in writers:
                 writer.verify(service.s3())
     assert "bytes expected" not in (data / "logs" / "object-store.log").read_text(), "a volume became read-only"

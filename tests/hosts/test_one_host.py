@@ -7,10 +7,10 @@ import pytest
 from tests.acceptance.probes import wait_until
 from tests.acceptance.test_documents import steps
 from tests.hosts import pages
-from tests.hosts.joining import approve, printed_command, status_with
+from tests.hosts.joining import approve, find_printed_command, wait_for_status
 from tests.hosts.machines import Machine
-from tests.hosts.one_host import OPERATOR, SERVING, add_module, founded
-from tests.hosts.pages import filled
+from tests.hosts.one_host import OPERATOR_KEYS, PUBLIC_LISTEN_OPTIONS, add_module, set_up_host
+from tests.hosts.pages import substitute
 from tests.hosts.site import Ciphertext, Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
@@ -18,96 +18,102 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
 def replaced(site: Site, lost: Machine, *files: str) -> Machine:
     """Return a new machine in the place of a host, with the files that were kept of it."""
-    kept = lost.read_all(*files)
+    kept = lost.read_archive(*files)
     del site.hosts[lost.name]
-    host = site.machine(lost.name)
+    host = site.create_machine(lost.name)
     host.run("tar --extract", kept)
     return host
 
 
 def test_a_host_grows_and_is_restored(site: Site) -> None:
-    host = founded(site)
+    host = set_up_host(site)
     old = Ciphertext(site)
-    site.follow(host, "systemd.md", "Cores")
+    site.type_section(host, "systemd.md", "Cores")
     old.require_decrypted()
     add_module(site, host)
     host.lose_power()
     host.boot()
-    status_with(host, "3, 3 of them live")
-    site.type(host, pages.BACKUP)
+    wait_for_status(host, "3, 3 of them live")
+    site.type_command(host, pages.BACKUP_COMMAND)
 
     host = replaced(site, host, "keystead.backup")
-    restoring, starting = pages.commands("back-up-and-restore.md", "Restore a production host")
-    assert printed_command(site.type(host, restoring), "keystead init") == filled(starting, {"operator_key": "FILE"})
-    site.type(host, starting + SERVING)
-    site.serve_from(host)
+    restoring, starting = pages.read_commands("back-up-and-restore.md", "Restore a production host")
+    assert find_printed_command(site.type_command(host, restoring), "keystead init") == substitute(
+        starting, {"operator_key": "FILE"}
+    )
+    site.type_command(host, starting + PUBLIC_LISTEN_OPTIONS)
+    site.add_serving_host(host)
     old.require_decrypted()
-    status_with(host, "3, 3 of them live")
+    wait_for_status(host, "3, 3 of them live")
 
-    made = site.type(host, printed_command(site.type(host, "keystead env"), "keystead principal"))
+    made = site.type_command(host, find_printed_command(site.type_command(host, "keystead env"), "keystead principal"))
     site.credentials["aws_access_key_id"] = re.findall(r"\bAKIA\w+", made)[0]
     site.credentials["aws_secret_access_key"] = re.findall(r"[\w+/]{40}", made)[0]
     old.require_decrypted()
-    site.follow(host, "users-and-roles.md", "Under systemd")
+    site.type_section(host, "users-and-roles.md", "Under systemd")
 
 
 def test_a_recovery_member_brings_back_a_host_whose_root_secrets_are_lost(site: Site) -> None:
-    host = founded(site)
+    host = set_up_host(site)
     old = Ciphertext(site)
     changes = {".venv/bin/": "", "keystead-data/operator/": "", "restored/operator/": ""}
     changes["--data restored"] = "--data /var/lib/keystead/incoming"
     typed = "\n".join(command for command, _ in steps("docs/how-to/disaster-recovery.md"))
-    preparing, _, recovering = filled(typed, changes).partition("keystead restore")
-    site.type(host, preparing)
+    preparing, _, recovering = substitute(typed, changes).partition("keystead restore")
+    site.type_command(host, preparing)
 
     host = replaced(site, host, "keystead.backup", "medium", "passphrase", "operator_key")
-    starting = printed_command(site.type(host, f"keystead restore{recovering}").rpartition("next:")[2], "keystead init")
-    site.type(host, filled(starting, {"FILE": "operator_key"}) + SERVING)
-    site.serve_from(host)
-    _, request = pages.commands("disaster-recovery.md", "Recover")
-    approve(site, host, filled(request, {"--data restored ": ""}), OPERATOR)
+    starting = find_printed_command(
+        site.type_command(host, f"keystead restore{recovering}").rpartition("next:")[2], "keystead init"
+    )
+    site.type_command(host, substitute(starting, {"FILE": "operator_key"}) + PUBLIC_LISTEN_OPTIONS)
+    site.add_serving_host(host)
+    _, request = pages.read_commands("disaster-recovery.md", "Recover")
+    approve(site, host, substitute(request, {"--data restored ": ""}), OPERATOR_KEYS)
     old.require_decrypted()
-    status_with(host, "2, 2 of them live")
+    wait_for_status(host, "2, 2 of them live")
 
 
 def test_the_data_of_a_trial_goes_into_production_and_then_to_postgresql(site: Site) -> None:
-    host = site.machine("host-a")
+    host = site.create_machine("host-a")
     host.run("systemd-run --unit=trial --same-dir keystead up")
-    wait_until(lambda: host.attempt("keystead status").returncode == 0)
+    wait_until(lambda: host.try_run("keystead status").returncode == 0)
     host.run("systemctl stop trial")
-    *moving, starting = pages.commands("systemd.md", "Use another data directory")
-    site.type(host, "\n".join(moving))
-    site.type(host, starting + SERVING)
-    site.serve_from(host)
+    *moving, starting = pages.read_commands("systemd.md", "Use another data directory")
+    site.type_command(host, "\n".join(moving))
+    site.type_command(host, starting + PUBLIC_LISTEN_OPTIONS)
+    site.add_serving_host(host)
     old = Ciphertext(site)
 
     site.start_database()
-    founding, *moving = pages.commands("systemd.md", "PostgreSQL")
-    site.type(host, "\n".join(moving))
-    printed = site.type(host, f"{founding}{SERVING} --name host-a --address host-a.example:7601")
-    site.type(host, printed_command(printed, "systemctl"))
-    site.serve_from(host)
+    founding, *moving = pages.read_commands("systemd.md", "PostgreSQL")
+    site.type_command(host, "\n".join(moving))
+    printed = site.type_command(host, f"{founding}{PUBLIC_LISTEN_OPTIONS} --name host-a --address host-a.example:7601")
+    site.type_command(host, find_printed_command(printed, "systemctl"))
+    site.add_serving_host(host)
     old.require_decrypted()
-    approve(site, host, printed_command(printed, "keystead domain request"), OPERATOR)
-    site.type(host, "keystead host invite invitation.json")
-    assert "next:" not in status_with(host, "db.example")
+    approve(site, host, find_printed_command(printed, "keystead domain request"), OPERATOR_KEYS)
+    site.type_command(host, "keystead host invite invitation.json")
+    assert "next:" not in wait_for_status(host, "db.example")
 
 
 def test_a_host_gets_an_archiver_and_an_identity_service_later(site: Site) -> None:
-    host = founded(site)
+    host = set_up_host(site)
     old = Ciphertext(site)
 
-    approve(site, host, pages.commands("identity-service.md", "Under systemd")[-1], OPERATOR)
-    wait_until(lambda: host.attempt("keystead health --config /etc/keystead/identity.toml").returncode == 0)
+    approve(site, host, pages.read_commands("identity-service.md", "Under systemd")[-1], OPERATOR_KEYS)
+    wait_until(lambda: host.try_run("keystead health --config /etc/keystead/identity.toml").returncode == 0)
 
-    site.type(host, pages.blocks("audit-trail.md", "Under systemd")[0])
+    site.type_command(host, pages.read_blocks("audit-trail.md", "Under systemd")[0])
     old.require_decrypted()
     wait_until(lambda: host.run("find /mnt/archive -type f"))
-    site.type(host, pages.commands("audit-trail.md", "Archive it")[-1])
+    site.type_command(host, pages.read_commands("audit-trail.md", "Archive the audit trails")[-1])
 
-    site.type(host, "keystead host add-service events")
-    assert "no alert" not in status_with(host, "keys can be used")
+    site.type_command(host, "keystead host add-service events")
+    assert "no alert" not in wait_for_status(host, "keys can be used")
     for unit in ("keystead-identity", "keystead-events", "keystead-audit"):
         host.run(f"systemctl stop {unit}")
-        site.type(host, printed_command(status_with(host, f"{unit} does not answer"), f"systemctl start {unit}"))
-    wait_until(lambda: "next:" not in host.attempt("keystead status").stdout)
+        site.type_command(
+            host, find_printed_command(wait_for_status(host, f"{unit} does not answer"), f"systemctl start {unit}")
+        )
+    wait_until(lambda: "next:" not in host.try_run("keystead status").stdout)

@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from keystead.core.database_hosts import ETCD_PORT, LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
-from keystead.host.own_database import PUBLIC, STATE
-from tests.acceptance.probes import BETWEEN_WRITES, ONCE, answer, wait_until
-from tests.acceptance.production_hosts import patiently
+from keystead.host.builtin_database import PUBLIC_DIRECTORY, STATE_DIRECTORY
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, WRITE_INTERVAL_SECONDS, get_outcome, wait_until
+from tests.acceptance.production_hosts import retry_until_success
 from tests.hosts import joining, own_database, pages
-from tests.hosts.load import Load, loaded
+from tests.hosts.load import Load, run_load
 from tests.hosts.machines import Disk, Machine
-from tests.hosts.own_database import PAGE, query, standings, wait_until_complete
+from tests.hosts.own_database import PAGE, query, read_standings, wait_for_healthy_cluster
 from tests.hosts.site import Ciphertext, Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
@@ -26,8 +26,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 PARTITION_ROUNDS = 3
 """With Patroni 3.0, about every second one lost keys."""
 DATA = "--data /var/lib/keystead"
-OF_SERVER = (f"{STATE}/server.pem", f"{STATE}/server.key")
-OF_FRONT_END = (f"{PUBLIC}/users/cryptography.pem",) * 2
+OF_SERVER = (f"{STATE_DIRECTORY}/server.pem", f"{STATE_DIRECTORY}/server.key")
+OF_FRONT_END = (f"{PUBLIC_DIRECTORY}/users/cryptography.pem",) * 2
 SHARED = ("/var/lib/keystead/cryptography/database.pem",) * 2
 """Certificate and key."""
 
@@ -35,16 +35,16 @@ SHARED = ("/var/lib/keystead/cryptography/database.pem",) * 2
 @contextmanager
 def watching(site: Site, load: Load, event: str) -> Iterator[None]:
     """Print what clients saw within the block, and until keys have been changed again."""
-    client = site.client(retries=ONCE, connect_timeout=2, read_timeout=10)
-    key = patiently(client.create_key)["KeyMetadata"]["KeyId"]
+    client = site.create_client(retries=SINGLE_ATTEMPT_RETRIES, connect_timeout=2, read_timeout=10)
+    key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     changed, stop = [time.monotonic()], threading.Event()
 
     def change() -> None:
-        while not stop.wait(BETWEEN_WRITES):
-            if answer(client.update_key_description, KeyId=key, Description=str(time.time())) == "served":
+        while not stop.wait(WRITE_INTERVAL_SECONDS):
+            if get_outcome(client.update_key_description, KeyId=key, Description=str(time.time())) == "served":
                 changed.append(time.monotonic())
 
-    with ThreadPoolExecutor(1) as pool, load.watching(event):
+    with ThreadPoolExecutor(1) as pool, load.report_errors(event):
         pool.submit(change)
         try:
             yield
@@ -70,82 +70,84 @@ def bring_back(site: Site, host: Machine) -> None:
 
 def test_clients_lose_nothing_when_servers_fail(site: Site) -> None:
     began = time.monotonic()
-    hosts = own_database.three_hosts(site)
+    hosts = own_database.set_up_three_hosts(site)
     print(f"set up with {len(site.typed)} commands in {time.monotonic() - began:.0f} s", flush=True)  # noqa: T201
-    with loaded(site) as load:
-        primary = wait_until_complete(site)["primary"]
+    with run_load(site) as load:
+        primary = wait_for_healthy_cluster(site)["primary"]
         with watching(site, load, "PostgreSQL is killed on the primary's host"):
-            primary.run(f"kill -KILL $(head -n 1 {STATE}/postgresql/postmaster.pid)")
+            primary.run(f"kill -KILL $(head -n 1 {STATE_DIRECTORY}/postgresql/postmaster.pid)")
         for standing in ("primary", "synchronous"):
-            host = wait_until_complete(site)[standing]
+            host = wait_for_healthy_cluster(site)[standing]
             with watching(site, load, f"the host of the {standing} server is lost"):
                 lose(site, host)
             with watching(site, load, "  it is back"):
                 bring_back(site, host)
                 site.wait_until_served()
-                wait_until_complete(site)
-        chosen = wait_until_complete(site)["synchronous"]
-        (handing_over,) = pages.commands(PAGE, "Hand over before maintenance")
+                wait_for_healthy_cluster(site)
+        chosen = wait_for_healthy_cluster(site)["synchronous"]
+        (handing_over,) = pages.read_commands(PAGE, "Hand over before maintenance")
         with watching(site, load, "the primary hands over"):
-            site.type(chosen, pages.filled(handing_over, {"host-b": chosen.name}))
-        assert wait_until_complete(site)["primary"] is chosen
+            site.type_command(chosen, pages.substitute(handing_over, {"host-b": chosen.name}))
+        assert wait_for_healthy_cluster(site)["primary"] is chosen
         with watching(site, load, "the primary's host stops its units, and starts them again"):
             chosen.run("systemctl restart keystead.target")
             site.wait_until_served()
-        primary = wait_until_complete(site)["primary"]
+        primary = wait_for_healthy_cluster(site)["primary"]
         with watching(site, load, "the primary's host is upgraded"):
-            site.type(primary, "keystead upgrade host")
-        assert wait_until_complete(site)["primary"] is primary
+            site.type_command(primary, "keystead upgrade host")
+        assert wait_for_healthy_cluster(site)["primary"] is primary
 
-    key = site.client().create_key()["KeyMetadata"]["KeyId"]
+    key = site.create_client().create_key()["KeyMetadata"]["KeyId"]
     for host in hosts:
         host.lose_power()
     for host in hosts:
         host.boot()
     site.wait_until_served()
-    wait_until_complete(site)
-    patiently(lambda: site.client().disable_key(KeyId=key))
+    wait_for_healthy_cluster(site)
+    retry_until_success(lambda: site.create_client().disable_key(KeyId=key))
 
 
 def test_a_primary_that_was_cut_off_comes_back_as_a_standby_and_keeps_its_data(site: Site) -> None:
-    own_database.three_hosts(site)
+    own_database.set_up_three_hosts(site)
     for _ in range(PARTITION_ROUNDS):
-        servers = wait_until_complete(site)
+        servers = wait_for_healthy_cluster(site)
         cut, successor = servers["primary"], servers["synchronous"]
         copies = len(list_former_data(cut))
         cut.network.drop("INPUT", "OUTPUT", peers=[one.address for one in site.hosts.values() if one is not cut])
         # A change that no standby confirms: only this server has it.
         query(cut, "SET synchronous_commit = local; CREATE TABLE diverged AS SELECT 'only here' AS text")
-        client = site.client(successor.name, retries=ONCE)
-        wait_until(lambda client=client: answer(client.create_key) == "served")
-        key = patiently(client.create_key)["KeyMetadata"]["KeyId"]
+        client = site.create_client(successor.name, retries=SINGLE_ATTEMPT_RETRIES)
+        wait_until(lambda client=client: get_outcome(client.create_key) == "served")
+        key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
         cut.network.drop_nothing()
         wait_until(lambda cut=cut, copies=copies: len(list_former_data(cut)) > copies)
-        assert wait_until_complete(site)["primary"] is successor
-        assert patiently(lambda cut=cut, key=key: site.client(cut.name).describe_key(KeyId=key))
+        assert wait_for_healthy_cluster(site)["primary"] is successor
+        assert retry_until_success(lambda cut=cut, key=key: site.create_client(cut.name).describe_key(KeyId=key))
         assert query(cut, "SELECT to_regclass('diverged')") == ""
 
-    reading = "\n".join(pages.commands(PAGE, "Data that was set aside"))
-    site.type(cut, pages.filled(reading, {"NAME": list_former_data(cut)[-1]}))
+    reading = "\n".join(pages.read_commands(PAGE, "Data that was set aside"))
+    site.type_command(cut, pages.substitute(reading, {"NAME": list_former_data(cut)[-1]}))
     assert "only here" in cut.read("former.sql").decode()
 
 
 def test_standbys_replace_a_primary_while_none_of_them_is_synchronous(site: Site) -> None:
     """Patroni alone would promote nobody."""
-    own_database.three_hosts(site)
+    own_database.set_up_three_hosts(site)
     ciphertexts = [Ciphertext(site)]
 
     # The primary stays by failsafe mode.
-    servers = wait_until_complete(site)
+    servers = wait_for_healthy_cluster(site)
     primary, standby = servers["primary"], servers["synchronous"]
     close_postgresql_port(primary)
     wait_until(lambda: not read_patroni_status(standby).get("sync_standby"))
     etcd = primary.run("pgrep --exact etcd")
     primary.run(f"kill -STOP {etcd}")
-    wait_until(lambda: answer(site.client(standby.name, retries=ONCE).create_key) == "served")
+    wait_until(
+        lambda: get_outcome(site.create_client(standby.name, retries=SINGLE_ATTEMPT_RETRIES).create_key) == "served"
+    )
     primary.run(f"kill -CONT {etcd}")
     primary.network.drop_nothing()
-    servers = wait_until_complete(site)
+    servers = wait_for_healthy_cluster(site)
     assert "standby_taking_over" in servers["primary"].run("journalctl --unit keystead-database")
     ciphertexts.append(Ciphertext(site))
 
@@ -153,17 +155,19 @@ def test_standbys_replace_a_primary_while_none_of_them_is_synchronous(site: Site
     lost, standby = servers["synchronous"], servers["standby"]
     timeline = read_patroni_status(servers["primary"])["timeline"]
     close_postgresql_port(lost)
-    (handing_over,) = pages.commands(PAGE, "Hand over before maintenance")
-    site.type(lost, pages.filled(handing_over, {"host-b": lost.name}))
+    (handing_over,) = pages.read_commands(PAGE, "Hand over before maintenance")
+    site.type_command(lost, pages.substitute(handing_over, {"host-b": lost.name}))
     wait_until(lambda: query(lost, "SELECT pg_is_in_recovery()") == "f")
     copies = len(list_former_data(lost))
     lose(site, lost)
-    wait_until(lambda: answer(site.client(standby.name, retries=ONCE).create_key) == "served")
+    wait_until(
+        lambda: get_outcome(site.create_client(standby.name, retries=SINGLE_ATTEMPT_RETRIES).create_key) == "served"
+    )
     wait_until(lambda: read_patroni_status(standby).get("timeline") == timeline + 2)
     lost.network.drop_nothing()
     bring_back(site, lost)
     wait_until(lambda: len(list_former_data(lost)) > copies)
-    wait_until_complete(site)
+    wait_for_healthy_cluster(site)
     for ciphertext in (*ciphertexts, Ciphertext(site)):
         ciphertext.require_decrypted()
 
@@ -182,155 +186,164 @@ def read_patroni_status(host: Machine) -> dict:
 def test_status_names_a_full_disk_a_stuck_standby_and_a_dead_primary(image: Disk, tmp_path: Path) -> None:
     with ExitStack() as stack:
         site = Site(tmp_path, image, stack, disk_bytes=4 << 30)
-        own_database.three_hosts(site)
+        own_database.set_up_three_hosts(site)
         own_database.wait_for_service_users(site)
-        servers = wait_until_complete(site)
+        servers = wait_for_healthy_cluster(site)
         full, successor = servers["primary"], servers["synchronous"]
         successor.run("keystead backup --to keystead.backup")
         with full.fill_disk():
-            wait_until(lambda: standings(successor)[successor.name] == "primary")
-            wait_until(lambda: answer(site.client(successor.name, retries=ONCE).create_key) == "served")
+            wait_until(lambda: read_standings(successor)[successor.name] == "primary")
+            wait_until(
+                lambda: (
+                    get_outcome(site.create_client(successor.name, retries=SINGLE_ATTEMPT_RETRIES).create_key)
+                    == "served"
+                )
+            )
             for host in site.hosts.values():
-                joining.status_with(host, f"the disk of {full.name} is full")
-        primary = wait_until_complete(site)["primary"]
+                joining.wait_for_status(host, f"the disk of {full.name} is full")
+        primary = wait_for_healthy_cluster(site)["primary"]
         assert query(primary, "SHOW max_slot_wal_keep_size") == "1GB"
 
         standbys = [host for host in site.hosts.values() if host is not primary]
         for host in standbys:
             host.network.run("iptables", "-w", "-A", "OUTPUT", "-p", "tcp", f"--dport={POSTGRESQL_PORT}", "-j", "DROP")
-        joining.status_with(primary, "no synchronous standby")
+        joining.wait_for_status(primary, "no synchronous standby")
         for host in standbys:
             host.network.drop_nothing()
 
         # Without a majority, the etcd of the last host names the former primary for ever.
-        servers = wait_until_complete(site)
+        servers = wait_for_healthy_cluster(site)
         lose(site, servers["primary"])
         lose(site, servers["standby"])
-        assert "primary on" not in joining.status_with(servers["synchronous"], "the database has no primary")
+        assert "primary on" not in joining.wait_for_status(servers["synchronous"], "the database has no primary")
 
 
 def list_former_data(host: Machine) -> list[str]:
     """Return the names of the data directories that a host has set aside, oldest first."""
-    return host.run(f"ls {STATE}/former-data 2>/dev/null || true").split()
+    return host.run(f"ls {STATE_DIRECTORY}/former-data 2>/dev/null || true").split()
 
 
 def test_only_the_hosts_of_the_domain_have_the_database(site: Site) -> None:
-    first, second, third = own_database.three_hosts(site)
-    key = site.client().create_key()["KeyMetadata"]["KeyId"]
-    sealed = site.client().encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
+    first, second, third = own_database.set_up_three_hosts(site)
+    key = site.create_client().create_key()["KeyMetadata"]["KeyId"]
+    sealed = site.create_client().encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
     assert b"PRIVATE" not in first.read("invitation.json") + first.read("application.json")
     assert admitted(third, first, OF_SERVER) == {"etcd", "Patroni", "postgres"}
     own_database.wait_for_service_users(site)
     assert admitted(third, first, OF_FRONT_END) == {"keystead_cryptography"}
     wait_until(lambda: not admitted(third, first, SHARED))
-    assert third.attempt(f"runuser -u keystead-storage -- cat {OF_FRONT_END[0]}").returncode
-    third.run(f"runuser -u keystead-storage -- test -r {PUBLIC}/users/storage.pem")
-    assert admitted(third, first, (f"{PUBLIC}/users/storage.pem",) * 2) == {"keystead_storage"}
+    assert third.try_run(f"runuser -u keystead-storage -- cat {OF_FRONT_END[0]}").returncode
+    third.run(f"runuser -u keystead-storage -- test -r {PUBLIC_DIRECTORY}/users/storage.pem")
+    assert admitted(third, first, (f"{PUBLIC_DIRECTORY}/users/storage.pem",) * 2) == {"keystead_storage"}
     assert admitted(third, first, None) == set()
     local = f"curl --http1.1 -sfk https://127.0.0.1:{LOCAL_ETCD_PORT}/version"
-    assert first.attempt(local).returncode
-    assert first.attempt(f"{local} --cert {OF_FRONT_END[0]}").returncode
+    assert first.try_run(local).returncode
+    assert first.try_run(f"{local} --cert {OF_FRONT_END[0]}").returncode
     first.run(f"{local} --cert {OF_SERVER[0]} --key {OF_SERVER[1]}")
 
-    standby = wait_until_complete(site)["standby"]
-    (copying,) = pages.commands(PAGE, "Have a standby copy the database again")
-    site.type(first, pages.filled(copying, {"host-c": standby.name}))
+    standby = wait_for_healthy_cluster(site)["standby"]
+    (copying,) = pages.read_commands(PAGE, "Have a standby copy the database again")
+    site.type_command(first, pages.substitute(copying, {"host-c": standby.name}))
     wait_until(lambda: list_former_data(standby))
-    wait_until_complete(site)
+    wait_for_healthy_cluster(site)
 
     # It goes on running, with its connections.
     approve(site, first, f"remove-host {third.name}")
     del site.hosts[third.name]
-    wait_until(lambda: standings(first).keys() == standings(second).keys() == {first.name, second.name})
+    wait_until(lambda: read_standings(first).keys() == read_standings(second).keys() == {first.name, second.name})
     for host in (first, second):
         wait_until(lambda host=host: not admitted(third, host, OF_SERVER) | admitted(third, host, OF_FRONT_END))
         wait_until(
             lambda host=host: third.address not in host.run(f"ss -Htn state established sport {POSTGRESQL_PORT}")
         )
     lose(site, third)
-    site.balance()
+    site.configure_load_balancer()
 
-    left, lost = (wait_until_complete(site)[standing] for standing in ("synchronous", "primary"))
-    patiently(lambda: site.client().create_alias(AliasName="alias/last", TargetKeyId=key))
+    left, lost = (wait_for_healthy_cluster(site)[standing] for standing in ("synchronous", "primary"))
+    retry_until_success(lambda: site.create_client().create_alias(AliasName="alias/last", TargetKeyId=key))
     lose(site, lost)
-    site.type(left, *pages.commands(PAGE, "Go on with one host"))
-    client = site.client(left.name, retries=ONCE)
-    wait_until(lambda: answer(client.update_key_description, KeyId=key, Description="alone") == "served")
+    site.type_command(left, *pages.read_commands(PAGE, "Go on with one host"))
+    client = site.create_client(left.name, retries=SINGLE_ATTEMPT_RETRIES)
+    wait_until(lambda: get_outcome(client.update_key_description, KeyId=key, Description="alone") == "served")
     assert client.decrypt(CiphertextBlob=sealed, KeyId="alias/last")["Plaintext"] == b"old"
 
 
 def test_a_host_that_is_cut_off_stops_using_keys_and_a_backup_restores_all(site: Site) -> None:
-    first, *others = own_database.three_hosts(site)
-    key = site.client().create_key()["KeyMetadata"]["KeyId"]
-    sealed = site.client().encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
+    first, *others = own_database.set_up_three_hosts(site)
+    key = site.create_client().create_key()["KeyMetadata"]["KeyId"]
+    sealed = site.create_client().encrypt(KeyId=key, Plaintext=b"old")["CiphertextBlob"]
     first.run("keystead backup --to keystead.backup --with-root-slots")
     backup = first.read("keystead.backup")
 
-    servers = wait_until_complete(site)
-    cut, inside = servers["synchronous"], site.client(servers["primary"].name)
+    servers = wait_for_healthy_cluster(site)
+    cut, inside = servers["synchronous"], site.create_client(servers["primary"].name)
     cut.network.drop("INPUT", "OUTPUT", peers=[one.address for one in site.hosts.values() if one is not cut])
-    patiently(lambda: inside.disable_key(KeyId=key))
-    outside = site.client(cut.name, retries=ONCE)
-    wait_until(lambda: answer(outside.decrypt, CiphertextBlob=sealed) == "KMSInternalException")
-    assert answer(site.client().decrypt, CiphertextBlob=sealed) == "DisabledException"
+    retry_until_success(lambda: inside.disable_key(KeyId=key))
+    outside = site.create_client(cut.name, retries=SINGLE_ATTEMPT_RETRIES)
+    wait_until(lambda: get_outcome(outside.decrypt, CiphertextBlob=sealed) == "KMSInternalException")
+    assert get_outcome(site.create_client().decrypt, CiphertextBlob=sealed) == "DisabledException"
     cut.network.drop_nothing()
-    wait_until(lambda: answer(outside.decrypt, CiphertextBlob=sealed) == "DisabledException")
+    wait_until(lambda: get_outcome(outside.decrypt, CiphertextBlob=sealed) == "DisabledException")
 
     for host in others:
         lose(site, host)
     site.hosts.clear()
-    new = own_database.machine(site, first.name)
+    new = own_database.create_machine(site, first.name)
     new.write("keystead.backup", backup, 0o600)
-    site.type(new, pages.commands("back-up-and-restore.md", "Restore a production host")[0])
-    founding = pages.commands(PAGE, "Set it up")[1]
-    site.type(new, pages.filled(founding, {" --operator-key ben --operator-key cy": ""}))
-    site.serve_from(new)
-    assert site.client(new.name).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"old"
+    site.type_command(new, pages.read_commands("back-up-and-restore.md", "Restore a production host")[0])
+    founding = pages.read_commands(PAGE, "Set it up")[1]
+    site.type_command(new, pages.substitute(founding, {" --operator-key ben --operator-key cy": ""}))
+    site.add_serving_host(new)
+    assert site.create_client(new.name).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"old"
     new.run("keystead status")
-    assert standings(new) == {new.name: "primary"}
+    assert read_standings(new) == {new.name: "primary"}
 
 
 def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_restores_all(site: Site) -> None:
     """A forced failover to a standby that lacks changes takes the database back in time."""
-    first, *_ = hosts = own_database.three_hosts(site)
+    first, *_ = hosts = own_database.set_up_three_hosts(site)
     own_database.wait_for_service_users(site)
-    servers = wait_until_complete(site)
+    servers = wait_for_healthy_cluster(site)
     primary, lagging = servers["primary"], servers["standby"]
     lagging.run("mkdir -p /mnt/backup")
-    site.follow(lagging, "continuous-backup.md", "Under systemd")
-    old, client = Ciphertext(site), site.client(primary.name)
+    site.type_section(lagging, "continuous-backup.md", "Under systemd")
+    old, client = Ciphertext(site), site.create_client(primary.name)
     disabled = client.create_key()["KeyMetadata"]["KeyId"]
-    wait_until(lambda: answer(site.client(lagging.name).encrypt, KeyId=disabled, Plaintext=b"1") == "served")
-    assert wait_until_complete(site) == servers
+    wait_until(
+        lambda: get_outcome(site.create_client(lagging.name).encrypt, KeyId=disabled, Plaintext=b"1") == "served"
+    )
+    assert wait_for_healthy_cluster(site) == servers
 
     lagging.network.run("iptables", "-w", "-A", "OUTPUT", "-p", "tcp", f"--dport={POSTGRESQL_PORT}", "-j", "DROP")
-    wait_until(lambda: standings(primary)[lagging.name] == "behind")
+    wait_until(lambda: read_standings(primary)[lagging.name] == "behind")
     lost = client.create_key()["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=lost, Plaintext=b"lost")["CiphertextBlob"]
     client.disable_key(KeyId=disabled)
     for host in (primary, servers["synchronous"]):  # the evidence outlasts every service
         host.run("systemctl restart keystead-coordinator")
-        joining.status_with(host, "4, 4 of them live")
-    (forcing,) = pages.listings(PAGE, "Go on with one host", "sh")
-    site.type(lagging, pages.filled(forcing, {"host-c": lagging.name}))
+        joining.wait_for_status(host, "4, 4 of them live")
+    (forcing,) = pages.read_listings(PAGE, "Go on with one host", "sh")
+    site.type_command(lagging, pages.substitute(forcing, {"host-c": lagging.name}))
     lagging.network.drop_nothing()
     for host in hosts:
-        joining.status_with(host, "keystead repository recover")
-        assert host.attempt("keystead status").returncode
-        at_host = site.client(host.name, retries=ONCE)
-        assert answer(at_host.encrypt, KeyId=disabled, Plaintext=b"1") == "KMSInternalException"
-        assert answer(at_host.create_key) == "KMSInternalException"
+        joining.wait_for_status(host, "keystead repository recover")
+        assert host.try_run("keystead status").returncode
+        at_host = site.create_client(host.name, retries=SINGLE_ATTEMPT_RETRIES)
+        assert get_outcome(at_host.encrypt, KeyId=disabled, Plaintext=b"1") == "KMSInternalException"
+        assert get_outcome(at_host.create_key) == "KMSInternalException"
     old.require_decrypted()
-    assert wait_until_complete(site)["primary"] is lagging
+    assert wait_for_healthy_cluster(site)["primary"] is lagging
     assert list_former_data(primary)
     assert list_former_data(servers["synchronous"])
-    showing, recovering, _ = pages.commands("recover-lost-changes.md", "Put the changes back")
-    assert lost in site.type(first, f"{showing} {DATA}")
-    site.type(first, f"{recovering} {DATA}")
+    showing, recovering, _ = pages.read_commands("recover-lost-changes.md", "Recover the changes")
+    assert lost in site.type_command(first, f"{showing} {DATA}")
+    site.type_command(first, f"{recovering} {DATA}")
     for host in hosts:
-        at_host = site.client(host.name, retries=ONCE)
-        assert patiently(lambda at_host=at_host: at_host.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"lost"
-        wait_until(lambda c=at_host: answer(c.encrypt, KeyId=disabled, Plaintext=b"1") == "DisabledException")
+        at_host = site.create_client(host.name, retries=SINGLE_ATTEMPT_RETRIES)
+        assert (
+            retry_until_success(lambda at_host=at_host: at_host.decrypt(CiphertextBlob=sealed))["Plaintext"] == b"lost"
+        )
+        wait_until(lambda c=at_host: get_outcome(c.encrypt, KeyId=disabled, Plaintext=b"1") == "DisabledException")
 
     # Changes that other hosts make reach the target too.
     later = Ciphertext(site)
@@ -339,7 +352,7 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     wait_until(lambda: "alice" in lagging.run(f"{drill} && keystead principal list --data drill"))
     for name in ("ada", "cy"):
         first.copy(name, lagging)
-    backup = lagging.read_all("keystead.backup", "/mnt/backup", "ada")
+    backup = lagging.read_archive("keystead.backup", "/mnt/backup", "ada")
 
     go_on_alone(site, lagging)
     for ciphertext in (old, later, Ciphertext(site)):
@@ -348,8 +361,8 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     new = restore_with_changes(site, lagging.name, backup)
     for ciphertext in (old, later):
         ciphertext.require_decrypted()
-    assert site.client(new.name).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"lost"
-    assert site.client(new.name).describe_key(KeyId=disabled)["KeyMetadata"]["KeyState"] == "Disabled"
+    assert site.create_client(new.name).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"lost"
+    assert site.create_client(new.name).describe_key(KeyId=disabled)["KeyMetadata"]["KeyState"] == "Disabled"
     assert "alice" in new.run(f"runuser -u keystead-authentication -- keystead principal list {DATA}")
 
 
@@ -358,30 +371,36 @@ def go_on_alone(site: Site, survivor: Machine) -> None:
     others = [host for host in site.hosts.values() if host is not survivor]
     for host in others:
         lose(site, site.hosts.pop(host.name))
-    site.type(survivor, *pages.commands(PAGE, "Go on with one host"))
-    removing = pages.quoted(PAGE, "Go on with one host", "keystead domain request")
-    wait_until(lambda: answer(site.client(survivor.name, retries=ONCE).create_key) == "served")
-    joining.approve(site, survivor, pages.filled(removing, {"host-a host-b": " ".join(host.name for host in others)}))
-    wait_until(lambda: standings(survivor) == {survivor.name: "primary"})
-    joining.status_with(survivor, "1, 1 of them live")
+    site.type_command(survivor, *pages.read_commands(PAGE, "Go on with one host"))
+    removing = pages.find_inline_code(PAGE, "Go on with one host", "keystead domain request")
+    wait_until(
+        lambda: get_outcome(site.create_client(survivor.name, retries=SINGLE_ATTEMPT_RETRIES).create_key) == "served"
+    )
+    joining.approve(
+        site, survivor, pages.substitute(removing, {"host-a host-b": " ".join(host.name for host in others)})
+    )
+    wait_until(lambda: read_standings(survivor) == {survivor.name: "primary"})
+    joining.wait_for_status(survivor, "1, 1 of them live")
 
 
 def restore_with_changes(site: Site, name: str, archive: bytes) -> Machine:
     """Return a new host that replaces all others, from an archive of a full backup and its target."""
     site.hosts.clear()
-    new = own_database.machine(site, name)
+    new = own_database.create_machine(site, name)
     new.run("tar --extract && mkdir -p /mnt && mv mnt/backup /mnt/", archive)
-    site.type(new, pages.commands("continuous-backup.md", "Restore")[0])
-    founding = pages.commands(PAGE, "Set it up")[1]
-    site.type(new, pages.filled(founding, {" --operator-key ben --operator-key cy": "", "host-a": new.name}))
-    site.serve_from(new)
+    site.type_command(new, pages.read_commands("continuous-backup.md", "Restore")[0])
+    founding = pages.read_commands(PAGE, "Set it up")[1]
+    site.type_command(
+        new, pages.substitute(founding, {" --operator-key ben --operator-key cy": "", "host-a": new.name})
+    )
+    site.add_serving_host(new)
     return new
 
 
 def approve(site: Site, host: Machine, change: str) -> None:
     """Have the operators, whose keys a host has, make a change of the domain."""
-    for command in pages.commands(joining.PAGE, "Add a host")[3:]:
-        site.type(host, command.replace("add-host application.json", change).replace("host-b.", "change."))
+    for command in pages.read_commands(joining.PAGE, "Add a host")[3:]:
+        site.type_command(host, command.replace("add-host application.json", change).replace("host-b.", "change."))
 
 
 def admitted(client: Machine, server: Machine, files: tuple[str, str] | None) -> set[str]:
@@ -390,7 +409,7 @@ def admitted(client: Machine, server: Machine, files: tuple[str, str] | None) ->
     curl = f"curl --http1.1 -sfk -m 5 {f'--cert {certificate} --key {key}' if files else ''} https://{server.address}"
     # PostgreSQL's client takes no key of another user.
     client.run(f"install -m 600 {key or '/dev/null'} client.key")
-    tls = f"sslmode=prefer sslrootcert={PUBLIC}/servers.pem" + (
+    tls = f"sslmode=prefer sslrootcert={PUBLIC_DIRECTORY}/servers.pem" + (
         f" sslcert={certificate} sslkey=client.key" * bool(files)
     )
     psql = f"psql -wXc '' 'host={server.address} port={POSTGRESQL_PORT} dbname=keystead {tls} user='"
@@ -399,4 +418,4 @@ def admitted(client: Machine, server: Machine, files: tuple[str, str] | None) ->
         "Patroni": f"{curl}:{PATRONI_PORT}/config",
         **{user: f"{psql}{user}" for user in ("postgres", "keystead", "keystead_cryptography", "keystead_storage")},
     }
-    return {name for name, command in attempts.items() if not client.attempt(command).returncode}
+    return {name for name, command in attempts.items() if not client.try_run(command).returncode}

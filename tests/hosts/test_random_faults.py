@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.acceptance.service import REPOSITORY
-from tests.effort import effort, fresh_seed
+from tests.effort import choose_repetitions, fresh_seed
 from tests.hosts import debian, own_database
 from tests.hosts.random_faults.report import Report
 from tests.hosts.random_faults.runner import Runner
@@ -26,7 +26,7 @@ from tests.hosts.random_faults.schedule import (
 )
 from tests.hosts.site import Site
 
-FAULT_COUNT = int(os.environ.get("KEYSTEAD_FAULTS") or effort(50, 50))
+FAULT_COUNT = int(os.environ.get("KEYSTEAD_FAULTS") or choose_repetitions(50, 50))
 """For each release of Debian."""
 REVISION = os.environ.get("KEYSTEAD_REVISION") or None
 """The Git revision of the program under test; by default the files of this checkout."""
@@ -48,7 +48,7 @@ def require_survival(release: int, seed: int, rounds: list[list[Step]]) -> None:
     with open_site(release) as site:
         report = Report(REPOSITORY / "build" / "random-faults" / f"{time.strftime('%Y%m%d-%H%M%S')}-debian{release}")
         report.log_event(f"Debian {release}, program {REVISION or 'of this checkout'}, seed {seed}")
-        own_database.three_hosts(site)
+        own_database.set_up_three_hosts(site)
         runner = Runner(site, seed, report)
         try:
             runner.run(rounds)
@@ -81,14 +81,14 @@ def test_a_primary_that_accepts_no_connections_is_replaced() -> None:
 def test_a_power_cut_loses_unflushed_data_and_a_full_disk_refuses_writes() -> None:
     """Without this, the faults above could be harmless without anybody noticing."""
     with open_site(min(debian.CODENAMES)) as site:
-        machine = site.machine("host-a")
+        machine = site.create_machine("host-a")
         machine.run("echo kept > flushed && sync flushed . && echo lost > unflushed")
         machine.lose_power()
         machine.boot()
         assert machine.run("cat flushed") == "kept"
-        assert "lost" not in machine.attempt("cat unflushed").stdout
+        assert "lost" not in machine.try_run("cat unflushed").stdout
 
         write = "dd if=/dev/zero of=/var/lib/file bs=1M count=1 conv=fsync"
         with machine.fill_disk():
-            assert "No space left on device" in machine.attempt(write).stdout
+            assert "No space left on device" in machine.try_run(write).stdout
         machine.run(write)

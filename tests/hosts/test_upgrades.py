@@ -6,16 +6,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.acceptance.production_hosts import patiently
-from tests.acceptance.released import ReleasedInstallation, assert_calls_are_answered
+from tests.acceptance.production_hosts import retry_until_success
+from tests.acceptance.released import ReleasedInstallation, assert_responses_are_unchanged
 from tests.acceptance.service import REPOSITORY
 from tests.hosts import images, joining, own_database, pages
-from tests.hosts.joining import printed_command, status_with
-from tests.hosts.load import Load, loaded
+from tests.hosts.joining import find_printed_command, wait_for_status
+from tests.hosts.load import Load, run_load
 from tests.hosts.machines import Disk, Machine
-from tests.hosts.pages import filled
-from tests.hosts.site import DATABASE, Ciphertext, Site
-from tests.postgresql import programs
+from tests.hosts.pages import substitute
+from tests.hosts.site import DATABASE_URL, Ciphertext, Site
+from tests.postgresql import find_program_directory
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 
@@ -50,15 +50,17 @@ chmod 0660 repository/keystead.sqlite
 def released_hosts(site: Site, image: Disk) -> list[Machine]:
     """Return three hosts that were set up as the pages of version 0.2 said."""
     site.start_database()
-    first, *_ = hosts = [site.machine(name, image) for name in joining.NAMES]
+    first, *_ = hosts = [site.create_machine(name, image) for name in joining.HOST_NAMES]
     serving = "--host 0.0.0.0 --tls-name keys.example --database-password-file password"
-    site.type(first, f"keystead init --operator-key operator_key --name host-a --database {DATABASE} {serving}")
+    site.type_command(
+        first, f"keystead init --operator-key operator_key --name host-a --database {DATABASE_URL} {serving}"
+    )
     first.run(START)
-    site.serve_from(first)
+    site.add_serving_host(first)
     for host in hosts[1:]:
         first.run(f"keystead host invite {host.name}.json --address host-a.example:7601")
         first.copy(f"{host.name}.json", host)
-        site.type(
+        site.type_command(
             host, f"keystead join {host.name}.json --name {host.name} --address {host.name}.example:7601 {serving}"
         )
         host.run(START)
@@ -66,8 +68,8 @@ def released_hosts(site: Site, image: Disk) -> list[Machine]:
             host.copy("/var/lib/keystead/application.json", other)
             other.run("keystead host accept application.json")
         first.run("keystead domain request --data /var/lib/keystead --sign-with operator_key add-host application.json")
-        site.serve_from(host)
-    site.balance()
+        site.add_serving_host(host)
+    site.configure_load_balancer()
     return hosts
 
 
@@ -77,10 +79,10 @@ def programs_of(host: Machine) -> set[str]:
 
 
 def upgrade(site: Site, load: Load, host: Machine) -> None:
-    _, installing, upgrading, *_ = pages.commands(PAGE, "Upgrade without a pause")
-    site.type(host, f"cd {images.CHECKOUT} && {installing}")
-    with load.watching(f"{host.name} is upgraded"):
-        site.type(host, upgrading)
+    _, installing, upgrading, *_ = pages.read_commands(PAGE, "Upgrade without a pause")
+    site.type_command(host, f"cd {images.CHECKOUT} && {installing}")
+    with load.report_errors(f"{host.name} is upgraded"):
+        site.type_command(host, upgrading)
     assert "/opt/keystead" not in programs_of(host)
 
 
@@ -91,81 +93,81 @@ def require_served_without_modules(site: Site, stopped: list[Machine], *earlier:
         one.require_decrypted()
     for host in stopped:
         host.run("systemctl start keystead.target")
-    status_with(site.hosts["host-b"], "4, 4 of them live")
+    wait_for_status(site.hosts["host-b"], "4, 4 of them live")
 
 
 def test_hosts_are_upgraded_one_after_the_other_and_go_back(site: Site, image: Disk, tmp_path: Path) -> None:
     """The one that founded the domain is last, so its old roles work with the new ones of the others."""
-    first, second, third = hosts = released_hosts(site, images.of_the_release(tmp_path / "disk", image))
-    checking, _, _, showing, finishing, replacing = pages.commands(PAGE, "Upgrade without a pause")
-    going_back, undoing, *_ = pages.commands(PAGE, "Go back")
+    first, second, third = hosts = released_hosts(site, images.build_release_image(tmp_path / "disk", image))
+    checking, _, _, showing, finishing, replacing = pages.read_commands(PAGE, "Upgrade without a pause")
+    going_back, undoing, *_ = pages.read_commands(PAGE, "Go back")
     old = Ciphertext(site)
-    with loaded(site) as load:
+    with run_load(site) as load:
         for host in (third, second):
             upgrade(site, load, host)
-        site.type(third, checking)
-        assert first.name in second.attempt(showing).stdout
-        assert second.attempt(f"{finishing} --yes").returncode
+        site.type_command(third, checking)
+        assert first.name in second.try_run(showing).stdout
+        assert second.try_run(f"{finishing} --yes").returncode
         mixed = Ciphertext(site)
         for stopped, name in (([first], "new modules"), ([second, third], "old modules")):
-            with load.watching(f"all front ends have only {name}"):
+            with load.report_errors(f"all front ends have only {name}"):
                 require_served_without_modules(site, stopped, old, mixed)
 
         upgrade(site, load, first)
         new = Ciphertext(site)
         (program,) = programs_of(first)
         for host in hosts:
-            with load.watching(f"{host.name} goes back"):
-                site.type(host, going_back)
+            with load.report_errors(f"{host.name} goes back"):
+                site.type_command(host, going_back)
             assert programs_of(host) == {"/opt/keystead"}
-        site.type(first, filled(undoing, {"/opt/keystead-VERSION": program}))
+        site.type_command(first, substitute(undoing, {"/opt/keystead-VERSION": program}))
         first.run("keystead backup --data /var/lib/keystead --to keystead.backup")
         new.require_decrypted()
 
         for host in hosts:
             upgrade(site, load, host)
-        with load.watching("the upgrade is finished"):
-            site.type(second, printed_command(second.attempt(showing).stdout, finishing) + " --yes")
-        assert "was finished" in third.attempt(going_back).stdout
-        site.type(first, replacing)
+        with load.report_errors("the upgrade is finished"):
+            site.type_command(second, find_printed_command(second.try_run(showing).stdout, finishing) + " --yes")
+        assert "was finished" in third.try_run(going_back).stdout
+        site.type_command(first, replacing)
     for one in (old, mixed, new):
         one.require_decrypted()
 
 
 def test_hosts_with_their_own_database_get_a_safe_patroni_and_keep_it(site: Site, image: Disk, tmp_path: Path) -> None:
-    hosts = own_database.three_hosts(site, images.of_the_release(tmp_path / "disk", image))
+    hosts = own_database.set_up_three_hosts(site, images.build_release_image(tmp_path / "disk", image))
     upgrading, going_back = "keystead upgrade host", "keystead upgrade host --back"
-    old, servers = Ciphertext(site), own_database.wait_until_complete(site)
+    old, servers = Ciphertext(site), own_database.wait_for_healthy_cluster(site)
     for host in hosts:
-        site.type(host, f"cd {images.CHECKOUT} && deploy/systemd/install")
+        site.type_command(host, f"cd {images.CHECKOUT} && deploy/systemd/install")
     primary = servers["primary"]
-    status_with(primary, "may run a Patroni that loses keys")
-    assert "run an unsafe Patroni" in primary.attempt(upgrading).stdout
+    wait_for_status(primary, "may run a Patroni that loses keys")
+    assert "run an unsafe Patroni" in primary.try_run(upgrading).stdout
     assert programs_of(primary) == {"/opt/keystead"}
 
-    with loaded(site) as load:
+    with run_load(site) as load:
         for host in (servers["standby"], servers["synchronous"]):
-            with load.watching(f"the standby's {host.name} is upgraded"):
-                site.type(host, upgrading)
-            status_with(host, f"the server on {primary.name} runs Patroni 3")
-        assert own_database.wait_until_complete(site)["primary"] is primary
-        with load.watching("the primary's host is upgraded"):
-            assert "has handed over" in site.type(primary, upgrading)
-    assert "Patroni" not in primary.attempt("keystead status").stdout
+            with load.report_errors(f"the standby's {host.name} is upgraded"):
+                site.type_command(host, upgrading)
+            wait_for_status(host, f"the server on {primary.name} runs Patroni 3")
+        assert own_database.wait_for_healthy_cluster(site)["primary"] is primary
+        with load.report_errors("the primary's host is upgraded"):
+            assert "has handed over" in site.type_command(primary, upgrading)
+    assert "Patroni" not in primary.try_run("keystead status").stdout
     assert own_database.query(primary, "SHOW max_slot_wal_keep_size") == "1GB"
 
-    site.type(primary, going_back)
+    site.type_command(primary, going_back)
     primary.run("systemctl restart keystead-database-server")
-    own_database.wait_until_complete(site)
+    own_database.wait_for_healthy_cluster(site)
     assert {program.partition("-4.")[0] for program in programs_of(primary)} == {
         "/opt/keystead",
         "/opt/keystead-patroni",
     }
     Ciphertext(site).require_decrypted()
 
-    site.type(primary, f"/opt/keystead-[0-9]*/bin/{upgrading}")
-    with loaded(site) as load, load.watching("the upgrade is finished, and roles get their own users"):
-        patiently(lambda: site.type(primary, "keystead upgrade finish --yes"))
+    site.type_command(primary, f"/opt/keystead-[0-9]*/bin/{upgrading}")
+    with run_load(site) as load, load.report_errors("the upgrade is finished, and roles get their own users"):
+        retry_until_success(lambda: site.type_command(primary, "keystead upgrade finish --yes"))
         own_database.wait_for_service_users(site)
     for one in (old, Ciphertext(site)):
         one.require_decrypted()
@@ -173,36 +175,40 @@ def test_hosts_with_their_own_database_get_a_safe_patroni_and_keep_it(site: Site
 
 def test_a_host_that_was_set_up_by_hand_for_the_first_release_is_upgraded(site: Site, tmp_path: Path) -> None:
     released = ReleasedInstallation(FIRST_RELEASE, tmp_path)
-    host = site.machine("host-a")
+    host = site.create_machine("host-a")
     host.run("tar --extract --xz", FIRST_RELEASE.read_bytes())
     host.run("tar --extract --xz", Path(__file__).with_name("units-0.1.tar.xz").read_bytes())
     host.run(BY_HAND)
-    site.follow(host, PAGE, "From version 0.1.0 under systemd")
-    *_, showing, finishing, replacing = pages.commands(PAGE, "Upgrade without a pause")
-    status_with(host, "2, 2 of them live")
-    site.type(host, printed_command(host.attempt(showing).stdout, finishing) + " --yes")
-    site.type(host, replacing)
+    site.type_section(host, PAGE, "From version 0.1.0 under systemd")
+    *_, showing, finishing, replacing = pages.read_commands(PAGE, "Upgrade without a pause")
+    wait_for_status(host, "2, 2 of them live")
+    site.type_command(host, find_printed_command(host.try_run(showing).stdout, finishing) + " --yes")
+    site.type_command(host, replacing)
     region = next(iter(released.then["keys"]))
     calls = [one for one in released.then["calls"] if one["region"] == region]
     with host.network.entered():
-        assert_calls_are_answered(released, SimpleNamespace(endpoint="http://127.0.0.1:7600"), calls)
+        assert_responses_are_unchanged(released, SimpleNamespace(endpoint="http://127.0.0.1:7600"), calls)
 
 
 def test_the_database_gets_another_major_version(site: Site) -> None:
     """No role restarts."""
-    newer = subprocess.check_output(["tar", "--create", "--directory", images.newer_postgresql(), "."])
-    database, host = site.start_database(), site.machine("host-a")
-    joining.found(site, host)
+    newer = subprocess.check_output(["tar", "--create", "--directory", images.install_newer_postgresql(), "."])
+    database, host = site.start_database(), site.create_machine("host-a")
+    joining.create_domain(site, host)
     old, started = Ciphertext(site), host.run("pgrep keystead")
     database.run(f"mkdir {images.NEWER_POSTGRESQL} && tar --extract --directory {images.NEWER_POSTGRESQL}", newer)
-    version, new_programs, new = programs().parent.name, f"{images.NEWER_POSTGRESQL}/bin", "/var/lib/postgresql/new"
+    version, new_programs, new = (
+        find_program_directory().parent.name,
+        f"{images.NEWER_POSTGRESQL}/bin",
+        "/var/lib/postgresql/new",
+    )
     settings = f"/etc/postgresql/{version}/main"
-    (upgrading,) = pages.commands("postgresql.md", "Upgrade PostgreSQL to another major version")
-    values = {"OLD-BIN": str(programs()), "NEW-BIN": new_programs, "OLD": settings, "NEW": new}
+    (upgrading,) = pages.read_commands("postgresql.md", "Upgrade PostgreSQL to another major version")
+    values = {"OLD-BIN": str(find_program_directory()), "NEW-BIN": new_programs, "OLD": settings, "NEW": new}
     database.run(f"systemctl disable --now postgresql@{version}-main")
     for command in (
         f"{new_programs}/initdb --no-sync --no-data-checksums {new}",
-        f"{new_programs}/{filled(upgrading, values)}",
+        f"{new_programs}/{substitute(upgrading, values)}",
         f"cp {settings}/pg_hba.conf {new}",
         f"sh -c \"grep -E '^(ssl|listen)' {settings}/postgresql.conf >> {new}/postgresql.conf\"",
         f"{new_programs}/pg_ctl start --pgdata {new} --log {new}/log --options '-k /run/postgresql'",

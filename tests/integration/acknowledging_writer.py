@@ -26,14 +26,14 @@ async def write(path: Path, first: int) -> None:
 async def _write(writer: SqlKeyWriter, number: int) -> None:
     while True:
         key_id = KeyId(str(UUID(int=number)))
-        await writer.apply(Change((_state(key_id, b"", b"first", 1),)))
+        await writer.apply(Change((_make_key_change(key_id, b"", b"first", 1),)))
         _acknowledge(f"{key_id} first\n")
-        await writer.apply(Change((_state(key_id, sha256(b"first").digest(), b"second", 2),)))
+        await writer.apply(Change((_make_key_change(key_id, sha256(b"first").digest(), b"second", 2),)))
         _acknowledge(f"{key_id} second\n")
         number += WRITERS
 
 
-def _state(key_id: KeyId, replaces: bytes, head: bytes, version: int) -> KeyChange:
+def _make_key_change(key_id: KeyId, replaces: bytes, head: bytes, version: int) -> KeyChange:
     tokens = (TokenChange(version, DOMAIN_KEY, head),)
     return KeyChange(key_id, AccountId("111122223333"), Region("eu-central-1"), replaces, head, DOMAIN_KEY, tokens)
 

@@ -9,15 +9,15 @@ import os
 import sys
 from pathlib import Path
 
-from keystead.bootstrap.security_module import serve_with
-from keystead.host.configuration import load
-from keystead.host.role_configuration import ModuleConfiguration
+from keystead.bootstrap.security_module import serve_with_randomness
+from keystead.host.config.schema import ModuleConfiguration
+from keystead.host.config.toml_io import load
 from keystead.primitives.randomness import SystemRandomness
 
 MASK = 0x5A
 MASKED_MARK = (0x91, 0x3C, 0xE7, 0x08, 0xB5, 0x66, 0xD2, 0x1F)
 """The mark, each byte XOR ``MASK``."""
-SIZE = 32
+SECRET_BYTES = 32
 
 
 class MarkingRandomness(SystemRandomness):
@@ -29,23 +29,23 @@ class MarkingRandomness(SystemRandomness):
 
     def fill(self, buffer: bytearray | memoryview) -> None:
         """Fill the buffer; mark and number it if it has the size of a symmetric key."""
-        if len(buffer) != SIZE:
+        if len(buffer) != SECRET_BYTES:
             super().fill(buffer)
             return
         self._marked += 1
-        for place in range(SIZE):
-            buffer[place] = marked_byte(self._marked, place)
+        for index in range(SECRET_BYTES):
+            buffer[index] = compute_secret_byte(self._marked, index)
 
 
-def marked_byte(number: int, place: int) -> int:
+def compute_secret_byte(number: int, index: int) -> int:
     """Return one byte of the secret with this number; number 0, the root slot's, has no mark."""
-    if number > 0 and place < len(MASKED_MARK):
-        return MASKED_MARK[place] ^ MASK
-    mixed = (number + 1) * 0x9E3779B97F4A7C15 ^ (place + 1) * 0xD1B54A32D192ED03
+    if number > 0 and index < len(MASKED_MARK):
+        return MASKED_MARK[index] ^ MASK
+    mixed = (number + 1) * 0x9E3779B97F4A7C15 ^ (index + 1) * 0xD1B54A32D192ED03
     mixed = (mixed ^ mixed >> 29) * 0xBF58476D1CE4E5B9
     return mixed >> 40 & 0xFF
 
 
 if __name__ == "__main__":
     os.chdir(sys.argv[1])
-    serve_with(load(Path("module.toml"), ModuleConfiguration), MarkingRandomness())
+    serve_with_randomness(load(Path("module.toml"), ModuleConfiguration), MarkingRandomness())

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from keystead.core.ports import Buffer, Channel
 from keystead.host.system import HostClock
-from tests.simulators.modules import ModuleDomain, ModuleHost, Peer
+from tests.simulators.modules import ModuleDomain, ModuleHost, OperatorPeer
 
 
 class SocketHandler:
@@ -83,16 +83,16 @@ class ProcessHost(ModuleHost):
         """The module's id, which its process certainly holds in memory."""
         return self.member.id
 
-    def peer(self) -> Peer:
+    def peer(self) -> OperatorPeer:
         """Connect to the process, after writing the pinned domain where it reads it."""
         if self.pinned is not None:
             (self.folder / "pin").write_text(self.pinned.hex())
         self.handlers.append(SocketHandler(self.folder / "socket"))
-        return Peer(self.handlers[-1])
+        return OperatorPeer(self.handlers[-1])
 
 
 @contextmanager
-def domain_of(kind: type[ProcessHost], folder: Path) -> Iterator[ModuleDomain]:
+def running_process_domain(kind: type[ProcessHost], folder: Path) -> Iterator[ModuleDomain]:
     """Yield a domain with one module of this type, which must shut down cleanly at the end."""
     domain = ModuleDomain(1, host=type("Host", (kind,), {"folder": folder}))
     domain.clock.time = HostClock().now()

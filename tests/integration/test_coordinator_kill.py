@@ -11,28 +11,28 @@ from random import Random
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import Founder, found_domain
+from keystead.bootstrap.supervisor.first_start import Founder, create_domain
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
-from keystead.core.domain.domain_token import token_hash
+from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.state import Permission
-from keystead.core.protocols.coordination import Install, sign_submission
-from keystead.core.protocols.module_session.messages import Propose, Proposed
+from keystead.core.protocols.coordination import InstallToken, sign_submission
+from keystead.core.protocols.module_session.messages import Propose, TokenResponse
 from keystead.errors import PeerUnavailable
-from keystead.host.configuration import dump
-from keystead.host.role_configuration import CoordinatorConfiguration, ModuleConfiguration
+from keystead.host.config.schema import CoordinatorConfiguration, ModuleConfiguration
+from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.domain_directory import DomainDirectory, publish_genesis
 from keystead.persistence.sqlite import connect_to_read, upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
-from keystead.transport.coordinator_client import install, status
-from keystead.transport.module_client import ModuleClient, running
+from keystead.transport.clients.coordinator_client import fetch_status, install_domain_token
+from keystead.transport.modules.module_client import ModuleClient, keep_connected
 from keystead.transport.unix import UnixNetwork
-from tests.effort import effort
+from tests.effort import choose_repetitions
 
-ROUNDS = effort(6, 60)
+ROUNDS = choose_repetitions(6, 60)
 MODULES = ("module-1", "module-2")
 COORDINATOR = "coordinator"
 PATIENCE = 30
@@ -91,26 +91,26 @@ class Host:
             self.configure_module(name)
             self.start(name)
         clients = {name: ModuleClient(UnixNetwork(), address(name), self.randomness) for name in MODULES}
-        async with running(*clients.values()):
-            genesis = await found_domain(clients, (self.founder, self.carrier), self.pin, HostClock(), self.randomness)
+        async with keep_connected(*clients.values()):
+            genesis = await create_domain(clients, (self.founder, self.carrier), self.pin, HostClock(), self.randomness)
         publish_genesis(HostDisk(Path("domain")), genesis)
         upgrade(Path("repository.sqlite"))
         self.start(COORDINATOR)
 
-    async def request(self) -> Install:
+    async def request(self) -> InstallToken:
         """Return a signed request to install another domain key."""
         domain = DomainDirectory(HostDisk(Path("domain")), self.domain)
-        newest = self.domain if domain.token is None else token_hash(domain.token)
+        newest = self.domain if domain.token is None else hash_token(domain.token)
         expires = HostClock().now() + 600_000
         request = change_request.CODEC.encode(
             ChangeRequest(self.domain, newest, AddDomainKey(), expires, self.randomness.token(16))
         )
-        ada = self.founder.operator().id
-        approved = ApprovedRequest(request, (change_request.sign(request, ada, self.founder.key),))
+        ada = self.founder.to_operator().id
+        approved = ApprovedRequest(request, (change_request.sign_request(request, ada, self.founder.key),))
         client = ModuleClient(UnixNetwork(), address(MODULES[0]), self.randomness)
-        async with running(client):
+        async with keep_connected(client):
             answer = await client.control(Propose(change_request.APPROVED_CODEC.encode(approved)))
-        assert isinstance(answer, Proposed)
+        assert isinstance(answer, TokenResponse)
         return sign_submission(answer.token, ada, self.founder.key)
 
     @property
@@ -122,21 +122,21 @@ class Host:
         """Return the version that every member has installed."""
         while True:
             with suppress(PeerUnavailable):
-                return (await status(UnixNetwork(), address(COORDINATOR))).version
+                return (await fetch_status(UnixNetwork(), address(COORDINATOR))).version
             await asyncio.sleep(0.02)
 
     async def round(self) -> None:
         """Request a version, kill a process meanwhile, and wait until every member has installed the version."""
         before = await self.installed()
         request = await self.request()
-        asking = asyncio.create_task(install(UnixNetwork(), address(COORDINATOR), request))
+        asking = asyncio.create_task(install_domain_token(UnixNetwork(), address(COORDINATOR), request))
         await asyncio.sleep(self.dice.uniform(0, 0.08))
         victim = self.dice.choice((COORDINATOR, *MODULES))
         self.kill(victim)
         self.start(victim)
         with suppress(PeerUnavailable):
             await asking
-        await install(UnixNetwork(), address(COORDINATOR), request)
+        await install_domain_token(UnixNetwork(), address(COORDINATOR), request)
         assert await self.installed() == before + 1
 
 

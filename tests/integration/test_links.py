@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import Founder, found_domain
+from keystead.bootstrap.supervisor.first_start import Founder, create_domain
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
     AddDomainKey,
@@ -23,19 +23,19 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import links
-from keystead.core.protocols.coordination import Install, sign_submission
-from keystead.core.protocols.module_session.messages import Propose, Proposed
-from keystead.host.configuration import dump
-from keystead.host.role_configuration import CoordinatorConfiguration, LinkConfiguration, LinkPeer, ModuleConfiguration
+from keystead.core.protocols.coordination import InstallToken, sign_submission
+from keystead.core.protocols.module_session.messages import Propose, TokenResponse
+from keystead.host.config.schema import CoordinatorConfiguration, LinkConfiguration, LinkPeer, ModuleConfiguration
+from keystead.host.config.toml_io import dump
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.domain_directory import DomainDirectory, publish_genesis
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
-from keystead.transport.coordinator_client import install
-from keystead.transport.module_client import ModuleClient, running
+from keystead.transport.clients.coordinator_client import install_domain_token
+from keystead.transport.modules.module_client import ModuleClient, keep_connected
 from keystead.transport.unix import UnixNetwork
-from tests.certificates import for_localhost
+from tests.certificates import create_localhost_certificate
 
 pytestmark = pytest.mark.slow
 
@@ -76,9 +76,11 @@ class Hosts:
     async def found(self) -> None:
         """Found the domain, and start the coordinator."""
         self.start("module", "module-1", ModuleConfiguration("module-1", "b/module-1", MODULE, "pin"))
-        client = ModuleClient(UnixNetwork(), MODULE, RANDOMNESS, deadline=None)
-        async with running(client):
-            genesis = await found_domain({"module-1": client}, (*FOUNDERS.values(),), self.pin, HostClock(), RANDOMNESS)
+        client = ModuleClient(UnixNetwork(), MODULE, RANDOMNESS, timeout_seconds=None)
+        async with keep_connected(client):
+            genesis = await create_domain(
+                {"module-1": client}, (*FOUNDERS.values(),), self.pin, HostClock(), RANDOMNESS
+            )
         for host in "ab":
             publish_genesis(HostDisk(Path(host, "domain"), public=True), genesis)
         self.start(
@@ -105,7 +107,7 @@ class Hosts:
         link = self.start("link", f"link-{name}", configuration)
         return link, logged(link, "link_started")["port"]
 
-    async def request(self, change: DomainChange, module: str) -> Install:
+    async def request(self, change: DomainChange, module: str) -> InstallToken:
         """Return a change as a token that a module made, signed for the coordinator."""
         directory = DomainDirectory(HostDisk(Path("b/domain")), self.domain)
         expires = HostClock().now() + 600_000
@@ -113,12 +115,12 @@ class Hosts:
             ChangeRequest(self.domain, directory.hash, change, expires, RANDOMNESS.token(16))
         )
         ada = FOUNDERS["ada"]
-        approved = ApprovedRequest(request, (change_request.sign(request, ada.operator().id, ada.key),))
+        approved = ApprovedRequest(request, (change_request.sign_request(request, ada.to_operator().id, ada.key),))
         client = ModuleClient(UnixNetwork(), module, RANDOMNESS)
-        async with running(client):
+        async with keep_connected(client):
             answer = await client.control(Propose(change_request.APPROVED_CODEC.encode(approved)))
-        assert isinstance(answer, Proposed)
-        return sign_submission(answer.token, ada.operator().id, ada.key)
+        assert isinstance(answer, TokenResponse)
+        return sign_submission(answer.token, ada.to_operator().id, ada.key)
 
 
 def logged(process: subprocess.Popen[bytes], event: str) -> dict:
@@ -152,7 +154,7 @@ async def heard_by_stranger(port: int, *certificate: Path) -> bytes:
         context.load_cert_chain(*certificate)
     with suppress(OSError):
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
-        opening = links.OPENINGS.encode(links.Forward("module-1"))
+        opening = links.OPENING_CODEC.encode(links.OpenForwarding("module-1"))
         writer.write(len(opening).to_bytes(4, "big") + opening)
         try:
             return await reader.read()
@@ -170,19 +172,21 @@ def test_two_hosts_are_one_installation_until_the_domain_parts_them(hosts: Hosts
         peer = LinkPeer("host-b", f"127.0.0.1:{port}", ["module-1", "coordinator"])
         link, _ = hosts.join("host-a", peers=[peer])
 
-        installed = await install(UnixNetwork(), REMOTE_COORDINATOR, await hosts.request(AddDomainKey(), REMOTE_MODULE))
+        installed = await install_domain_token(
+            UnixNetwork(), REMOTE_COORDINATOR, await hosts.request(AddDomainKey(), REMOTE_MODULE)
+        )
         assert installed.version == 1
         assert logged(link, "documents_fetched")["version"] == 1
         assert DomainDirectory(HostDisk(Path("a/domain")), hosts.domain).hash == installed.token_hash
 
         assert await heard_by_stranger(port) == b""
-        assert await heard_by_stranger(port, *for_localhost(Path())) == b""
+        assert await heard_by_stranger(port, *create_localhost_certificate(Path())) == b""
 
         reader, writer = await asyncio.open_unix_connection(REMOTE_MODULE.removeprefix("unix:"))
         greeting = await reader.readexactly(int.from_bytes(await reader.readexactly(4), "big"))
         assert hosts.domain in greeting
-        removal = RemoveOperator(FOUNDERS["host-a"].operator().id)
-        await install(UnixNetwork(), COORDINATOR, await hosts.request(removal, MODULE))
+        removal = RemoveOperator(FOUNDERS["host-a"].to_operator().id)
+        await install_domain_token(UnixNetwork(), COORDINATOR, await hosts.request(removal, MODULE))
         assert await reader.read() == b""
         writer.close()
         assert logged(link, "host_refused")["host"] == "host-b"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.process_host import ProcessHost, domain_of
+from tests.integration.process_host import ProcessHost, running_process_domain
 from tests.simulators.modules import FrontEnd
 
 CRASHES = 24
@@ -41,7 +41,7 @@ class RestartingHost(ProcessHost):
 @pytest.mark.slow
 def test_crashes_leave_neither_a_core_dump_nor_output(tmp_path: Path) -> None:
     """After each restart the module has its domain key again."""
-    with domain_of(RestartingHost, tmp_path) as domain:
+    with running_process_domain(RestartingHost, tmp_path) as domain:
         (host,) = domain.hosts
         assert isinstance(host, RestartingHost)
         ended = Counter[int]()

@@ -15,14 +15,14 @@ from pathlib import Path
 import pytest
 
 from keystead.core.keys.record import KeyRecord
-from keystead.core.protocols.module_session.work import Item, decode_outcomes, encode_work, pack_work
+from keystead.core.protocols.module_session.work import WorkItem, decode_outcomes, encode_work, pack_work
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.host.system import HostClock
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
-from tests.effort import effort
-from tests.integration.marking_module import MASK, MASKED_MARK, SIZE, marked_byte
-from tests.integration.process_host import ProcessHost, domain_of
+from tests.effort import choose_repetitions
+from tests.integration.marking_module import MASK, MASKED_MARK, SECRET_BYTES, compute_secret_byte
+from tests.integration.process_host import ProcessHost, running_process_domain
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
 BLOCK = 128
@@ -74,7 +74,7 @@ def keyed_states(key: bytes) -> tuple[bytes, bytes]:
     return struct.pack("=8Q", *compressed(inner)), struct.pack("=8Q", *compressed(outer))
 
 
-OPERATIONS = effort(10_000, 200_000)
+OPERATIONS = choose_repetitions(10_000, 200_000)
 FRAME = 64
 KEYS = 16
 MARK = bytes(byte ^ MASK for byte in MASKED_MARK)
@@ -83,12 +83,12 @@ MARK = bytes(byte ^ MASK for byte in MASKED_MARK)
 @pytest.fixture
 def domain(tmp_path: Path) -> Iterator[ModuleDomain]:
     """A domain of one module process."""
-    with domain_of(ProcessHost, tmp_path) as domain:
+    with running_process_domain(ProcessHost, tmp_path) as domain:
         yield domain
 
 
 def _secret(number: int) -> bytes:
-    return bytes(marked_byte(number, place) for place in range(SIZE))
+    return bytes(compute_secret_byte(number, place) for place in range(SECRET_BYTES))
 
 
 def _memory(pid: int) -> Iterator[bytes]:
@@ -105,7 +105,7 @@ def _memory(pid: int) -> Iterator[bytes]:
                 assert "secretmem" in name, line
 
 
-def _answers(front_end: FrontEnd, items: list[Item]) -> list[dict[str, str]]:
+def _answers(front_end: FrontEnd, items: list[WorkItem]) -> list[dict[str, str]]:
     content = encode_work(pack_work([(item, front_end.voucher.operator_key_token) for item in items]))
     answer = front_end.peer.exchange(front_end.peer.connection.seal(content))
     assert isinstance(answer, bytes)
@@ -117,7 +117,7 @@ def _answers(front_end: FrontEnd, items: list[Item]) -> list[dict[str, str]]:
 def _work(front_end: FrontEnd) -> list[dict[str, str]]:
     """Execute many operations; return the answers to the last frame."""
     keys = [front_end.create() for _ in range(KEYS)]
-    plaintext = base64.b64encode(bytes(SIZE)).decode()
+    plaintext = base64.b64encode(bytes(SECRET_BYTES)).decode()
     kinds: list[tuple[str, bytes, KeyRecord]] = []
     for key_id in keys:
         made = front_end.answer("GenerateDataKey", {"KeyId": key_id, "KeySpec": "AES_256"}, front_end.records[key_id])
@@ -138,7 +138,7 @@ def _work(front_end: FrontEnd) -> list[dict[str, str]]:
 def _customer_key(blob: CiphertextBlob, material_id: bytes) -> bytes:
     """Return the key material that has this material id."""
     for number in range(1, 10 * KEYS):
-        derived = bytearray(SIZE)
+        derived = bytearray(SECRET_BYTES)
         derive(_secret(number), Label.KEY_MATERIAL_ID, blob.key_id.encode(), derived)
         if derived == material_id:
             return _secret(number)
@@ -157,9 +157,9 @@ def _used(answers: list[dict[str, str]]) -> list[tuple[bytes, bytes]]:
 
 def _derived_key(customer_key: bytes, nonce: bytes) -> bytes:
     """Return the key that was derived for one message."""
-    derived = bytearray(2 * SIZE)
+    derived = bytearray(2 * SECRET_BYTES)
     derive(customer_key, Label.CUSTOMER_CIPHERTEXT, nonce, derived)
-    return bytes(derived[:SIZE])
+    return bytes(derived[:SECRET_BYTES])
 
 
 HOLDER = """
@@ -174,7 +174,7 @@ input("gone\\n")
 @pytest.mark.slow
 def test_the_hmac_state_of_a_prepared_key_is_found_until_its_release() -> None:
     """So the search below would find it."""
-    states = keyed_states(bytes(range(SIZE)))
+    states = keyed_states(bytes(range(SECRET_BYTES)))
     with subprocess.Popen([sys.executable, "-c", HOLDER], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdin is not None
         assert holder.stdout is not None
@@ -187,7 +187,7 @@ def test_the_hmac_state_of_a_prepared_key_is_found_until_its_release() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(effort(300, 3_600))
+@pytest.mark.timeout(choose_repetitions(300, 3_600))
 def test_no_key_is_left_in_memory(domain: ModuleDomain) -> None:
     """No domain, session, customer, derived or data key is found after many operations.
 

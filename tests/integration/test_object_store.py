@@ -18,7 +18,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from keystead.host import object_store
-from keystead.host.data_directory import OBJECT_STORE, OBJECT_STORE_KEY
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, OBJECT_STORE_KEY_FILE
 from keystead.host.system import HostClock
 from keystead.primitives.randomness import SystemRandomness
 
@@ -41,17 +41,17 @@ class ObjectStore:
         """Start it, and return once it answers."""
         with pytest.MonkeyPatch.context() as patched:
             patched.chdir(self.folder)
-            ports = object_store.free_ports(Path())
-            role = object_store.prepare(
+            ports = object_store.choose_ports(Path())
+            role = object_store.prepare_object_store(
                 object_store.choose_build(Path(), None), ports, HostClock().now(), SystemRandomness()
             )
-        self.remains = role.remains
+        self.remains = role.leftover_files
         with (self.folder / "log").open("ab") as log:
             self.process = subprocess.Popen(
                 role.arguments, cwd=self.folder, env=role.environment, stdout=log, stderr=log, umask=0o077
             )
         self.port = ports[0]
-        identifier, secret = (self.folder / OBJECT_STORE_KEY).read_text().split()
+        identifier, secret = (self.folder / OBJECT_STORE_KEY_FILE).read_text().split()
         self.client: Any = boto3.client(
             "s3",
             endpoint_url=f"http://127.0.0.1:{self.port}",
@@ -159,7 +159,7 @@ def test_no_port_speaks_grpc_with_a_stranger(store: ObjectStore, *, tls: bool) -
 def test_it_listens_for_this_host_and_this_user_alone(store: ObjectStore) -> None:
     """No port can be reached from elsewhere, and no socket or file by another user."""
     assert {one.laddr.ip for one in psutil.Process(store.process.pid).net_connections("tcp")} == {"127.0.0.1"}
-    private = [*store.sockets(), store.folder / OBJECT_STORE]
+    private = [*store.sockets(), store.folder / OBJECT_STORE_DIRECTORY]
     assert {path for path in store.sockets() if store.folder not in path.parents} == {*store.remains}
     assert {stat.S_IMODE(path.stat().st_mode) & 0o077 for path in private} == {0}
 

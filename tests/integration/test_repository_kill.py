@@ -12,10 +12,10 @@ from keystead.core.keys.record import KeyRecord
 from keystead.identifiers import KeyId
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.sqlite import SqliteDatabase, connect_to_read, upgrade
-from tests.effort import effort
+from tests.effort import choose_repetitions
 
 WRITER = Path(__file__).with_name("acknowledging_writer.py")
-ROUNDS = effort(5, 100)
+ROUNDS = choose_repetitions(5, 100)
 EXPECTED = {
     "first": KeyRecord(b"first", {1: b"first"}, {}),
     "second": KeyRecord(b"second", {1: b"first", 2: b"second"}, {}),
@@ -48,7 +48,7 @@ def test_no_acknowledged_change_is_lost(tmp_path: Path) -> None:
     async def check() -> None:
         reader = SqlKeyReader(SqliteDatabase(path))
         for key_id, state in last.items():
-            record = await reader.record(KeyId(key_id))
+            record = await reader.get_record(KeyId(key_id))
             # The write after the last acknowledged one may have succeeded too.
             assert record == EXPECTED[state] or (state, record) == ("first", EXPECTED["second"])
 

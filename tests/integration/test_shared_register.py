@@ -11,17 +11,17 @@ import pytest
 
 from keystead.core.domain.change_request import AddOperator, RemoveOperator
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.identities.sealing_keys import Purpose
-from keystead.core.key_stores.store import EXTERNAL, KeyStore
+from keystead.core.identities.store import SealingKeyPurpose
+from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore
 from keystead.errors import UnknownSealingKey
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import AccountId
 from keystead.persistence.sqlite import upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.services.key_stores.register import Register
-from tests.simulators.identity_trail import change
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.services.key_stores.registry import KeyStoreRegistry
+from tests.simulators.identity_trail import change_identity_store
 from tests.simulators.modules import ModuleDomain
 
 pytestmark = pytest.mark.slow
@@ -70,7 +70,7 @@ class Installation:
         """Add a host, and run its service."""
         key = OperatorKey.generate(SystemRandomness(), name)
         HostDisk(self.folder / name).write("operator_key", key.dump())
-        self.operators[name] = Operator.of(name, key.public, frozenset({Permission.VOUCH}))
+        self.operators[name] = Operator.from_public_key(name, key.public, frozenset({Permission.VOUCH}))
         self.change(AddOperator(self.operators[name]))
         service = OperatorKey.generate(SystemRandomness(), name)
         HostDisk(self.folder / f"{name}-keystores").write("operator_key", service.dump())
@@ -129,7 +129,7 @@ def test_hosts_share_users_until_one_leaves(tmp_path: Path) -> None:
     installation = Installation(tmp_path)
 
     def command(name: str):
-        return change(tmp_path / name, str(tmp_path / "shared.sqlite"))
+        return change_identity_store(tmp_path / name, str(tmp_path / "shared.sqlite"))
 
     with installation.host("host-a"):
         with command("host-a") as credentials:
@@ -139,24 +139,26 @@ def test_hosts_share_users_until_one_leaves(tmp_path: Path) -> None:
             for name in ("host-a", "host-b", "host-a"):
                 installation.until(installation.are_equal)
                 with command(name) as credentials:
-                    credentials.replace_keys(Purpose, HostClock().now())
+                    credentials.replace_keys(SealingKeyPurpose, HostClock().now())
             installation.until(installation.are_equal)
-            left = SealedCredentials(HostDisk(tmp_path / "host-b"), SystemRandomness())
-            assert len(left.register) == 1
+            left = CredentialStore(HostDisk(tmp_path / "host-b"), SystemRandomness())
+            assert len(left.identities) == 1
             installation.change(RemoveOperator(installation.operators["host-b"].id))
             installation.until(lambda: "register_keys_replaced" in (tmp_path / "host-a.log").read_text())
             with pytest.raises(UnknownSealingKey):
-                left.file.opened(installation.sealed("host-a") or b"")
+                left.file.unseal(installation.sealed("host-a") or b"")
 
 
 def test_a_key_store_service_takes_over_from_a_host_that_is_lost(tmp_path: Path) -> None:
     """Although the lost one had encrypted its key stores under a key of its own, as in version 0.2."""
     installation = Installation(tmp_path)
 
-    def key_stores(name: str) -> Register:
-        return Register(HostDisk(tmp_path / f"{name}-keystores"), SystemRandomness())
+    def key_stores(name: str) -> KeyStoreRegistry:
+        return KeyStoreRegistry(HostDisk(tmp_path / f"{name}-keystores"), SystemRandomness())
 
-    store = KeyStore(id="cks-1", account=AccountId("111122223333"), name="payments", type=EXTERNAL, created=0)
+    store = KeyStore(
+        id="cks-1", account=AccountId("111122223333"), name="payments", type=EXTERNAL_STORE_TYPE, created=0
+    )
     with installation.host("host-a"), installation.host("host-b", "host-a"):
         key_stores("host-a").put(store)
         with installation.key_store_service("host-a"):

@@ -6,14 +6,14 @@ from urllib.parse import quote, unquote, urlencode
 import pytest
 
 from keystead.core.objects.documents import parse_document
-from keystead.core.objects.names import stored_name
-from keystead.core.objects.requests import parse
-from keystead.host.data_directory import OBJECT_STORE_KEY
+from keystead.core.objects.key_encoding import encode_object_key
+from keystead.core.objects.requests import parse_s3_request
+from keystead.host.data_directory import OBJECT_STORE_KEY_FILE
 from keystead.host.object_store import read_signer
 from keystead.host.system import HostClock
 from keystead.services.storage import stored_listings
-from keystead.services.storage.customers import ReceivedRequest
-from keystead.services.storage.listings import Listings
+from keystead.services.storage.data_key_provider import ReceivedRequest
+from keystead.services.storage.listings import ListingHandler
 from keystead.services.storage.object_store import ObjectStore
 from tests.integration import test_object_store
 from tests.unit.services.storage.test_listings import Customers
@@ -32,7 +32,7 @@ def filled(tmp_path_factory):
         store.client.create_bucket(Bucket=BUCKET)
         store.client.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
         made = [
-            (name, store.client.put_object(Bucket=BUCKET, Key=stored_name(name), Body=b"")["VersionId"])
+            (name, store.client.put_object(Bucket=BUCKET, Key=encode_object_key(name), Body=b"")["VersionId"])
             for name in NAMES * 2
         ]
         made.reverse()  # newest first
@@ -45,16 +45,16 @@ def listed(store, element, markers, **parameters):
     """Return names and versions of all pages that a client gets."""
 
     async def pages():
-        signer = read_signer(store.folder / OBJECT_STORE_KEY, "us-east-1")
+        signer = read_signer(store.folder / OBJECT_STORE_KEY_FILE, "us-east-1")
         client = ObjectStore(f"http://127.0.0.1:{store.port}", signer, HostClock())
         await client.start()
         found, asked = [], {"encoding-type": "url", **parameters}
         try:
             while len(found) < 100:
-                request = parse(
+                request = parse_s3_request(
                     "GET", f"/{BUCKET}".encode(), urlencode(asked, quote_via=quote).encode(), {"host": "localhost"}, ""
                 )
-                answer = await Listings(client, Customers()).list(ReceivedRequest(request, None), None)
+                answer = await ListingHandler(client, Customers()).list(ReceivedRequest(request, None), None)
                 page = parse_document(answer.body)
                 entries = page.iterfind(f"{{*}}{element}")
                 found += [(unquote(one.findtext("{*}Key")), one.findtext("{*}VersionId")) for one in entries]
@@ -71,7 +71,7 @@ def listed(store, element, markers, **parameters):
 @pytest.mark.parametrize(("theirs", "ours"), [(4, 1), (4, 1_000), (7, 1_000), (1_000, 3)])
 def test_every_version_and_object_is_listed_once(filled, monkeypatch, theirs, ours):
     store, versions = filled
-    monkeypatch.setattr(stored_listings, "MOST", theirs)
+    monkeypatch.setattr(stored_listings, "MAX_PAGE_SIZE", theirs)
     size = {"max-keys": ours}
     markers = {"key-marker": "NextKeyMarker", "version-id-marker": "NextVersionIdMarker"}
     assert listed(store, "Version", markers, versions="", **size) == versions

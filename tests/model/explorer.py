@@ -20,7 +20,7 @@ class Model(Protocol[State]):
         """Return the violated invariants of a state."""
 
 
-class Breach(AssertionError):
+class InvariantViolation(AssertionError):
     """An invariant is violated; ``trace`` is a shortest sequence of actions that leads there."""
 
     def __init__(self, what: str, trace: tuple[str, ...]) -> None:
@@ -29,12 +29,12 @@ class Breach(AssertionError):
         self.trace = trace
 
 
-class TooMany(AssertionError):
+class TooManyStates(AssertionError):
     """The model has more states than the limit, so the result is inconclusive."""
 
 
 @dataclass(frozen=True)
-class Explored(Generic[State]):
+class StateSpace(Generic[State]):
     """All reachable states, each with its predecessor and the action between them."""
 
     reached: dict[State, tuple[State, str] | None]
@@ -54,31 +54,31 @@ class Explored(Generic[State]):
 
 def explore(
     model: Model[State], limit: int, canonical: Callable[[State], State] = lambda state: state
-) -> Explored[State]:
+) -> StateSpace[State]:
     """Return all reachable states; raises InvariantViolation, or TooManyStates beyond ``limit``.
 
     ``canonical`` maps states that differ only in names to one of them.
     """
     first = canonical(model.initial())
-    explored = Explored[State]({first: None})
+    explored = StateSpace[State]({first: None})
     layer: Iterable[State] = [first]
     while layer:
         following = []
         for state in layer:
             for what in model.breaches(state):
-                raise Breach(what, explored.trace(state))
+                raise InvariantViolation(what, explored.trace(state))
             for name, after in model.steps(state):
                 reached = canonical(after)
                 if reached not in explored.reached:
                     explored.reached[reached] = (state, name)
                     following.append(reached)
         if len(explored.reached) > limit:
-            raise TooMany(f"more than {limit} states")
+            raise TooManyStates(f"more than {limit} states")
         layer = following
     return explored
 
 
-def stuck(model: Model[State], explored: Explored[State], done: Callable[[State], bool]) -> State | None:
+def find_stuck_state(model: Model[State], explored: StateSpace[State], done: Callable[[State], bool]) -> State | None:
     """Return a reachable state from which no ``done`` state can be reached, or None."""
     before: dict[State, list[State]] = {}
     for state in explored.reached:

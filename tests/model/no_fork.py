@@ -98,7 +98,7 @@ class Case:
         return frozenset(self.members) - frozenset(token.lost)
 
 
-class Local(NamedTuple):
+class ModuleState(NamedTuple):
     """A module's durable state; sets of tokens and of abandonments are bit masks."""
 
     promised: int = -1
@@ -121,15 +121,15 @@ class Statements(NamedTuple):
 class Domain(NamedTuple):
     """One state of the model."""
 
-    locals: tuple[Local, ...]
+    locals: tuple[ModuleState, ...]
     said: tuple[Statements, ...]
     signatures: tuple[int, ...]
     destroyed: int = -1
-    snapshot: tuple[int, Local] | None = None
+    snapshot: tuple[int, ModuleState] | None = None
     restored: bool = False
 
 
-class NoFork:
+class NoForkModel:
     """The model of one scenario."""
 
     def __init__(self, case: Case) -> None:
@@ -137,10 +137,14 @@ class NoFork:
         self.guards = case.guards
         self.modules = case.modules
         self.tokens = range(len(case.tokens))
-        self.promisers = [self._places(case.promisers(token)) for token in case.tokens]
-        self.concerned = [self._places(frozenset(case.members) | frozenset(token.members)) for token in case.tokens]
-        self.newcomers = [self._places(frozenset(token.members) - frozenset(case.members)) for token in case.tokens]
-        self._lost = [self._places(frozenset(abandon.lost)) for abandon in case.abandons]
+        self.promisers = [self._get_indexes(case.promisers(token)) for token in case.tokens]
+        self.concerned = [
+            self._get_indexes(frozenset(case.members) | frozenset(token.members)) for token in case.tokens
+        ]
+        self.newcomers = [
+            self._get_indexes(frozenset(token.members) - frozenset(case.members)) for token in case.tokens
+        ]
+        self._lost = [self._get_indexes(frozenset(abandon.lost)) for abandon in case.abandons]
         self._abandons = [
             sum(1 << number for number, abandon in enumerate(case.abandons) if abandon.token == token)
             for token in self.tokens
@@ -150,18 +154,18 @@ class NoFork:
         """Return the domain before any promise."""
         count = len(self.modules)
         return Domain(
-            (Local(),) * count, (Statements(),) * count, tuple(token.signatures for token in self.case.tokens)
+            (ModuleState(),) * count, (Statements(),) * count, tuple(token.signatures for token in self.case.tokens)
         )
 
     def steps(self, state: Domain) -> Iterator[tuple[str, Domain]]:
         """Return the possible actions."""
-        yield from self._of_operators(state)
+        yield from self._list_operator_steps(state)
         for module in range(len(self.modules)):
             if module != state.destroyed:
-                yield from self._of_module(state, module)
-        yield from self._of_nature(state)
+                yield from self._list_module_steps(state, module)
+        yield from self._list_fault_steps(state)
 
-    def _of_module(self, state: Domain, module: int) -> Iterator[tuple[str, Domain]]:
+    def _list_module_steps(self, state: Domain, module: int) -> Iterator[tuple[str, Domain]]:
         name = self.modules[module]
         for token in self.tokens:
             label = f"{name} {self.case.tokens[token].name}"
@@ -169,16 +173,16 @@ class NoFork:
                 yield f"promise {label}", after
             if (after := self.install(state, module, token)) is not None:
                 yield f"install {label}", after
-        for abandon, asked in enumerate(self.case.abandons):
+        for abandon, abandonment in enumerate(self.case.abandons):
             if (after := self.release(state, module, abandon)) is not None:
-                yield f"release {name} {self.case.tokens[asked.token].name} lost={asked.lost or '-'}", after
+                yield f"release {name} {self.case.tokens[abandonment.token].name} lost={abandonment.lost or '-'}", after
 
     def breaches(self, state: Domain) -> Iterator[str]:
         """Yield a violation if surviving modules installed two different successors, or one without a quorum."""
         seen = 0
-        for module, said in enumerate(state.said):
+        for module, statements in enumerate(state.said):
             if module != state.destroyed:
-                seen |= said.installed
+                seen |= statements.installed
         if seen & (seen - 1):
             yield "two parameter sets under one version"
         for token in self.tokens:
@@ -193,7 +197,7 @@ class NoFork:
         local = state.locals[module]
         if local.installed >= 0 or module not in self.promisers[token] or local.promised == token:
             return None
-        if not self._approved(state, token) or (self.guards.dead_is_refused and local.dead >> token & 1):
+        if not self._is_approved(state, token) or (self.guards.dead_is_refused and local.dead >> token & 1):
             return None
         if self.guards.released_is_never_promised and local.released & self._abandons[token]:
             return None
@@ -202,29 +206,29 @@ class NoFork:
             if self.guards.one_promise and not self.is_abandoned(state, local.promised):
                 return None
             dead |= 1 << local.promised
-        said = state.said[module]
-        return self._after(
+        statements = state.said[module]
+        return self._replace_module_state(
             state,
             module,
             local._replace(promised=token, dead=dead),
-            said._replace(promised=said.promised | 1 << token),
+            statements._replace(promised=statements.promised | 1 << token),
         )
 
     def release(self, state: Domain, module: int, abandon: int) -> Domain | None:
         """Have a module release an abandoned token; None if it refuses or already has."""
-        local, said, token = state.locals[module], state.said[module], self.case.abandons[abandon].token
-        if local.released >> abandon & 1 or not self._abandonable(state, abandon):
+        local, statements, token = state.locals[module], state.said[module], self.case.abandons[abandon].token
+        if local.released >> abandon & 1 or not self._is_abandonable(state, abandon):
             return None
         if local.installed >= 0 and self.guards.installed_never_releases:
             return None
         had = local.promised == token or local.dead >> token & 1
-        return self._after(
+        return self._replace_module_state(
             state,
             module,
             local._replace(released=local.released | 1 << abandon),
-            said._replace(released_promised=said.released_promised | 1 << abandon)
+            statements._replace(released_promised=statements.released_promised | 1 << abandon)
             if had
-            else said._replace(released_unpromised=said.released_unpromised | 1 << abandon),
+            else statements._replace(released_unpromised=statements.released_unpromised | 1 << abandon),
         )
 
     def install(self, state: Domain, module: int, token: int) -> Domain | None:
@@ -232,28 +236,31 @@ class NoFork:
         local = state.locals[module]
         if local.installed >= 0 or module not in self.concerned[token]:
             return None
-        if not self._installable(state, local, module, token):
+        if not self._is_installable(state, local, module, token):
             return None
-        said = state.said[module]
-        return self._after(
-            state, module, local._replace(installed=token), said._replace(installed=said.installed | 1 << token)
+        statements = state.said[module]
+        return self._replace_module_state(
+            state,
+            module,
+            local._replace(installed=token),
+            statements._replace(installed=statements.installed | 1 << token),
         )
 
     def is_abandoned(self, state: Domain, token: int) -> bool:
         """Whether it is provable that nobody will ever install a token."""
-        asked = self._abandons[token]
+        abandonments = self._abandons[token]
         believed = self.promisers[token] if self.guards.unpromised_by_a_promiser else self.concerned[token]
-        if any(state.said[module].released_unpromised & asked for module in believed):
+        if any(state.said[module].released_unpromised & abandonments for module in believed):
             return True
         return any(
-            asked >> abandon & 1 and self._released_by_all(state, token, abandon)
+            abandonments >> abandon & 1 and self._released_by_all(state, token, abandon)
             for abandon in range(len(self.case.abandons))
         )
 
     def _released_by_all(self, state: Domain, token: int, abandon: int) -> bool:
         needed = self.concerned[token] if self.guards.release_by_all_concerned else self.promisers[token]
         counted = 1 << abandon if self.guards.releases_of_one_request else self._abandons[token]
-        return self._abandonable(state, abandon) and all(
+        return self._is_abandonable(state, abandon) and all(
             (state.said[module].released_promised | state.said[module].released_unpromised) & counted
             for module in needed - self._lost[abandon]
         )
@@ -263,15 +270,15 @@ class NoFork:
         if module == state.destroyed:
             return False
         if not self.guards.keys_after_installation:
-            return self._approved(state, token)
-        installed = [one for one, said in enumerate(state.said) if said.installed >> token & 1]
-        by_member = any(one not in self.newcomers[token] for one in installed)
+            return self._is_approved(state, token)
+        installed = [installer for installer, statements in enumerate(state.said) if statements.installed >> token & 1]
+        by_member = any(installer not in self.newcomers[token] for installer in installed)
         return by_member and (module in installed or not self.guards.keys_for_who_has_it)
 
-    def _installable(self, state: Domain, local: Local, module: int, token: int) -> bool:
+    def _is_installable(self, state: Domain, local: ModuleState, module: int, token: int) -> bool:
         if self.guards.dead_is_refused and local.dead >> token & 1:
             return False
-        if not self._approved(state, token) or not self.promised_by_all(state, token):
+        if not self._is_approved(state, token) or not self.promised_by_all(state, token):
             return False
         bound = module in self.promisers[token] or not self.guards.late_ones_may_follow
         if self.guards.own_promise and bound and local.promised not in {-1, token}:
@@ -297,24 +304,26 @@ class NoFork:
         }
         if not self.guards.any_who_has_it_is_believed:
             lost |= self.concerned[token] - self.promisers[token]
-        return any(said.installed >> token & 1 and module not in lost for module, said in enumerate(state.said))
+        return any(
+            statements.installed >> token & 1 and module not in lost for module, statements in enumerate(state.said)
+        )
 
-    def _approved(self, state: Domain, token: int) -> bool:
+    def _is_approved(self, state: Domain, token: int) -> bool:
         return state.signatures[token] >= QUORUM or not self.guards.quorum_for_promises
 
-    def _abandonable(self, state: Domain, abandon: int) -> bool:
+    def _is_abandonable(self, state: Domain, abandon: int) -> bool:
         """Whether a quorum signed the abandonment, which it does as soon as the statement is true."""
         if not self.guards.lost_are_destroyed:
             return True
         return self._lost[abandon] <= {state.destroyed}
 
-    def _of_operators(self, state: Domain) -> Iterator[tuple[str, Domain]]:
+    def _list_operator_steps(self, state: Domain) -> Iterator[tuple[str, Domain]]:
         for token, count in enumerate(state.signatures):
             if count < QUORUM and self.case.tokens[token].offered:
                 signatures = (*state.signatures[:token], count + 1, *state.signatures[token + 1 :])
                 yield f"sign {self.case.tokens[token].name}", state._replace(signatures=signatures)
 
-    def _of_nature(self, state: Domain) -> Iterator[tuple[str, Domain]]:
+    def _list_fault_steps(self, state: Domain) -> Iterator[tuple[str, Domain]]:
         if state.destroyed < 0:
             for name in self.case.destroyed:
                 yield f"destroy {name}", state._replace(destroyed=self.modules.index(name))
@@ -327,15 +336,15 @@ class NoFork:
             return
         module, local = state.snapshot
         if module != state.destroyed and local != state.locals[module]:
-            after = self._after(state, module, local, state.said[module])
+            after = self._replace_module_state(state, module, local, state.said[module])
             yield f"restore {self.modules[module]}", after._replace(snapshot=None, restored=True)
 
-    def _after(self, state: Domain, module: int, local: Local, said: Statements) -> Domain:
+    def _replace_module_state(self, state: Domain, module: int, local: ModuleState, statements: Statements) -> Domain:
         return Domain(
             (*state.locals[:module], local, *state.locals[module + 1 :]),
-            (*state.said[:module], said, *state.said[module + 1 :]),
+            (*state.said[:module], statements, *state.said[module + 1 :]),
             *state[2:],  # as _replace would, which takes three times as long
         )
 
-    def _places(self, names: frozenset[str]) -> frozenset[int]:
-        return frozenset(place for place, name in enumerate(self.modules) if name in names)
+    def _get_indexes(self, names: frozenset[str]) -> frozenset[int]:
+        return frozenset(index for index, name in enumerate(self.modules) if name in names)

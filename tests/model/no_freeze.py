@@ -4,9 +4,9 @@ from dataclasses import replace
 from functools import cache
 from typing import Final
 
-from tests.model.no_fork import Abandon, Case, Domain, NoFork, Token
+from tests.model.no_fork import Abandon, Case, Domain, NoForkModel, Token
 
-ADDED: Final = "z"
+LAST_TOKEN_NAME: Final = "z"
 """The name of the final token, which no module has seen before."""
 
 
@@ -14,20 +14,20 @@ class Frozen(AssertionError):
     """No change can be installed any more."""
 
 
-def ended(case: Case, state: Domain) -> tuple[str, ...]:
+def drive_to_agreement(case: Case, state: Domain) -> tuple[str, ...]:
     """Return the actions after which all remaining modules have the same token; raises Frozen if one is refused."""
-    return _Ending(case, state).run()
+    return _HonestCoordinator(case, state).run()
 
 
 @cache
-def with_last_token(case: Case, destroyed: str) -> NoFork:
+def with_last_token(case: Case, destroyed: str) -> NoForkModel:
     """Return the model with another token, which removes the destroyed module, and an abandonment of each other."""
-    last = Token(ADDED, case.members.replace(destroyed, "") if destroyed else case.members, lost=destroyed)
-    asked = tuple(Abandon(token, destroyed) for token in range(len(case.tokens)))
-    return NoFork(replace(case, tokens=(*case.tokens, last), abandons=(*case.abandons, *asked)))
+    last = Token(LAST_TOKEN_NAME, case.members.replace(destroyed, "") if destroyed else case.members, lost=destroyed)
+    abandonments = tuple(Abandon(token, destroyed) for token in range(len(case.tokens)))
+    return NoForkModel(replace(case, tokens=(*case.tokens, last), abandons=(*case.abandons, *abandonments)))
 
 
-class _Ending:
+class _HonestCoordinator:
     def __init__(self, case: Case, state: Domain) -> None:
         self._last = len(case.tokens)
         self._offset = len(case.abandons)
@@ -38,21 +38,21 @@ class _Ending:
 
     def run(self) -> tuple[str, ...]:
         """Install a token that some module has installed or all have promised; otherwise abandon and start over."""
-        token = self._installed()
+        token = self._find_installed_token()
         if token is None:
-            token = self._installable()
+            token = self._find_installable_token()
         if token is None:
             self._abandon()
             token = self._last
             self._promise(token)
-        self._spread(token)
+        self._install_everywhere(token)
         return tuple(self._steps)
 
-    def _installed(self) -> int | None:
+    def _find_installed_token(self) -> int | None:
         found = {self._state.locals[module].installed for module in self._living} - {-1}
         return found.pop() if found else None
 
-    def _installable(self) -> int | None:
+    def _find_installable_token(self) -> int | None:
         for token in range(self._last):
             for module in self._living:
                 if self._model.install(self._state, module, token) is not None:
@@ -64,26 +64,28 @@ class _Ending:
             abandon = self._offset + token
             for module in self._living:
                 if module in self._model.concerned[token]:
-                    self._take("release", module, abandon)
+                    self._perform("release", module, abandon)
             if not self._model.is_abandoned(self._state, token):
                 raise Frozen(f"token {token} is bound and neither installed nor dead after {self._steps}")
 
     def _promise(self, token: int) -> None:
         for module in self._model.promisers[token]:
-            self._take("promise", module, token)
+            self._perform("promise", module, token)
 
-    def _spread(self, token: int) -> None:
-        waiting = [one for one in self._living if one in self._model.concerned[token]]
-        waiting = [one for one in waiting if self._state.locals[one].installed != token]
+    def _install_everywhere(self, token: int) -> None:
+        waiting = [candidate for candidate in self._living if candidate in self._model.concerned[token]]
+        waiting = [candidate for candidate in waiting if self._state.locals[candidate].installed != token]
         # a module that released the token installs it only after another has
         while waiting:
-            ready = [one for one in waiting if self._model.install(self._state, one, token) is not None]
+            ready = [
+                candidate for candidate in waiting if self._model.install(self._state, candidate, token) is not None
+            ]
             if not ready:
                 raise Frozen(f"token {token} is installed by some and refused by {waiting} after {self._steps}")
-            self._take("install", ready[0], token)
+            self._perform("install", ready[0], token)
             waiting.remove(ready[0])
 
-    def _take(self, action: str, module: int, argument: int) -> None:
+    def _perform(self, action: str, module: int, argument: int) -> None:
         does = {"promise": self._model.promise, "release": self._model.release, "install": self._model.install}[action]
         after = does(self._state, module, argument)
         if after is None:

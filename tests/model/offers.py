@@ -100,47 +100,47 @@ class OffersModel:
 
     def steps(self, state: Domain) -> Iterator[tuple[str, Domain]]:
         """Return the possible actions."""
-        for place, module in enumerate(state.modules):
-            for name, after in (*self._of_module(state, place, module), *self._of_nature(module)):
-                modules = (*state.modules[:place], after, *state.modules[place + 1 :])
-                told = state.told if after.offer is None else state.told | {(place, after.offer)}
+        for index, module in enumerate(state.modules):
+            for name, after in (*self._list_module_steps(state, index, module), *self._list_fault_steps(module)):
+                modules = (*state.modules[:index], after, *state.modules[index + 1 :])
+                told = state.told if after.offer is None else state.told | {(index, after.offer)}
                 is_first = after.version == len(state.line) and module.promised is not None
                 line = (*state.line, module.promised) if is_first and module.promised else state.line
-                yield f"{name} {place}", state._replace(modules=modules, told=told, line=line)
+                yield f"{name} {index}", state._replace(modules=modules, told=told, line=line)
         if len(state.tokens) <= self.bounds.tokens:
-            for token in set(self._made(state)) - set(state.tokens):
+            for token in set(self._list_possible_tokens(state)) - set(state.tokens):
                 yield f"make dropping={token.drops}", state._replace(tokens=(*state.tokens, token))
 
     def breaches(self, state: Domain) -> Iterator[str]:
         """Yield a violation if a module can open a key that it dropped, or cannot open a token that it promised."""
-        for place, module in enumerate(state.modules):
+        for index, module in enumerate(state.modules):
             dropped = {token.drops for token in state.line[: module.version + 1]}
-            if any(token.has & dropped and token.keys[place] in module.held for token in state.tokens):
+            if any(token.has & dropped and token.keys[index] in module.held for token in state.tokens):
                 yield "a dropped domain key opens"
-            if module.promised is not None and module.promised.keys[place] not in module.held:
+            if module.promised is not None and module.promised.keys[index] not in module.held:
                 yield "a member cannot follow what it promised"
 
-    def _of_module(self, state: Domain, place: int, module: Module) -> Iterator[tuple[str, Module]]:
+    def _list_module_steps(self, state: Domain, index: int, module: Module) -> Iterator[tuple[str, Module]]:
         if module.version == self.bounds.versions:
             return
         for drops in (NOTHING, *sorted(state.line[module.version].has)):
-            if (offered := self._offered(module, drops)) is not None:
+            if (offered := self._make_offer(module, drops)) is not None:
                 yield "offer", offered
         for token in state.tokens:
-            opens = token.keys[place] in module.held or not self.guards.promised_only_if_it_opens
+            opens = token.keys[index] in module.held or not self.guards.promised_only_if_it_opens
             if module.promised is None and token.version == module.version and opens:
                 yield "promise", module._replace(promised=token)
         promised = module.promised
-        if promised is not None and all(_follows(one, promised) for one in state.modules):
-            yield "install", self._installed(module, promised.keys[place])
+        if promised is not None and all(_has_promised_or_installed(one, promised) for one in state.modules):
+            yield "install", self._install(module, promised.keys[index])
 
-    def _of_nature(self, module: Module) -> Iterator[tuple[str, Module]]:
+    def _list_fault_steps(self, module: Module) -> Iterator[tuple[str, Module]]:
         if module.offer is not None and not self.guards.durable_before_it_is_told:
             yield "crash", module._replace(offer=None)
         if self.bounds.restored and module.version:
             yield "restore", module._replace(left=module.left | {0})
 
-    def _offered(self, module: Module, drops: int) -> Module | None:
+    def _make_offer(self, module: Module, drops: int) -> Module | None:
         """Return the module with a new offer; None if it refuses or has one."""
         made = module.offer
         if made is not None and made.version == module.version:
@@ -152,31 +152,31 @@ class OffersModel:
             return None
         return module._replace(offer=Offer(module.version, drops, module.made + 1), made=module.made + 1)
 
-    def _installed(self, module: Module, key: int) -> Module:
+    def _install(self, module: Module, key: int) -> Module:
         if key == module.sealing:
             return module._replace(version=module.version + 1, promised=None)
         left = module.left if self.guards.former_key_is_destroyed else module.left | {module.sealing}
         return module._replace(version=module.version + 1, sealing=key, offer=None, promised=None, left=left)
 
-    def _made(self, state: Domain) -> Iterator[Token]:
+    def _list_possible_tokens(self, state: Domain) -> Iterator[Token]:
         """Return the tokens that a quorum may have made of the newest state and all offers ever sent."""
         before, version = state.line[-1], len(state.line) - 1
 
-        def offered(place: int, drops: int) -> list[int]:
-            return [one.key for whose, one in state.told if (whose, one.version, one.drops) == (place, version, drops)]
+        def offered(index: int, drops: int) -> list[int]:
+            return [one.key for whose, one in state.told if (whose, one.version, one.drops) == (index, version, drops)]
 
-        places = range(self.bounds.modules)
-        for place in places:
-            for key in offered(place, NOTHING):
-                renewed = (*before.keys[:place], key, *before.keys[place + 1 :])
+        indexes = range(self.bounds.modules)
+        for index in indexes:
+            for key in offered(index, NOTHING):
+                renewed = (*before.keys[:index], key, *before.keys[index + 1 :])
                 yield Token(version, NOTHING, before.has, renewed)
         for drops in before.has:
             if not self.guards.drop_is_sealed_to_offers:
                 yield Token(version, drops, before.has - {drops}, before.keys)
-            for keys in product(*(offered(place, drops) for place in places)):
+            for keys in product(*(offered(index, drops) for index in indexes)):
                 yield Token(version, drops, before.has - {drops}, keys)
 
 
-def _follows(module: Module, token: Token) -> bool:
+def _has_promised_or_installed(module: Module, token: Token) -> bool:
     """Whether a module promised or installed a token."""
     return module.version > token.version or module.promised == token

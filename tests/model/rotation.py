@@ -97,11 +97,11 @@ class RotationModel:
 
     def steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
         """Return the possible actions."""
-        yield from self._of_the_coordinator(state)
-        yield from self._of_operators(state)
-        yield from self._of_modules(state)
-        yield from self._of_front_ends(state)
-        yield from self._of_the_repository(state)
+        yield from self._list_coordinator_steps(state)
+        yield from self._list_operator_steps(state)
+        yield from self._list_module_steps(state)
+        yield from self._list_front_end_steps(state)
+        yield from self._list_repository_steps(state)
 
     def breaches(self, state: Installation) -> Iterator[str]:
         """Yield a violation if a change was lost, or if a needed record is under a dropped domain key."""
@@ -119,7 +119,7 @@ class RotationModel:
         """Whether the rotation is complete."""
         return state.versions[0] == DROPPED
 
-    def _of_the_coordinator(self, state: Installation) -> Iterator[tuple[str, Installation]]:
+    def _list_coordinator_steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
         everywhere, before = state.versions[0], self.guards.fence_before_listing
         if state.accepted == BEGUN:
             yield "add", state._replace(accepted=WITH_NEW)
@@ -129,12 +129,12 @@ class RotationModel:
             open_still = not self.guards.fence_closes
             yield "fence", state._replace(stage=max(state.stage, FENCED), writable=(open_still, state.writable[NEW]))
         listed = FENCED if before else PLANNED
-        if everywhere >= WITH_NEW and state.stage == listed and not _left(state.record):
+        if everywhere >= WITH_NEW and state.stage == listed and not _needs_rewrap(state.record):
             yield "none-left", state._replace(stage=RESEALED)
-        if state.stage == RESEALED and _left(state.record) and state.accepted < DROPPED:
+        if state.stage == RESEALED and _needs_rewrap(state.record) and state.accepted < DROPPED:
             yield "some-left", state._replace(stage=listed)
 
-    def _of_operators(self, state: Installation) -> Iterator[tuple[str, Installation]]:
+    def _list_operator_steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
         everywhere = state.versions[0]
         fenced = not (state.writable[OLD] and self.guards.fence_closes)
         if state.stage == RESEALED and fenced and state.accepted == WITH_NEW and everywhere == WITH_NEW:
@@ -145,50 +145,50 @@ class RotationModel:
                 yield "drop", state._replace(accepted=DROPPED)
 
     def _may_drop(self, state: Installation) -> bool:
-        if self.guards.count_before_drop and (state.stage != RESEALED or _left(state.record)):
+        if self.guards.count_before_drop and (state.stage != RESEALED or _needs_rewrap(state.record)):
             return False
         if not self.guards.backup_before_drop or not self.bounds.backups:
             return True
-        return state.backup is not None and not _left(state.backup[0]) and not state.backup[1][OLD]
+        return state.backup is not None and not _needs_rewrap(state.backup[0]) and not state.backup[1][OLD]
 
-    def _of_modules(self, state: Installation) -> Iterator[tuple[str, Installation]]:
-        for place, version in enumerate(state.versions):
+    def _list_module_steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
+        for index, version in enumerate(state.versions):
             ready = version == state.versions[0] and (version >= WITH_NEW or state.writable[NEW])
             if version < state.accepted and ready:
-                versions = (*state.versions[:place], version + 1, *state.versions[place + 1 :])
+                versions = (*state.versions[:index], version + 1, *state.versions[index + 1 :])
                 yield f"install {version + 1}", state._replace(versions=tuple(sorted(versions)))
 
-    def _of_front_ends(self, state: Installation) -> Iterator[tuple[str, Installation]]:
+    def _list_front_end_steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
         if len(state.writes) == self.bounds.writers:
             return
         for version in sorted(set(state.versions)):
-            for name, write in self._sealed(state.record, version):
+            for name, write in self._list_sealed_writes(state.record, version):
                 if write not in state.writes:  # a second write of the same kind adds no new behaviour
                     yield f"{name} at {version}", state._replace(writes=tuple(sorted((*state.writes, write))))
 
-    def _sealed(self, record: Record | None, version: int) -> Iterator[tuple[str, Write]]:
+    def _list_sealed_writes(self, record: Record | None, version: int) -> Iterator[tuple[str, Write]]:
         """Return the records that a module at this version seals after opening this one."""
         newest = OLD if version == BEGUN else NEW
         if record is None:
             yield "create", Write(0, newest, newest, brings_token=True, marked=False)
             return
-        if version >= WITH_NEW and _opens(version, record.head):
-            yield from self._rewrapped(record, version)
-        if record.change >= self.bounds.changes or not _opens(version, record.head):
+        if version >= WITH_NEW and _can_open(version, record.head):
+            yield from self._list_rewrap_writes(record, version)
+        if record.change >= self.bounds.changes or not _can_open(version, record.head):
             return
         change = record.change
         if not record.marked:
             yield "mark", Write(change, newest, record.token, brings_token=False, marked=True)
             yield "change", Write(change, newest, record.token, brings_token=False, marked=False)
-        elif _opens(version, record.token):
+        elif _can_open(version, record.token):
             yield "spare", Write(change, newest, newest, brings_token=record.token != newest, marked=False)
             yield "spare-head", Write(change, newest, record.token, brings_token=False, marked=False)
 
-    def _of_the_repository(self, state: Installation) -> Iterator[tuple[str, Installation]]:
+    def _list_repository_steps(self, state: Installation) -> Iterator[tuple[str, Installation]]:
         for write in state.writes:
-            rest = tuple(one for one in state.writes if one is not write)
+            rest = tuple(pending for pending in state.writes if pending is not write)
             yield "lose", state._replace(writes=rest)
-            if (record := self._written(state, write)) is not None:
+            if (record := self._apply_write(state, write)) is not None:
                 yield "write", state._replace(writes=rest, record=record)
         if self.bounds.backups and not state.restored:
             copy = (state.record, state.writable, state.stage)
@@ -197,11 +197,13 @@ class RotationModel:
             if state.backup is not None:
                 kept, writable, stage = state.backup
                 known = kept.change if kept else 0
-                writes = tuple(one for one in state.writes if one.replaces <= known)  # no head is ever made twice
+                writes = tuple(
+                    pending for pending in state.writes if pending.replaces <= known
+                )  # no head is ever made twice
                 after = state._replace(record=kept, writable=writable, stage=stage, writes=writes, restored=True)
                 yield "restore", after
 
-    def _written(self, state: Installation, write: Write) -> Record | None:
+    def _apply_write(self, state: Installation, write: Write) -> Record | None:
         """Return the repository's record after a write; None if it refuses."""
         before = state.record
         if write.replaces != (before.change if before else 0) and (self.guards.compare_and_swap or before is None):
@@ -215,18 +217,18 @@ class RotationModel:
         meant = write.marked if write.asked or before is None else before.meant
         return Record(write.head, token, write.marked, meant, change)
 
-    def _rewrapped(self, record: Record, version: int) -> Iterator[tuple[str, Write]]:
+    def _list_rewrap_writes(self, record: Record, version: int) -> Iterator[tuple[str, Write]]:
         """Return the writes of a module with both domain keys that rewraps the record."""
-        moves = record.token == OLD and not record.marked and _opens(version, OLD)
+        moves = record.token == OLD and not record.marked and _can_open(version, OLD)
         if record.head == OLD or moves:
             token = NEW if moves else record.token
             yield "reseal", Write(record.change, NEW, token, brings_token=moves, marked=record.marked, asked=False)
 
 
-def _opens(version: int, under: int) -> bool:
+def _can_open(version: int, under: int) -> bool:
     return version == WITH_NEW or under == (OLD if version == BEGUN else NEW)
 
 
-def _left(record: Record | None) -> bool:
+def _needs_rewrap(record: Record | None) -> bool:
     """Whether a record still has to be moved off the old domain key."""
     return record is not None and (record.head == OLD or (record.token == OLD and not record.marked))

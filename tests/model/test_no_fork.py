@@ -5,10 +5,10 @@ from typing import Final
 
 import pytest
 
-from tests.effort import effort
-from tests.model.explorer import Breach, explore
-from tests.model.no_fork import Abandon, Case, Guards, NoFork, Token
-from tests.model.no_freeze import Frozen, ended
+from tests.effort import choose_repetitions
+from tests.model.explorer import InvariantViolation, explore
+from tests.model.no_fork import Abandon, Case, Guards, NoForkModel, Token
+from tests.model.no_freeze import Frozen, drive_to_agreement
 
 KEY: Final = Token("key", "ABC")
 OTHER_KEY: Final = Token("other-key", "ABC")
@@ -64,12 +64,12 @@ SECOND_LOCKS: Final = {"dead_is_refused", "own_promise"}
 
 def explored_states(case: Case, limit: int) -> int:
     """Return the number of reachable states; raises if an invariant is violated or no change can be installed."""
-    explored = explore(NoFork(case), limit)
+    explored = explore(NoForkModel(case), limit)
     for state in explored.reached:
         try:
-            ended(case, state)
+            drive_to_agreement(case, state)
         except Frozen as frozen:
-            raise Breach(str(frozen), explored.trace(state)) from frozen
+            raise InvariantViolation(str(frozen), explored.trace(state)) from frozen
     return len(explored.reached)
 
 
@@ -79,7 +79,7 @@ def test_no_order_of_actions_forks_or_blocks_a_small_domain(name: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [*LARGE][: effort(2, len(LARGE))])
+@pytest.mark.parametrize("name", [*LARGE][: choose_repetitions(2, len(LARGE))])
 def test_no_order_of_actions_forks_or_blocks_a_large_domain(name: str) -> None:
     assert explored_states(LARGE[name], 500_000) > 10_000
 
@@ -93,13 +93,13 @@ def test_every_rule_is_tested() -> None:
 def test_every_rule_is_necessary(rule: str) -> None:
     """Without it the domain forks or blocks. So the model can detect both."""
     case = (CASES | LARGE)[CAUGHT[rule]]
-    with pytest.raises(Breach) as breach:
+    with pytest.raises(InvariantViolation) as breach:
         explored_states(replace(case, guards=replace(Guards(), **{rule: False})), 60_000)
     assert len(breach.value.trace) <= 13
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["removals", "key or removal", "recovery"][: effort(1, 3)])
+@pytest.mark.parametrize("name", ["removals", "key or removal", "recovery"][: choose_repetitions(1, 3)])
 def test_redundant_rules_change_nothing(name: str) -> None:
     """Members refuse more than the protocol requires; nothing may rely on these rules alone."""
     without = replace(Guards(), **dict.fromkeys(SECOND_LOCKS, False))
@@ -107,7 +107,7 @@ def test_redundant_rules_change_nothing(name: str) -> None:
 
 
 def test_restoring_one_disk_is_safe_without_abandonment_if_quorums_overlap_twice() -> None:
-    assert len(explore(NoFork(Case("ABC", (KEY, OTHER_KEY), restored="ABC")), 10_000).reached) > 100
+    assert len(explore(NoForkModel(Case("ABC", (KEY, OTHER_KEY), restored="ABC")), 10_000).reached) > 100
 
 
 @pytest.mark.parametrize(
@@ -117,5 +117,5 @@ def test_restoring_one_disk_is_safe_without_abandonment_if_quorums_overlap_twice
 )
 def test_restoring_one_disk_can_fork_the_domain_otherwise(case: Case) -> None:
     """So a restored module must be removed and added as a new one: it cannot know what it signed."""
-    with pytest.raises(Breach, match="two parameter sets"):
-        explore(NoFork(case), 50_000)
+    with pytest.raises(InvariantViolation, match="two parameter sets"):
+        explore(NoForkModel(case), 50_000)

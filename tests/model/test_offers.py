@@ -5,8 +5,8 @@ from typing import Final
 
 import pytest
 
-from tests.effort import effort
-from tests.model.explorer import Breach, explore
+from tests.effort import choose_repetitions
+from tests.model.explorer import InvariantViolation, explore
 from tests.model.offers import Bounds, Guards, OffersModel
 
 CAUGHT: Final = {
@@ -24,7 +24,9 @@ def without(*rules: str) -> OffersModel:
     return OffersModel(Bounds(guards=replace(Guards(), **dict.fromkeys(rules, False))))
 
 
-@pytest.mark.parametrize("bounds", [Bounds(tokens=2, keys=2), Bounds()][: effort(1, 2)], ids=lambda one: one.tokens)
+@pytest.mark.parametrize(
+    "bounds", [Bounds(tokens=2, keys=2), Bounds()][: choose_repetitions(1, 2)], ids=lambda one: one.tokens
+)
 def test_no_module_reopens_a_dropped_domain_key(bounds: Bounds) -> None:
     """For two modules that renew their sealing keys and drop two domain keys, in any order."""
     explored = explore(OffersModel(bounds), 200_000)
@@ -35,7 +37,7 @@ def test_no_module_reopens_a_dropped_domain_key(bounds: Bounds) -> None:
 @pytest.mark.parametrize("rules", CAUGHT, ids=" and ".join)
 def test_every_rule_is_necessary(rules: tuple[str, ...]) -> None:
     """Without it a module reopens a dropped key, or cannot open a token that it promised."""
-    with pytest.raises(Breach, match=CAUGHT[rules]):
+    with pytest.raises(InvariantViolation, match=CAUGHT[rules]):
         explore(without(*rules), 200_000)
 
 
@@ -45,5 +47,5 @@ def test_every_rule_is_tested() -> None:
 
 def test_restoring_a_disk_with_its_root_slot_reopens_a_dropped_key() -> None:
     """So a shredding receipt excludes old images of file root slots."""
-    with pytest.raises(Breach, match="a dropped domain key opens"):
+    with pytest.raises(InvariantViolation, match="a dropped domain key opens"):
         explore(OffersModel(Bounds(restored=True)), 200_000)

@@ -5,8 +5,8 @@ from typing import Final
 
 import pytest
 
-from tests.effort import TIMES
-from tests.model.explorer import Breach, explore, stuck
+from tests.effort import SOAK_MULTIPLIER
+from tests.model.explorer import InvariantViolation, explore, find_stuck_state
 from tests.model.rotation import Bounds, Guards, RotationModel
 
 WITHOUT_BACKUPS: Final = Bounds(backups=0)
@@ -32,20 +32,20 @@ def test_a_rotation_loses_no_acknowledged_key_and_can_always_finish() -> None:
     model = RotationModel(WITHOUT_BACKUPS)
     explored = explore(model, 10_000)
     assert len(explored.reached) > 2_000
-    assert stuck(model, explored, model.done) is None
+    assert find_stuck_state(model, explored, model.done) is None
     assert {"add", "admit", "fence", "reseal", "none-left", "retire", "drop"} <= explored.actions()
 
 
 @pytest.mark.slow
 def test_restoring_the_newest_backup_at_any_time_loses_no_acknowledged_key() -> None:
-    bounds = replace(WITH_BACKUPS, changes=4 if TIMES else 3)
+    bounds = replace(WITH_BACKUPS, changes=4 if SOAK_MULTIPLIER else 3)
     assert len(explore(RotationModel(bounds), 300_000).reached) > 50_000
 
 
 @pytest.mark.parametrize("rules", CAUGHT, ids=" and ".join)
 def test_every_rule_is_necessary(rules: tuple[str, ...]) -> None:
     """Without it a key or a change is lost."""
-    with pytest.raises(Breach, match=r"unreadable|undone"):
+    with pytest.raises(InvariantViolation, match=r"unreadable|undone"):
         explore(without(CAUGHT[rules], *rules), 60_000)
 
 

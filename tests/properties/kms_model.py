@@ -62,7 +62,7 @@ PATTERNS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 }
 
 TEXT = st.characters(exclude_categories=["Cs"])
-LONGEST_EXAMPLE = 40
+MAX_EXAMPLE_LENGTH = 40
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,47 +83,47 @@ ELEMENT = "1.member"
 Draw = Callable[[st.SearchStrategy[Value]], Value]
 
 
-def values(shape: Shape) -> st.SearchStrategy[Value]:
+def valid_values(shape: Shape) -> st.SearchStrategy[Value]:
     """Values of a shape that meet all constraints, in boto3's types."""
-    least, most = shape.metadata.get("min", 0), shape.metadata.get("max", LONGEST_EXAMPLE)
+    minimum, maximum = shape.metadata.get("min", 0), shape.metadata.get("max", MAX_EXAMPLE_LENGTH)
     match shape:
         case StructureShape():
-            members = {name: values(member) for name, member in shape.members.items()}
+            members = {name: valid_values(member) for name, member in shape.members.items()}
             required = {name: members.pop(name) for name in shape.required_members}
             return st.fixed_dictionaries(required, optional=members)
         case ListShape():
-            return st.lists(values(shape.member), min_size=least, max_size=min(most, 3))
+            return st.lists(valid_values(shape.member), min_size=minimum, max_size=min(maximum, 3))
         case MapShape():
-            return st.dictionaries(values(shape.key), values(shape.value), max_size=3)
+            return st.dictionaries(valid_values(shape.key), valid_values(shape.value), max_size=3)
         case StringShape():
-            return texts(shape)
+            return valid_strings(shape)
         case _:
             return {
-                "blob": st.binary(min_size=least, max_size=min(most, LONGEST_EXAMPLE)),
+                "blob": st.binary(min_size=minimum, max_size=min(maximum, MAX_EXAMPLE_LENGTH)),
                 "boolean": st.booleans(),
-                "integer": st.integers(least, most),
+                "integer": st.integers(minimum, maximum),
                 "timestamp": st.integers(0, 2**32).map(lambda seconds: datetime.fromtimestamp(seconds, UTC)),
             }[shape.type_name]
 
 
-def texts(shape: StringShape) -> st.SearchStrategy[str]:
+def valid_strings(shape: StringShape) -> st.SearchStrategy[str]:
     """Text that meets all constraints of a shape."""
     if shape.enum:
         return st.sampled_from(shape.enum)
     if shape.name in PATTERNS:
         return st.sampled_from(PATTERNS[shape.name][0])
-    least, most = shape.metadata.get("min", 0), shape.metadata.get("max", LONGEST_EXAMPLE)
-    return st.text(TEXT, min_size=least, max_size=max(least, min(most, LONGEST_EXAMPLE)))
+    minimum, maximum = shape.metadata.get("min", 0), shape.metadata.get("max", MAX_EXAMPLE_LENGTH)
+    return st.text(TEXT, min_size=minimum, max_size=max(minimum, min(maximum, MAX_EXAMPLE_LENGTH)))
 
 
-def input_of(name: str) -> StructureShape:
+def get_input_shape(name: str) -> StructureShape:
     """The shape of an operation's request."""
     shape = OPERATIONS[name].input_shape
     assert shape is not None
     return shape
 
 
-def body(operation: OperationModel, parameters: Mapping[str, Value]) -> bytes:
+def serialize_request(operation: OperationModel, parameters: Mapping[str, Value]) -> bytes:
     """The request body that botocore sends for these parameters, without its own validation."""
     serializer = create_serializer("json", include_validation=False)
     encoded: bytes = serializer.serialize_to_request(dict(parameters), operation)["body"]
@@ -143,31 +143,33 @@ def broken_constraints(shape: Shape, path: tuple[str, ...] = ()) -> Iterator[Bro
         return
     for name, member in shape.members.items():
         here = (*path, name)
-        place = ".".join(map(lower_camel, here))
+        member_path = ".".join(map(lower_camel, here))
         if name in shape.required_members:
             yield BrokenConstraint(
-                here, ABSENT, f"Value null at '{place}' failed to satisfy constraint: Member must not be null"
+                here, ABSENT, f"Value null at '{member_path}' failed to satisfy constraint: Member must not be null"
             )
-        for value, demand in violations(member):
+        for value, demand in list_violations(member):
             yield BrokenConstraint(
-                here, value, f"Value {quoted(member, value)}at '{place}' failed to satisfy constraint: {demand}"
+                here,
+                value,
+                f"Value {quote_value(member, value)}at '{member_path}' failed to satisfy constraint: {demand}",
             )
         if isinstance(member, ListShape):
-            demands = ", ".join(clauses(member.member))
-            for value, _ in violations(member.member):
-                whole = f"Value '[{value}]' at '{place}' failed to satisfy constraint"
+            demands = ", ".join(list_clauses(member.member))
+            for value, _ in list_violations(member.member):
+                whole = f"Value '[{value}]' at '{member_path}' failed to satisfy constraint"
                 yield BrokenConstraint(here, [value], f"{whole}: Member must satisfy constraint: [{demands}]")
         yield from broken_constraints(member, here)
 
 
-def quoted(shape: Shape, value: Value) -> str:
+def quote_value(shape: Shape, value: Value) -> str:
     """How an error message quotes a value; blobs and sensitive values are left out."""
     if shape.type_name == "blob" or shape.metadata.get("sensitive"):
         return ""
     return f"'[{', '.join(map(str, value))}]' " if isinstance(value, list) else f"'{value}' "
 
 
-def clauses(shape: Shape) -> list[str]:
+def list_clauses(shape: Shape) -> list[str]:
     """The clauses with which the service describes the constraints of a shape."""
     if isinstance(shape, StringShape) and shape.enum:
         return [f"Member must satisfy enum value set: [{', '.join(sorted(shape.enum))}]"]
@@ -180,39 +182,39 @@ def clauses(shape: Shape) -> list[str]:
     return [f"{text} {shape.metadata[key]}" for key, text in words.items() if key in shape.metadata]
 
 
-def violations(shape: Shape) -> Iterator[tuple[Value, str]]:
+def list_violations(shape: Shape) -> Iterator[tuple[Value, str]]:
     """Yield values that violate exactly one constraint of a shape, each with its clause."""
     if isinstance(shape, StringShape) and shape.enum:
-        yield "NOT_A_VALUE", clauses(shape)[0]
+        yield "NOT_A_VALUE", list_clauses(shape)[0]
     elif shape.name in PATTERNS:
-        yield from ((value, clauses(shape)[-1]) for value in PATTERNS[shape.name][1])
+        yield from ((value, list_clauses(shape)[-1]) for value in PATTERNS[shape.name][1])
     elif not isinstance(shape, StructureShape):
         bounds = [shape.metadata.get("max"), shape.metadata.get("min")]
         beyond = [None if bound is None else bound + step for bound, step in zip(bounds, (1, -1), strict=True)]
-        for size, demand in zip((each for each in beyond if each is not None), clauses(shape), strict=True):
+        for size, demand in zip((each for each in beyond if each is not None), list_clauses(shape), strict=True):
             if shape.type_name == "integer":
                 yield size, demand
             elif size >= 0:
-                yield SIZED[shape.type_name](size), demand
+                yield VALUE_FACTORIES[shape.type_name](size), demand
 
 
-SIZED: Mapping[str, Callable[[int], Value]] = {
+VALUE_FACTORIES: Mapping[str, Callable[[int], Value]] = {
     "string": lambda size: "x" * size,
     "blob": lambda size: b"x" * size,
     "list": lambda size: ["SELF"] * size,  # the lists that have bounds are of enumerated values or of free text
 }
 
 
-def changed(valid: Value, shape: Shape, breakage: BrokenConstraint, draw: Draw, depth: int = 0) -> Value:
+def apply_violation(valid: Value, shape: Shape, breakage: BrokenConstraint, draw: Draw, depth: int = 0) -> Value:
     """The valid value with one constraint violated; missing parents are drawn."""
     if depth == len(breakage.path):
         return breakage.value
     step = breakage.path[depth]
     if isinstance(shape, ListShape):
-        first = valid[0] if valid else draw(values(shape.member))
-        return [changed(first, shape.member, breakage, draw, depth + 1)]
+        first = valid[0] if valid else draw(valid_values(shape.member))
+        return [apply_violation(first, shape.member, breakage, draw, depth + 1)]
     assert isinstance(shape, StructureShape)
     member = shape.members[step]
-    inner = valid[step] if step in valid else draw(values(member))
-    result = {**valid, step: changed(inner, member, breakage, draw, depth + 1)}
+    inner = valid[step] if step in valid else draw(valid_values(member))
+    result = {**valid, step: apply_violation(inner, member, breakage, draw, depth + 1)}
     return {name: value for name, value in result.items() if value is not ABSENT}

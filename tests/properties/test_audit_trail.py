@@ -7,16 +7,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import msgpack
 
-from keystead.admin.audit import StoredTrail
-from keystead.core.audit.blocks import FIRST_DIGEST, TAG, PartHeader, Use, UseBlock, write_block
-from keystead.core.audit.events import event_of
+from keystead.admin.audit.trails import StoredTrail
+from keystead.core.audit.blocks import FIRST_DIGEST, TAG_BYTES, AuditRecord, PartHeader, RecordBlock, encode_block
+from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.protocols.proof import AttachedClaims, StandingClaims, encoded
+from keystead.core.protocols.proof import AttachedClaims, SharedClaims, encode_shared_claims
 from keystead.errors import Refusal
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
-from tests.simulators.audit_trails import used
+from tests.simulators.audit_trails import make_audit_block
 from tests.simulators.parties import module
 from tests.simulators.simulated_host import MemoryLog
 
@@ -28,9 +28,9 @@ def parts() -> list[bytes]:
     log = MemoryLog()
     for first in (1, 3):
         trail = AuditTrail(log, SIGNING)
-        trail.record(used(first))
+        trail.record(make_audit_block(first))
         trail.sign()
-        trail.record(used(first + 1))
+        trail.record(make_audit_block(first + 1))
         trail.sign()
     return [log.read(1), log.read(2)]
 
@@ -44,10 +44,12 @@ anything = st.recursive(
 )
 contexts = st.dictionaries(short | st.sampled_from(["aws:userid", "aws:tokenissuetime"]), short, max_size=3)
 attached = st.none() | st.builds(AttachedClaims, short, short, st.just(()), short, st.just(()))
-standings = st.builds(StandingClaims, short, short, short, short, st.just(bytes(16)), contexts, attached).map(encoded)
+standings = st.builds(SharedClaims, short, short, short, short, st.just(bytes(16)), contexts, attached).map(
+    encode_shared_claims
+)
 few = st.integers(0, 2) | st.integers(0, 3)
 uses = st.builds(
-    Use,
+    AuditRecord,
     st.binary(min_size=16, max_size=16),
     few,
     st.lists(few, max_size=3).map(tuple),
@@ -55,7 +57,7 @@ uses = st.builds(
     short,
 )
 frames = st.builds(
-    UseBlock,
+    RecordBlock,
     st.integers(0, 2**48),
     st.lists(standings, min_size=3, max_size=3).map(tuple),
     st.lists(short, min_size=3, max_size=3).map(tuple),
@@ -70,9 +72,9 @@ def trouble(*changed: bytes) -> str:
         for number, part in enumerate(changed, 1):
             (Path(folder) / f"{number}.log").write_bytes(part)
         trail = StoredTrail("", Path(folder))
-        for _ in trail.entries():
+        for _ in trail.read_entries():
             pass
-    return trail.trouble
+    return trail.problem
 
 
 def test_an_unchanged_trail_is_valid() -> None:
@@ -100,17 +102,17 @@ def test_inserted_or_overwritten_bytes_are_detected(strange: bytes, place: int, 
 def test_correctly_linked_blocks_with_any_content_are_read_or_refused(contents: list[object]) -> None:
     """An error is always typed."""
     public = SIGNING.public
-    part, digest = write_block(
+    part, digest = encode_block(
         PartHeader(1, public.ed25519, public.mldsa65, 1, 0, FIRST_DIGEST),
         FIRST_DIGEST,
-        SIGNING.mac(Label.AUDIT_TRAIL_TAG),
+        SIGNING.derive_mac(Label.AUDIT_TRAIL_TAG),
     )
     for one in contents:
         content = msgpack.encode(one)
-        digest = sha256(digest + content + bytes(TAG))
-        part += len(content).to_bytes(4, "big") + content + bytes(TAG) + digest
+        digest = sha256(digest + content + bytes(TAG_BYTES))
+        part += len(content).to_bytes(4, "big") + content + bytes(TAG_BYTES) + digest
     try:
         for entry in TrailReader().read(part):
-            event_of(entry)
+            build_cloudtrail_event(entry)
     except Refusal:
         pass

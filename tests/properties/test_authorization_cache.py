@@ -7,13 +7,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from keystead.core.operations.authorizer import PolicyAuthorizer
-from keystead.core.policy.condition_keys import Values
+from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate
 from keystead.core.policy.request import EvaluationRequest, RequestContext
 from keystead.errors import ServiceError
 from tests.properties.test_policy import CONTEXTS, KEYS, WORLD, Grants
 from tests.simulators.operations import SimulatedService
-from tests.unit.core.policy.world import Json, key_policy, outcome, statement
+from tests.unit.core.policy.world import Json, describe_decision, key_policy, statement
 
 LEVELS = st.sampled_from(["free", "secret"])
 REQUESTS = st.tuples(st.integers(0, 1), st.dictionaries(st.sampled_from(["level", "place"]), LEVELS))
@@ -33,16 +33,20 @@ POLICIES = st.lists(CONDITIONS, min_size=1, max_size=3).map(
 
 @given(*WORLD, CONTEXTS)
 def test_a_decision_depends_only_on_the_values_that_were_read(
-    written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants, others: dict[str, Values]
+    written: list[Json],
+    asked: EvaluationRequest,
+    identity: AttachedPolicies,
+    grants: Grants,
+    others: dict[str, ConditionValue],
 ) -> None:
     """With other values of everything else, it is the same."""
     context = {key: asked.context.get(key, ()) for key in {key.lower() for key in KEYS}}
     policy = key_policy(*written)
 
-    def decided(values: dict[str, Values]) -> tuple[str, set[str]]:
+    def decided(values: dict[str, ConditionValue]) -> tuple[str, set[str]]:
         request_context = RequestContext(lambda: values)
         again = replace(asked, context=request_context)
-        return outcome(evaluate(again, policy, identity, grants)), request_context.keys_read
+        return describe_decision(evaluate(again, policy, identity, grants)), request_context.keys_read
 
     verdict, names = decided(context)
     kept = {key: value for key, value in context.items() if key in names}

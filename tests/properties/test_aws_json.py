@@ -12,16 +12,24 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from keystead.core.protocols.aws_json import model, shapes
-from keystead.core.protocols.aws_json.decoding import decode
-from keystead.core.protocols.aws_json.rendering import encode
-from keystead.core.protocols.aws_json.validation import read_precisely
+from keystead.core.protocols.aws_json.decoding import decode_request
+from keystead.core.protocols.aws_json.rendering import encode_response_body
+from keystead.core.protocols.aws_json.validation import decode_strictly
 from keystead.errors import ServiceError
-from tests.effort import effort
-from tests.properties.kms_model import OPERATIONS, Value, body, broken_constraints, changed, input_of, values
+from tests.effort import choose_repetitions
+from tests.properties.kms_model import (
+    OPERATIONS,
+    Value,
+    apply_violation,
+    broken_constraints,
+    get_input_shape,
+    serialize_request,
+    valid_values,
+)
 
 TYPED = {"SerializationException", "ValidationException", "RequestEntityTooLargeException"}
 operations = pytest.mark.parametrize("name", sorted(OPERATIONS))
-few = settings(max_examples=effort(10, 250))  # for each operation
+few = settings(max_examples=choose_repetitions(10, 250))  # for each operation
 
 
 def built(shape: Shape, value: Value) -> Value:
@@ -41,7 +49,11 @@ def built(shape: Shape, value: Value) -> Value:
 def outcome(operation: str, octets: bytes, *, precisely: bool) -> model.Shape | tuple[str, str | None]:
     """The request, or the name and message of the error."""
     try:
-        return read_precisely(shapes.OPERATIONS[operation].input, octets) if precisely else decode(operation, octets)
+        return (
+            decode_strictly(shapes.OPERATIONS[operation].input, octets)
+            if precisely
+            else decode_request(operation, octets)
+        )
     except ServiceError as error:
         return error.code, error.message
 
@@ -51,22 +63,24 @@ def outcome(operation: str, octets: bytes, *, precisely: bool) -> model.Shape | 
 @given(data=st.data())
 def test_a_request_from_botocore_decodes_to_its_parameters(name: str, data: st.DataObject) -> None:
     """With the fast decoder and with the precise one."""
-    shape = input_of(name)
-    parameters = data.draw(values(shape))
-    octets = body(OPERATIONS[name], parameters)
-    assert decode(name, octets) == built(shape, parameters)
-    assert read_precisely(shapes.OPERATIONS[name].input, octets) == built(shape, parameters)
+    shape = get_input_shape(name)
+    parameters = data.draw(valid_values(shape))
+    octets = serialize_request(OPERATIONS[name], parameters)
+    assert decode_request(name, octets) == built(shape, parameters)
+    assert decode_strictly(shapes.OPERATIONS[name].input, octets) == built(shape, parameters)
 
 
-@pytest.mark.parametrize("name", [name for name in sorted(OPERATIONS) if list(broken_constraints(input_of(name)))])
+@pytest.mark.parametrize(
+    "name", [name for name in sorted(OPERATIONS) if list(broken_constraints(get_input_shape(name)))]
+)
 @few
 @given(data=st.data())
 def test_the_error_names_only_the_violated_constraint(name: str, data: st.DataObject) -> None:
-    shape = input_of(name)
+    shape = get_input_shape(name)
     breakage = data.draw(st.sampled_from(list(broken_constraints(shape))))
-    parameters = changed(data.draw(values(shape)), shape, breakage, data.draw)
+    parameters = apply_violation(data.draw(valid_values(shape)), shape, breakage, data.draw)
     with pytest.raises(ServiceError) as refused:
-        decode(name, body(OPERATIONS[name], parameters))
+        decode_request(name, serialize_request(OPERATIONS[name], parameters))
     assert refused.value.code == "ValidationException"
     assert refused.value.message == f"1 validation error detected: {breakage.clause}"
 
@@ -77,8 +91,8 @@ def test_the_error_names_only_the_violated_constraint(name: str, data: st.DataOb
 def test_botocore_decodes_every_member_of_an_answer(name: str, data: st.DataObject) -> None:
     shape = OPERATIONS[name].output_shape
     assert shape is not None
-    members: Mapping[str, Value] = data.draw(values(shape))
-    answer = {"status_code": 200, "headers": {}, "body": encode(built(shape, members))}
+    members: Mapping[str, Value] = data.draw(valid_values(shape))
+    answer = {"status_code": 200, "headers": {}, "body": encode_response_body(built(shape, members))}
     parsed = create_parser("json").parse(answer, shape)
     del parsed["ResponseMetadata"]
     assert parsed == members
@@ -104,7 +118,7 @@ def test_any_bytes_give_a_request_or_a_typed_error(operation: str, octets: bytes
 
 @given(data=st.data(), operation=SOME)
 def test_both_decoders_agree_on_damaged_requests(data: st.DataObject, operation: str) -> None:
-    octets = bytearray(body(OPERATIONS[operation], data.draw(values(input_of(operation)))))
+    octets = bytearray(serialize_request(OPERATIONS[operation], data.draw(valid_values(get_input_shape(operation)))))
     for _ in range(data.draw(st.integers(1, 3))):
         octets[data.draw(st.integers(0, len(octets) - 1))] = data.draw(
             st.sampled_from(b'"\\={}[]:,nu0Az\x00\x80\xed\xff')

@@ -5,17 +5,27 @@ from typing import NamedTuple
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from keystead.core.clocks import WRONG_FROM, HostAnswer, Offset, offset, should_leave
+from keystead.core.clocks import (
+    MAX_USABLE_OFFSET_MS,
+    ClockOffset,
+    HostClockReport,
+    estimate_offset,
+    should_stop_serving,
+)
 
 MINUTE = 60_000
 NOW = 1_800_000_000_000
 SLOWEST = 3_000
 """Milliseconds that an answer takes at most."""
-errors = st.integers(-15 * MINUTE, 15 * MINUTE) | st.sampled_from([0, WRONG_FROM, -WRONG_FROM, 2 * WRONG_FROM])
+errors = st.integers(-15 * MINUTE, 15 * MINUTE) | st.sampled_from(
+    [0, MAX_USABLE_OFFSET_MS, -MAX_USABLE_OFFSET_MS, 2 * MAX_USABLE_OFFSET_MS]
+)
 """By how much a clock is wrong."""
 small_errors = st.integers(-1_000, 1_000)
 claims = st.builds(
-    lambda ahead, ready: HostAnswer(Offset(ahead, ahead), ready), st.integers(-(2**62), 2**62) | errors, st.booleans()
+    lambda ahead, ready: HostClockReport(ClockOffset(ahead, ahead), ready),
+    st.integers(-(2**62), 2**62) | errors,
+    st.booleans(),
 )
 """What a liar answers."""
 
@@ -30,9 +40,9 @@ class Delay(NamedTuple):
 delays = st.integers(0, SLOWEST).flatmap(lambda whole: st.builds(Delay, st.just(whole), st.integers(0, whole)))
 
 
-def measured(own: int, other: int, delay: Delay) -> Offset:
+def measured(own: int, other: int, delay: Delay) -> ClockOffset:
     """Return what a host measures whose clock and the other one are wrong by this much."""
-    return offset(NOW + own, delay.whole, NOW + delay.before + other)
+    return estimate_offset(NOW + own, delay.whole, NOW + delay.before + other)
 
 
 @given(errors, errors, delays)
@@ -51,39 +61,39 @@ def test_a_host_that_can_serve_stays(database: int, hosts: list[tuple[int, bool]
     leaving = []
     for place, (own, _) in enumerate(hosts):
         others = [
-            HostAnswer(measured(own, other, delay()), is_ready)
+            HostClockReport(measured(own, other, delay()), is_ready)
             for number, (other, is_ready) in enumerate(hosts)
             if number != place
         ]
-        leaving.append(should_leave(others, measured(own, database, delay())))
+        leaving.append(should_stop_serving(others, measured(own, database, delay())))
     ready = [left for left, (_, is_ready) in zip(leaving, hosts, strict=True) if is_ready]
     assert not any(leaving) or not all(ready)
 
 
 @given(st.lists(st.tuples(small_errors, st.booleans()), max_size=5), claims, small_errors, st.data())
 def test_one_liar_takes_no_host_out_of_service(
-    hosts: list[tuple[int, bool]], liar: HostAnswer, own: int, data: st.DataObject
+    hosts: list[tuple[int, bool]], liar: HostClockReport, own: int, data: st.DataObject
 ) -> None:
     """Not even if it is another host and the database at once."""
-    others = [HostAnswer(measured(own, other, data.draw(delays)), is_ready) for other, is_ready in hosts]
-    assert not should_leave([*others, liar], liar.offset)
-    assert not should_leave([*others, liar], measured(own, 0, data.draw(delays)))
-    assert not should_leave([*others, None], liar.offset)
+    others = [HostClockReport(measured(own, other, data.draw(delays)), is_ready) for other, is_ready in hosts]
+    assert not should_stop_serving([*others, liar], liar.offset)
+    assert not should_stop_serving([*others, liar], measured(own, 0, data.draw(delays)))
+    assert not should_stop_serving([*others, None], liar.offset)
 
 
 @given(
     st.sampled_from([-1, 1]),
-    st.integers(WRONG_FROM + SLOWEST + 2_000, 2**40),
+    st.integers(MAX_USABLE_OFFSET_MS + SLOWEST + 2_000, 2**40),
     st.lists(small_errors, min_size=2, max_size=5),
     st.data(),
 )
 def test_a_host_with_a_wrong_clock_leaves(side: int, wrong: int, hosts: list[int], data: st.DataObject) -> None:
     """If one of the others can serve; and fewer than half may be silent."""
     own = side * wrong
-    others = [HostAnswer(measured(own, other, data.draw(delays)), is_ready=False) for other in hosts]
+    others = [HostClockReport(measured(own, other, data.draw(delays)), is_ready=False) for other in hosts]
     database = measured(own, 0, data.draw(delays))
-    assert not should_leave(others, database)
-    ready = HostAnswer(others[0].offset, is_ready=True)
+    assert not should_stop_serving(others, database)
+    ready = HostClockReport(others[0].offset, is_ready=True)
     silent = [None] * (len(hosts) - 1)
-    assert should_leave([ready, *others[1:], *silent], database)
-    assert not should_leave([ready, *others[1:], *silent, None], database)
+    assert should_stop_serving([ready, *others[1:], *silent], database)
+    assert not should_stop_serving([ready, *others[1:], *silent, None], database)

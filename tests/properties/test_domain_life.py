@@ -29,9 +29,9 @@ from keystead.core.domain.change_request import (
     RenewHolder,
     RetireDomainKey,
 )
-from keystead.core.domain.state import Standing
-from tests.effort import effort, fresh_seed
-from tests.simulators.domain_life import DomainLife, TokenHistory
+from keystead.core.domain.state import DomainKeyStatus
+from tests.effort import choose_repetitions, fresh_seed
+from tests.simulators.hostile_coordinator import AdversarialDomain, TokenHistory
 from tests.simulators.memory_root_slots import MemorySlotDomain
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.quick_signatures import quick_signatures
@@ -58,7 +58,7 @@ class HostileCoordinator(RuleBasedStateMachine):
     @initialize()
     def found(self) -> None:
         """Found the domain, and start a module that is not a member yet."""
-        self.life = DomainLife(kind=self.kind)
+        self.life = AdversarialDomain(kind=self.kind)
         self.life.join("newcomer")
 
     @rule(host=HOSTS, change=CHANGES, whom=HOSTS)
@@ -127,7 +127,7 @@ class HostileCoordinator(RuleBasedStateMachine):
         issuer = self._host(host)
         asked = self._change(issuer, change, self._host(whom))
         if (known := self.life.propose(issuer, asked)) is not None:
-            self.life.domain.clock.time += known.predecessor.parameters.retirement
+            self.life.domain.clock.time += known.predecessor.parameters.retirement_ms
             self.promise([0, 1, 2, 3], 0)
             self.install([0, 1, 2, 3], 0)
             self.export_random_key([0, 1, 2, 3], 0)
@@ -145,7 +145,7 @@ class HostileCoordinator(RuleBasedStateMachine):
     def destroy(self, host: int) -> None:
         """Destroy a module for good, once per history, unless only that module has the domain keys."""
         destroyed = self._host(host)
-        if any(one.module.membership.current.keys for one in self.life.living if one is not destroyed):
+        if any(one.module.membership.installed_domain.keys for one in self.life.living if one is not destroyed):
             self.life.destroyed = destroyed
 
     @invariant()
@@ -168,7 +168,7 @@ class HostileCoordinator(RuleBasedStateMachine):
         return self.life.tokens[-1 - number % len(self.life.tokens)]
 
     def _change(self, issuer: ModuleHost, change: str, whom: ModuleHost) -> DomainChange:
-        state = issuer.module.membership.current.state
+        state = issuer.module.membership.installed_domain.state
         old = state.domain_keys[0]
         match change:
             case "remove":
@@ -179,13 +179,13 @@ class HostileCoordinator(RuleBasedStateMachine):
                 return RetireDomainKey(old.id)
             case "reinstate":
                 return ReinstateDomainKey(old.id)
-            case "drop" if old.standing is Standing.RETIRED:
+            case "drop" if old.status is DomainKeyStatus.RETIRED:
                 return DropDomainKey(old.id, self._offers(issuer, old.id), ())
             case _:
                 return AddDomainKey()
 
     def _offers(self, issuer: ModuleHost, dropping: bytes) -> tuple[bytes, ...]:
-        members = issuer.module.membership.current.state.members
+        members = issuer.module.membership.installed_domain.state.members
         made = {host.module.identity.id: self.life.offer(host, dropping) for host in self.life.living}
         return tuple(offer for member in members if (offer := made.get(member.id)) is not None)
 
@@ -204,7 +204,7 @@ def run_histories(kind: type[HostileCoordinator], steps: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("_number", range(effort(2, 200)))
+@pytest.mark.parametrize("_number", range(choose_repetitions(2, 200)))
 def test_random_histories_keep_the_domain_consistent_and_able_to_change(_number: int) -> None:
     run_histories(HostileCoordinator, 60)
 
@@ -241,19 +241,19 @@ class WithoutRootSecrets(HostileCoordinator):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("_number", range(effort(1, 50)))
+@pytest.mark.parametrize("_number", range(choose_repetitions(1, 50)))
 def test_random_histories_without_root_secrets_on_disk(_number: int) -> None:
     run_histories(WithoutRootSecrets, 40)
 
 
 def test_an_uninstalled_rival_of_a_drop_does_not_reveal_the_dropped_key() -> None:
     """It was sealed to an offered key, which the module destroys once another offer is used."""
-    life = DomainLife()
+    life = AdversarialDomain()
     one, other, _ = life.living
-    old = life.domain.state.newest
+    old = life.domain.state.newest_key_id
     for change in (AddDomainKey(), RetireDomainKey(old)):
         _installed(life, life.propose(one, change))
-    life.domain.clock.time += life.domain.state.parameters.retirement
+    life.domain.clock.time += life.domain.state.parameters.retirement_ms
     offer = life.offer(other)
     assert offer is not None
     assert life.propose(one, RenewHolder(offer)) is not None
@@ -261,10 +261,10 @@ def test_an_uninstalled_rival_of_a_drop_does_not_reveal_the_dropped_key() -> Non
     drop = life.propose(one, DropDomainKey(old, tuple(made for _, made in sorted(offers.items())), ()))
     _installed(life, drop)
     life.check_dropped_keys()
-    assert "closed" in life.took_place
+    assert "closed" in life.observed_actions
 
 
-def _installed(life: DomainLife, known: TokenHistory | None) -> None:
+def _installed(life: AdversarialDomain, known: TokenHistory | None) -> None:
     assert known is not None
     assert all(life.promise(host, known) for host in life.living)
     assert all(life.install(host, known) for host in life.living)
@@ -273,15 +273,15 @@ def _installed(life: DomainLife, known: TokenHistory | None) -> None:
 
 def test_a_module_whose_admission_was_never_installed_gets_no_keys() -> None:
     """Its token contains no domain keys for it, and nobody sends them before the installation."""
-    life = DomainLife()
-    one, old = life.living[0], life.domain.state.newest
+    life = AdversarialDomain()
+    one, old = life.living[0], life.domain.state.newest_key_id
     newcomer = ModuleHost("newcomer", life.domain, 1)
     for change in (AddDomainKey(), RetireDomainKey(old)):
         _installed(life, life.propose(one, change))
     never = life.propose(one, AddMember(newcomer.member))
     assert never is not None
     assert not life.opens(newcomer, never)
-    life.domain.clock.time += life.domain.state.parameters.retirement
+    life.domain.clock.time += life.domain.state.parameters.retirement_ms
     offers = {host.module.identity.id: life.offer(host, old) or b"" for host in life.living}
     _installed(life, life.propose(one, DropDomainKey(old, tuple(made for _, made in sorted(offers.items())), ())))
     assert not any(life.opens(host, never) for host in (*life.living, newcomer))
@@ -291,7 +291,7 @@ def test_a_module_whose_admission_was_never_installed_gets_no_keys() -> None:
 
 def test_a_new_member_gets_the_keys_once_both_sides_installed_its_admission() -> None:
     """From then on nobody can abandon the token."""
-    life = DomainLife()
+    life = AdversarialDomain()
     life.join("newcomer")
     one, other, _, newcomer = life.living
     known = life.propose(one, AddMember(newcomer.member))

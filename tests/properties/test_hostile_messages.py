@@ -13,47 +13,47 @@ from msgspec import msgpack
 
 from keystead.core.audit import archiving
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.identities.sealing_keys import SealingKey
+from keystead.core.identities.store import SealingKey
 from keystead.core.ports import Buffer, ChannelHandler
 from keystead.core.protocols import links
 from keystead.core.protocols.authentication import (
+    AuthenticationBatch,
     AuthenticationRequest,
-    Batch,
     Challenge,
     Introduction,
-    Verdicts,
+    VerdictBatch,
     decode_at_front_end,
     decode_at_service,
     encode,
 )
-from keystead.core.protocols.coordination import ANSWERS, REQUESTS
+from keystead.core.protocols.coordination import REQUEST_CODEC, RESPONSE_CODEC
 from keystead.core.protocols.proof import Prover
 from keystead.errors import FormatError
 from keystead.identifiers import DomainId, OperatorId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.authentication.authenticator import Authenticator, Voucher
-from keystead.services.authentication.handover import RegisterHandover
-from keystead.services.authentication.server import FrontEndConnection
+from keystead.services.authentication.handover import StoreHandover
+from keystead.services.authentication.server import ClientConnection
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from keystead.services.coordinator.server import OperatorConnection
 from keystead.services.link.server import IncomingEnd
 from keystead.services.security_module.state.escrow import EscrowConnection, RootSecretEscrow
-from keystead.transport.authentication_client import AuthenticationClient
-from keystead.transport.unix import LIMIT, UnixChannel
+from keystead.transport.clients.authentication_client import AuthenticationClient
+from keystead.transport.unix import MAX_MESSAGE_BYTES, UnixChannel
 from tests.simulators.archived_module import ArchivedModule
-from tests.simulators.front_end import apart
+from tests.simulators.front_end import split_headers
 from tests.simulators.loop import simulate
 from tests.simulators.network import SimNetwork
 from tests.simulators.simulated_host import SeededRandomness, SimProcess
 
 T = TypeVar("T")
 KEY = OperatorKey.generate(SeededRandomness(1, "front end"), "front end")
-FRONT_END = Operator.of("front-end", KEY.public, frozenset({Permission.SERVE}))
+FRONT_END = Operator.from_public_key("front-end", KEY.public, frozenset({Permission.SERVE}))
 OTHER_KEY = OperatorKey.generate(SeededRandomness(2, "coordinator"), "coordinator")
-COORDINATOR = Operator.of("coordinator", OTHER_KEY.public, frozenset({Permission.CARRY}))
+COORDINATOR = Operator.from_public_key("coordinator", OTHER_KEY.public, frozenset({Permission.CARRY}))
 STRANGER_KEY = OperatorKey.generate(SeededRandomness(3, "stranger"), "stranger")
-STRANGER = Operator.of("stranger", STRANGER_KEY.public, frozenset({Permission.SERVE}))
+STRANGER = Operator.from_public_key("stranger", STRANGER_KEY.public, frozenset({Permission.SERVE}))
 OPERATORS = {operator.id: operator for operator in (FRONT_END, COORDINATOR)}
 
 values = st.recursive(
@@ -78,7 +78,7 @@ headers = st.lists(
         ),
     ),
     max_size=6,
-).map(apart)
+).map(split_headers)
 unequal = st.tuples(st.binary(max_size=12), st.lists(st.binary(max_size=4), max_size=4).map(tuple))
 """Names and values that may differ in number."""
 requests = st.builds(
@@ -119,7 +119,7 @@ def in_virtual_time(story: Callable[[], Any]) -> None:
     simulate(told)
 
 
-def authentication_connection(*, introduced: bool) -> tuple[FrontEndConnection, RecordingChannel]:
+def authentication_connection(*, introduced: bool) -> tuple[ClientConnection, RecordingChannel]:
     """Return a connection of the authentication service to a front end, authenticated or not."""
     dice = SeededRandomness(1, "service")
     credentials: Any = SimpleNamespace(find=lambda *_: None)
@@ -129,9 +129,9 @@ def authentication_connection(*, introduced: bool) -> tuple[FrontEndConnection, 
     state: Any = SimpleNamespace(operator=OPERATORS.get)
     clock: Any = SimpleNamespace(now=lambda: 1_767_225_600_000)
     keys = (SealingKey(1, bytes(32)),)
-    storage = StorageAuthorizer(credentials, authenticator.signing_keys, lambda: keys, ["us-east-1"], dice)
-    handover = RegisterHandover(credentials, lambda: state, FRONT_END.id, KEY)
-    connection = FrontEndConnection(authenticator, storage, vouching, lambda: state, handover, clock, dice)
+    storage = StorageAuthorizer(credentials, authenticator.signature_verifier, lambda: keys, ["us-east-1"], dice)
+    handover = StoreHandover(credentials, lambda: state, FRONT_END.id, KEY)
+    connection = ClientConnection(authenticator, storage, vouching, lambda: state, handover, clock, dice)
     channel = RecordingChannel()
     connection.opened(channel)
     if introduced:
@@ -154,13 +154,13 @@ def introduction(operator: Operator, key: OperatorKey, nonce: bytes) -> bytes:
 DECODERS = [
     decode_at_service,
     decode_at_front_end,
-    REQUESTS.decode,
-    ANSWERS.decode,
-    links.OPENINGS.decode,
-    links.MESSAGES.decode,
-    archiving.REQUESTS.decode,
-    archiving.ANSWERS.decode,
-    archiving.ACKNOWLEDGEMENTS.decode,
+    REQUEST_CODEC.decode,
+    RESPONSE_CODEC.decode,
+    links.OPENING_CODEC.decode,
+    links.MESSAGE_CODEC.decode,
+    archiving.REQUEST_CODEC.decode,
+    archiving.RESPONSE_CODEC.decode,
+    archiving.ACKNOWLEDGEMENT_CODEC.decode,
 ]
 
 
@@ -185,9 +185,9 @@ def test_the_authentication_service_survives_any_message(sent: list[bytes], intr
 @given(st.lists(requests, max_size=4))
 def test_each_request_of_a_batch_gets_its_own_verdict(asked: list[AuthenticationRequest]) -> None:
     connection, channel = authentication_connection(introduced=True)
-    connection.received(encode(Batch(7, tuple(asked))))
+    connection.received(encode(AuthenticationBatch(7, tuple(asked))))
     verdicts = decode_at_front_end(channel.sent[-1])
-    assert isinstance(verdicts, Verdicts)
+    assert isinstance(verdicts, VerdictBatch)
     assert len(verdicts.verdicts) == len(asked)
     assert not channel.closed
 
@@ -208,7 +208,7 @@ def test_only_an_authenticated_front_end_is_answered() -> None:
     connection.received(introduction(FRONT_END, KEY, challenge_of(channel)))
     assert channel.closed
     connection, channel = authentication_connection(introduced=False)
-    connection.received(encode(Batch(1, ())))
+    connection.received(encode(AuthenticationBatch(1, ())))
     assert channel.closed
 
 
@@ -294,7 +294,7 @@ def test_a_module_answers_an_archiver_whatever_it_sends(sent: list[bytes]) -> No
     connection.opened(channel)
     for message in sent:
         connection.received(message)
-    assert [archiving.ANSWERS.decode(answer) for answer in channel.sent] if sent else not channel.sent
+    assert [archiving.RESPONSE_CODEC.decode(answer) for answer in channel.sent] if sent else not channel.sent
     assert len(channel.sent) == len(sent)
     assert len(archived_module().host.log.files) == 2
 
@@ -302,7 +302,7 @@ def test_a_module_answers_an_archiver_whatever_it_sends(sent: list[bytes]) -> No
 def is_request(message: bytes) -> bool:
     """Whether the bytes are a request to the coordinator."""
     try:
-        REQUESTS.decode(message)
+        REQUEST_CODEC.decode(message)
     except FormatError:
         return False
     return True
@@ -341,12 +341,12 @@ def test_a_stream_is_split_into_the_same_messages_however_it_arrives(sent: list[
 
     in_virtual_time(receive)
     assert heard.messages[: len(sent)] == sent[: len(heard.messages)]
-    if int.from_bytes(rest[:4], "big") <= LIMIT:
+    if int.from_bytes(rest[:4], "big") <= MAX_MESSAGE_BYTES:
         assert len(heard.messages) >= len(sent)
 
 
 @given(
-    messages | st.just(links.OPENINGS.encode(links.Exchange(DomainId(bytes(32))))),
+    messages | st.just(links.OPENING_CODEC.encode(links.OpenExchange(DomainId(bytes(32))))),
     st.binary(max_size=40),
     st.integers(1, 9),
 )
@@ -364,12 +364,12 @@ def test_a_link_takes_the_same_first_message_however_it_arrives(opening: bytes, 
         for place in range(0, len(stream), size):
             if not transport.closing:
                 end.data_received(stream[place : place + size])
-        if len(opening) > links.LONGEST_OPENING:
+        if len(opening) > links.MAX_OPENING_BYTES:
             assert transport.closing
             assert served == []
         else:
             assert served == [("host-a", opening)]
-            assert end.early == rest
+            assert end.early_data == rest
         end.connection_lost(None)
 
     in_virtual_time(receive)

@@ -12,12 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from keystead.transport.http.messages import Client, HttpRequest, HttpResponse, response_head
-from keystead.transport.http.parsing import Limits
+from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
+from keystead.transport.http.parsing import HttpLimits
 from keystead.transport.http.server import Connection, SharedState
 from tests.simulators.simulated_host import SettableClock
 
-LIMITS = Limits(head_bytes=400, headers=8, body_bytes=64, held_bytes=1600)
+LIMITS = HttpLimits(max_head_bytes=400, max_headers=8, max_body_bytes=64, max_buffered_bytes=1600)
 """Small enough for examples to reach them."""
 
 
@@ -85,14 +85,14 @@ async def run_loop(number: int) -> None:
         await asyncio.sleep(0)
 
 
-async def served(pieces: Sequence[bytes], limits: Limits = LIMITS) -> tuple[list[bytes], bytes]:
+async def served(pieces: Sequence[bytes], limits: HttpLimits = LIMITS) -> tuple[list[bytes], bytes]:
     """Feed the pieces to a connection; return the bodies that the application received, and everything written."""
     bodies: list[bytes] = []
 
-    def application(request: HttpRequest, client: Client) -> None:
-        assert len(request.names.text) + sum(map(len, request.values)) <= limits.head_bytes
+    def application(request: HttpRequest, client: Responder) -> None:
+        assert len(request.names.text) + sum(map(len, request.values)) <= limits.max_head_bytes
         bodies.append(request.body)
-        client.answer(HttpResponse(response_head(200, {}), b""))
+        client.respond(HttpResponse(encode_response_head(200, {}), b""))
 
     common = SharedState(application, limits, SettableClock())
     connection = Connection(common)
@@ -106,7 +106,7 @@ async def served(pieces: Sequence[bytes], limits: Limits = LIMITS) -> tuple[list
     await run_loop(ENOUGH)
     connection.connection_lost(None)
     assert not common.connections
-    assert common.held.size == 0
+    assert common.buffered.size == 0
     return bodies, bytes(transport.written)
 
 
@@ -116,7 +116,7 @@ def cut(stream: bytes, places: list[int]) -> list[bytes]:
     return [stream[begin:end] for begin, end in pairwise(ends)]
 
 
-BODIES = st.binary(max_size=LIMITS.body_bytes)
+BODIES = st.binary(max_size=LIMITS.max_body_bytes)
 PLACES = st.lists(st.integers(0, 2000), max_size=12)
 VALUES = st.text(st.characters(min_codepoint=0x21, max_codepoint=0x7E), max_size=20)
 
@@ -189,7 +189,7 @@ def test_any_bytes_are_answered_or_refused(stream: bytes, places: list[int]) -> 
     assert answers[:good] == [200] * good
     assert len(answers) <= good + 1
     assert set(answers[good:]) <= {400, 413, 431, 503}
-    assert all(len(body) <= LIMITS.body_bytes for body in bodies)
+    assert all(len(body) <= LIMITS.max_body_bytes for body in bodies)
 
 
 HEADS = (
@@ -223,7 +223,7 @@ ENDS = (
 @pytest.mark.parametrize("seed", range(12))
 def test_answers_do_not_depend_on_how_the_stream_is_split(seed: int) -> None:
     chance = Random(seed)
-    limits = replace(LIMITS, held_bytes=100_000)
+    limits = replace(LIMITS, max_buffered_bytes=100_000)
 
     async def script() -> None:
         stream = b"".join(chance.choice(HEADS) + chance.choice(LINES) + chance.choice(ENDS) for _ in range(3))
@@ -246,7 +246,7 @@ def test_a_partial_request_is_acknowledged_immediately() -> None:
 
     async def script() -> None:
         common = SharedState(
-            lambda _, client: client.answer(HttpResponse(response_head(200, {}), b"")), LIMITS, SettableClock()
+            lambda _, client: client.respond(HttpResponse(encode_response_head(200, {}), b"")), LIMITS, SettableClock()
         )
         connection, transport = Connection(common), FakeTransport()
         connection.connection_made(transport)
@@ -263,9 +263,9 @@ def test_a_client_that_reads_no_answers_is_disconnected_even_during_a_request() 
     """A refusal could not reach it."""
 
     async def script() -> None:
-        limits = replace(LIMITS, idle=0.01, linger=0.01)
+        limits = replace(LIMITS, idle_timeout_seconds=0.01, linger_seconds=0.01)
         common = SharedState(
-            lambda _, client: client.answer(HttpResponse(response_head(200, {}), b"")), limits, SettableClock()
+            lambda _, client: client.respond(HttpResponse(encode_response_head(200, {}), b"")), limits, SettableClock()
         )
         connection, transport = Connection(common), FakeTransport()
         connection.connection_made(transport)

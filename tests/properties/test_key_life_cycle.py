@@ -9,7 +9,7 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invaria
 
 from keystead.errors import ServiceError
 from keystead.identifiers import KeyId
-from tests.effort import effort
+from tests.effort import choose_repetitions
 from tests.simulators.operations import SimulatedService
 
 ALIASES = st.sampled_from(("alias/a", "alias/b", "alias/c"))
@@ -246,4 +246,4 @@ class KeyLifeCycle(RuleBasedStateMachine):
 
 
 TestKeyLife = KeyLifeCycle.TestCase
-TestKeyLife.settings = settings(max_examples=effort(20, 1_000), stateful_step_count=40, deadline=None)
+TestKeyLife.settings = settings(max_examples=choose_repetitions(20, 1_000), stateful_step_count=40, deadline=None)

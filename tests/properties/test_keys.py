@@ -6,10 +6,18 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.core.keys.attachments import KeyAlias, KeyTag, read_aliases, read_tags, write_aliases, write_tags
-from keystead.core.keys.metadata import KeyMetadata, KeyVersion, MultiRegion, OldUse, RecentProof, decode, encode
-from keystead.core.operations.paging import SIZES, read_marker, write_marker
-from keystead.core.operations.references import any_reference
+from keystead.core.keys.attachments import KeyAlias, KeyTag, decode_aliases, decode_tags, encode_aliases, encode_tags
+from keystead.core.keys.metadata import (
+    KeyMetadata,
+    KeyVersion,
+    MultiRegion,
+    OldVersionUse,
+    RecentProof,
+    decode_metadata,
+    encode_metadata,
+)
+from keystead.core.operations.paging import PAGE_SIZES, decode_marker, encode_marker
+from keystead.core.operations.references import parse_key_reference
 from keystead.errors import FormatError, RecordError, ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from tests.simulators.fixed_rsa_keys import SUSPENSION
@@ -48,7 +56,7 @@ def heads(draw: st.DrawFn) -> KeyMetadata:
     )
     return KeyMetadata(
         format=3 if used else 2 if left else 1,
-        old_uses=(OldUse(1, draw(st.integers(1, 2**40)), "Decrypt", draw(DIGESTS)[:16]),) if used else (),
+        old_uses=(OldVersionUse(1, draw(st.integers(1, 2**40)), "Decrypt", draw(DIGESTS)[:16]),) if used else (),
         left_under=draw(st.binary(min_size=16, max_size=16)) if left else None,
         account=AccountId(draw(st.from_regex(r"\A[0-9]{12}\Z"))),
         region=Region("eu-central-1"),
@@ -78,14 +86,14 @@ def heads(draw: st.DrawFn) -> KeyMetadata:
 
 @given(heads())
 def test_metadata_survives_encoding_and_decoding(metadata: KeyMetadata) -> None:
-    assert decode(encode(metadata)) == metadata
+    assert decode_metadata(encode_metadata(metadata)) == metadata
 
 
 @given(heads(), st.data())
 def test_metadata_with_a_changed_byte_is_refused_or_encodes_to_the_same_bytes(
     metadata: KeyMetadata, data: st.DataObject
 ) -> None:
-    written = bytearray(encode(metadata))
+    written = bytearray(encode_metadata(metadata))
     written[data.draw(st.integers(0, len(written) - 1))] ^= data.draw(st.integers(1, 255))
     _read_or_refused(bytes(written))
 
@@ -97,28 +105,28 @@ def test_any_bytes_are_metadata_or_a_format_error(written: bytes) -> None:
 
 def _read_or_refused(written: bytes) -> None:
     try:
-        metadata = decode(written)
+        metadata = decode_metadata(written)
     except FormatError:
         return
-    assert encode(metadata) == written
+    assert encode_metadata(metadata) == written
 
 
 @given(st.lists(st.builds(KeyTag, TEXTS, TEXTS), max_size=5, unique_by=lambda tag: tag.key))
 def test_tags_keep_their_order(tags: list[KeyTag]) -> None:
-    assert read_tags(write_tags(tuple(tags))) == tuple(tags)
+    assert decode_tags(encode_tags(tuple(tags))) == tuple(tags)
 
 
 @given(
     st.lists(st.builds(KeyAlias, TEXTS.map(AliasName), MOMENTS, MOMENTS), max_size=5, unique_by=lambda one: one.name)
 )
 def test_aliases_are_sorted(aliases: list[KeyAlias]) -> None:
-    assert read_aliases(write_aliases(tuple(aliases))) == tuple(sorted(aliases, key=lambda alias: alias.name))
+    assert decode_aliases(encode_aliases(tuple(aliases))) == tuple(sorted(aliases, key=lambda alias: alias.name))
 
 
 @given(st.binary(max_size=60) | st.recursive(MOMENTS | TEXTS, st.lists).map(msgspec.msgpack.encode))
 def test_any_bytes_are_an_attachment_or_a_record_error(written: bytes) -> None:
     """An accepted attachment encodes to the same bytes."""
-    codecs: tuple[tuple[Any, Any], ...] = ((read_tags, write_tags), (read_aliases, write_aliases))
+    codecs: tuple[tuple[Any, Any], ...] = ((decode_tags, encode_tags), (decode_aliases, encode_aliases))
     for read, write in codecs:
         try:
             values = read(written)
@@ -127,20 +135,20 @@ def test_any_bytes_are_an_attachment_or_a_record_error(written: bytes) -> None:
         assert write(values) == written
 
 
-@given(st.sampled_from(sorted(SIZES)), TEXTS)
+@given(st.sampled_from(sorted(PAGE_SIZES)), TEXTS)
 def test_a_marker_survives_encoding_and_decoding(operation: str, place: str) -> None:
-    assert read_marker(operation, write_marker(operation, place)) == place
+    assert decode_marker(operation, encode_marker(operation, place)) == place
 
 
-@given(st.sampled_from(sorted(SIZES)), TEXTS | st.from_regex(r"\A[A-Za-z0-9_=-]{1,40}\Z"))
+@given(st.sampled_from(sorted(PAGE_SIZES)), TEXTS | st.from_regex(r"\A[A-Za-z0-9_=-]{1,40}\Z"))
 def test_any_text_is_a_marker_or_an_invalid_marker_error(operation: str, marker: str) -> None:
     """Each position has exactly one marker."""
     try:
-        place = read_marker(operation, marker)
+        place = decode_marker(operation, marker)
     except ServiceError as error:
         refusal = error.code
     else:
-        assert write_marker(operation, place) == marker
+        assert encode_marker(operation, place) == marker
         return
     assert refusal == "InvalidMarkerException"
 
@@ -149,7 +157,7 @@ def test_any_text_is_a_marker_or_an_invalid_marker_error(operation: str, marker:
 def test_any_text_names_a_key_or_is_not_found(text: str) -> None:
     refusal = None
     try:
-        any_reference(text, AccountId("111122223333"), Region("eu-central-1"))
+        parse_key_reference(text, AccountId("111122223333"), Region("eu-central-1"))
     except ServiceError as error:
         refusal = error.code
     assert refusal in (None, "NotFoundException")

@@ -5,11 +5,11 @@ from typing import Final
 
 import pytest
 
-from keystead.core.domain.change_request import AddDomainKey, AddMember, DomainChange, Recover, RemoveMember
-from tests.model.explorer import Breach
+from keystead.core.domain.change_request import AddDomainKey, AddMember, DomainChange, RecoverDomain, RemoveMember
+from tests.model.explorer import InvariantViolation
 from tests.model.no_fork import Case, Guards
 from tests.model.test_no_fork import CASES, CAUGHT, LARGE, explored_states
-from tests.simulators.domain_life import DomainLife, TokenHistory
+from tests.simulators.hostile_coordinator import AdversarialDomain, TokenHistory
 from tests.simulators.modules import ModuleHost
 
 FREEZING: Final = {"late_ones_may_follow", "seen_elsewhere_is_followed", "any_who_has_it_is_believed"}
@@ -24,7 +24,7 @@ class Replay:
     """Replays a counterexample on real modules."""
 
     def __init__(self, case: Case) -> None:
-        self.life = DomainLife(len(case.members))
+        self.life = AdversarialDomain(len(case.members))
         if "D" in case.modules:
             self.life.join("newcomer")
         self.hosts = dict(zip(case.modules, self.life.domain.hosts, strict=True))
@@ -64,7 +64,7 @@ class Replay:
     def _change(self, token: str, members: str) -> DomainChange:
         if token.startswith("only-"):
             staying = sorted((self.hosts[one].member for one in members), key=lambda one: one.id)
-            return Recover(tuple(staying))
+            return RecoverDomain(tuple(staying))
         if token.startswith("without-"):
             return RemoveMember(self._named(token).module.identity.id)
         return AddMember(self._named(token).member) if token.startswith("with-") else AddDomainKey()
@@ -76,7 +76,7 @@ class Replay:
 def replayed(rule: str) -> tuple[Replay, list[str]]:
     """Return the replay of what goes wrong without a rule, and the refused actions."""
     case = (CASES | LARGE)[CAUGHT[rule]]
-    with pytest.raises(Breach) as breach:
+    with pytest.raises(InvariantViolation) as breach:
         explored_states(replace(case, guards=replace(Guards(), **{rule: False})), 60_000)
     telling = Replay(case)
     return telling, telling.run(breach.value.trace)

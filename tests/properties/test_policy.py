@@ -8,15 +8,15 @@ from hypothesis import strategies as st
 
 from keystead.core.policy.budget import Budget
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
-from keystead.core.policy.condition_keys import Values
-from keystead.core.policy.document import PolicyKind, parse
+from keystead.core.policy.condition_keys import ConditionValue
+from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate
-from keystead.core.policy.explanation import explain
-from keystead.core.policy.grants import GRANTABLE, ContextConstraint, Grant, NewGrant
-from keystead.core.policy.key_policy import keep_changeable
-from keystead.core.policy.named_principals import principals_in, require_existing_principals
+from keystead.core.policy.explanation import explain_decision
+from keystead.core.policy.grants import GRANTABLE_OPERATIONS, ContextConstraint, Grant, NewGrant
+from keystead.core.policy.key_policy import check_policy_lockout
+from keystead.core.policy.named_principals import find_policy_principals, require_existing_principals
 from keystead.core.policy.operators import OPERATORS
-from keystead.core.policy.patterns import matcher, pattern
+from keystead.core.policy.patterns import compile_matcher, parse_pattern
 from keystead.core.policy.principals import PrincipalMatch
 from keystead.core.policy.request import EvaluationRequest
 from keystead.errors import ServiceError
@@ -36,12 +36,12 @@ from tests.unit.core.policy.world import (
     SESSION,
     SESSION_ARN,
     Json,
-    attached,
+    compile_attached_policy,
+    describe_decision,
+    format_policy,
     key_policy,
-    outcome,
     request,
     statement,
-    text,
 )
 
 REFUSALS = {"MalformedPolicyDocumentException", "LimitExceededException"}
@@ -55,7 +55,7 @@ TEMPLATES = VALUES | st.sampled_from(["r*", "?ed", "${aws:PrincipalTag/team}", "
 def fits(operator: str, value: str) -> bool:
     """Whether the operator accepts the value."""
     try:
-        parse(json.dumps({"Version": "2012-10-17", "Statement": conditional(operator, value)}))
+        parse_policy(json.dumps({"Version": "2012-10-17", "Statement": conditional(operator, value)}))
     except ServiceError:
         return False
     return True
@@ -119,7 +119,7 @@ def without_principals(written: list[Json]) -> list[Json]:
 
 def in_order(written: list[Json], kind: PolicyKind = PolicyKind.IDENTITY) -> CompiledPolicy:
     """Return an attached policy."""
-    return attached(*without_principals(written), kind=kind)
+    return compile_attached_policy(*without_principals(written), kind=kind)
 
 
 CONTEXTS = st.dictionaries(
@@ -127,7 +127,7 @@ CONTEXTS = st.dictionaries(
 )
 ENCRYPTION_CONTEXTS = st.dictionaries(st.sampled_from(["tenant", "x"]), st.sampled_from(["7", "8"]), max_size=2)
 CONSTRAINTS = st.none() | st.builds(ContextConstraint, st.sampled_from(["Equals", "Subset"]), ENCRYPTION_CONTEXTS)
-OPERATIONS = st.frozensets(st.sampled_from(sorted(GRANTABLE)), min_size=1)
+OPERATIONS = st.frozensets(st.sampled_from(sorted(GRANTABLE_OPERATIONS)), min_size=1)
 GRANTS = st.lists(
     st.builds(Grant, id=st.just("g"), grantee=st.sampled_from(ARNS), operations=OPERATIONS, constraint=CONSTRAINTS),
     max_size=3,
@@ -142,7 +142,7 @@ NEW_GRANTS = st.none() | st.builds(NewGrant, OPERATIONS, CONSTRAINTS)
 @st.composite
 def requests(draw: st.DrawFn) -> EvaluationRequest:
     """Draw a request on the key."""
-    context: dict[str, Values] = draw(CONTEXTS)
+    context: dict[str, ConditionValue] = draw(CONTEXTS)
     return request(
         draw(CALLERS),
         draw(ASKED_ACTIONS),
@@ -161,7 +161,7 @@ Grants = tuple[Grant, ...]
 
 def allowed(asked: EvaluationRequest, written: list[Json], identity: AttachedPolicies, grants: Grants) -> bool:
     """Return whether a key policy of these statements allows the request."""
-    return outcome(evaluate(asked, key_policy(*written), identity, grants)) == "allowed"
+    return describe_decision(evaluate(asked, key_policy(*written), identity, grants)) == "allowed"
 
 
 @given(*WORLD)
@@ -170,9 +170,11 @@ def test_a_denial_wins(
 ) -> None:
     """A statement that denies everything to everyone leaves nothing allowed, wherever it stands."""
     if asked.action != "kms:CreateKey":
-        assert outcome(evaluate(asked, key_policy(statement("Deny"), *written), identity, grants)) == "explicit"
-    denying = (*identity, attached(statement("Deny")))
-    assert outcome(evaluate(asked, key_policy(*written), denying, grants)) == "explicit"
+        assert (
+            describe_decision(evaluate(asked, key_policy(statement("Deny"), *written), identity, grants)) == "explicit"
+        )
+    denying = (*identity, compile_attached_policy(statement("Deny")))
+    assert describe_decision(evaluate(asked, key_policy(*written), denying, grants)) == "explicit"
 
 
 @given(*WORLD, statements("Allow"))
@@ -234,7 +236,7 @@ def test_account_policies_apply_to_every_caller_of_the_account(
 ) -> None:
     """Whatever else allows the request."""
     others = tuple(policy for policy in identity if policy.kind is not PolicyKind.ACCOUNT)
-    elsewhere = attached(statement(Action="s3:*"), kind=PolicyKind.ACCOUNT)
+    elsewhere = compile_attached_policy(statement(Action="s3:*"), kind=PolicyKind.ACCOUNT)
     assert not allowed(asked, written, (*others, elsewhere), grants)
 
 
@@ -242,10 +244,10 @@ def test_account_policies_apply_to_every_caller_of_the_account(
 def test_the_order_of_statements_policies_and_grants_is_irrelevant(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants, order: Any
 ) -> None:
-    expected = outcome(evaluate(asked, key_policy(*written), identity, grants))
+    expected = describe_decision(evaluate(asked, key_policy(*written), identity, grants))
     statements_then, grants_then = order.sample(written, len(written)), tuple(order.sample(grants, len(grants)))
     attached_then = tuple(order.sample(identity, len(identity)))
-    assert outcome(evaluate(asked, key_policy(*statements_then), attached_then, grants_then)) == expected
+    assert describe_decision(evaluate(asked, key_policy(*statements_then), attached_then, grants_then)) == expected
 
 
 @st.composite
@@ -266,7 +268,7 @@ def test_indexed_statements_decide_like_a_linear_search(written: list[Json], ask
     """Statements are indexed by the values that they require."""
     policy = key_policy(*written)
     named, _ = policy.select(asked.action, Budget()).allows.match(asked, Budget(), PrincipalMatch.DIRECT)
-    assert named == max(one.applies(asked, Budget()) for one in policy.statements)
+    assert named == max(one.match_request(asked, Budget()) for one in policy.statements)
 
 
 @given(*WORLD)
@@ -275,8 +277,8 @@ def test_an_explanation_agrees_with_the_decision(
 ) -> None:
     """Its last line is the decision, and it names the statement that denies."""
     policy = key_policy(*written)
-    *reasons, last = explain(asked, policy, identity, grants)
-    expected = outcome(evaluate(asked, policy, identity, grants))
+    *reasons, last = explain_decision(asked, policy, identity, grants)
+    expected = describe_decision(evaluate(asked, policy, identity, grants))
     assert (last == "allowed") == (expected == "allowed")
     assert any(line.endswith("matches and denies") for line in reasons) == (expected == "explicit")
 
@@ -286,11 +288,11 @@ def test_well_formed_policies_raise_only_the_lockout_error(
     written: list[Json], asked: EvaluationRequest, identity: AttachedPolicies, grants: Grants
 ) -> None:
     policy = key_policy(*written)
-    assert outcome(evaluate(asked, policy, identity, grants)) in {
+    assert describe_decision(evaluate(asked, policy, identity, grants)) in {
         "allowed", "explicit", *(kind.name for kind in PolicyKind)
     }  # fmt: skip
     try:
-        keep_changeable(asked, policy, identity)
+        check_policy_lockout(asked, policy, identity)
     except ServiceError as error:
         assert error.code == "MalformedPolicyDocumentException"  # noqa: PT017, either outcome is right
 
@@ -321,21 +323,21 @@ def test_any_text_is_a_working_policy_or_refused(
 ) -> None:
     """Arbitrary bytes and JSON lead to a decision or to one of two errors of the service."""
     try:
-        document = parse(written, kind)
+        document = parse_policy(written, kind)
     except ServiceError as error:
         assert error.code in REFUSALS  # noqa: PT017, either outcome is right
         return
     policy = compile_policy(document)
     evaluate(asked, policy, (policy,))
-    explain(asked, policy, (policy,))
+    explain_decision(asked, policy, (policy,))
 
 
-@given(st.text() | (JSON | nearly()).map(json.dumps) | policies().map(lambda written: text(*written)))
+@given(st.text() | (JSON | nearly()).map(json.dumps) | policies().map(lambda written: format_policy(*written)))
 def test_the_front_end_finds_every_principal_that_the_module_finds(written: str) -> None:
     """Otherwise the module would refuse the policy, because it does not know whether a principal exists."""
-    named = principals_in(written)
+    named = find_policy_principals(written)
     try:
-        policy = compile_policy(parse(written))
+        policy = compile_policy(parse_policy(written))
     except ServiceError:
         return
     require_existing_principals(policy, dict.fromkeys(named, ""))
@@ -350,4 +352,4 @@ def test_the_fast_pattern_matcher_agrees_with_the_definition(written: str, text:
             return matches(parts[1:], rest) or (bool(rest) and matches(parts, rest[1:]))
         return bool(rest) and parts[0] in ("?", rest[0]) and matches(parts[1:], rest[1:])
 
-    assert matcher(pattern(written))(text, Budget()) == matches(written, text)
+    assert compile_matcher(parse_pattern(written))(text, Budget()) == matches(written, text)

@@ -6,13 +6,13 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, invariant, rule
 
-from keystead.core.keys.metadata import DAY
+from keystead.core.keys.metadata import DAY_MS
 from keystead.core.keys.record import Change
 from keystead.core.keys.versions import rotate_due_key
 from keystead.errors import ConflictError, RotationNotDue, ServiceError
 from keystead.identifiers import KeyId
-from tests.effort import effort
-from tests.simulators.operations import START, SimulatedService
+from tests.effort import choose_repetitions
+from tests.simulators.operations import START_TIME_MS, SimulatedService
 
 MODULES = 2
 PERIODS = st.sampled_from((None, 90, 91, 2560))
@@ -40,7 +40,7 @@ class RotationLifeCycle(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.service = SimulatedService()
-        self.clocks = [START + 4000 * DAY] * MODULES
+        self.clocks = [START_TIME_MS + 4000 * DAY_MS] * MODULES
         self.model: dict[KeyId, ModelKey] = {}
         self.ciphertexts: list[tuple[KeyId, int, bytes]] = []
 
@@ -64,7 +64,7 @@ class RotationLifeCycle(RuleBasedStateMachine):
     @rule(module=st.integers(0, MODULES - 1), days=JUMPS)
     def jump(self, module: int, days: int) -> None:
         """Move a module's clock forward or back."""
-        self.clocks[module] = max(START + DAY, self.clocks[module] + days * DAY)
+        self.clocks[module] = max(START_TIME_MS + DAY_MS, self.clocks[module] + days * DAY_MS)
 
     @rule(key_id=keys, module=st.integers(0, MODULES - 1), period=PERIODS)
     def enable(self, key_id: KeyId, module: int, period: int | None) -> None:
@@ -74,7 +74,7 @@ class RotationLifeCycle(RuleBasedStateMachine):
         assert outcome == ("ok" if model.state == "Enabled" else "DisabledException")
         if outcome == "ok":
             model.period = period or 365
-            model.due = self.clocks[module] + model.period * DAY
+            model.due = self.clocks[module] + model.period * DAY_MS
 
     @rule(key_id=keys)
     def disable(self, key_id: KeyId) -> None:
@@ -100,7 +100,7 @@ class RotationLifeCycle(RuleBasedStateMachine):
         elif model.kinds.count("ON_DEMAND") == 25:
             expected = "LimitExceededException"
         else:
-            expected = "ConflictException" if 0 < model.due <= self.clocks[module] + DAY // 72 else "ok"
+            expected = "ConflictException" if 0 < model.due <= self.clocks[module] + DAY_MS // 72 else "ok"
         assert self.ask("RotateKeyOnDemand", key_id, module) == expected
         if expected == "ok":
             model.kinds.append("ON_DEMAND")
@@ -134,8 +134,8 @@ class RotationLifeCycle(RuleBasedStateMachine):
         assert fresh
         model.kinds.append("AUTOMATIC")
         model.days.append(model.due)
-        kept = model.due + model.period * DAY
-        model.due = kept if kept > now else now + model.period * DAY
+        kept = model.due + model.period * DAY_MS
+        model.due = kept if kept > now else now + model.period * DAY_MS
 
     @rule(key_id=keys)
     def encrypt(self, key_id: KeyId) -> None:
@@ -162,4 +162,4 @@ class RotationLifeCycle(RuleBasedStateMachine):
 
 
 TestRotationLife = RotationLifeCycle.TestCase
-TestRotationLife.settings = settings(max_examples=effort(30, 1_500), stateful_step_count=40, deadline=None)
+TestRotationLife.settings = settings(max_examples=choose_repetitions(30, 1_500), stateful_step_count=40, deadline=None)

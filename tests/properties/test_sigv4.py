@@ -12,13 +12,13 @@ from botocore.credentials import Credentials
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.core.protocols.sigv4.canonical import SignedRequest, signing_key
-from keystead.core.protocols.sigv4.verification import RequestTemplates, claimed, verify
+from keystead.core.protocols.sigv4.canonical import SignedRequest, derive_signing_key
+from keystead.core.protocols.sigv4.verification import RequestTemplateCache, parse_signed_request, verify
 from keystead.errors import ServiceError
-from tests.simulators.front_end import apart
+from tests.simulators.front_end import split_headers
 
 REGION = "eu-central-1"
-FORMS = RequestTemplates(frozenset({REGION}))
+FORMS = RequestTemplateCache(frozenset({REGION}))
 SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
 ACCESS_KEY = "AKIAEXAMPLEEXAMPLE22"
 names = st.text(string.ascii_lowercase + string.digits, min_size=1, max_size=10).map(lambda name: f"x-amz-meta-{name}")
@@ -39,18 +39,20 @@ def test_a_request_signed_by_botocore_is_accepted_until_its_body_changes(
         headers={"Host": "kms.eu-central-1.example", "X-Amz-Target": "TrentService.Decrypt", **extra},
     )
     SigV4Auth(Credentials(ACCESS_KEY, secret, token), "kms", REGION).add_auth(request)
-    headers = apart((name.lower().encode(), str(value).encode("latin-1")) for name, value in request.headers.items())
+    headers = split_headers(
+        (name.lower().encode(), str(value).encode("latin-1")) for name, value in request.headers.items()
+    )
     text = request.headers["X-Amz-Date"]
     now = int(datetime.strptime(text, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()) * 1000
 
-    claim = claimed(SignedRequest(b"", *headers, hashlib.sha256(body).digest()), FORMS, now)
-    key = signing_key(secret.encode(), claim.template.authorization.date, REGION, "kms")
+    claim = parse_signed_request(SignedRequest(b"", *headers, hashlib.sha256(body).digest()), FORMS, now)
+    key = derive_signing_key(secret.encode(), claim.template.authorization.date, REGION, "kms")
     verify(claim, key)
     assert claim.target == b"TrentService.Decrypt"
 
     other = SignedRequest(b"", *headers, hashlib.sha256(body + b"\x00").digest())
     with pytest.raises(ServiceError):
-        verify(claimed(other, FORMS, now), key)
+        verify(parse_signed_request(other, FORMS, now), key)
 
 
 PRINTED = string.ascii_letters + string.digits + string.punctuation
@@ -120,18 +122,18 @@ def signed(target: str, body: bytes) -> tuple[Headers, int]:
 
 def request_of(headers: Headers, body: bytes) -> SignedRequest:
     """Return the request as a front end passes it on."""
-    return SignedRequest(b"", *apart(headers), hashlib.sha256(body).digest())
+    return SignedRequest(b"", *split_headers(headers), hashlib.sha256(body).digest())
 
 
-def judge(request: SignedRequest, forms: RequestTemplates, now: int) -> None:
+def judge(request: SignedRequest, forms: RequestTemplateCache, now: int) -> None:
     """Verify a request with a single known access key."""
-    claim = claimed(request, forms, now)
+    claim = parse_signed_request(request, forms, now)
     if claim.template.authorization.access_key_id != ACCESS_KEY:
         raise ServiceError("UnrecognizedClientException")
-    verify(claim, signing_key(SECRET.encode(), claim.template.authorization.date, REGION, "kms"))
+    verify(claim, derive_signing_key(SECRET.encode(), claim.template.authorization.date, REGION, "kms"))
 
 
-def verdict(request: SignedRequest, forms: RequestTemplates, now: int) -> str:
+def verdict(request: SignedRequest, forms: RequestTemplateCache, now: int) -> str:
     """Return the error for a request, or an empty string if it is accepted."""
     try:
         judge(request, forms, now)
@@ -176,7 +178,9 @@ def test_cached_request_forms_change_no_decision(
     if mutate is not None:
         mutate(headers, data)
     request = request_of(headers, b"{}")
-    assert verdict(request, FORMS, now + late) == verdict(request, RequestTemplates(frozenset({REGION})), now + late)
+    assert verdict(request, FORMS, now + late) == verdict(
+        request, RequestTemplateCache(frozenset({REGION})), now + late
+    )
 
 
 header_lists = st.lists(
@@ -200,6 +204,6 @@ header_lists = st.lists(
 def test_any_headers_are_accepted_or_refused_with_a_service_error(
     headers: list[tuple[bytes, bytes]], query: bytes, now: int
 ) -> None:
-    request = SignedRequest(query, *apart(headers), bytes(32))
+    request = SignedRequest(query, *split_headers(headers), bytes(32))
     with pytest.raises(ServiceError):
-        verify(claimed(request, FORMS, now), signing_key(b"x", "20261124", REGION, "kms"))
+        verify(parse_signed_request(request, FORMS, now), derive_signing_key(b"x", "20261124", REGION, "kms"))

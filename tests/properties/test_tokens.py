@@ -12,20 +12,20 @@ from hypothesis import strategies as st
 from keystead.core.domain import change_request, domain_token, genesis, promise, succession
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.promise import Promise
-from keystead.core.domain.quorum import KOfOperators, KOfRules, Rule, Rules, check_rules, require
+from keystead.core.domain.quorum import KOfOperators, KOfRules, Rule, Rules, check_rules, require_quorum
 from keystead.core.encoding import DocumentCodec
 from keystead.core.protocols import coordination
 from keystead.core.tokens import ciphertext_blob, key_token
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.core.tokens.envelope import Envelope, SealedClass, bound
+from keystead.core.tokens.envelope import Envelope, SealedClass, join_length_prefixed
 from keystead.errors import FormatError, QuorumNotMet, Refusal, UnsatisfiableRule
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, OperatorId, Region
 from keystead.services.security_module.requests import sessions as operator_key_token
-from keystead.services.security_module.requests.sessions import SessionClaims, claims_of, content
-from tests.simulators.parties import NOW, Parties, k_of, person
+from keystead.services.security_module.requests.sessions import SessionClaims, pack_token_content, unpack_claims
+from tests.simulators.parties import FIXED_NOW_MS, Parties, make_quorum_rule, person
 
 ADA = person("ada")
-PARTIES = Parties([ADA], ["module-1"], Rules(k_of(1, ADA)))
+PARTIES = Parties([ADA], ["module-1"], Rules(make_quorum_rule(1, ADA)))
 REQUEST = PARTIES.request(AddDomainKey())
 TOKEN = PARTIES.token(REQUEST, ADA)
 PROMISE = promise.CODEC.encode(Promise(bytes(32), bytes(32), bytes(32), bytes(16), b"signature"))
@@ -111,7 +111,7 @@ def test_a_document_that_is_too_long_or_too_deep_is_refused() -> None:
 def test_an_edited_token_is_refused_with_a_typed_error(start: int, put: bytes) -> None:
     changed = TOKEN[:start] + put + TOKEN[start + len(put) :]
     try:
-        successor = succession.accept(PARTIES.state, PARTIES.hash, changed, NOW)
+        successor = succession.verify_successor(PARTIES.state, PARTIES.hash, changed, FIXED_NOW_MS)
     except Refusal:
         assert changed != TOKEN
     else:
@@ -136,24 +136,24 @@ def test_any_bytes_are_a_canonical_ciphertext_blob_or_refused(garbage: bytes) ->
 def test_different_encryption_contexts_have_different_encodings(one: dict[str, str], other: dict[str, str]) -> None:
     """The order of pairs is irrelevant."""
     key_id = KeyId("00000000-0000-0000-0000-000000000000")
-    bindings = [ciphertext_blob.binding(key_id, 1, context) for context in (one, other)]
+    bindings = [ciphertext_blob.build_binding(key_id, 1, context) for context in (one, other)]
     assert (bindings[0] == bindings[1]) == (one == other)
-    assert ciphertext_blob.binding(key_id, 1, dict(reversed(one.items()))) == bindings[0]
+    assert ciphertext_blob.build_binding(key_id, 1, dict(reversed(one.items()))) == bindings[0]
 
 
 @given(one=st.lists(st.binary(max_size=6), max_size=4), other=st.lists(st.binary(max_size=6), max_size=4))
 def test_different_lists_of_fields_have_different_encodings(one: list[bytes], other: list[bytes]) -> None:
-    assert (bound(*one) == bound(*other)) == (one == other)
+    assert (join_length_prefixed(*one) == join_length_prefixed(*other)) == (one == other)
 
 
 @given(st.lists(st.tuples(st.text(max_size=4), st.text(max_size=4), st.text(max_size=4)), min_size=2, max_size=2))
 def test_different_keys_have_different_bindings(keys: list[tuple[str, str, str]]) -> None:
     """Account, region, key, version and usage each count."""
-    bindings = [key_token.binding(AccountId(a), Region(b), KeyId(c), 1, "ENCRYPT_DECRYPT") for a, b, c in keys]
+    bindings = [key_token.build_binding(AccountId(a), Region(b), KeyId(c), 1, "ENCRYPT_DECRYPT") for a, b, c in keys]
     assert (bindings[0] == bindings[1]) == (keys[0] == keys[1])
     for version, usage in ((2, "ENCRYPT_DECRYPT"), (1, "SIGN_VERIFY")):
         account, region, key_id = keys[0]
-        assert key_token.binding(AccountId(account), Region(region), KeyId(key_id), version, usage) != bindings[0]
+        assert key_token.build_binding(AccountId(account), Region(region), KeyId(key_id), version, usage) != bindings[0]
 
 
 @given(sealed_class=st.sampled_from(SealedClass), domain_key=Bytes16.map(DomainKeyId), nonce=Bytes16, sealed=SEALED)
@@ -183,17 +183,17 @@ def test_an_operator_key_token_survives_encoding_and_decoding(
     session_key: bytes, operator: bytes, times: tuple[int, int]
 ) -> None:
     claims = SessionClaims(OperatorId(operator), *times)
-    packed = content(session_key, claims)
-    assert (claims_of(packed), bytes(packed[: operator_key_token.SESSION_KEY_SIZE])) == (claims, session_key)
+    packed = pack_token_content(session_key, claims)
+    assert (unpack_claims(packed), bytes(packed[: operator_key_token.SESSION_KEY_SIZE])) == (claims, session_key)
 
 
 @given(st.binary(max_size=80))
 def test_any_bytes_are_canonical_claims_or_refused(garbage: bytes) -> None:
     with contextlib.suppress(FormatError):
-        assert content(garbage[:32], claims_of(garbage)) == garbage
+        assert pack_token_content(garbage[:32], unpack_claims(garbage)) == garbage
 
 
-@pytest.mark.parametrize("codec", [coordination.REQUESTS, coordination.ANSWERS], ids=["request", "answer"])
+@pytest.mark.parametrize("codec", [coordination.REQUEST_CODEC, coordination.RESPONSE_CODEC], ids=["request", "answer"])
 @given(garbage=st.binary(max_size=120))
 def test_any_bytes_are_a_canonical_coordinator_message_or_refused(codec: object, garbage: bytes) -> None:
     with contextlib.suppress(FormatError):
@@ -219,9 +219,9 @@ def test_every_valid_quorum_rule_can_be_met(rule: Rule) -> None:
         check_rules(Rules(rule), EVERYONE)
     except UnsatisfiableRule:
         return
-    require(rule, EVERYONE)
+    require_quorum(rule, EVERYONE)
     with pytest.raises(QuorumNotMet):
-        require(rule, frozenset())
+        require_quorum(rule, frozenset())
 
 
 def _refused_or_canonical(changed: bytes, codec: DocumentCodec[msgspec.Struct]) -> None:

@@ -20,19 +20,26 @@ from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from keystead.core.domain.change_request import RetireDomainKey
-from keystead.core.domain.state import DomainState, SlotKind, Standing
-from keystead.core.protocols.coordination import RotationAction, RotationStatus, Status
+from keystead.core.domain.state import DomainKeyStatus, DomainState, SlotKind
+from keystead.core.protocols.coordination import DomainStatus, RotationAction, RotationStatus
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.core.tokens.envelope import named_domain_key
+from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import DropDenied, Refusal
-from keystead.host.role_configuration import CoordinatorConfiguration, DeviceConfiguration
-from keystead.host.roles import device_of
+from keystead.host.config.schema import CoordinatorConfiguration, DeviceConfiguration
+from keystead.host.service_names import format_device_name
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.domain_operator import MODULES, DomainOperator
-from tests.acceptance.role_processes import reconfigure
-from tests.acceptance.service import SHREDDABLE, Service, own_operation, running, store, stored
-from tests.simulators.soft_hsm import UnreliableHsm, hardware_modules
+from tests.acceptance.service import (
+    SHREDDABLE_POLICY,
+    Service,
+    call_extension_operation,
+    modify_repository,
+    query_repository,
+    running_keystead,
+)
+from tests.acceptance.service_processes import reconfigure
+from tests.simulators.soft_hsm import UnreliableHsm, configure_hardware_modules
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("claims")]
 
@@ -64,7 +71,7 @@ class Moment:
 
     domain: DomainState
     rotation: RotationStatus
-    installation: Status
+    installation: DomainStatus
     homes: dict[str, set[bytes]]
     """For each key, the domain keys that its tokens say they rest under."""
     decrypted: set[bytes]
@@ -97,9 +104,9 @@ class Observations:
     def observe(self, moment: str) -> None:
         """Record the moment. Clients retry as SDKs do."""
         homes: dict[str, set[bytes]] = {}
-        for key, token in stored(self.service.data, "SELECT key_id, token FROM key_tokens"):
-            homes.setdefault(key, set()).add(named_domain_key(token))
-        client = self.service.client(retries={"mode": "standard", "total_max_attempts": 8})
+        for key, token in query_repository(self.service.data, "SELECT key_id, token FROM key_tokens"):
+            homes.setdefault(key, set()).add(read_domain_key_id(token))
+        client = self.service.create_client(retries={"mode": "standard", "total_max_attempts": 8})
         self.at[moment] = Moment(
             self.domain_operator.state,
             self.domain_operator.status(),
@@ -121,7 +128,7 @@ class Observations:
         self.keys.append(key)
 
     def _errors(self, key: str) -> dict[str, str]:
-        client = self.service.client(retries={"total_max_attempts": 1})
+        client = self.service.create_client(retries={"total_max_attempts": 1})
         errors = dict(SERVED)
         for operation, send in (
             ("Encrypt", lambda: client.encrypt(KeyId=key, Plaintext=SECRET)),
@@ -138,19 +145,25 @@ class Observations:
         self.copies = {key: self._record(key) for key in (*self.keys, *self.untried)}
 
     def _record(self, key: str) -> RecordCopy:
-        (head,) = stored(self.service.data, "SELECT head, head_hash, head_domain_key FROM keys WHERE key_id = ?", key)
-        tokens = stored(self.service.data, "SELECT token, domain_key, version FROM key_tokens WHERE key_id = ?", key)
+        (head,) = query_repository(
+            self.service.data, "SELECT head, head_hash, head_domain_key FROM keys WHERE key_id = ?", key
+        )
+        tokens = query_repository(
+            self.service.data, "SELECT token, domain_key, version FROM key_tokens WHERE key_id = ?", key
+        )
         return RecordCopy(head, tuple(tokens))
 
     def _put_back(self, key: str, copy: RecordCopy) -> None:
         """Write a record directly into the database, as an attacker with write access can."""
         set_head = "UPDATE keys SET head = ?, head_hash = ?, head_domain_key = ? WHERE key_id = ?"
         set_token = "UPDATE key_tokens SET token = ?, domain_key = ? WHERE version = ? AND key_id = ?"
-        store(self.service.data, (set_head, (*copy.head, key)), *((set_token, (*token, key)) for token in copy.tokens))
+        modify_repository(
+            self.service.data, (set_head, (*copy.head, key)), *((set_token, (*token, key)) for token in copy.tokens)
+        )
 
     def call(self, operation: str, **members: Any) -> dict[str, Any]:
         """Return the answer to a Keystead operation that AWS clients do not have."""
-        return own_operation(self.service.endpoint, self.service.environment, operation, members)
+        return call_extension_operation(self.service.endpoint, self.service.environment, operation, members)
 
     def expect_refusal(self, ask: Callable[[], None]) -> None:
         """Record the error with which a change of the domain is refused."""
@@ -171,7 +184,7 @@ class Observations:
 
     def use_token(self, module: str, token: str) -> None:
         """Configure the token in which a module has its keys, for the next start of its device service."""
-        reconfigure(self._configuration(device_of(module)), DeviceConfiguration, token=token)
+        reconfigure(self._configuration(format_device_name(module)), DeviceConfiguration, token=token)
 
     def _configuration(self, role: str) -> Any:
         return self.service.data / "run" / f"{role}.toml"
@@ -192,12 +205,12 @@ class Observations:
     @property
     def old(self) -> bytes:
         """The domain key before the rotation."""
-        return self.at["beginning"].domain.newest
+        return self.at["beginning"].domain.newest_key_id
 
     @property
     def new(self) -> bytes:
         """The domain key that the rotation added."""
-        return self.at["moved"].domain.newest
+        return self.at["moved"].domain.newest_key_id
 
 
 @pytest.fixture(scope="module")
@@ -205,8 +218,8 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Observations]:
     """Run everything once."""
     folder = tmp_path_factory.mktemp("keystead")
     hsms = {name: UnreliableHsm(tmp_path_factory.mktemp(name)) for name in MODULES}
-    options, environment = hardware_modules(folder, {name: hsm.library for name, hsm in hsms.items()})
-    with running(folder / "data", *options, environment=environment) as service:
+    options, environment = configure_hardware_modules(folder, {name: hsm.library for name, hsm in hsms.items()})
+    with running_keystead(folder / "data", *options, environment=environment) as service:
         run = Observations(service, DomainOperator(service), hsms)
         run.settle_for(3600)
         _create_keys(run)
@@ -220,9 +233,9 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Observations]:
 
 
 def _create_keys(run: Observations) -> None:
-    client = run.service.client()
+    client = run.service.create_client()
     for _ in range(IN_USE + len(TRIED) + 1):
-        key = client.create_key(Policy=SHREDDABLE, **IN_HSMS)["KeyMetadata"]["KeyId"]
+        key = client.create_key(Policy=SHREDDABLE_POLICY, **IN_HSMS)["KeyMetadata"]["KeyId"]
         run.untried.append(key)
         run.blobs[key] = client.encrypt(KeyId=key, Plaintext=SECRET)["CiphertextBlob"]
     run.marked = run.untried.pop()
@@ -239,7 +252,7 @@ def _rewrap(run: Observations) -> None:
     """Begin the rotation while the second module has lost its device, and give that back later."""
     lacking = MODULES[1]
     run.use_token(lacking, "lost")
-    run.restart(device_of(lacking))
+    run.restart(format_device_name(lacking))
     run.domain_operator.order(RotationAction.BEGIN)
     run.domain_operator.wait_for_stage("planned")
     run.domain_operator.wait_until(
@@ -298,7 +311,7 @@ def _restart_modules(run: Observations) -> None:
 def _keep_devices_busy(run: Observations) -> None:
     """One after the other, so that each module serves alone for a while."""
     for module in MODULES:
-        device = run.service.role(device_of(module))
+        device = run.service.role(format_device_name(module))
         device.suspend()
         try:
             run.observe(f"{module} busy")
@@ -328,11 +341,11 @@ def test_modules_decrypt_with_aes_256(run: Observations) -> None:
     key = run.keys[0]
     blob = CiphertextBlob.decode(run.blobs[key])
     before = {name: len(hsm.codes) for name, hsm in run.hsms.items()}
-    answer = run.service.client().decrypt(CiphertextBlob=run.blobs[key])
+    answer = run.service.create_client().decrypt(CiphertextBlob=run.blobs[key])
     computed = [code for name, hsm in run.hsms.items() for code in hsm.codes[before[name] :]]
     (message_key,) = {code[:MESSAGE_KEY] for code in computed if blob.sealed.endswith(code[MESSAGE_KEY:])}
     sealed = blob.sealed[:-MESSAGE_KEY]
-    assert AESGCM(message_key).decrypt(bytes(12), sealed, blob.aad({})) == answer["Plaintext"] == SECRET
+    assert AESGCM(message_key).decrypt(bytes(12), sealed, blob.build_aad({})) == answer["Plaintext"] == SECRET
 
 
 def test_rotation_begins_with_a_change_that_adds_a_domain_key(run: Observations) -> None:
@@ -401,15 +414,15 @@ def test_a_retired_domain_key_neither_encrypts_nor_decrypts(run: Observations) -
     assert counts[run.old] > 0
     assert counts[run.new] == 0
     entries = {entry.id: entry for entry in run.at["retired"].domain.domain_keys}
-    assert entries[run.old].since < entries[run.new].since
-    assert entries[run.old].standing is Standing.RETIRED
-    client = run.service.client()
+    assert entries[run.old].added_version < entries[run.new].added_version
+    assert entries[run.old].status is DomainKeyStatus.RETIRED
+    client = run.service.create_client()
     created = client.create_key()["KeyMetadata"]["KeyId"]
-    (home,) = {named_domain_key(token) for (token,) in stored(run.service.data, TOKENS_OF, created)}
+    (home,) = {read_domain_key_id(token) for (token,) in query_repository(run.service.data, TOKENS_OF, created)}
     assert home == run.new
     blob = client.encrypt(KeyId=created, Plaintext=SECRET)["CiphertextBlob"]
     assert client.decrypt(CiphertextBlob=blob)["Plaintext"] == SECRET
-    assert stored(run.service.data, "SELECT writable FROM domain_keys WHERE id = ?", run.old) == [(0,)]
+    assert query_repository(run.service.data, "SELECT writable FROM domain_keys WHERE id = ?", run.old) == [(0,)]
 
 
 def test_a_domain_key_in_use_can_be_neither_retired_nor_dropped(run: Observations) -> None:
@@ -451,7 +464,7 @@ def test_a_request_names_new_key_material_and_the_older_is_not_designated_to_enc
     assert (second["KeyId"], second["KeyMaterialId"]) == (first["KeyId"], "second")
     assert run.not_designated["__type"] == "KeyMaterialSupersededException"
     assert "The current key material is second" in run.not_designated["message"]
-    client = run.service.client()
+    client = run.service.create_client()
     opened = [client.decrypt(CiphertextBlob=b64decode(one["CiphertextBlob"])) for one in run.named]
     assert [one["Plaintext"] for one in opened] == [SECRET, SECRET]
     assert opened[0]["KeyMaterialId"] == first["KeyMaterialId"]

@@ -11,15 +11,21 @@ from botocore.credentials import Credentials
 from msgspec import json
 
 from tests.simulation.front_door import FrontDoor, NoAnswer
-from tests.simulators.history import Answer, Call, History
-from tests.simulators.recorder import FAULTS, answer_of, call_of, record_done, record_error
+from tests.simulators.history import Call, CallResponse, History
+from tests.simulators.recorder import (
+    INDETERMINATE_ERRORS,
+    make_call_entry,
+    make_response_entry,
+    record_error,
+    record_success,
+)
 from tests.simulators.simulated_host import SimClock
-from tests.simulators.workload import ONCE, ClientRequest, Script
+from tests.simulators.workload import NON_RETRYABLE_OPERATIONS, ClientRequest, Script
 
-TRIES = 5
-PAUSE = 0.1
-THINKING = 0.065
-BLOBS = ("CiphertextBlob", "Plaintext")
+MAX_ATTEMPTS = 5
+RETRY_DELAY_SECONDS = 0.1
+THINK_TIME_SECONDS = 0.065
+BLOB_MEMBERS = ("CiphertextBlob", "Plaintext")
 
 
 class Signer(SigV4Auth):
@@ -75,40 +81,40 @@ class Client:
             request = next(script)
             while True:
                 request = script.send(await self.call(request))
-                await asyncio.sleep(THINKING)
+                await asyncio.sleep(THINK_TIME_SECONDS)
         except StopIteration:
             return
 
-    async def call(self, request: ClientRequest) -> Answer | None:
+    async def call(self, request: ClientRequest) -> CallResponse | None:
         """Return the response, or None if the call failed; the history records every outcome."""
-        call = call_of(self._name, request.operation, self._clock.monotonic(), request.parameters)
+        call = make_call_entry(self._name, request.operation, self._clock.monotonic(), request.parameters)
         try:
-            return await self._called(call, request)
+            return await self._call_with_retries(call, request)
         except asyncio.CancelledError:
             self._history.unknown(call, "given up")
             raise
 
-    async def _called(self, call: Call, request: ClientRequest) -> Answer | None:
+    async def _call_with_retries(self, call: Call, request: ClientRequest) -> CallResponse | None:
         code = ""
-        for _ in range(1 if request.operation in ONCE else TRIES):
+        for _ in range(1 if request.operation in NON_RETRYABLE_OPERATIONS else MAX_ATTEMPTS):
             try:
                 status, headers, content = await self._front_door.send(self._signer.signed(request, self._clock.now()))
             except NoAnswer:
                 code = "no answer"
             else:
                 if status == 200:
-                    answer = answer_of(call, plain(content), headers["x-amzn-RequestId"])
-                    record_done(self._history, call, self._clock.monotonic(), answer)
+                    answer = make_response_entry(call, decode_blobs(content), headers["x-amzn-RequestId"])
+                    record_success(self._history, call, self._clock.monotonic(), answer)
                     return answer
                 code = content["__type"]
-                if code not in FAULTS:
+                if code not in INDETERMINATE_ERRORS:
                     record_error(self._history, call, self._clock.monotonic(), code)
                     return None
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(RETRY_DELAY_SECONDS)
         self._history.unknown(call, code)
         return None
 
 
-def plain(content: dict[str, Any]) -> dict[str, Any]:
+def decode_blobs(content: dict[str, Any]) -> dict[str, Any]:
     """Return a response with its blobs decoded."""
-    return {name: base64.b64decode(value) if name in BLOBS else value for name, value in content.items()}
+    return {name: base64.b64decode(value) if name in BLOB_MEMBERS else value for name, value in content.items()}

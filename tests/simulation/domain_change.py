@@ -18,14 +18,14 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.state import DomainState, Parameters
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_order
-from keystead.core.protocols.module_session.messages import MakeOffer, Offered, Propose, Proposed
+from keystead.core.protocols.module_session.messages import MakeOffer, OfferResponse, Propose, TokenResponse
 from keystead.errors import KeysteadError
-from keystead.transport.coordinator_client import order_rotation, rotation
-from keystead.transport.module_client import ModuleClient
+from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
+from keystead.transport.modules.module_client import ModuleClient
 from tests.simulation.installation import COORDINATOR, GOVERNORS, MODULES, Installation
 from tests.simulators.simulated_host import SeededRandomness
 
-LIFE = 600_000
+REQUEST_LIFETIME_MS = 600_000
 INITIAL_BACKOFF_SECONDS = 0.2
 MAX_BACKOFF_SECONDS = 3.0
 
@@ -42,12 +42,12 @@ class Operators:
         """Return once every module has a new domain key and none has the old one."""
         self._clients = [self._at.client_of(name) for name in MODULES]
         running = [self._at.tools.start(client.run()) for client in self._clients]
-        await self._changed(ChangeParameters(Parameters(0)), lambda state: state.parameters.retirement == 0)
+        await self._changed(ChangeParameters(Parameters(0)), lambda state: state.parameters.retirement_ms == 0)
         await self._ordered(RotationAction.BEGIN, lambda status: status.number > 0)
-        old = self._at.published().state.newest
-        await self._changed(AddDomainKey(), lambda state: state.newest != old)
-        await self._changed(RetireDomainKey(old), lambda state: old in state.retired)
-        await self._changed(None, lambda state: state.domain_key(old) is None, old)
+        old = self._at.published().state.newest_key_id
+        await self._changed(AddDomainKey(), lambda state: state.newest_key_id != old)
+        await self._changed(RetireDomainKey(old), lambda state: old in state.retired_key_ids)
+        await self._changed(None, lambda state: state.find_domain_key(old) is None, old)
         await self._ordered(None, lambda status: status.stage == "dropped")
         for task in running:
             task.cancel()
@@ -57,19 +57,21 @@ class Operators:
     ) -> None:
         """Return once every module has installed a change, or the drop of a domain key."""
         async with asyncio.TaskGroup() as rivals:
-            for client, dice in zip(self._clients, self._dice, strict=True):
+            for client, randomness in zip(self._clients, self._dice, strict=True):
                 rivals.create_task(
                     self._until(
                         lambda: done(self._at.published().state),
-                        lambda client=client, dice=dice: self._try(client, dice, change, dropping),  # type: ignore[misc]
+                        lambda client=client, randomness=randomness: self._try(client, randomness, change, dropping),  # type: ignore[misc]
                     )
                 )
 
     async def _try(
-        self, client: ModuleClient, dice: SeededRandomness, change: DomainChange | None, dropping: bytes
+        self, client: ModuleClient, randomness: SeededRandomness, change: DomainChange | None, dropping: bytes
     ) -> None:
-        answer = await client.control(Propose(approved(self._at, change or await self._drop(dropping), dice)))
-        assert isinstance(answer, Proposed)
+        answer = await client.control(
+            Propose(approve_change(self._at, change or await self._drop(dropping), randomness))
+        )
+        assert isinstance(answer, TokenResponse)
         self._at.proposed.append(answer.token)
         await self._at.install(answer.token)
 
@@ -79,7 +81,7 @@ class Operators:
         offers = []
         for client in self._clients:
             answer = await client.control(MakeOffer(domain_key))
-            assert isinstance(answer, Offered)
+            assert isinstance(answer, OfferResponse)
             assert client.greeting is not None
             offers.append((client.greeting.module, answer.offer))
         return DropDomainKey(domain_key, tuple(offer for _, offer in sorted(offers)), ())
@@ -90,10 +92,10 @@ class Operators:
         found: list[RotationStatus] = []
 
         async def attempt() -> None:
-            found.append(await rotation(network, COORDINATOR))
+            found.append(await fetch_rotation_status(network, COORDINATOR))
             if action is not None and not done(found[-1]):
-                signed = sign_order(found[-1], action, alice.operator().id, alice.key)
-                found.append(await order_rotation(network, COORDINATOR, signed))
+                signed = sign_order(found[-1], action, alice.to_operator().id, alice.key)
+                found.append(await send_rotation_command(network, COORDINATOR, signed))
 
         await self._until(lambda: bool(found) and done(found[-1]), attempt)
 
@@ -109,13 +111,13 @@ class Operators:
                 await asyncio.sleep(INITIAL_BACKOFF_SECONDS / 10)
 
 
-def approved(at: Installation, change: DomainChange, randomness: SeededRandomness) -> bytes:
+def approve_change(at: Installation, change: DomainChange, randomness: SeededRandomness) -> bytes:
     """Return a request for a change of the published state, signed by a quorum."""
     view = at.published()
-    expires = at.clocks["tools"].now() + LIFE
+    expires = at.clocks["tools"].now() + REQUEST_LIFETIME_MS
     request = change_request.CODEC.encode(ChangeRequest(view.domain, view.hash, change, expires, randomness.token(16)))
     signatures = [
-        change_request.sign(request, founder.operator().id, founder.key)
+        change_request.sign_request(request, founder.to_operator().id, founder.key)
         for founder in at.founders
         if founder.name in GOVERNORS
     ]

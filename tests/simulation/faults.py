@@ -6,19 +6,21 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import permutations
 
-from tests.simulation.installation import HOST_OF, HOSTS, MODULES, ROLES, Installation
+from tests.simulation.installation import HOST_OF, HOSTS, MODULES, SIMULATED_SERVICES, Installation
 
-CALM_DELAY = (0.00005, 0.002)
-BAD_DELAY = (0.001, 0.3)
-PAIRS = [(service, module) for service in ("authentication", "cryptography", "coordinator") for module in MODULES]
-PAIRS.append(("cryptography", "authentication"))
+NORMAL_LATENCY_SECONDS = (0.00005, 0.002)
+HIGH_LATENCY_SECONDS = (0.001, 0.3)
+CONNECTED_PAIRS = [
+    (service, module) for service in ("authentication", "cryptography", "coordinator") for module in MODULES
+]
+CONNECTED_PAIRS.append(("cryptography", "authentication"))
 DIRECTIONS = list(permutations(HOSTS, 2))
 """Every pair of source and target host."""
 DISKS = (*MODULES, "domain")
 NEVER = 1_000_000_000
 
 
-class Faults:
+class FaultInjector:
     """Injects faults for a while; ``end`` repairs them all."""
 
     def __init__(self, installation: Installation, seed: int) -> None:
@@ -37,7 +39,7 @@ class Faults:
         faults += [self._cut_power, self._part_hosts, self._lose_host]
         while loop.time() < until:
             fault = self._dice.choice(faults)
-            self._at.network.note("faults", fault.__name__, "", 0)
+            self._at.network.add_to_trace("faults", fault.__name__, "", 0)
             self._repairs.append(asyncio.create_task(fault(self._dice.uniform(0.05, 1.8))))
             await asyncio.sleep(self._dice.uniform(0.02, 0.8))
 
@@ -63,19 +65,19 @@ class Faults:
         self._at.disks[self._dice.choice(DISKS)].cut_power_at(1)
 
     async def _kill(self, _seconds: float) -> None:
-        self._at.roles[self._dice.choice(ROLES)].process.kill()
+        self._at.roles[self._dice.choice(SIMULATED_SERVICES)].process.kill()
 
     async def _pause(self, seconds: float) -> None:
-        process = self._at.roles[self._dice.choice(ROLES)].process
+        process = self._at.roles[self._dice.choice(SIMULATED_SERVICES)].process
         process.pause()
         await asyncio.sleep(seconds)
         process.resume()
 
     async def _cut(self, _seconds: float) -> None:
-        self._at.network.cut(*self._dice.choice(PAIRS))
+        self._at.network.cut(*self._dice.choice(CONNECTED_PAIRS))
 
     async def _sever(self, seconds: float) -> None:
-        pair = self._dice.choice(PAIRS)
+        pair = self._dice.choice(CONNECTED_PAIRS)
         self._at.network.sever(*pair)
         await asyncio.sleep(seconds)
         self._at.network.heal(*pair)
@@ -103,9 +105,9 @@ class Faults:
             self._at.network.join(*direction)
 
     async def _delay(self, seconds: float) -> None:
-        self._at.network.delay = BAD_DELAY
+        self._at.network.delay = HIGH_LATENCY_SECONDS
         await asyncio.sleep(seconds)
-        self._at.network.delay = CALM_DELAY
+        self._at.network.delay = NORMAL_LATENCY_SECONDS
 
     async def _drop(self, seconds: float) -> None:
         self._at.network.cut_chance = 0.02
@@ -113,7 +115,7 @@ class Faults:
         self._at.network.cut_chance = 0.0
 
     async def _set_clock(self, seconds: float) -> None:
-        clock = self._at.clocks[self._dice.choice([*ROLES, "clients"])]
+        clock = self._at.clocks[self._dice.choice([*SIMULATED_SERVICES, "clients"])]
         clock.error += self._dice.choice((-60_000, -4_000, 4_000, 60_000))
         await asyncio.sleep(seconds)
         clock.error = 0

@@ -7,13 +7,13 @@ from typing import Any
 from botocore.awsrequest import AWSRequest
 from msgspec import json
 
-from keystead.services.frontend.application import Application
-from keystead.transport.http.messages import Client, HttpRequest
-from tests.simulators.front_end import OneAnswer, Response, request_of
+from keystead.services.frontend.application import KmsApplication
+from keystead.transport.http.messages import HttpRequest, Responder
+from tests.simulators.front_end import Response, ResponseWaiter, make_http_request
 from tests.simulators.network import SimNetwork
 from tests.simulators.simulated_host import SimProcess
 
-PATIENCE = 6.0
+CLIENT_TIMEOUT_SECONDS = 6.0
 
 
 class NoAnswer(Exception):
@@ -25,9 +25,9 @@ class FrontDoor:
 
     def __init__(self, network: SimNetwork) -> None:
         self._network = network
-        self._open: tuple[SimProcess, Application] | None = None
+        self._open: tuple[SimProcess, KmsApplication] | None = None
 
-    def opened(self, process: SimProcess, application: Application) -> None:
+    def opened(self, process: SimProcess, application: KmsApplication) -> None:
         """Pass requests to this front end from now on, until it dies."""
         self._open = (process, application)
 
@@ -37,31 +37,31 @@ class FrontDoor:
         if self._open is None or not self._open[0].alive:
             raise NoAnswer
         process, application = self._open
-        sent, client = received_from(request), OneAnswer()
-        self._network.note("client", process.name, request.headers["X-Amz-Target"], len(sent.body))
-        process.when_killed(partial(_break, client.answered))
-        process.start(_hand_over(application, sent, client))
+        sent, client = convert_request(request), ResponseWaiter()
+        self._network.add_to_trace("client", process.name, request.headers["X-Amz-Target"], len(sent.body))
+        process.when_killed(partial(_fail_request, client.answered))
+        process.start(_call_application(application, sent, client))
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(CLIENT_TIMEOUT_SECONDS):
                 answer = await client.answered
         except TimeoutError:
             raise NoAnswer from None
-        self._network.note(process.name, "client", str(answer.status), len(answer.body))
+        self._network.add_to_trace(process.name, "client", str(answer.status), len(answer.body))
         await asyncio.sleep(self._network.latency())
         return answer.status, dict(answer.headers), json.decode(answer.body) if answer.body else {}
 
 
-def _break(answered: "asyncio.Future[Response]") -> None:
+def _fail_request(answered: "asyncio.Future[Response]") -> None:
     """Fail a client's request because the front end died."""
     if not answered.done():
         answered.set_exception(NoAnswer())
 
 
-async def _hand_over(application: Application, request: HttpRequest, client: Client) -> None:
+async def _call_application(application: KmsApplication, request: HttpRequest, client: Responder) -> None:
     application(request, client)
 
 
-def received_from(request: AWSRequest) -> HttpRequest:
+def convert_request(request: AWSRequest) -> HttpRequest:
     """Return the request that the HTTP server would pass to the application."""
     headers = {"host": "keystead.example", **{name: str(value) for name, value in request.headers.items()}}
-    return request_of(headers, request.data or b"")
+    return make_http_request(headers, request.data or b"")

@@ -11,48 +11,48 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any
 
-from keystead.bootstrap.supervisor.first_start import Founder, found_domain, propose_first_key
+from keystead.bootstrap.supervisor.first_start import Founder, create_domain, propose_first_key
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.state import Permission
-from keystead.core.format_level import NEWEST
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.core.keys.record import KeyChange
-from keystead.core.operations.table import QUOTAS
+from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.protocols.coordination import sign_submission
-from keystead.core.request_ids import RequestIds
+from keystead.core.request_ids import RequestIdGenerator
 from keystead.core.tokens.envelope import Envelope, SealedClass
 from keystead.identifiers import AccountId, DomainId, Region
-from keystead.key_requests.admission import Admission
-from keystead.key_requests.execution import Execution, KeyStoreRequests
+from keystead.key_requests.admission import AdmissionController
+from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.persistence.domain_directory import Documents, DomainDirectory, follow, publish_genesis
+from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments, poll_for_new_tokens, publish_genesis
 from keystead.primitives.openssh import OperatorKey, verify_sshsig
 from keystead.services.authentication.authenticator import Authenticator
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.services.authentication.handover import RegisterHandover
-from keystead.services.authentication.server import FrontEndConnection, SessionVouching
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.services.authentication.handover import StoreHandover
+from keystead.services.authentication.server import ClientConnection, SessionVoucherSource
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.services.coordinator.installation.installer import Installer
 from keystead.services.coordinator.installation.ledger import Ledger
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
-from keystead.services.frontend.application import Application
+from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.module import Host, SecurityModule
+from keystead.services.security_module.module import HostServices, SecurityModule
 from keystead.services.security_module.server import ModuleHandler
 from keystead.services.security_module.state.root_slot import FileRootSlot
 from keystead.services.security_module.state.store import open_state_store
-from keystead.transport.authentication_client import AuthenticationClient
-from keystead.transport.connected_modules import DomainSession
-from keystead.transport.coordinator_client import install
-from keystead.transport.key_store_client import KeyStoreClient
-from keystead.transport.module_client import ModuleClient
-from keystead.transport.module_pool import ModulePool
-from keystead.transport.session_keeper import OperatorIdentity
-from keystead.transport.shared_stamps import SharedStamps
+from keystead.transport.clients.authentication_client import AuthenticationClient
+from keystead.transport.clients.coordinator_client import install_domain_token
+from keystead.transport.clients.key_store_client import KeyStoreClient
+from keystead.transport.modules.connected_modules import DomainSession
+from keystead.transport.modules.module_client import ModuleClient
+from keystead.transport.modules.module_pool import ModulePool
+from keystead.transport.modules.session_keeper import OperatorIdentity
+from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
 from tests.simulation.front_door import FrontDoor
-from tests.simulation.rotating import RotationResources, rotate
+from tests.simulation.rotating import RotationResources, start_rotation
 from tests.simulation.slow_repository import SlowRepository
 from tests.simulation.slow_tokens import SlowTokenRepository
 from tests.simulators.history import Exposure, History, InstalledState, Sealing
@@ -68,7 +68,7 @@ COORDINATOR, AUTHENTICATION, CRYPTOGRAPHY = "coordinator", "authentication", "cr
 OTHER_AUTHENTICATION = "authentication-2"
 OTHER_FRONT_END = "cryptography-2"
 """An operator that may serve; its process runs only if a test starts it."""
-ROLES = (*MODULES, COORDINATOR, AUTHENTICATION, OTHER_AUTHENTICATION, CRYPTOGRAPHY)
+SIMULATED_SERVICES = (*MODULES, COORDINATOR, AUTHENTICATION, OTHER_AUTHENTICATION, CRYPTOGRAPHY)
 HOSTS = {
     "host-1": (MODULES[0], COORDINATOR, AUTHENTICATION, CRYPTOGRAPHY),
     "host-2": (MODULES[1], OTHER_AUTHENTICATION, OTHER_FRONT_END),
@@ -151,7 +151,7 @@ class _WatchedLog:
         self._history.record_audit_block(content, self._loop.time())
 
 
-class _Lines:
+class _RecordingLogSink:
     """Records a module's log in the history, as readable by anyone."""
 
     def __init__(self, history: History, name: str) -> None:
@@ -164,7 +164,7 @@ class _Lines:
 
 
 @dataclass(slots=True)
-class Role:
+class SimulatedProcessSpec:
     """A service and its current process."""
 
     start: Callable[[SimProcess, SimClock, SeededRandomness], Awaitable[None]]
@@ -190,7 +190,9 @@ class Installation:
             Founder(name, OperatorKey.generate(SeededRandomness(seed, name), name), permissions)
             for name, permissions in PERMISSIONS.items()
         )
-        self.disks = {name: MemoryDisk(SeededRandomness(seed, f"disk of {name}")) for name in (*ROLES, "domain")}
+        self.disks = {
+            name: MemoryDisk(SeededRandomness(seed, f"disk of {name}")) for name in (*SIMULATED_SERVICES, "domain")
+        }
         self.logs = {name: MemoryLog() for name in MODULES}
         self.rotations = MemoryRotationRepository()
         self.keys = MemoryKeyRepository(self.rotations)
@@ -202,7 +204,7 @@ class Installation:
             modules=MODULES,
         )
         self.tokens = MemoryTokenRepository()
-        self.clocks = {name: SimClock(loop) for name in (*ROLES, OTHER_FRONT_END, "tools", "clients")}
+        self.clocks = {name: SimClock(loop) for name in (*SIMULATED_SERVICES, OTHER_FRONT_END, "tools", "clients")}
         self.modules: dict[str, SecurityModule] = {}
         self.pin: DomainId | None = None
         self.proposed: list[bytes] = []
@@ -214,7 +216,7 @@ class Installation:
         self._seen_at: dict[str, bytes] = {}
         self._published: DomainDirectory | None = None
         self.tools = SimProcess("tools", loop)
-        self.roles: dict[str, Role] = {}
+        self.roles: dict[str, SimulatedProcessSpec] = {}
         self.credentials: dict[AccountId, tuple[str, str]] = {}
 
     async def found(self) -> None:
@@ -225,7 +227,7 @@ class Installation:
         running = [self.tools.start(client.run()) for client in clients.values()]
         randomness = SeededRandomness(self.seed, "tools")
         clock = self.clocks["tools"]
-        encoded = await found_domain(clients, self.founders, self._pinned, clock, randomness)
+        encoded = await create_domain(clients, self.founders, self._pinned, clock, randomness)
         publish_genesis(self.disks["domain"], encoded)
         self.record_installed_states()
         await self.add_role(COORDINATOR, self._coordinator)
@@ -233,7 +235,7 @@ class Installation:
         await self.install(token)
         for task in running:
             task.cancel()
-        store = SealedCredentials(self.disks[AUTHENTICATION], SeededRandomness(self.seed, "credentials"))
+        store = CredentialStore(self.disks[AUTHENTICATION], SeededRandomness(self.seed, "credentials"))
         self.credentials = {account: store.create_root(account) for account in (ACCOUNT, OTHER_ACCOUNT)}
         await self.add_role(AUTHENTICATION, self._authentication)
         await self.add_role(OTHER_AUTHENTICATION, self._authentication)
@@ -248,7 +250,7 @@ class Installation:
         self, name: str, start: Callable[[SimProcess, SimClock, SeededRandomness], Awaitable[None]]
     ) -> None:
         """Add a service and start its process."""
-        self.roles[name] = Role(start, SimProcess(name, self.loop))
+        self.roles[name] = SimulatedProcessSpec(start, SimProcess(name, self.loop))
         await self.start(name)
 
     async def start(self, name: str) -> None:
@@ -259,7 +261,7 @@ class Installation:
         randomness = WatchedRandomness(self.seed, f"{name}/{role.starts}", self.history.secrets)
         if name not in MODULES:
             randomness = SeededRandomness(self.seed, f"{name}/{role.starts}")  # type: ignore[assignment]
-        starting = role.process.start(_awaited(role.start(role.process, self.clocks[name], randomness)))
+        starting = role.process.start(_await(role.start(role.process, self.clocks[name], randomness)))
         while role.process.alive and not starting.done():
             await asyncio.wait([starting], timeout=0.02)
         if role.process.alive:
@@ -296,9 +298,9 @@ class Installation:
             image = self.disks[name].snapshot()
             if image not in self.images:
                 self.images.append(image)
-            if module.membership.blank or self._seen_at.get(name) == module.membership.current.hash:
+            if module.membership.is_blank or self._seen_at.get(name) == module.membership.installed_domain.hash:
                 continue
-            current = module.membership.current
+            current = module.membership.installed_domain
             self._seen_at[name] = current.hash
             submission = tokens.get(current.hash)
             self.history.installed.append(
@@ -320,9 +322,9 @@ class Installation:
         found = set()
         for founder in self.founders:
             for signature in body.approved.signatures:
-                if signature.operator == founder.operator().id:
+                if signature.operator == founder.to_operator().id:
                     verify_sshsig(
-                        founder.key.public, change_request.NAMESPACE, body.approved.request, signature.signature
+                        founder.key.public, change_request.SSHSIG_NAMESPACE, body.approved.request, signature.signature
                     )
                     found.add(founder.name)
         return frozenset(found)
@@ -353,21 +355,21 @@ class Installation:
         self, name: str, process: SimProcess, view: DomainDirectory, clock: SimClock, randomness: SeededRandomness
     ) -> ModulePool:
         """Return an operator's module pool."""
-        near, remote = _by_distance(name, MODULES)
+        near, remote = _split_local_and_remote(name, MODULES)
         return ModulePool(self.network.of(process), near, self._identity(name), view, clock, randomness, remote)
 
     def _identity(self, name: str) -> OperatorIdentity:
         founder = self.founder(name)
-        return OperatorIdentity(operator=founder.operator().id, key=founder.key)
+        return OperatorIdentity(operator=founder.to_operator().id, key=founder.key)
 
     async def _module(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
         disk = PoweredDisk(self.disks[process.name], process)
         state_store = open_state_store(FileRootSlot(disk, randomness), disk, randomness)
-        event_log = EventLog(_Lines(self.history, process.name), clock)
+        event_log = EventLog(_RecordingLogSink(self.history, process.name), clock)
         log = _WatchedLog(self.logs[process.name], self.history, self.loop)
-        host = Host(clock, randomness, log, process.kill)
+        host = HostServices(clock, randomness, log, process.kill)
         module = SecurityModule(state_store, lambda: self.pin, host, event_log)
-        module.vault.permitted_level.use(NEWEST)  # as a coordinator does
+        module.vault.permitted_level.raise_to(NEWEST_LEVEL)  # as a coordinator does
         module.resume()
         self.modules[process.name] = module
         await self.network.of(process).listen(process.name, lambda: ModuleHandler(module))
@@ -379,7 +381,7 @@ class Installation:
     async def _coordinator(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
         view = self.view()
         ledger = Ledger(view.genesis, view.domain)
-        documents = Documents(PoweredDisk(self.disks["domain"], process))
+        documents = DomainDocuments(PoweredDisk(self.disks["domain"], process))
         tokens = SlowTokenRepository(self.tokens, self.network.latency)
         coordinator = Coordinator(ledger, tokens, self.keys, documents, clock, self._reported)
         network = self.network.of(process)
@@ -387,7 +389,7 @@ class Installation:
         await coordinator.resume()
         for installer in installers:
             process.start(installer.run())
-        rotating = rotate(
+        rotating = start_rotation(
             process,
             coordinator,
             self._world,
@@ -401,38 +403,36 @@ class Installation:
         await network.listen(COORDINATOR, lambda: OperatorConnection(handler))
 
     def _reported(self, event: str, **_fields: object) -> None:
-        self.network.note(COORDINATOR, "log", event, 0)
+        self.network.add_to_trace(COORDINATOR, "log", event, 0)
 
     async def install(self, token: bytes) -> None:
         """Submit a token to the coordinator as alice, and return once it is installed."""
         alice = self.founders[0]
-        submission = sign_submission(token, alice.operator().id, alice.key)
-        await install(self.network.of(self.tools), COORDINATOR, submission)
+        submission = sign_submission(token, alice.to_operator().id, alice.key)
+        await install_domain_token(self.network.of(self.tools), COORDINATOR, submission)
 
     async def _authentication(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
         view = self.view()
         network = self.network.of(process)
-        modules = [module for place in _by_distance(process.name, MODULES) for module in place]
+        modules = [module for group in _split_local_and_remote(process.name, MODULES) for module in group]
         session = DomainSession(network, modules, self._identity(process.name), view, clock, randomness)
-        credentials = SealedCredentials(self.disks[AUTHENTICATION], randomness)
+        credentials = CredentialStore(self.disks[AUTHENTICATION], randomness)
         authenticator = Authenticator(credentials, frozenset({REGION, OTHER_REGION}), randomness)
         storage = StorageAuthorizer(
             credentials,
-            authenticator.signing_keys,
-            lambda: credentials.keys.bucket_keys,
+            authenticator.signature_verifier,
+            lambda: credentials.without_identities.bucket_keys,
             [REGION, OTHER_REGION],
             randomness,
         )
-        vouching = SessionVouching({REGION: session, OTHER_REGION: session})
+        vouching = SessionVoucherSource({REGION: session, OTHER_REGION: session})
         founder = self.founder(process.name)
-        handover = RegisterHandover(credentials, lambda: view.state, founder.operator().id, founder.key)
+        handover = StoreHandover(credentials, lambda: view.state, founder.to_operator().id, founder.key)
         process.start(session.run())
-        process.start(follow(view, lambda _: None))
+        process.start(poll_for_new_tokens(view, lambda _: None))
         await network.listen(
             process.name,
-            lambda: FrontEndConnection(
-                authenticator, storage, vouching, lambda: view.state, handover, clock, randomness
-            ),
+            lambda: ClientConnection(authenticator, storage, vouching, lambda: view.state, handover, clock, randomness),
         )
 
     async def _cryptography(self, process: SimProcess, clock: SimClock, randomness: SeededRandomness) -> None:
@@ -440,23 +440,25 @@ class Installation:
         pool = self.pool(process.name, process, view, clock, randomness)
         founder = self.founder(process.name)
         network = self.network.of(process)
-        near, remote = _by_distance(process.name, (AUTHENTICATION, OTHER_AUTHENTICATION))
-        authentication = AuthenticationClient(network, near[0], founder.operator().id, founder.key, remote)
+        near, remote = _split_local_and_remote(process.name, (AUTHENTICATION, OTHER_AUTHENTICATION))
+        authentication = AuthenticationClient(network, near[0], founder.to_operator().id, founder.key, remote)
         repository = SlowRepository(self.keys, self.network.latency, self._written)
-        cache = RecordsCache(repository, clock, SharedStamps(randomness))
-        modules = KeyStoreRequests(pool, KeyStoreClient(network, ""))
-        admission = Admission(clock, dict.fromkeys(QUOTAS, inf))
-        execution = Execution(RecordLocator(repository, cache), cache, modules, repository, admission, randomness)
-        health = HealthCheck([pool.answers], authentication.vouches, [repository], clock)
+        cache = RecordsCache(repository, clock, InvalidationStamps(randomness))
+        modules = KeyStoreRelay(pool, KeyStoreClient(network, ""))
+        admission = AdmissionController(clock, dict.fromkeys(REQUEST_QUOTAS, inf))
+        execution = RequestExecutor(RecordLocator(repository, cache), cache, modules, repository, admission, randomness)
+        health = HealthCheck([pool.has_responsive_module], authentication.can_authenticate, [repository], clock)
         executions = dict.fromkeys((REGION, OTHER_REGION), execution)
-        application = Application(authentication, admission, executions, health, RequestIds(randomness), self._failed)
+        application = KmsApplication(
+            authentication, admission, executions, health, RequestIdGenerator(randomness), self._failed
+        )
         process.start(pool.run())
-        process.start(follow(view, lambda _: None))
+        process.start(poll_for_new_tokens(view, lambda _: None))
         process.start(authentication.run())
         self._doors[process.name].opened(process, application)
 
     def _failed(self, _request_id: str, kind: str) -> None:
-        self.network.note(CRYPTOGRAPHY, "log", kind, 0)
+        self.network.add_to_trace(CRYPTOGRAPHY, "log", kind, 0)
 
     def view(self) -> DomainDirectory:
         """Return a new view of the domain from the published files."""
@@ -470,10 +472,10 @@ class Installation:
         return self._published
 
 
-def _by_distance(role: str, others: Sequence[str]) -> tuple[list[str], list[str]]:
+def _split_local_and_remote(role: str, others: Sequence[str]) -> tuple[list[str], list[str]]:
     """Return the services on the same host, and those on other hosts."""
-    near = [one for one in others if HOST_OF[one] == HOST_OF[role]]
-    return near, [one for one in others if one not in near]
+    near = [other for other in others if HOST_OF[other] == HOST_OF[role]]
+    return near, [other for other in others if other not in near]
 
 
 def _report_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -482,5 +484,5 @@ def _report_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> N
         loop.default_exception_handler(context)
 
 
-async def _awaited(started: Awaitable[None]) -> None:
+async def _await(started: Awaitable[None]) -> None:
     await started

@@ -6,19 +6,19 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from keystead.identifiers import KeyId
-from keystead.services.security_module.state.module_file import NAME
+from keystead.services.security_module.state.module_file import FILE_NAME
 from tests.simulation.client import Client
 from tests.simulation.domain_change import Operators
-from tests.simulation.faults import Faults
+from tests.simulation.faults import FaultInjector
 from tests.simulation.installation import ACCOUNT, MODULES, Installation
 from tests.simulators.attacker import Attacker
-from tests.simulators.history import Answer, History, Opening
+from tests.simulators.history import AttackerDecryption, CallResponse, History
 from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.policies import policy_allowing_shredding
 from tests.simulators.workload import ClientRequest, Workload
 
 SECRET = b"attack at dawn"
-PAUSE = 0.3
+RETRY_DELAY_SECONDS = 0.3
 
 
 @dataclass
@@ -34,14 +34,14 @@ class Owner:
     async def shred(self) -> None:
         """Create and use both keys; return once the shredding of one is acknowledged."""
         self.doomed, self.kept = [await self._made() for _ in range(2)]
-        await self._insist(ClientRequest("Keystead.ShredKey", {"KeyId": self.doomed}))
+        await self._call_until_success(ClientRequest("Keystead.ShredKey", {"KeyId": self.doomed}))
         self.at.history.ended[self.doomed] = self.at.loop.time()
 
     async def keep_using(self) -> None:
         """Use both keys repeatedly."""
         while True:
             await self.read_again()
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(RETRY_DELAY_SECONDS)
 
     async def read_again(self) -> None:
         """Use both keys once."""
@@ -52,9 +52,9 @@ class Owner:
         """Record which keys an attacker can use with everything ever recorded and all current disks and memory."""
         attacker = Attacker()
         for image in self.at.images:
-            attacker.take_disk(_of_module(image), with_root_slots=False)
+            attacker.take_disk(_select_module_files(image), with_root_slots=False)
         for name in MODULES:
-            attacker.take_disk(_of_module(self.at.disks[name].snapshot()), with_root_slots=True)
+            attacker.take_disk(_select_module_files(self.at.disks[name].snapshot()), with_root_slots=True)
             attacker.take_memory(self.at.modules[name])
         for token in (*self.at.proposed, *(one.token for one in self.at.tokens.submissions.values())):
             attacker.take_token(token)
@@ -65,32 +65,36 @@ class Owner:
         attacker.attack()
         for key, blob in self.blobs.items():
             if attacker.decrypts(blob) is not None:
-                self.at.history.openings.append(Opening(KeyId(key), self.at.loop.time()))
+                self.at.history.openings.append(AttackerDecryption(KeyId(key), self.at.loop.time()))
 
     async def _made(self) -> str:
-        created = await self._insist(ClientRequest("CreateKey", {"Policy": policy_allowing_shredding(ACCOUNT)}))
-        encrypted = await self._insist(ClientRequest("Encrypt", {"KeyId": created.key_id, "Plaintext": SECRET}))
+        created = await self._call_until_success(
+            ClientRequest("CreateKey", {"Policy": policy_allowing_shredding(ACCOUNT)})
+        )
+        encrypted = await self._call_until_success(
+            ClientRequest("Encrypt", {"KeyId": created.key_id, "Plaintext": SECRET})
+        )
         self.blobs[created.key_id] = encrypted.ciphertext
         return created.key_id
 
-    async def _insist(self, asked: ClientRequest) -> Answer:
+    async def _call_until_success(self, request: ClientRequest) -> CallResponse:
         while True:
-            if (answer := await self.client.call(asked)) is not None:
+            if (answer := await self.client.call(request)) is not None:
                 return answer
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(RETRY_DELAY_SECONDS)
 
 
-def _of_module(image: Mapping[str, bytes]) -> dict[str, bytes]:
+def _select_module_files(image: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return the files that belong to a module."""
-    return {name: content for name, content in image.items() if name == NAME or name.startswith("root-slot")}
+    return {name: content for name, content in image.items() if name == FILE_NAME or name.startswith("root-slot")}
 
 
 CLIENTS = 2
 FAULTY_SECONDS = 3.0
 QUIET_SECONDS = 3.0
-HORIZON = 300.0
+HORIZON_SECONDS = 300.0
 """Virtual seconds within which every history must end."""
-SHOWN = ("I1", "I2", "I3", "I4", "I5", "I6", "I7", "I8")
+CHECKED_INVARIANTS = ("I1", "I2", "I3", "I4", "I5", "I6", "I7", "I8")
 """The invariants that every history checks; I9 only if a key was closed."""
 
 
@@ -107,13 +111,13 @@ class HistoryRun:
 
 def run_history(seed: int) -> HistoryRun:
     """Run the history determined by the seed."""
-    kept: list[Installation] = []  # nothing of the killed processes is finalised while the loop runs
-    return simulate(lambda: _run(seed, kept), seed, HORIZON)
+    installations: list[Installation] = []  # nothing of the killed processes is finalised while the loop runs
+    return simulate(lambda: _run(seed, installations), seed, HORIZON_SECONDS)
 
 
-async def _run(seed: int, kept: list[Installation]) -> HistoryRun:
+async def _run(seed: int, installations: list[Installation]) -> HistoryRun:
     at = Installation(seed)
-    kept.append(at)
+    installations.append(at)
     await at.found()
     workloads = [Workload(f"client {number}", seed) for number in range(CLIENTS)]
     clients = [
@@ -122,16 +126,16 @@ async def _run(seed: int, kept: list[Installation]) -> HistoryRun:
     ]
     pairs = list(zip(clients, workloads, strict=True))
     busy = [asyncio.create_task(client.follow(workload.steps())) for client, workload in pairs]
-    looking = asyncio.create_task(_look(at))
+    looking = asyncio.create_task(_observe_installed_states(at))
     owner = Owner(at, Client("owner", at.front_door, at.credentials[ACCOUNT], at.clocks["clients"], at.history))
-    changing = asyncio.create_task(_change(at, owner))
-    faults = Faults(at, seed)
+    changing = asyncio.create_task(_shred_and_rotate(at, owner))
+    faults = FaultInjector(at, seed)
     await faults.inject(FAULTY_SECONDS)
     await faults.end()
     await asyncio.wait(
         [changing], timeout=QUIET_SECONDS
     )  # a clock that was a minute ahead may make it wait for so long
-    await _end(busy)
+    await _cancel_tasks(busy)
     await changing
     await asyncio.sleep(QUIET_SECONDS)
     at.history.closing = at.loop.time()
@@ -142,7 +146,7 @@ async def _run(seed: int, kept: list[Installation]) -> HistoryRun:
     assert owner.kept in [opening.key_id for opening in at.history.openings], (
         "the attacker cannot even use the key that was not shredded"
     )
-    await _end([looking])
+    await _cancel_tasks([looking])
     faults.stop()
     at.record_installed_states()
     at.record_disks()
@@ -151,21 +155,21 @@ async def _run(seed: int, kept: list[Installation]) -> HistoryRun:
     return HistoryRun(at.history, [*at.network.trace, *calls, at.history.trace().hex()], weakref.ref(at.loop))
 
 
-async def _change(at: Installation, owner: Owner) -> None:
+async def _shred_and_rotate(at: Installation, owner: Owner) -> None:
     """Shred a key, and rotate the domain key to complete that."""
     await owner.shred()
     trying = asyncio.create_task(owner.keep_using())
     await Operators(at).rotate()
-    await _end([trying])
+    await _cancel_tasks([trying])
 
 
-async def _look(at: Installation) -> None:
+async def _observe_installed_states(at: Installation) -> None:
     while True:
         at.record_installed_states()
         await asyncio.sleep(0.05)
 
 
-async def _end(tasks: list[asyncio.Task[None]]) -> None:
+async def _cancel_tasks(tasks: list[asyncio.Task[None]]) -> None:
     for task in tasks:
         task.cancel()
     await asyncio.wait(tasks)

@@ -11,21 +11,21 @@ from keystead.core.keys.record import KeyChange
 from keystead.core.ports import Clock, Network
 from keystead.services.coordinator.domain_key_rotation.machine_operator import MachineOperator
 from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
-from keystead.services.coordinator.domain_key_rotation.rewrapping import Pace, Rewrapper
+from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper, RewrapRateLimiter
 from keystead.services.coordinator.domain_key_rotation.rotator import RotationPolicy, RotationRepositories, Rotator
 from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
 from keystead.services.coordinator.installation.ledger import LedgerView
-from keystead.transport.frame_client import FrameClient
-from keystead.transport.session_keeper import OperatorIdentity
+from keystead.transport.modules.frame_client import FrameClient
+from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.memory_rotations import MemoryRotationRepository
 from tests.simulators.simulated_host import SeededRandomness, SimProcess
 
-SETTLE = 1000
+SESSION_RENEWAL_MS = 1000
 """Milliseconds in which sessions under an old domain key are replaced."""
 
 
-class Slow:
+class DelayingProxy:
     """A repository whose calls take time, so that the caller may die during one."""
 
     def __init__(self, repository: object, latency: Callable[[], float]) -> None:
@@ -57,9 +57,9 @@ class ObservedRewrapWriter(RewrapWriter):
 
     async def rewrap(self, rotation: int, moved: Sequence[RewrapOutcome], now: int) -> RewrapResult:
         """Report the changes, and write them."""
-        for one in moved:
-            if one.change is not None:
-                self._seen(one.change)
+        for outcome in moved:
+            if outcome.change is not None:
+                self._seen(outcome.change)
         return await self._writer.rewrap(rotation, moved, now)
 
 
@@ -75,7 +75,7 @@ class RotationResources:
     modules: Sequence[str]
 
 
-def rotate(
+def start_rotation(
     process: SimProcess,
     coordinator: Coordinator,
     world: RotationResources,
@@ -87,20 +87,22 @@ def rotate(
 ) -> RotationHandler:
     """Start the rotation beside a coordinator, in its process; return its request handler."""
     frame_client = FrameClient(network, world.modules, identity, LedgerView(coordinator.ledger), clock, randomness)
-    slow_keys: Any = Slow(world.keys, world.latency)
-    slow_rotations: Any = Slow(world.rotations, world.latency)
-    rewrapping = Rewrapper(slow_keys, ObservedRewrapWriter(slow_keys, world.seen), frame_client, clock, Pace(clock))
+    slow_keys: Any = DelayingProxy(world.keys, world.latency)
+    slow_rotations: Any = DelayingProxy(world.rotations, world.latency)
+    rewrapping = Rewrapper(
+        slow_keys, ObservedRewrapWriter(slow_keys, world.seen), frame_client, clock, RewrapRateLimiter(clock)
+    )
     rotator = Rotator(
         coordinator,
-        RotationRepositories(rotations=slow_rotations, resting=slow_keys, fence=slow_keys),
+        RotationRepositories(rotations=slow_rotations, remaining_keys=slow_keys, fence=slow_keys),
         rewrapping,
         MachineOperator(identity, coordinator, frame_client, clock, randomness),
         clock,
         report,
-        RotationPolicy(limits=RotationLimits(), settle=SETTLE),
+        RotationPolicy(limits=RotationLimits(), retirement_delay_ms=SESSION_RENEWAL_MS),
     )
-    coordinator.objections = rotator.check_installation
+    coordinator.check_installable = rotator.check_installation
     handler = RotationHandler(coordinator.ledger, rotator, rewrapping, slow_rotations, frame_client)
-    for part in (frame_client.run(), rotator.run(), handler.count()):
+    for part in (frame_client.run(), rotator.run(), handler.collect_usage()):
         process.start(part)
     return handler

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable
 
-from keystead.core.keys.record import Change, KeyChange, KeyRecord, Owner
+from keystead.core.keys.record import Change, KeyChange, KeyOwner, KeyRecord
 from keystead.core.keys.repository import KeyReader, KeyWriter
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from tests.simulators.memory_keys import MemoryKeyRepository
@@ -20,47 +20,49 @@ class SlowRepository(KeyReader, KeyWriter):
         self._latency = latency
         self._seen = seen
 
-    async def record(self, key_id: KeyId, owner: Owner | None = None) -> KeyRecord | None:
+    async def get_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Return one key's record, possibly outdated."""
         await asyncio.sleep(self._latency())
-        found = await self._repository.record(key_id, owner)
+        found = await self._repository.get_record(key_id, owner)
         await asyncio.sleep(self._latency())
         return found
 
-    async def alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
+    async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the key of an alias, possibly outdated."""
         await asyncio.sleep(self._latency())
-        found = await self._repository.alias(account, region, name)
+        found = await self._repository.resolve_alias(account, region, name)
         await asyncio.sleep(self._latency())
         return found
 
-    async def page_of_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
+    async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
         """Return a page."""
         await asyncio.sleep(self._latency())
-        return await self._repository.page_of_keys(account, region, after, limit)
+        return await self._repository.list_keys(account, region, after, limit)
 
-    async def page_of_aliases(
+    async def list_aliases(
         self, account: AccountId, region: Region, after: AliasName, limit: int
     ) -> list[tuple[AliasName, KeyRecord]]:
         """Return a page."""
         await asyncio.sleep(self._latency())
-        return await self._repository.page_of_aliases(account, region, after, limit)
+        return await self._repository.list_aliases(account, region, after, limit)
 
-    async def page_with_labels(
+    async def list_keys_with_aliases_and_tags(
         self, account: AccountId, region: Region, after: KeyId, limit: int
     ) -> list[tuple[KeyId, KeyRecord]]:
         """Return a page."""
         await asyncio.sleep(self._latency())
-        return await self._repository.page_with_labels(account, region, after, limit)
+        return await self._repository.list_keys_with_aliases_and_tags(account, region, after, limit)
 
-    async def page_of_retirable(self, region: Region, principal: str, start: KeyId, limit: int) -> list[KeyRecord]:
+    async def list_keys_with_retirable_grants(
+        self, region: Region, principal: str, start: KeyId, limit: int
+    ) -> list[KeyRecord]:
         """Return a page."""
         await asyncio.sleep(self._latency())
-        return await self._repository.page_of_retirable(region, principal, start, limit)
+        return await self._repository.list_keys_with_retirable_grants(region, principal, start, limit)
 
-    async def count(self) -> int:
+    async def count_keys(self) -> int:
         """Return the number of keys."""
-        return await self._repository.count()
+        return await self._repository.count_keys()
 
     async def apply(self, change: Change, **_: bool) -> None:
         """Apply the change, and acknowledge it after a delay."""

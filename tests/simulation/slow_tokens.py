@@ -16,11 +16,11 @@ class SlowTokenRepository(TokenRepository):
         self._repository = repository
         self._latency = latency
 
-    async def record(self, submission: Submission) -> None:
+    async def save_submission(self, submission: Submission) -> None:
         """Store a submission."""
         await self._pause()
         try:
-            await self._repository.record(submission)
+            await self._repository.save_submission(submission)
         finally:
             await self._pause()
 
@@ -60,15 +60,15 @@ class SlowTokenRepository(TokenRepository):
         await self._repository.mark_abandoned(token)
         await self._pause()
 
-    async def abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned(self) -> list[AcceptedToken]:
         """Return the abandoned tokens."""
         await self._pause()
-        return await self._repository.abandoned()
+        return await self._repository.list_abandoned()
 
-    async def accepted(self) -> list[AcceptedToken]:
+    async def list_accepted(self) -> list[AcceptedToken]:
         """Return the accepted tokens."""
         await self._pause()
-        return await self._repository.accepted()
+        return await self._repository.list_accepted()
 
     async def _pause(self) -> None:
         await asyncio.sleep(self._latency())

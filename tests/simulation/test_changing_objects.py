@@ -9,15 +9,15 @@ from urllib.parse import urlencode
 
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import LEVEL
-from keystead.core.objects.data_keys import read_tagging, write_tagging
-from keystead.core.objects.headers import KEY
-from tests.effort import effort, fresh_seed
-from tests.simulators.checks.one_at_a_time import Call, Impossible, has_an_order
+from keystead.core.objects.amendments import AMENDMENTS_FORMAT_LEVEL
+from keystead.core.objects.data_keys import parse_tagging_document, render_tagging_document
+from keystead.core.objects.headers import KMS_KEY_HEADER
+from tests.effort import choose_repetitions, fresh_seed
+from tests.simulators.checks.linearizability import Call, Impossible, is_linearizable
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore
 from tests.simulators.simulated_host import SeededRandomness, SimClock, SimProcess
-from tests.simulators.storage_service import Keys, Owner, call, storage_service
+from tests.simulators.storage_service import FakeKms, PermissiveAuthorizer, make_storage_service, send_s3_request
 
 NAMES = ("one", "two")
 CALLS = ("put", "put", "tag", "untag", "rewrap", "describe", "copy", "delete", "get", "get", "range", "tags")
@@ -27,11 +27,11 @@ GONE = "gone"
 def request_of(what, keys):
     """Return method, path, headers and body of a call."""
     kind, name, value = what
-    path, key = f"/bucket/{name}", {KEY: keys[int(value) % 2]}
+    path, key = f"/bucket/{name}", {KMS_KEY_HEADER: keys[int(value) % 2]}
     tags = {"tag": value}
     return {
         "put": ("PUT", path, {"content-type": value, "x-amz-tagging": urlencode(tags), **key}, value.encode()),
-        "tag": ("PUT", f"{path}?tagging", {}, write_tagging(tags)),
+        "tag": ("PUT", f"{path}?tagging", {}, render_tagging_document(tags)),
         "untag": ("DELETE", f"{path}?tagging", {}, b""),
         "rewrap": ("POST", f"{path}?rewrap", key, b""),
         "describe": (
@@ -57,10 +57,15 @@ def told(what, answer):
     if answer.status >= 300:
         return ("failed", answer.status)  # which no order explains
     if what[0] == "tags":
-        return ("tags", *read_tagging(answer.content).values())
+        return ("tags", *parse_tagging_document(answer.content).values())
     if what[0] in ("get", "range"):
         headers = answer.headers
-        return (answer.content.decode(), headers["content-type"], headers[KEY], int("x-amz-tagging-count" in headers))
+        return (
+            answer.content.decode(),
+            headers["content-type"],
+            headers[KMS_KEY_HEADER],
+            int("x-amz-tagging-count" in headers),
+        )
     return "done"
 
 
@@ -121,15 +126,15 @@ class Hosts:
     def __init__(self, seed, level):
         self.loop, self.dice, self.level = asyncio.get_running_loop(), Random(seed), level
         self.store, self.randomness = SimObjectStore(self.dice), SeededRandomness(seed, "service")
-        self.vault = Keys(self.randomness)
+        self.vault = FakeKms(self.randomness)
         self.keys = [self.vault.make(1), self.vault.make(2)]
         self.calls = []
         self.services = [self.start(), self.start()]
 
     def start(self):
         """Start another service."""
-        owner, clock = Owner(self.keys[0]), SimClock(self.loop)
-        service = storage_service(self.store, self.vault, owner, clock, self.randomness, self.level)
+        owner, clock = PermissiveAuthorizer(self.keys[0]), SimClock(self.loop)
+        service = make_storage_service(self.store, self.vault, owner, clock, self.randomness, self.level)
         return SimProcess("storage", self.loop), service
 
     def kill(self):
@@ -145,7 +150,7 @@ class Hosts:
         return process.start(self._serve(service, what, len(self.calls) - 1))
 
     async def _serve(self, service, what, place):
-        answer = told(what, await call(service, *request_of(what, self.keys)))
+        answer = told(what, await send_s3_request(service, *request_of(what, self.keys)))
         if answer is not None:
             self.calls[place] = replace(self.calls[place], ended=self.loop.time(), answer=answer)
 
@@ -172,16 +177,16 @@ async def live(seed, level):
 def is_explained(seed, level):
     """Whether a random history has an order."""
     keys, calls = simulate(lambda: live(seed, level), seed)
-    return has_an_order(tuple(steps(calls)), (None, None, ()), lambda state, one: after(keys, state, one))
+    return is_linearizable(tuple(steps(calls)), (None, None, ()), lambda state, one: after(keys, state, one))
 
 
 def test_changes_of_objects_have_an_order():
     """Whoever writes, deletes, copies, tags, describes or rewraps at the same time."""
     with fresh_seed() as seed:
-        for one in range(effort(100, 20_000)):
-            assert is_explained(seed + one, LEVEL), f"KEYSTEAD_SEED={seed + one}"
+        for one in range(choose_repetitions(100, 20_000)):
+            assert is_explained(seed + one, AMENDMENTS_FORMAT_LEVEL), f"KEYSTEAD_SEED={seed + one}"
 
 
 def test_the_object_store_alone_loses_changes():
     """As long as processes of version 0.2.0 may run: this also shows that the simulation finds such faults."""
-    assert not all(is_explained(seed, LEVEL - 1) for seed in range(40))
+    assert not all(is_explained(seed, AMENDMENTS_FORMAT_LEVEL - 1) for seed in range(40))

@@ -10,14 +10,14 @@ from msgspec.structs import replace
 from keystead.core.domain.change_request import RemoveMember
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session.messages import (
-    Answer,
     ApplyReplication,
-    Refused,
-    ReplicationApplied,
+    ApplyReplicationResponse,
+    ErrorResponse,
+    Response,
     WriteReplication,
 )
-from keystead.core.protocols.module_session.work import Item
-from keystead.core.protocols.proof import LIFETIME
+from keystead.core.protocols.module_session.work import WorkItem
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS
 from keystead.core.replication import message as replication_messages
 from keystead.identifiers import KeyId, Region
 from keystead.primitives.secret import Secret
@@ -30,12 +30,12 @@ FAILED = "KMSInternalException"
 
 def record(regions: Regions, region: Region, key: str) -> KeyRecord:
     """Return a key's stored record."""
-    found = asyncio.run(regions.of[region].repository.record(KeyId(key)))
+    found = asyncio.run(regions.of[region].repository.get_record(KeyId(key)))
     assert found is not None
     return found
 
 
-def apply_message(regions: Regions, region: Region, key: str, replication_message: bytes) -> Answer:
+def apply_message(regions: Regions, region: Region, key: str, replication_message: bytes) -> Response:
     """Apply a replication message to a key in a region."""
     return regions.of[region].domain.hosts[0].call(ApplyReplication(replication_message, record(regions, region, key)))
 
@@ -76,7 +76,7 @@ def _of_another_caller(regions: Regions, key: str) -> bytes:
 
 def _past_its_expiry(regions: Regions, key: str) -> bytes:
     replication_message = earlier(regions, key)
-    regions.wait(LIFETIME)
+    regions.wait(PROOF_LIFETIME_MS)
     return replication_message
 
 
@@ -85,17 +85,19 @@ def _for_another_region(regions: Regions, key: str) -> bytes:
 
 
 def _with_other_material(regions: Regions, key: str) -> bytes:
-    mine, other = (replication_messages.CODEC.decode(earlier(regions, one)) for one in (key, regions.replicated()))
-    return replication_messages.CODEC.encode(replace(mine, packages=other.packages))
+    mine, other = (
+        replication_messages.MESSAGE_CODEC.decode(earlier(regions, one)) for one in (key, regions.replicated())
+    )
+    return replication_messages.MESSAGE_CODEC.encode(replace(mine, packages=other.packages))
 
 
 def _saying_something_else(regions: Regions, key: str) -> bytes:
-    replication_message = replication_messages.CODEC.decode(earlier(regions, key))
+    replication_message = replication_messages.MESSAGE_CODEC.decode(earlier(regions, key))
     contents = replication_messages.CONTENTS_CODEC.decode(replication_message.contents)
     changed = replication_messages.CONTENTS_CODEC.encode(
         replace(contents, shared=replace(contents.shared, usage="SIGN_VERIFY"))
     )
-    return replication_messages.CODEC.encode(replace(replication_message, contents=changed))
+    return replication_messages.MESSAGE_CODEC.encode(replace(replication_message, contents=changed))
 
 
 def _none(_regions: Regions, _key: str) -> bytes:
@@ -141,7 +143,7 @@ def _changed(material: Secret) -> list[Secret]:
 
 NO_MATERIAL: dict[str, tuple[dict[str, str], Callable[[Secret], list[Secret]]]] = {
     "a private key that is none": ({"KeySpec": "RSA_2048", "KeyUsage": "SIGN_VERIFY"}, _changed),
-    "material of the wrong size": ({}, lambda _: [Secret.blank(31)]),
+    "material of the wrong size": ({}, lambda _: [Secret.zeros(31)]),
     "more than there are versions": ({}, lambda material: [material, material]),
 }
 
@@ -154,7 +156,7 @@ def test_invalid_material_from_another_domain_is_refused(
     regions = Regions()
     key = regions.replicated(**members)
     replication_message, near = (
-        replication_messages.CODEC.decode(earlier(regions, key)),
+        replication_messages.MESSAGE_CODEC.decode(earlier(regions, key)),
         regions.of[NEAR].domain.hosts[0].module,
     )
     with near.vault.material(regions.of[NEAR].opened(key), 1) as material:
@@ -162,9 +164,9 @@ def test_invalid_material_from_another_domain_is_refused(
         to = regions.of[FAR].domain.state.members
         forged = replication_messages.sign_message(contents, forge(material), to, near.identity.signing)
 
-    def hostile(item: Item) -> Item:
+    def hostile(item: WorkItem) -> WorkItem:
         asked = replication_messages.CONTENTS_CODEC.decode(
-            replication_messages.CODEC.decode(item.replication_message).contents
+            replication_messages.MESSAGE_CODEC.decode(item.replication_message).contents
         )
         assert asked.request == contents.request
         return replace(item, replication_message=forged)
@@ -179,7 +181,9 @@ def test_truncated_material_from_another_domain_is_refused(monkeypatch: pytest.M
     regions = Regions()
     key = regions.replicated()
     monkeypatch.setattr(
-        replication_messages, "_packed", lambda _: Secret.from_buffer(bytearray((33).to_bytes(4, "big") + bytes(32)))
+        replication_messages,
+        "_pack_secrets",
+        lambda _: Secret.from_buffer(bytearray((33).to_bytes(4, "big") + bytes(32))),
     )
     assert regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR).error == FAILED
     assert refusals(regions, FAR) == {"FormatError"}
@@ -196,8 +200,8 @@ def test_a_request_is_executed_only_in_the_regions_that_it_names() -> None:
         "UpdatePrimaryRegion": {"KeyId": key, "PrimaryRegion": FAR},
     }.items():
         body = json.dumps(members).encode()
-        claims = replace(third.claims(operation, body), region=NEAR, elsewhere=THIRD)
-        item = Item(third.prover.prove(claims), body, (record(regions, THIRD, key),))
+        claims = replace(third.claims(operation, body), region=NEAR, other_region=THIRD)
+        item = WorkItem(third.prover.prove(claims), body, (record(regions, THIRD, key),))
         assert [one.code for one in third.submit(item)] == [FAILED]
     assert refusals(regions, THIRD) == {"ProofError"}
 
@@ -214,7 +218,7 @@ def test_messages_reveal_no_key_material() -> None:
     for version in opened.metadata.versions:
         with vault.material(opened, version.number) as material:
             assert bytes(material.view) not in written
-    assert replication_messages.CODEC.decode(regions.of[FAR].written[-1]).packages == ()
+    assert replication_messages.MESSAGE_CODEC.decode(regions.of[FAR].written[-1]).packages == ()
 
 
 def test_replayed_messages_revert_nothing() -> None:
@@ -230,7 +234,9 @@ def test_replayed_messages_revert_nothing() -> None:
     for writer, reader in ((NEAR, FAR), (FAR, NEAR)):
         for replication_message in regions.of[writer].written:
             answer = apply_message(regions, reader, key, replication_message)
-            assert isinstance(answer, Refused) or (isinstance(answer, ReplicationApplied) and answer.change is None)
+            assert isinstance(answer, ErrorResponse) or (
+                isinstance(answer, ApplyReplicationResponse) and answer.change is None
+            )
     assert known == {one: (regions.of[one].key_metadata(key), materials(regions, one, key)) for one in (NEAR, FAR)}
 
 
@@ -241,8 +247,8 @@ def test_a_message_for_one_request_is_useless_for_another_key() -> None:
     replication_message = earlier(regions, key)
     regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
     answer = apply_message(regions, FAR, key, replication_message)
-    assert isinstance(answer, Refused)
-    assert type(answer.error()).__name__ == "RecordError"
+    assert isinstance(answer, ErrorResponse)
+    assert type(answer.to_exception()).__name__ == "RecordError"
 
 
 def test_material_is_not_sent_again_to_a_replica_that_has_it() -> None:
@@ -256,8 +262,8 @@ def test_material_is_not_sent_again_to_a_replica_that_has_it() -> None:
     answer = apply_message(
         regions, NEAR, key, regions.of[FAR].domain.hosts[0].module.replication_messages.write_message(asking, NEAR)
     )
-    assert isinstance(answer, ReplicationApplied)
-    assert replication_messages.CODEC.decode(answer.reply).packages == ()
+    assert isinstance(answer, ApplyReplicationResponse)
+    assert replication_messages.MESSAGE_CODEC.decode(answer.reply).packages == ()
 
 
 def test_a_domain_without_a_replica_gets_no_material() -> None:
@@ -273,9 +279,9 @@ def test_a_domain_without_a_replica_gets_no_material() -> None:
     )
     before = regions.of[NEAR].key_metadata(key)
     answer = apply_message(regions, NEAR, key, third.replication_messages.write_message(pretended, NEAR))
-    assert isinstance(answer, ReplicationApplied)
+    assert isinstance(answer, ApplyReplicationResponse)
     assert answer.change is None
-    assert replication_messages.CODEC.decode(answer.reply).packages == ()
+    assert replication_messages.MESSAGE_CODEC.decode(answer.reply).packages == ()
     assert regions.of[NEAR].key_metadata(key) == before
 
 
@@ -289,10 +295,10 @@ def test_a_removed_member_can_neither_send_nor_receive_messages() -> None:
     replication_message = leaver.replication_messages.write_message(regions.of[NEAR].opened(key), FAR)
     near.change(RemoveMember(leaver.identity.id))
     refused = apply_message(regions, FAR, key, replication_message)
-    assert isinstance(refused, Refused)
-    assert type(refused.error()).__name__ == "NotAMember"
+    assert isinstance(refused, ErrorResponse)
+    assert type(refused.to_exception()).__name__ == "NotAMember"
     written = near.hosts[0].call(WriteReplication(record(regions, NEAR, key)))
-    assert not isinstance(written, Refused)
+    assert not isinstance(written, ErrorResponse)
     assert encrypted(regions, NEAR, key)
 
 

@@ -11,17 +11,17 @@ from keystead.core.domain import succession
 from keystead.core.keys.record import Change, OpenedKey
 from keystead.core.operations import operation
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.rewrapping import RestingKey
+from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.primitives.sealing import NONCE
+from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.security_module.requests.rewrapping import RecordRewrapper
-from keystead.services.security_module.state.module_file import NAME, ModuleFile
+from keystead.services.security_module.state.module_file import FILE_NAME, ModuleFile
 from keystead.services.security_module.state.root_slot import FileRootSlot
 from keystead.services.security_module.vault.vault import DomainVault
 from tests.simulation import domain_change
 from tests.simulation.random_history import run_history
 from tests.simulation.slow_repository import SlowRepository
-from tests.simulators.invariants import judge
+from tests.simulators.invariants import check_invariants
 from tests.simulators.loop import HorizonPassed
 
 SEEDS = range(1, 7)
@@ -49,18 +49,18 @@ def stale_cache(patch: pytest.MonkeyPatch) -> None:
 
 def disabled_keys_serve(patch: pytest.MonkeyPatch) -> None:
     """A module ignores the key's state."""
-    patch.setattr(operation, "admit", lambda *_: None)
+    patch.setattr(operation, "check_key_state", lambda *_: None)
 
 
 def wrong_plaintext(patch: pytest.MonkeyPatch) -> None:
     """A module encrypts the wrong plaintext."""
-    encryptor = DomainVault.encryptor
+    encryptor = DomainVault.make_encryptor
 
     def wrong(self: DomainVault, key: OpenedKey, context: Mapping[str, str]) -> Callable[[Buffer], bytes]:
         encrypt = encryptor(self, key, context)
         return lambda plaintext: encrypt(bytes(plaintext)[::-1] + b"!")
 
-    patch.setattr(DomainVault, "encryptor", wrong)
+    patch.setattr(DomainVault, "make_encryptor", wrong)
 
 
 def keys_stored_in_clear(patch: pytest.MonkeyPatch) -> None:
@@ -69,20 +69,20 @@ def keys_stored_in_clear(patch: pytest.MonkeyPatch) -> None:
 
     def leaks(self: Any, content: Buffer) -> None:
         save(self, content)
-        self._disk.write(f"{NAME}.copy", bytes(content))
+        self._disk.write(f"{FILE_NAME}.copy", bytes(content))
 
     patch.setattr(ModuleFile, "save", leaks)
 
 
 def marks_are_lost(patch: pytest.MonkeyPatch) -> None:
     """A module that rewraps a record drops the mark for shredding."""
-    opened = vars(RecordRewrapper)["_opened"]
+    opened = vars(RecordRewrapper)["_open_record"]
 
-    def forgets(self: RecordRewrapper, resting: RestingKey) -> OpenedKey:
+    def forgets(self: RecordRewrapper, resting: WrappedKeyRecord) -> OpenedKey:
         key: OpenedKey = opened(self, resting)
         return structs.replace(key, metadata=structs.replace(key.metadata, shredded=0))
 
-    patch.setattr(RecordRewrapper, "_opened", forgets)
+    patch.setattr(RecordRewrapper, "_open_record", forgets)
 
 
 def old_generations_stay(patch: pytest.MonkeyPatch) -> None:
@@ -92,13 +92,13 @@ def old_generations_stay(patch: pytest.MonkeyPatch) -> None:
 
 def one_signature_is_enough(patch: pytest.MonkeyPatch) -> None:
     """Nobody counts signatures, and one operator acts alone."""
-    patch.setattr(succession, "require", lambda *_: None)
+    patch.setattr(succession, "require_quorum", lambda *_: None)
     patch.setattr(domain_change, "GOVERNORS", frozenset({"alice"}))
 
 
 def nonces_repeat(patch: pytest.MonkeyPatch) -> None:
     """A module reuses nonces."""
-    patch.setattr(DomainVault, "_nonce", lambda _: bytes(NONCE))
+    patch.setattr(DomainVault, "_next_nonce", lambda _: bytes(NONCE_BYTES))
 
 
 MISTAKES: dict[str, tuple[Break, str]] = {
@@ -122,7 +122,7 @@ def test_an_injected_bug_violates_its_invariant(monkeypatch: pytest.MonkeyPatch,
     found: set[str] = set()
     for seed in SEEDS:
         with suppress(HorizonPassed):  # a bug can keep a history from ending, which then shows nothing
-            found |= {violation.invariant for violation in judge(run_history(seed).history).violations}
+            found |= {violation.invariant for violation in check_invariants(run_history(seed).history).violations}
         if invariant in found:
             return
     pytest.fail(f"only {found} were found")

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.protocols.module_session.messages import Propose, Proposed
-from tests.simulation.domain_change import approved
+from keystead.core.protocols.module_session.messages import Propose, TokenResponse
+from tests.simulation.domain_change import approve_change
 from tests.simulation.installation import MODULES, Installation
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import SeededRandomness
@@ -26,8 +26,8 @@ def test_an_accepted_token_is_installed_after_the_operator_disconnects(moment: i
         await at.found()
         client = at.client_of(MODULES[0])
         running = at.tools.start(client.run())
-        answer = await client.control(Propose(approved(at, AddDomainKey(), SeededRandomness(moment, "operator"))))
-        assert isinstance(answer, Proposed)
+        answer = await client.control(Propose(approve_change(at, AddDomainKey(), SeededRandomness(moment, "operator"))))
+        assert isinstance(answer, TokenResponse)
         at.network.delay = SLOW
         asking = asyncio.create_task(at.install(answer.token))
         await asyncio.sleep(moment * STEP)

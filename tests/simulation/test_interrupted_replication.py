@@ -8,11 +8,11 @@ from random import Random
 import pytest
 
 from keystead.core.keys.metadata import KeyMetadata
-from keystead.core.replication.message import CODEC, CONTENTS_CODEC
-from keystead.core.replication.shared import unacknowledged_end
+from keystead.core.replication.message import CONTENTS_CODEC, MESSAGE_CODEC
+from keystead.core.replication.shared import get_primary_unaware_of_end
 from keystead.identifiers import Region
 from tests.simulation.test_related_keys import ALL, SECRET, decrypts
-from tests.simulators.modules import SHREDDABLE
+from tests.simulators.modules import SHREDDABLE_POLICY
 from tests.simulators.regions import FAR, NEAR, THIRD, Regions
 
 CHANGES: dict[str, tuple[str, dict[str, str], Callable[[KeyMetadata], bool]]] = {
@@ -35,7 +35,7 @@ def heads(regions: Regions, key: str) -> list[KeyMetadata]:
 
 def agree(regions: Regions, key: str) -> None:
     """Assert that all related keys have the same shared metadata and one primary, and that no message is pending."""
-    assert not any(unacknowledged_end(one.key_metadata(key)) for one in regions.of.values() if one.has(key))
+    assert not any(get_primary_unaware_of_end(one.key_metadata(key)) for one in regions.of.values() if one.has(key))
     there = heads(regions, key)
     if not there:
         return
@@ -121,7 +121,7 @@ def test_a_replica_is_found_before_the_new_primary_learns_of_its_role(*, ended: 
     """The unlisted replica repeats its message until the new primary answers."""
     regions = Regions(ALL)
     key = regions.replicated(FAR)
-    regions.done(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE)
+    regions.done(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE_POLICY)
     regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD)
     regions.of[THIRD].down = True
     assert not regions.settle()
@@ -146,8 +146,8 @@ def test_related_keys_agree_after_any_history(seed: int, ends: int) -> None:
     """
     dice = Random(seed)
     regions = Regions(ALL)
-    key = regions.replicated(FAR, Policy=SHREDDABLE)
-    regions.done(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE)
+    key = regions.replicated(FAR, Policy=SHREDDABLE_POLICY)
+    regions.done(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE_POLICY)
     blobs: list[str] = []
     for _ in range(STEPS):
         forgotten = {name for name, one in regions.of.items() if one.has(key) and _is_forgotten(one.key_metadata(key))}
@@ -167,12 +167,12 @@ def test_related_keys_agree_after_any_history(seed: int, ends: int) -> None:
 
 
 def _is_forgotten(metadata: KeyMetadata) -> bool:
-    return metadata.shredded > 0 and unacknowledged_end(metadata) is None
+    return metadata.shredded > 0 and get_primary_unaware_of_end(metadata) is None
 
 
 def given_material(regions: Regions, before: Mapping[Region, int]) -> set[Region]:
     """Return the regions that were sent material since each region had written this many messages."""
-    written = [CODEC.decode(each) for name, one in regions.of.items() for each in one.written[before[name] :]]
+    written = [MESSAGE_CODEC.decode(each) for name, one in regions.of.items() for each in one.written[before[name] :]]
     return {CONTENTS_CODEC.decode(one.contents).addressee.region for one in written if one.packages}
 
 
@@ -182,7 +182,7 @@ def _random_event(regions: Regions, key: str, dice: Random, ends: int) -> None:
         case 0 | 1:
             _attempt(regions, one, "RotateKeyOnDemand", KeyId=key)
         case 2 | 3:
-            _attempt(regions, one, "ReplicateKey", KeyId=key, ReplicaRegion=dice.choice(ALL), Policy=SHREDDABLE)
+            _attempt(regions, one, "ReplicateKey", KeyId=key, ReplicaRegion=dice.choice(ALL), Policy=SHREDDABLE_POLICY)
         case 4 | 5:
             _attempt(regions, one, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=dice.choice(ALL))
         case 6 | 7:

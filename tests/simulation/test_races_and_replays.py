@@ -11,40 +11,40 @@ from random import Random
 import pytest
 
 from keystead.core.domain import domain_token, genesis, succession
-from keystead.core.domain.change_request import Abandon, AddDomainKey, DropDomainKey, RemoveMember, RetireDomainKey
+from keystead.core.domain.change_request import AbandonToken, AddDomainKey, DropDomainKey, RemoveMember, RetireDomainKey
 from keystead.core.domain.state import DomainState
 from keystead.core.domain.succession import Successor
-from keystead.core.protocols.coordination import Install
+from keystead.core.protocols.coordination import InstallToken
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.messages import Answer, Request
+from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.errors import InstallationDenied, Refusal
 from keystead.services.security_module.membership.tokens import open_domain_keys
-from keystead.transport.coordinator_client import abandon
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from keystead.transport.clients.coordinator_client import abandon_installation
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.modules import ModuleDomain, ModuleHost
 
 ONE, OTHER = "one", "other"
 REPLAYS = 8
 
 
-async def attempt(world: CoordinationWorld, request: Install, at: str) -> None:
+async def attempt(world: CoordinationWorld, request: InstallToken, at: str) -> None:
     """Ask a coordinator to install a token, and wait for a while."""
     with suppress(InstallationDenied, TimeoutError):
         async with asyncio.timeout(4):
             await world.install(request, at)
 
 
-def token_hash(request: Install) -> bytes:
+def token_hash(request: InstallToken) -> bytes:
     """Return the hash of the token to install."""
-    return domain_token.token_hash(request.token)
+    return domain_token.hash_token(request.token)
 
 
-async def abandon_token(world: CoordinationWorld, request: Install, at: str) -> None:
+async def abandon_token(world: CoordinationWorld, request: InstallToken, at: str) -> None:
     """Have a quorum abandon a token of version 1 at a coordinator, and wait until that is complete."""
     state = genesis.verify_genesis(world.domain.genesis)
     world.domain.founded = state, state.domain
-    approved = world.domain.approved(Abandon(token_hash(request), ()))
-    await world.operator.start(abandon(world.network.of(world.operator), at, approved))
+    approved = world.domain.approved(AbandonToken(token_hash(request), ()))
+    await world.operator.start(abandon_installation(world.network.of(world.operator), at, approved))
     while (await world.status(at)).in_flight is not None:  # noqa: ASYNC110 - as in ``until``
         await asyncio.sleep(0.1)
 
@@ -62,15 +62,15 @@ def test_two_isolated_coordinators_do_not_fork_the_domain(seed: int) -> None:
             world.forget()
             await world.start_coordinator(name)
         await asyncio.gather(*(attempt(world, request, name) for name, request in rivals.items()))
-        hashes = {host.module.membership.current.hash for host in world.hosts}
+        hashes = {host.module.membership.installed_domain.hash for host in world.hosts}
         assert len(hashes) == 1
         if world.versions == [0, 0, 0]:
             await abandon_token(world, rivals[OTHER], OTHER)
             await world.install(rivals[ONE], OTHER)
-            assert {host.module.membership.current.hash for host in world.hosts} == {token_hash(rivals[ONE])}
+            assert {host.module.membership.installed_domain.hash for host in world.hosts} == {token_hash(rivals[ONE])}
         assert world.versions == [1, 1, 1]
 
-    in_coordination(scenario, seed, modules=3)
+    run_coordination_scenario(scenario, seed, modules=3)
 
 
 def test_the_seeds_cover_split_promises_and_a_single_winner() -> None:
@@ -85,7 +85,7 @@ def test_the_seeds_cover_split_promises_and_a_single_winner() -> None:
         ends.add(tuple(world.versions))
 
     for seed in range(8):
-        in_coordination(scenario, seed, modules=3)
+        run_coordination_scenario(scenario, seed, modules=3)
     assert ends == {(0, 0, 0), (1, 1, 1)}
 
 
@@ -94,7 +94,7 @@ class RecordingHost(ModuleHost):
 
     heard: list[Request]
 
-    def call(self, request: Request) -> Answer:
+    def call(self, request: Request) -> Response:
         """Remember the call, and make it twice, as a network that repeats itself does: both are answered alike."""
         self.__dict__.setdefault("heard", []).append(request)
         first, second = super().call(request), super().call(request)
@@ -118,17 +118,17 @@ def test_replayed_calls_change_nothing(seed: int) -> None:
     domain, dice = changed_domain(), Random(seed)
     hosts = [host for host in domain.hosts if isinstance(host, RecordingHost)]
     late = [request for host in hosts for request in host.heard]
-    stands = [host.module.membership.current.hash for host in hosts]
+    stands = [host.module.membership.installed_domain.hash for host in hosts]
     for request in dice.sample(late, len(late)):
         for host in dice.sample(hosts, len(hosts)):
             ModuleHost.call(host, request)
             if not dice.randrange(8):
                 host.start()
-            assert [one.module.membership.current.hash for one in hosts] == stands
+            assert [one.module.membership.installed_domain.hash for one in hosts] == stands
     keys = {entry.id for entry in domain.state.domain_keys}
-    assert all(host.module.membership.current.keys.keys() == keys for host in hosts)
+    assert all(host.module.membership.installed_domain.keys.keys() == keys for host in hosts)
     domain.change(AddDomainKey())
-    assert {host.module.membership.current.state.version for host in hosts} == {domain.state.version}
+    assert {host.module.membership.installed_domain.state.version for host in hosts} == {domain.state.version}
 
 
 def test_an_offline_recovery_member_catches_up_on_three_versions() -> None:
@@ -138,20 +138,23 @@ def test_an_offline_recovery_member_catches_up_on_three_versions() -> None:
         await world.start_coordinator()
         await world.install(world.request())
         await world.until(lambda: world.versions == [1, 1, 1])
-        old = world.state.newest
+        old = world.state.newest_key_id
         world.modules["module-3"].kill()
         for change in (AddDomainKey(), RetireDomainKey(old), AddDomainKey()):
             await world.install(world.request(change))
         assert world.versions == [4, 4, 1]
         await world.start_module(2)
         await world.until(lambda: world.versions == [4, 4, 4])
-        awake, asleep = world.hosts[0].module.membership.current, world.hosts[2].module.membership.current
+        awake, asleep = (
+            world.hosts[0].module.membership.installed_domain,
+            world.hosts[2].module.membership.installed_domain,
+        )
         assert asleep.hash == awake.hash
         assert {key: bytes(secret.view) for key, secret in asleep.keys.items()} == {
             key: bytes(secret.view) for key, secret in awake.keys.items()
         }
 
-    in_coordination(scenario, modules=3, recovery=frozenset({"module-3"}))
+    run_coordination_scenario(scenario, modules=3, recovery=frozenset({"module-3"}))
 
 
 def test_a_member_removed_while_offline_gets_no_later_key() -> None:
@@ -172,7 +175,7 @@ def test_a_member_removed_while_offline_gets_no_later_key() -> None:
         for _ in range(2):
             await world.start_module(2)
             await world.until(lambda: world.versions == [4, 4, 4])
-            assert not host.module.membership.current.keys
+            assert not host.module.membership.installed_domain.keys
             assert refused(host, messages.Propose(world.domain.approved(AddDomainKey())))
             assert not opened(world, host)
             rival = world.request()
@@ -184,12 +187,12 @@ def test_a_member_removed_while_offline_gets_no_later_key() -> None:
                 host.disk.write(name, content)
         assert (await world.install(world.request())).version == 5
 
-    in_coordination(scenario, modules=3)
+    run_coordination_scenario(scenario, modules=3)
 
 
 def refused(host: ModuleHost, request: Request) -> bool:
     """Whether a module refuses a call."""
-    return isinstance(host.call(request), messages.Refused)
+    return isinstance(host.call(request), messages.ErrorResponse)
 
 
 def opened(world: CoordinationWorld, host: ModuleHost) -> list[int]:
@@ -197,7 +200,7 @@ def opened(world: CoordinationWorld, host: ModuleHost) -> list[int]:
     state: DomainState = genesis.verify_genesis(world.domain.genesis)
     previous, found = state.domain, []
     for version, token in sorted(world.published.items()):
-        successor: Successor = succession.accept(state, previous, token, None)
+        successor: Successor = succession.verify_successor(state, previous, token, None)
         state, previous = successor.state, successor.hash
         with suppress(Refusal):
             open_domain_keys(successor, host.module.identity.id, host.module.identity.sealing)

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.effort import effort, fresh_seed
-from tests.simulation.random_history import SHOWN, run_history
-from tests.simulators.invariants import judge
+from tests.effort import choose_repetitions, fresh_seed
+from tests.simulation.random_history import CHECKED_INVARIANTS, run_history
+from tests.simulators.invariants import check_invariants
 
 FIRST = 1
-FEW = effort(1, 3)
+FEW = choose_repetitions(1, 3)
 ROOT = Path(__file__).parents[2]
 RUN_HISTORY = f"from tests.simulation.random_history import run_history; print(*run_history({FIRST}).trace, sep='\\n')"
 ENVIRONMENT = os.environ | {"PYTHONHASHSEED": "77"}
@@ -23,7 +23,7 @@ ENVIRONMENT = os.environ | {"PYTHONHASHSEED": "77"}
 def test_a_seed_gives_the_same_history_each_time(seed: int) -> None:
     """And the history violates no invariant."""
     run = run_history(seed)
-    judge(run.history).require(*SHOWN)
+    check_invariants(run.history).require(*CHECKED_INVARIANTS)
     assert run_history(seed).trace == run.trace
 
 
@@ -43,7 +43,7 @@ def test_a_history_leaves_no_memory_behind() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("_number", range(effort(20, 1_000)))
+@pytest.mark.parametrize("_number", range(choose_repetitions(20, 1_000)))
 def test_invariants_hold_in_new_random_histories(_number: int) -> None:
     with fresh_seed() as seed:
-        judge(run_history(seed).history).require(*SHOWN)
+        check_invariants(run_history(seed).history).require(*CHECKED_INVARIANTS)

@@ -12,7 +12,7 @@ import pytest
 
 from keystead.core.domain.installation import InstallationStage
 from keystead.errors import KeysteadError
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.simulated_host import SimProcess
 
 HISTORIES = 6
@@ -37,7 +37,7 @@ class InvariantWatcher:
     def check(self) -> None:
         """Compare the installed token of each module with all earlier observations."""
         for number, host in enumerate(self.world.hosts):
-            current = host.module.membership.current
+            current = host.module.membership.installed_domain
             version = current.state.version
             assert self.tokens.setdefault(version, current.hash) == current.hash
             assert version >= self.versions[number]
@@ -86,15 +86,15 @@ def test_random_faults_neither_fork_the_domain_nor_lose_an_accepted_token(seed: 
         while world.loop.time() < TROUBLED_SECONDS:
             await asyncio.gather(inject_fault(world, dice, coordinators), request_change(world, dice))
         world.network.cut_chance = 0.0
-        accepted = await world.tokens.accepted()
+        accepted = await world.tokens.list_accepted()
         await world.until(lambda: world.versions == [len(accepted)] * len(world.hosts))
         await world.until(lambda: len(world.published) == len(accepted))
         watching.cancel()
         with suppress(asyncio.CancelledError):
             await watching
-        kept = await world.tokens.accepted()
+        kept = await world.tokens.list_accepted()
         assert [one.stage for one in kept] == [InstallationStage.INSTALLED] * len(accepted)
         assert [world.published[version + 1] for version in range(len(kept))] == [one.token for one in kept]
         assert watcher.tokens.keys() == set(range(len(accepted) + 1))
 
-    in_coordination(scenario, seed, modules=3)
+    run_coordination_scenario(scenario, seed, modules=3)

@@ -10,7 +10,7 @@ from keystead.core.domain.change_request import DropDomainKey
 from keystead.core.replication.applying import has_pending_replication
 from keystead.identifiers import Region, root_arn
 from tests.simulators.attacker import Attacker
-from tests.simulators.importing import OAEP_256, wrap
+from tests.simulators.key_import import OAEP_256, wrap_key_material
 from tests.simulators.modules import ACCOUNT
 from tests.simulators.regions import FAR, NEAR, THIRD, Regions
 
@@ -452,7 +452,7 @@ def test_a_replica_policy_cannot_name_an_unknown_principal() -> None:
     assert not regions.of[FAR].has(key)
     regions.missing, regions.unique_ids = (), {alice: "AIDAEXAMPLEEXAMPLE1"}
     assert regions.done(NEAR, "ReplicateKey", **asked)["ReplicaPolicy"] == asked["Policy"]
-    assert alice.encode() not in regions.of[FAR].opened(key).attachment("policy")
+    assert alice.encode() not in regions.of[FAR].opened(key).get_attachment("policy")
 
 
 def test_a_request_to_a_disconnected_region_has_no_effect() -> None:
@@ -482,7 +482,7 @@ def import_into(regions: Regions, region: Region, key: str, material: bytes, **m
         "ImportKeyMaterial",
         KeyId=key,
         ImportToken=given["ImportToken"],
-        EncryptedKeyMaterial=b64encode(wrap(b64decode(given["PublicKey"]), OAEP_256, material)).decode(),
+        EncryptedKeyMaterial=b64encode(wrap_key_material(b64decode(given["PublicKey"]), OAEP_256, material)).decode(),
         **{"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE", **members},
     )
 

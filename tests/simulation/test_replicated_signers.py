@@ -6,7 +6,7 @@ from base64 import b64encode
 
 import pytest
 
-from keystead.core.protocols.module_session.work import Item
+from keystead.core.protocols.module_session.work import WorkItem
 from keystead.identifiers import KeyId
 from tests.simulators.modules import ACCOUNT
 from tests.simulators.regions import FAR, NEAR, Regions
@@ -69,12 +69,12 @@ def test_a_signature_for_one_region_opens_no_replica_in_another() -> None:
     sealed = regions.done(NEAR, "Encrypt", KeyId=key, Plaintext=SECRET)["CiphertextBlob"]
     there = regions.of[FAR].front_end
     body = json.dumps({"CiphertextBlob": sealed}).encode()
-    record = asyncio.run(regions.of[FAR].repository.record(KeyId(key)))
+    record = asyncio.run(regions.of[FAR].repository.get_record(KeyId(key)))
     assert record is not None
     codes = []
     for signed, claimed, elsewhere in ((FAR, FAR, ""), (NEAR, FAR, ""), (NEAR, NEAR, ""), (NEAR, NEAR, FAR)):
-        claims = there.claims("Decrypt", body, region=claimed, elsewhere=elsewhere)
+        claims = there.claims("Decrypt", body, region=claimed, other_region=elsewhere)
         signature = OWNER.sign("Decrypt", claims.body, claims.issued, signed)
-        (outcome,) = there.submit(Item(there.prover.prove(claims, signature), body, (record,)))
+        (outcome,) = there.submit(WorkItem(there.prover.prove(claims, signature), body, (record,)))
         codes.append(outcome.code)
     assert codes == ["", INTERNAL, INTERNAL, INTERNAL]

@@ -7,16 +7,16 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.keys.record import KeyRecord
-from keystead.core.protocols.module_session.work import Item
+from keystead.core.protocols.module_session.work import WorkItem
 from keystead.identifiers import KeyId
 from tests.simulation.test_related_keys import configuration, decrypts, encrypted
-from tests.simulators.modules import SHREDDABLE
+from tests.simulators.modules import SHREDDABLE_POLICY
 from tests.simulators.regions import FAR, NEAR, Regions
 
 
 def replicate(regions: Regions, key: str, **members: Any) -> str:
     """Request a replica, and return the name of the error, if any."""
-    return regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE, **members).error
+    return regions.call(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE_POLICY, **members).error
 
 
 def shred(regions: Regions, key: str) -> None:
@@ -76,9 +76,9 @@ def test_an_existing_replica_is_not_replaced_before_its_primary_lists_it(regions
 
 def test_replaying_the_first_request_creates_no_replica(regions: Regions) -> None:
     """Recorded messages cannot bring a shredded key back."""
-    key, far, sent = regions.replicated(), regions.of[FAR], list[Item]()
+    key, far, sent = regions.replicated(), regions.of[FAR], list[WorkItem]()
 
-    def keeping(item: Item) -> Item:
+    def keeping(item: WorkItem) -> WorkItem:
         sent.append(item)
         return item
 
@@ -86,7 +86,7 @@ def test_replaying_the_first_request_creates_no_replica(regions: Regions) -> Non
     assert replicate(regions, key) == ""
     assert regions.settle()
     shred(regions, key)
-    record = asyncio.run(far.repository.record(KeyId(key)))
+    record = asyncio.run(far.repository.get_record(KeyId(key)))
     assert record is not None
     (again,) = far.front_end.submit(replace(sent[0], keys=(KeyRecord(record.head, {}, record.attachments),)))
     assert (again.code, again.change) == ("KMSInternalException", None)
@@ -95,15 +95,15 @@ def test_replaying_the_first_request_creates_no_replica(regions: Regions) -> Non
 def test_remains_of_the_first_replica_delay_shredding_the_second(regions: Regions, key: str) -> None:
     """Copies of the same material remain under a domain key that the second replica never used."""
     far = regions.of[FAR]
-    first = far.domain.state.newest.hex()
+    first = far.domain.state.newest_key_id.hex()
     shred(regions, key)
     assert regions.settle()
     far.domain.with_key()
-    asyncio.run(far.repository.admit(far.domain.state.newest, 2))
+    asyncio.run(far.repository.admit(far.domain.state.newest_key_id, 2))
     assert replicate(regions, key) == ""
     assert regions.settle()
     assert regions.done(FAR, "Keystead.DescribeShredding", KeyId=key)["ShreddingStatus"] == "NONE"
     shred(regions, key)
     response = regions.done(FAR, "Keystead.DescribeShredding", KeyId=key)
-    assert {one["DomainKeyId"] for one in response["Materials"]} == {far.domain.state.newest.hex()}
-    assert response["AwaitedDomainKeys"] == sorted([first, far.domain.state.newest.hex()])
+    assert {one["DomainKeyId"] for one in response["Materials"]} == {far.domain.state.newest_key_id.hex()}
+    assert response["AwaitedDomainKeys"] == sorted([first, far.domain.state.newest_key_id.hex()])

@@ -8,13 +8,13 @@ from keystead.core.keys.record import KeyRecord
 from keystead.identifiers import KeyId, Region
 from tests.simulation.test_interrupted_replication import agree
 from tests.simulation.test_related_keys import ALL, configuration, decrypts, encrypted, materials
-from tests.simulators.modules import SHREDDABLE
+from tests.simulators.modules import SHREDDABLE_POLICY
 from tests.simulators.regions import FAR, NEAR, THIRD, Regions
 
 
 def backup(regions: Regions, region: Region, key: str) -> KeyRecord:
     """Return the key's current record in a region."""
-    record = asyncio.run(regions.of[region].repository.record(KeyId(key)))
+    record = asyncio.run(regions.of[region].repository.get_record(KeyId(key)))
     assert record is not None
     return record
 
@@ -53,10 +53,10 @@ def test_a_key_rotated_after_its_primary_was_backed_up_can_be_deleted(regions: R
 
 def test_a_deletion_that_waits_for_replicas_survives_a_restored_primary(regions: Regions) -> None:
     """Even for a replica created after the backup, which the primary no longer lists."""
-    key = regions.replicated(FAR, Policy=SHREDDABLE)
+    key = regions.replicated(FAR, Policy=SHREDDABLE_POLICY)
     record = backup(regions, NEAR, key)
     rotate(regions, key)
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD, Policy=SHREDDABLE)
+    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=THIRD, Policy=SHREDDABLE_POLICY)
     assert regions.settle()
     restore(regions, NEAR, key, record)
     assert regions.done(NEAR, "ScheduleKeyDeletion", KeyId=key)["KeyState"] == "PendingReplicaDeletion"

@@ -8,16 +8,16 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
-from keystead.core.keys.receipt import BODY_CODEC, ReceiptBody, receipt_body
+from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, ReceiptBody, build_receipt_body
 from keystead.core.keys.record import Change, KeyRecord
-from keystead.core.protocols.module_session.messages import Refused, ReplicationApplied
+from keystead.core.protocols.module_session.messages import ApplyReplicationResponse, ErrorResponse
 from keystead.errors import NotShredded
 from keystead.identifiers import KeyId, Region
 from tests.simulation.test_hostile_replication import apply_message
 from tests.simulation.test_interrupted_replication import agree, given_material
 from tests.simulation.test_related_keys import ALL, DAY, configuration, decrypts, encrypted, import_into
 from tests.simulators.attacker import Attacker
-from tests.simulators.modules import SHREDDABLE
+from tests.simulators.modules import SHREDDABLE_POLICY
 from tests.simulators.regions import FAR, NEAR, THIRD, Regions
 
 SHRED = "Keystead.ShredKey"
@@ -32,8 +32,8 @@ class Replica:
     records: list[KeyRecord] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.key = self.regions.replicated(FAR, Policy=SHREDDABLE)
-        self.regions.done(FAR, "PutKeyPolicy", KeyId=self.key, Policy=SHREDDABLE)
+        self.key = self.regions.replicated(FAR, Policy=SHREDDABLE_POLICY)
+        self.regions.done(FAR, "PutKeyPolicy", KeyId=self.key, Policy=SHREDDABLE_POLICY)
         self.far = self.regions.of[FAR]
         self.copy()
 
@@ -44,7 +44,7 @@ class Replica:
 
     def record(self) -> KeyRecord:
         """Return the replica's stored record."""
-        record = asyncio.run(self.far.repository.record(KeyId(self.key)))
+        record = asyncio.run(self.far.repository.get_record(KeyId(self.key)))
         assert record is not None
         return record
 
@@ -56,7 +56,7 @@ class Replica:
         """Add a domain key to the far region, and rewrap the records under the previous one."""
         domain, repository = self.far.domain, self.far.repository
         domain.change(AddDomainKey())
-        asyncio.run(repository.admit(domain.state.newest, 1))
+        asyncio.run(repository.admit(domain.state.newest_key_id, 1))
         change = domain.rewrapped(self.record()).change
         assert change is not None
         asyncio.run(
@@ -68,7 +68,7 @@ class Replica:
         """Drop the far region's oldest domain key."""
         domain, old = self.far.domain, self.far.domain.state.domain_keys[0].id
         domain.change(RetireDomainKey(old))
-        self.regions.wait(domain.state.parameters.retirement)
+        self.regions.wait(domain.state.parameters.retirement_ms)
         offers = domain.offers(old)
         self.copy()
         domain.change(DropDomainKey(old, offers, ()))
@@ -92,7 +92,7 @@ class Replica:
     def receipt(self) -> ReceiptBody:
         """Return the receipt body that a member of the far region signs."""
         domain = self.far.domain
-        return BODY_CODEC.decode(receipt_body(self.far.opened(self.key), domain.state, domain.hash))
+        return RECEIPT_BODY_CODEC.decode(build_receipt_body(self.far.opened(self.key), domain.state, domain.hash))
 
     def can_be_opened(self, *old_slots: dict[str, bytes]) -> bool:
         """Whether all messages and copies, the far modules' present state and these old root slots open the replica."""
@@ -189,9 +189,9 @@ def test_removing_a_lost_region_from_the_configuration_completes_shredding(repli
 def test_shredding_imported_material_waits_for_no_region() -> None:
     """Imported material is never sent between regions."""
     regions = Regions()
-    key = regions.replicated(Origin="EXTERNAL", Policy=SHREDDABLE)
+    key = regions.replicated(Origin="EXTERNAL", Policy=SHREDDABLE_POLICY)
     import_into(regions, NEAR, key, bytes(32))
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE)
+    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE_POLICY)
     assert regions.settle()
     regions.of[NEAR].down = True
     regions.done(FAR, SHRED, KeyId=key)
@@ -201,8 +201,8 @@ def test_shredding_imported_material_waits_for_no_region() -> None:
 def test_a_former_primary_sends_no_material() -> None:
     """It repeats only the news of its successor to a region that has not confirmed it."""
     regions = Regions(ALL)
-    key = regions.replicated(FAR, THIRD, Policy=SHREDDABLE)
-    regions.done(THIRD, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE)
+    key = regions.replicated(FAR, THIRD, Policy=SHREDDABLE_POLICY)
+    regions.done(THIRD, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE_POLICY)
     regions.of[THIRD].down = True
     regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
     assert not regions.settle()
@@ -223,7 +223,7 @@ def test_a_former_primary_sends_no_material() -> None:
 def test_an_unlisted_replica_becomes_primary_after_its_primary_was_shredded() -> None:
     """For some seconds after an offer the primary cannot know whether the replica was created."""
     regions = Regions(ALL)
-    key = regions.replicated(Policy=SHREDDABLE)
+    key = regions.replicated(Policy=SHREDDABLE_POLICY)
     for one in (FAR, THIRD):
         regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=one)
     regions.done(NEAR, "RotateKeyOnDemand", KeyId=key)  # which none of them knows of
@@ -242,7 +242,9 @@ def test_a_replayed_message_does_not_confirm_the_end(replica: Replica) -> None:
     replica.shred()
     for replication_message in regions.of[NEAR].written:
         answer = apply_message(regions, FAR, replica.key, replication_message)
-        assert isinstance(answer, Refused) or (isinstance(answer, ReplicationApplied) and answer.change is None)
+        assert isinstance(answer, ErrorResponse) or (
+            isinstance(answer, ApplyReplicationResponse) and answer.change is None
+        )
     regions.of[NEAR].down = False
     assert regions.settle()
     assert replica.status() == ("SHRED_PENDING", None, 1)
@@ -252,8 +254,8 @@ def test_a_replayed_message_does_not_confirm_the_end(replica: Replica) -> None:
 def test_related_keys_have_a_primary_after_the_new_one_ended_unaware(ended: tuple[Region, ...]) -> None:
     """They follow the previous primary. If that has ended too, one of them becomes primary."""
     regions = Regions(ALL)
-    key = regions.replicated(FAR, THIRD, Policy=SHREDDABLE)
-    regions.done(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE)
+    key = regions.replicated(FAR, THIRD, Policy=SHREDDABLE_POLICY)
+    regions.done(FAR, "PutKeyPolicy", KeyId=key, Policy=SHREDDABLE_POLICY)
     regions.done(NEAR, "UpdatePrimaryRegion", KeyId=key, PrimaryRegion=FAR)
     for one in ended:
         regions.done(one, SHRED, KeyId=key)
@@ -267,7 +269,7 @@ def test_a_replacement_replica_waits_for_confirmation_of_its_own_end() -> None:
     regions, key = replica.regions, replica.key
     replica.shred()
     assert regions.settle()
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE)
+    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE_POLICY)
     regions.of[NEAR].down = True
     replica.shred()
     replica.rotate()
@@ -285,7 +287,7 @@ def test_a_replacement_replica_waits_for_confirmation_of_its_own_end() -> None:
 def test_shredding_waits_again_for_a_restored_primary_that_sends_material(replica: Replica) -> None:
     """Its region was restored from a backup, so the shredding is no longer complete."""
     regions, key = replica.regions, replica.key
-    backup = asyncio.run(regions.of[NEAR].repository.record(KeyId(key)))
+    backup = asyncio.run(regions.of[NEAR].repository.get_record(KeyId(key)))
     assert backup is not None
     replica.shred()
     assert regions.settle()
@@ -313,9 +315,9 @@ def test_a_rule_that_replicas_suspended_gives_its_notice_again(
 ) -> None:
     """Its date has long passed when the primary key loses its replica, or becomes one."""
     regions = Regions()
-    key = regions.replicated(Policy=SHREDDABLE)
+    key = regions.replicated(Policy=SHREDDABLE_POLICY)
     regions.done(NEAR, "Keystead.PutShreddingRule", KeyId=key, AgeInDays=30)
-    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE)
+    regions.done(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR, Policy=SHREDDABLE_POLICY)
     assert regions.settle()
     regions.wait(200 * DAY)
     blob = encrypted(regions, NEAR, key)

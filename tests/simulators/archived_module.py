@@ -6,15 +6,15 @@ from keystead.core.audit import archiving
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.errors import PeerUnavailable
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.archiver.module_trail import ModuleTrail
-from keystead.services.security_module.offered_trail import TrailConnection
-from keystead.transport.offered_trail import PART_AGE, Terms
-from tests.simulators.audit_trails import used
+from keystead.services.archiver.module_trail import ModuleTrailClient
+from keystead.services.security_module.audit_export import AuditExportConnection
+from keystead.transport.audit_trail_server import MAX_OPEN_FILE_AGE_MS, RemovalPolicy
+from tests.simulators.audit_trails import make_audit_block
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.parties import person
 
 ARCHIVER: OperatorKey = person("archiver").key
-DAYS = 30
+RETENTION_DAYS = 30
 ADDRESS = "module-1"
 
 
@@ -38,18 +38,23 @@ class ArchivedModule:
 
     def __init__(self, seed: int = 0) -> None:
         self.host: ModuleHost = ModuleDomain(1, seed).hosts[0]
-        self.retention = archiving.Retention(DAYS, 0.5)
+        self.retention = archiving.Retention(RETENTION_DAYS, 0.5)
         self.archiver: OperatorKey | None = ARCHIVER
         self.is_down = False
         self.uses = 0
-        self.trail = ModuleTrail(self, ADDRESS)
+        self.trail = ModuleTrailClient(self, ADDRESS)
 
-    def accept(self) -> TrailConnection:
+    def accept(self) -> AuditExportConnection:
         """Return the module's end of a connection."""
         key = None if self.archiver is None else self.archiver.public
         module = self.host.module
-        return TrailConnection(
-            module, module.trail, module.clock, Terms(key, self.retention), lambda _refusal: None, lambda _part: None
+        return AuditExportConnection(
+            module,
+            module.trail,
+            module.clock,
+            RemovalPolicy(key, self.retention),
+            lambda _refusal: None,
+            lambda _part: None,
         )
 
     async def connect(self, _address: str, handler: ChannelHandler) -> Channel:
@@ -70,9 +75,9 @@ class ArchivedModule:
         """Record uses of a key now."""
         for _ in range(count):
             self.uses += 1
-            self.host.module.trail.record(used(self.uses, time=self.host.domain.clock.now()))
+            self.host.module.trail.record(make_audit_block(self.uses, time=self.host.domain.clock.now()))
 
-    def wait(self, milliseconds: int = PART_AGE + 1) -> None:
+    def wait(self, milliseconds: int = MAX_OPEN_FILE_AGE_MS + 1) -> None:
         """Advance the clock, by default far enough to finish an audit file."""
         self.host.domain.clock.time += milliseconds
 
@@ -81,7 +86,7 @@ class ArchivedModule:
         for _ in range(count):
             self.use(2)
             self.wait()
-            self.host.module.trail.finish_older(self.host.domain.clock.now())
+            self.host.module.trail.finish_part_if_older(self.host.domain.clock.now())
 
     def restore(self) -> None:
         """Start the module again without its trail, as after it was restored from a backup."""

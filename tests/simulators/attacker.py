@@ -28,17 +28,17 @@ from keystead.primitives import hpke, signatures, wrapping
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE, unseal
+from keystead.primitives.sealing import NONCE_BYTES, unseal
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.state import module_file, root_slot
 from tests.simulators.fixed_rsa_keys import check_once
 
-KEY = 32
-_DIGITS = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
-_KEPT = root_slot.GENERATION + KEY
-_SEALED_HEADER = 1 + root_slot.GENERATION
-_SEALING = slice(signatures.SECRET_SIZE, signatures.SECRET_SIZE + hpke.SECRET_SIZE)
-_OFFERED = slice(_SEALING.stop, _SEALING.stop + hpke.SECRET_SIZE)
+KEY_BYTES = 32
+_HEX_KEY_PATTERN = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
+_ESCROW_ENTRY_BYTES = root_slot.GENERATION_BYTES + KEY_BYTES
+_SEALED_HEADER_BYTES = 1 + root_slot.GENERATION_BYTES
+_SEALING_KEY_SLICE = slice(signatures.SECRET_SIZE, signatures.SECRET_SIZE + hpke.SECRET_SIZE)
+_OFFERED_KEY_SLICE = slice(_SEALING_KEY_SLICE.stop, _SEALING_KEY_SLICE.stop + hpke.SECRET_SIZE)
 
 
 @dataclass
@@ -53,7 +53,7 @@ class Attacker:
     """Every sealed metadata record, paired with every key token that was ever stored with it."""
     slots: set[bytes] = field(default_factory=set)
     """Names of root slots."""
-    kept: set[bytes] = field(default_factory=set)
+    escrowed: set[bytes] = field(default_factory=set)
     """Sealed root secrets in transit to or from escrow."""
     keys: set[bytes] = field(default_factory=set)
     """32 bytes that may be a root secret, a random key, a domain key or a customer's key."""
@@ -75,8 +75,8 @@ class Attacker:
         for name, content in image.items():
             if name.startswith("root-slot"):
                 if with_root_slots:
-                    self.keys.add(content[root_slot.GENERATION :])
-            elif name == module_file.NAME:
+                    self.keys.add(content[root_slot.GENERATION_BYTES :])
+            elif name == module_file.FILE_NAME:
                 self.files.add(content)
             else:
                 raise AssertionError(f"{name} is a file that the attacker does not know")
@@ -84,11 +84,11 @@ class Attacker:
     def take_traffic(self, messages: Iterable[bytes]) -> None:
         """Add recorded messages of the root secret escrow protocol."""
         for message in messages:
-            for codec in (root_keeping.REQUESTS, root_keeping.ANSWERS):
+            for codec in (root_keeping.REQUEST_CODEC, root_keeping.RESPONSE_CODEC):
                 with suppress(FormatError):
-                    said = codec.decode(message)
-                    self.slots |= {getattr(said, "slot", b"")} - {b""}
-                    self.kept |= {getattr(said, "sealed", b"")} - {b""}
+                    decoded = codec.decode(message)
+                    self.slots |= {getattr(decoded, "slot", b"")} - {b""}
+                    self.escrowed |= {getattr(decoded, "sealed", b"")} - {b""}
 
     def take_token(self, encoded: bytes) -> None:
         """Add a domain token, installed or not."""
@@ -105,24 +105,24 @@ class Attacker:
     def take_log(self, lines: Iterable[bytes]) -> None:
         """Add a process's log, and search it for anything of the size of a secret."""
         for line in lines:
-            self.keys.update(bytes.fromhex(found.decode()) for found in _DIGITS.findall(line))
+            self.keys.update(bytes.fromhex(found.decode()) for found in _HEX_KEY_PATTERN.findall(line))
 
     def take_memory(self, process: object) -> None:
         """Add everything that a module's objects reference, including any bytes of the size of a secret."""
         for found in reachable_bytes(process):
-            if len(found) == KEY:
+            if len(found) == KEY_BYTES:
                 self.keys.add(found)
-            elif found and len(found) % _KEPT == 0:  # root secrets that a module holds in escrow
+            elif found and len(found) % _ESCROW_ENTRY_BYTES == 0:  # root secrets that a module holds in escrow
                 self._take_secrets(found)
             elif len(found) == hpke.SECRET_SIZE:
-                self._sealing_key(found)
+                self._add_sealing_key(found)
 
     def attack(self) -> None:
         """Try every secret on every copy until nothing new is found."""
         known = -1
-        while (found := self._found()) != known:
+        while (found := self._count_findings()) != known:
             known = found
-            self._open_kept()
+            self._open_escrowed_secrets()
             self._open_files()
             self._open_tokens()
             self._open_records()
@@ -134,59 +134,69 @@ class Attacker:
         blob = CiphertextBlob.decode(ciphertext)
         for material in self.materials.get(blob.key_id, set()):
             try:
-                return unseal(material, Label.CUSTOMER_CIPHERTEXT, blob.nonce, blob.sealed, blob.aad({}))
+                return unseal(material, Label.CUSTOMER_CIPHERTEXT, blob.nonce, blob.sealed, blob.build_aad({}))
             except SealError:
                 continue
         return None
 
-    def _found(self) -> int:
+    def _count_findings(self) -> int:
         return len(self.keys) + len(self.sealing) + len(self.heads) + sum(map(len, self.materials.values()))
 
-    def _fresh(self, *attempt: bytes) -> bool:
+    def _is_new_attempt(self, *attempt: bytes) -> bool:
         if attempt in self._tried:
             return False
         self._tried.add(attempt)
         return True
 
-    def _sealing_key(self, secret: bytes) -> None:
+    def _add_sealing_key(self, secret: bytes) -> None:
         if secret not in self.sealing and any(secret):
             try:
                 self.sealing[secret] = RecipientKey.from_secret(Secret.from_buffer(bytearray(secret)))
             except (Refusal, ValueError):
                 return
 
-    def _opened(self, key: bytes, label: Label, nonce: bytes, sealed: bytes, aad: bytes) -> bytes | None:
+    def _try_open(self, key: bytes, label: Label, nonce: bytes, sealed: bytes, aad: bytes) -> bytes | None:
         try:
             with open_key(key, label, nonce, sealed, aad) as secret:
                 return bytes(secret.view)
         except SealError:
             return None
 
-    def _open_kept(self) -> None:
-        for sealed, slot, secret in product(self.kept, self.slots, tuple(self.sealing)):
-            if self._fresh(sealed, slot, secret):
-                with suppress(SealError), self.sealing[secret].open(root_keeping.sealing_info(slot), sealed) as content:
+    def _open_escrowed_secrets(self) -> None:
+        for sealed, slot, secret in product(self.escrowed, self.slots, tuple(self.sealing)):
+            if self._is_new_attempt(sealed, slot, secret):
+                with (
+                    suppress(SealError),
+                    self.sealing[secret].open(root_keeping.build_sealing_info(slot), sealed) as content,
+                ):
                     self._take_secrets(bytes(content.view))
 
-    def _take_secrets(self, kept: bytes) -> None:
-        self.keys.update(kept[end - KEY : end] for end in range(_KEPT, len(kept) + 1, _KEPT))
+    def _take_secrets(self, entries: bytes) -> None:
+        self.keys.update(
+            entries[end - KEY_BYTES : end] for end in range(_ESCROW_ENTRY_BYTES, len(entries) + 1, _ESCROW_ENTRY_BYTES)
+        )
 
     def _open_files(self) -> None:
         for content in self.files:
-            header, nonce = content[:_SEALED_HEADER], content[_SEALED_HEADER : _SEALED_HEADER + NONCE]
-            for key in [one for one in self.keys if self._fresh(content, one)]:
-                opened = self._opened(key, Label.ROOT_SLOT, nonce, content[_SEALED_HEADER + NONCE :], header)
+            header, nonce = (
+                content[:_SEALED_HEADER_BYTES],
+                content[_SEALED_HEADER_BYTES : _SEALED_HEADER_BYTES + NONCE_BYTES],
+            )
+            for key in [candidate for candidate in self.keys if self._is_new_attempt(content, candidate)]:
+                opened = self._try_open(
+                    key, Label.ROOT_SLOT, nonce, content[_SEALED_HEADER_BYTES + NONCE_BYTES :], header
+                )
                 if opened is not None:
-                    self._sealing_key(opened[_SEALING])
-                    self._sealing_key(opened[_OFFERED])
+                    self._add_sealing_key(opened[_SEALING_KEY_SLICE])
+                    self._add_sealing_key(opened[_OFFERED_KEY_SLICE])
 
     def _open_tokens(self) -> None:
         for encoded, body in self.tokens.items():
             state = body.state
             for package in body.packages:
-                info = domain_token.package_info(state.domain_id, state.version, ModuleId(package.member))
+                info = domain_token.build_package_info(state.domain_id, state.version, ModuleId(package.member))
                 for secret, key in self.sealing.items():
-                    if self._fresh(encoded, package.member, secret):
+                    if self._is_new_attempt(encoded, package.member, secret):
                         try:
                             with key.open(info, package.sealed_random_key) as random_key:
                                 self._open_domain_keys(body, bytes(random_key.view))
@@ -196,8 +206,8 @@ class Attacker:
     def _open_domain_keys(self, body: TokenBody, random_key: bytes) -> None:
         for sealed in body.sealed_keys:
             key_id = DomainKeyId(sealed.id)
-            aad = domain_token.sealed_key_aad(body.state.domain_id, body.state.version, key_id)
-            opened = self._opened(random_key, Label.DOMAIN_KEY, sealed.nonce, sealed.sealed, aad)
+            aad = domain_token.build_sealed_key_aad(body.state.domain_id, body.state.version, key_id)
+            opened = self._try_open(random_key, Label.DOMAIN_KEY, sealed.nonce, sealed.sealed, aad)
             if opened is not None:
                 self.keys.add(opened)
                 self.domain_keys.setdefault(key_id, set()).add(opened)
@@ -205,61 +215,63 @@ class Attacker:
     def _open_records(self) -> None:
         for sealed_head, _ in self.records:
             if sealed_head not in self.heads:
-                for opened in self._tries(sealed_head, SealedClass.KEY_HEAD, b""):
-                    self.heads[sealed_head] = head.decode(opened)
+                for opened in self._open_with_known_keys(sealed_head, SealedClass.KEY_HEAD, b""):
+                    self.heads[sealed_head] = head.decode_metadata(opened)
         heads = set(self.heads.values())
-        for token, one in product({token for _, token in self.records}, heads):
-            for version in one.versions:
-                binding = key_token.binding(one.account, one.region, one.key_id, version.number, one.usage)
-                self._open_token(token, one.key_id, binding)
+        for token, metadata in product({token for _, token in self.records}, heads):
+            for version in metadata.versions:
+                binding = key_token.build_binding(
+                    metadata.account, metadata.region, metadata.key_id, version.number, metadata.usage
+                )
+                self._open_token(token, metadata.key_id, binding)
 
     def _open_token(self, token: bytes, key_id: KeyId, binding: bytes) -> None:
         kind = SealedClass(token[1])
-        for opened in self._tries(token, kind, binding):
+        for opened in self._open_with_known_keys(token, kind, binding):
             if kind is SealedClass.SUSPENDED_KEY_TOKEN:
                 self.locked.add((key_id, binding, opened))
             elif kind is SealedClass.HANDED_OVER_KEY_TOKEN:
-                self.keys.add(opened[:KEY])
-                self.locked.add((key_id, binding, opened[KEY:]))
+                self.keys.add(opened[:KEY_BYTES])
+                self.locked.add((key_id, binding, opened[KEY_BYTES:]))
             else:
                 self.materials.setdefault(key_id, set()).add(opened)
 
     def _open_locks(self) -> None:
         """Open the locks of suspended keys with the owners' keys, then their contents with every known key."""
-        suspensions = {one.suspended for one in self.heads.values() if one.suspended is not None}
+        suspensions = {candidate.suspended for candidate in self.heads.values() if candidate.suspended is not None}
         for private, suspended in product(self.owners, suspensions):
-            if self._fresh(private, suspended.lock):
+            if self._is_new_attempt(private, suspended.lock):
                 with (
                     suppress(FormatError, SealError),
                     wrapping.unwrap_for_owner(private, suspended.lock, suspended.holder, check_once) as key,
                 ):
                     self.keys.add(bytes(key.view))
         for key_id, binding, content in self.locked:
-            for under in [one for one in self.keys if self._fresh(content, one)]:
-                nonce, sealed = content[:NONCE], content[NONCE:]
-                opened = self._opened(under, Label.SUSPENDED_MATERIAL, nonce, sealed, binding)
+            for under in [candidate for candidate in self.keys if self._is_new_attempt(content, candidate)]:
+                nonce, sealed = content[:NONCE_BYTES], content[NONCE_BYTES:]
+                opened = self._try_open(under, Label.SUSPENDED_MATERIAL, nonce, sealed, binding)
                 if opened is not None:
                     self.materials.setdefault(key_id, set()).add(opened)
 
     def _open_messages(self) -> None:
         for encoded, (secret, key) in product(self.replication_messages, tuple(self.sealing.items())):
-            written = replication_message.CODEC.decode(encoded)
+            written = replication_message.MESSAGE_CODEC.decode(encoded)
             for package in written.packages:
-                if self._fresh(encoded, package.member, secret):
+                if self._is_new_attempt(encoded, package.member, secret):
                     with suppress(SealError):
                         found = replication_message.decrypt_material(written, ModuleId(package.member), key)
                         key_id = replication_message.CONTENTS_CODEC.decode(written.contents).key_id
-                        self.materials.setdefault(key_id, set()).update(bytes(one.view) for one in found)
+                        self.materials.setdefault(key_id, set()).update(bytes(material.view) for material in found)
 
-    def _tries(self, sealed: bytes, kind: SealedClass, binding: bytes) -> Iterator[bytes]:
+    def _open_with_known_keys(self, sealed: bytes, kind: SealedClass, binding: bytes) -> Iterator[bytes]:
         envelope = Envelope.decode(sealed, kind)
-        for key in [one for one in self.keys if self._fresh(sealed, binding, one)]:
-            opened = self._opened(key, kind.label, envelope.nonce, envelope.sealed, envelope.aad(binding))
+        for key in [candidate for candidate in self.keys if self._is_new_attempt(sealed, binding, candidate)]:
+            opened = self._try_open(key, kind.label, envelope.nonce, envelope.sealed, envelope.build_aad(binding))
             if opened is not None:
                 yield opened
 
 
-_NOT_MEMORY: tuple[type, ...] = (type, ModuleType, FunctionType, BuiltinFunctionType)
+_IGNORED_TYPES: tuple[type, ...] = (type, ModuleType, FunctionType, BuiltinFunctionType)
 
 
 def reachable_bytes(process: object) -> Iterator[bytes]:
@@ -267,23 +279,23 @@ def reachable_bytes(process: object) -> Iterator[bytes]:
     seen: dict[int, object] = {}
     waiting: list[object] = [process]
     while waiting:
-        one = waiting.pop()
-        if id(one) in seen or isinstance(one, _NOT_MEMORY) or type(one).__module__.startswith("tests."):
+        item = waiting.pop()
+        if id(item) in seen or isinstance(item, _IGNORED_TYPES) or type(item).__module__.startswith("tests."):
             continue
-        seen[id(one)] = one
-        content = _content(one)
+        seen[id(item)] = item
+        content = _read_bytes(item)
         if content is None:
-            waiting.extend(gc.get_referents(one))
+            waiting.extend(gc.get_referents(item))
         else:
             yield content
 
 
-def _content(one: object) -> bytes | None:
+def _read_bytes(item: object) -> bytes | None:
     reads: dict[type, Callable[..., bytes]] = {bytes: bytes, bytearray: bytes, memoryview: bytes}
-    if isinstance(one, Secret):
+    if isinstance(item, Secret):
         try:
-            return bytes(one.view)
+            return bytes(item.view)
         except ValueError:
             return b""  # released: wiped before
-    read = reads.get(type(one))
-    return None if read is None else read(one)
+    read = reads.get(type(item))
+    return None if read is None else read(item)

@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.hashes import SHA256, SHA384, HashAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
-BEGIN = dt.datetime(2020, 1, 1, tzinfo=dt.UTC)
-YEARS = dt.timedelta(days=36500)
-IMAGE = bytes(range(48))
+NOT_BEFORE = dt.datetime(2020, 1, 1, tzinfo=dt.UTC)
+VALIDITY_PERIOD = dt.timedelta(days=36500)
+IMAGE_DIGEST = bytes(range(48))
 
 
 @dataclass
@@ -36,7 +36,7 @@ class CertifiedKey:
         return self.certificate.public_bytes(Encoding.PEM)
 
 
-def certified(  # noqa: PLR0913 - a chain can be wrong in many ways
+def issue_certificate(  # noqa: PLR0913 - a chain can be wrong in many ways
     name: str,
     issuer: CertifiedKey | None = None,
     *,
@@ -45,7 +45,7 @@ def certified(  # noqa: PLR0913 - a chain can be wrong in many ways
     limited: bool = True,
     curve: ec.EllipticCurve | None = None,
     of: x25519.X25519PublicKey | None = None,
-    end: dt.datetime = BEGIN + YEARS,
+    end: dt.datetime = NOT_BEFORE + VALIDITY_PERIOD,
     digest: HashAlgorithm | None = None,
 ) -> CertifiedKey:
     """Return a new key with a certificate by the issuer, or a self-signed one.
@@ -72,7 +72,7 @@ def certified(  # noqa: PLR0913 - a chain can be wrong in many ways
         .issuer_name(subject if issuer is None else issuer.certificate.subject)
         .public_key(of or key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(BEGIN)
+        .not_valid_before(NOT_BEFORE)
         .not_valid_after(end)
         .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
     )
@@ -85,12 +85,12 @@ def certified(  # noqa: PLR0913 - a chain can be wrong in many ways
 class Platform:
     """A root authority, the intermediate certificates, and the attested environment's key."""
 
-    root: CertifiedKey = field(default_factory=lambda: certified("root"))
+    root: CertifiedKey = field(default_factory=lambda: issue_certificate("root"))
     environment: rsa.RSAPrivateKey = field(default_factory=lambda: rsa.generate_private_key(65537, 2048))
 
     def __post_init__(self) -> None:
-        self.region = certified("region", self.root)
-        self.firmware = certified("firmware", self.region, ca=False)
+        self.region = issue_certificate("region", self.root)
+        self.firmware = issue_certificate("firmware", self.region, ca=False)
 
     @property
     def public_key(self) -> bytes:
@@ -99,11 +99,11 @@ class Platform:
 
     def payload(self, now: int, **members: Any) -> dict[str, Any]:
         """Return the payload of an attestation document; members set to None are left out."""
-        said = {
+        claims = {
             "module_id": "i-1234567890abcdef0-enc0123456789abcdef",
             "timestamp": now,
             "digest": "SHA384",
-            "pcrs": {0: IMAGE, 1: bytes(48), 4: b"\x04" * 48},
+            "pcrs": {0: IMAGE_DIGEST, 1: bytes(48), 4: b"\x04" * 48},
             "certificate": self.firmware.der,
             "cabundle": [self.root.der, self.region.der],
             "public_key": self.public_key,
@@ -111,7 +111,7 @@ class Platform:
             "nonce": None,
             **members,
         }
-        return {name: value for name, value in said.items() if value is not None}
+        return {name: value for name, value in claims.items() if value is not None}
 
     def document(self, now: int, **members: Any) -> bytes:
         """Return an attestation document signed by the firmware."""
@@ -125,20 +125,20 @@ class Platform:
 
     def decrypted(self, enveloped: bytes) -> bytes:
         """Decrypt a CMS envelope for the environment, with the parser rules of AWS's Nitro Enclaves SDK."""
-        outer = Elements(enveloped)
+        outer = BerReader(enveloped)
         outer.begin(0x30)
         outer.take(0x06)
         outer.begin(0xA0)
         outer.begin(0x30)
         assert outer.take(0x02) == b"\x02"
-        recipient = Elements(Elements(outer.take(0x31)).take(0x30))
+        recipient = BerReader(BerReader(outer.take(0x31)).take(0x30))
         assert recipient.take(0x02) == b"\x02"
         recipient.take(0x80)
         recipient.take(0x30)
         key = self.environment.decrypt(recipient.take(0x04), padding.OAEP(padding.MGF1(SHA256()), SHA256(), None))
         outer.begin(0x30)
         outer.take(0x06)
-        algorithm = Elements(outer.take(0x30))
+        algorithm = BerReader(outer.take(0x30))
         algorithm.take(0x06)
         decryptor = Cipher(algorithms.AES256(key), modes.CBC(algorithm.take(0x04))).decryptor()
         outer.begin(0xA0)
@@ -149,7 +149,7 @@ class Platform:
 
 
 @dataclass
-class Elements:
+class BerReader:
     """A reader of consecutive BER elements (X.690)."""
 
     rest: bytes
@@ -170,6 +170,6 @@ class Elements:
         return taken
 
 
-def der(key: rsa.RSAPublicKey | ec.EllipticCurvePublicKey) -> bytes:
+def encode_public_key(key: rsa.RSAPublicKey | ec.EllipticCurvePublicKey) -> bytes:
     """Return a public key as SubjectPublicKeyInfo."""
     return key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)

@@ -3,45 +3,47 @@
 from collections.abc import Mapping
 from pathlib import Path
 
-from keystead.core.audit.blocks import Use, UseBlock, recorded_claims
+from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.protocols.proof import AttachedClaims, StandingClaims
+from keystead.core.protocols.proof import AttachedClaims, SharedClaims
 from keystead.host.system import HostLog
 from keystead.identifiers import OperatorId, key_arn, root_arn
-from tests.simulators.parties import NOW, module
+from tests.simulators.parties import FIXED_NOW_MS, module
 
 ACCOUNT = "111122223333"
 REGION = "eu-central-1"
-KEY = key_arn(REGION, ACCOUNT, "00000000-0000-4000-8000-000000000001")
-OTHER = key_arn(REGION, ACCOUNT, "00000000-0000-4000-8000-000000000002")
-ROOT = StandingClaims(
+KEY_ARN = key_arn(REGION, ACCOUNT, "00000000-0000-4000-8000-000000000001")
+OTHER_KEY_ARN = key_arn(REGION, ACCOUNT, "00000000-0000-4000-8000-000000000002")
+ROOT_CLAIMS = SharedClaims(
     root_arn(ACCOUNT), ACCOUNT, REGION, "Encrypt", OperatorId(bytes(16)), {"aws:sourceip": "192.0.2.1"}
 )
 
 
-def used(
+def make_audit_block(
     number: int,
     *,
-    standing: StandingClaims = ROOT,
-    keys: tuple[str, ...] = (KEY,),
+    standing: SharedClaims = ROOT_CLAIMS,
+    keys: tuple[str, ...] = (KEY_ARN,),
     contexts: tuple[Mapping[str, str], ...] = ({},),
     code: str = "",
     time: int | None = None,
-) -> UseBlock:
+) -> RecordBlock:
     """Return an audit block with one record; ``number`` is its request ID."""
-    use = Use(number.to_bytes(16, "big"), 0, tuple(range(len(keys))), contexts, code)
-    return UseBlock(NOW + number * 1000 if time is None else time, (recorded_claims(standing),), keys, (use,))
-
-
-def user(name: str) -> StandingClaims:
-    """Return the claims of an IAM user."""
-    attached = AttachedClaims("AIDAEXAMPLE", "", (), "", ())
-    return StandingClaims(
-        f"arn:aws:iam::{ACCOUNT}:user/{name}", ACCOUNT, REGION, "Decrypt", ROOT.audience, {}, attached
+    use = AuditRecord(number.to_bytes(16, "big"), 0, tuple(range(len(keys))), contexts, code)
+    return RecordBlock(
+        FIXED_NOW_MS + number * 1000 if time is None else time, (encode_audited_claims(standing),), keys, (use,)
     )
 
 
-def session(role: str, name: str) -> StandingClaims:
+def make_user_claims(name: str) -> SharedClaims:
+    """Return the claims of an IAM user."""
+    attached = AttachedClaims("AIDAEXAMPLE", "", (), "", ())
+    return SharedClaims(
+        f"arn:aws:iam::{ACCOUNT}:user/{name}", ACCOUNT, REGION, "Decrypt", ROOT_CLAIMS.audience, {}, attached
+    )
+
+
+def make_session_claims(role: str, name: str) -> SharedClaims:
     """Return the claims of a role session that was authenticated with MFA."""
     attached = AttachedClaims("AROAEXAMPLE", f"arn:aws:iam::{ACCOUNT}:role/{role}", (), "", ())
     context = {
@@ -50,10 +52,10 @@ def session(role: str, name: str) -> StandingClaims:
         "aws:multifactorauthpresent": "true",
     }
     arn = f"arn:aws:sts::{ACCOUNT}:assumed-role/{role}/{name}"
-    return StandingClaims(arn, ACCOUNT, REGION, "Sign", ROOT.audience, context, attached)
+    return SharedClaims(arn, ACCOUNT, REGION, "Sign", ROOT_CLAIMS.audience, context, attached)
 
 
-def written(directory: Path, *blocks: UseBlock, by: str = "module-1") -> None:
+def write_audit_file(directory: Path, *blocks: RecordBlock, by: str = "module-1") -> None:
     """Append one audit file to an audit trail, as a module does between its start and stop."""
     log = HostLog(directory)
     trail = AuditTrail(log, module(by).signing)

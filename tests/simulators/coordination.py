@@ -11,16 +11,16 @@ from keystead.core.domain.change_request import AddDomainKey, DomainChange
 from keystead.core.domain.installation import AcceptedToken, InstallationStage, Submission, TokenRepository
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.repository import DomainKeyFence
-from keystead.core.protocols.coordination import Install, InstalledVersion, Status, sign_submission
+from keystead.core.protocols.coordination import DomainStatus, InstalledVersion, InstallToken, sign_submission
 from keystead.identifiers import DomainKeyId, ModuleId
-from keystead.persistence.domain_directory import Documents
+from keystead.persistence.domain_directory import DomainDocuments
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.services.coordinator.installation.installer import Installer
 from keystead.services.coordinator.installation.ledger import Ledger
-from keystead.services.coordinator.installation.rebuilding import rebuild
+from keystead.services.coordinator.installation.rebuilding import rebuild_repository
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
 from keystead.services.security_module.server import ModuleHandler
-from keystead.transport.coordinator_client import install, status
+from keystead.transport.clients.coordinator_client import fetch_status, install_domain_token
 from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
 from tests.simulators.memory_keys import MemoryKeyRepository
@@ -39,9 +39,9 @@ class KillableRepositories(TokenRepository, DomainKeyFence):
         self._tokens = world.tokens
         self._process = process
 
-    async def record(self, submission: Submission) -> None:
+    async def save_submission(self, submission: Submission) -> None:
         """Store a submission."""
-        await self._step(f"record {submission.decision.name}", lambda: self._tokens.record(submission))
+        await self._step(f"record {submission.decision.name}", lambda: self._tokens.save_submission(submission))
 
     async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a promise."""
@@ -67,22 +67,24 @@ class KillableRepositories(TokenRepository, DomainKeyFence):
         """Mark a token as abandoned."""
         await self._step("mark abandoned", lambda: self._tokens.mark_abandoned(token))
 
-    async def abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned(self) -> list[AcceptedToken]:
         """Return the abandoned tokens."""
-        return await self._tokens.abandoned()
+        return await self._tokens.list_abandoned()
 
     async def admit(self, domain_key: DomainKeyId, now: int) -> None:
         """Accept records under a domain key."""
-        self._world.admitted[domain_key] = [host.module.membership.current.state.version for host in self._world.hosts]
+        self._world.admitted[domain_key] = [
+            host.module.membership.installed_domain.state.version for host in self._world.hosts
+        ]
         await self._step("admit", lambda: self._world.keys.admit(domain_key, now))
 
     async def fence(self, domain_key: DomainKeyId) -> None:
         """Refuse records under a domain key."""
         await self._step("fence", lambda: self._world.keys.fence(domain_key))
 
-    async def accepted(self) -> list[AcceptedToken]:
+    async def list_accepted(self) -> list[AcceptedToken]:
         """Return the accepted tokens."""
-        return await self._tokens.accepted()
+        return await self._tokens.list_accepted()
 
     async def _step(self, name: str, change: Callable[[], Awaitable[None]]) -> None:
         world = self._world
@@ -116,7 +118,7 @@ class CoordinationWorld:
         self.tokens = MemoryTokenRepository()
         """The token repository for coordinators that start from now on."""
         self.keys = MemoryKeyRepository()
-        self.documents = Documents(MemoryDisk(SeededRandomness(seed, "documents")))
+        self.documents = DomainDocuments(MemoryDisk(SeededRandomness(seed, "documents")))
         """The documents that coordinators publish."""
         self.admitted: dict[DomainKeyId, list[int]] = {}
         """For each admitted domain key, the modules' versions at the time of admission."""
@@ -135,7 +137,7 @@ class CoordinationWorld:
     def forget(self) -> None:
         """Give coordinators that start from now on empty repositories."""
         self.tokens = MemoryTokenRepository()
-        self.documents = Documents(MemoryDisk(SeededRandomness(self.seed, "other documents")))
+        self.documents = DomainDocuments(MemoryDisk(SeededRandomness(self.seed, "other documents")))
 
     async def start_module(self, number: int) -> SimProcess:
         """Start a module on its disk."""
@@ -163,7 +165,7 @@ class CoordinationWorld:
             ledger, steps, steps, self.documents, self.domain.clock, self.report
         )
         scratch = Ledger(self.domain.genesis, self.domain.state.domain_id)
-        await rebuild(scratch, self.documents, steps, steps, self.domain.clock, self.report)
+        await rebuild_repository(scratch, self.documents, steps, steps, self.domain.clock, self.report)
         await coordinator.resume()
         node = self.network.of(process)
         randomness = SeededRandomness(self.seed, f"{name}/{self._starts}")
@@ -184,21 +186,23 @@ class CoordinationWorld:
         """Record a log event."""
         self.events.append((event, fields))
 
-    def request(self, change: DomainChange | None = None, by: str = "officer") -> Install:
+    def request(self, change: DomainChange | None = None, by: str = "officer") -> InstallToken:
         """Return a signed request to install a token for the change; by default one that adds a domain key."""
-        current = self.hosts[0].module.membership.current
+        current = self.hosts[0].module.membership.installed_domain
         self.domain.founded = current.state, current.hash
         token = self.domain.propose(change or AddDomainKey())
         return sign_submission(token, self.domain.operators[by].id, self.domain.keys[by])
 
-    async def install(self, request: Install, at: str = "coordinator") -> InstalledVersion:
+    async def install(self, request: InstallToken, at: str = "coordinator") -> InstalledVersion:
         """Return once the token is installed everywhere."""
-        answer: InstalledVersion = await self.operator.start(install(self.network.of(self.operator), at, request))
+        answer: InstalledVersion = await self.operator.start(
+            install_domain_token(self.network.of(self.operator), at, request)
+        )
         return answer
 
-    async def status(self, at: str = "coordinator") -> Status:
+    async def status(self, at: str = "coordinator") -> DomainStatus:
         """Return the status that a coordinator reports."""
-        answer: Status = await self.operator.start(status(self.network.of(self.operator), at))
+        answer: DomainStatus = await self.operator.start(fetch_status(self.network.of(self.operator), at))
         return answer
 
     async def until(self, condition: Callable[[], bool]) -> None:
@@ -215,16 +219,16 @@ class CoordinationWorld:
     @property
     def state(self) -> DomainState:
         """The domain state that the first module has installed."""
-        return self.hosts[0].module.membership.current.state
+        return self.hosts[0].module.membership.installed_domain.state
 
     @property
     def versions(self) -> list[int | None]:
         """The version that each module has installed; None for a blank one."""
         installed = [host.module.membership for host in self.hosts]
-        return [None if one.blank else one.current.state.version for one in installed]
+        return [None if membership.is_blank else membership.installed_domain.state.version for membership in installed]
 
 
-def in_coordination(
+def run_coordination_scenario(
     scenario: Callable[[CoordinationWorld], Awaitable[T]],
     seed: int = 1,
     modules: int = 2,
@@ -232,10 +236,10 @@ def in_coordination(
 ) -> T:
     """Run a scenario in which all modules are running."""
 
-    async def response() -> T:
+    async def main() -> T:
         world = CoordinationWorld(seed, modules, recovery)
         for number in range(modules):
             await world.start_module(number)
         return await scenario(world)
 
-    return simulate(response, seed)
+    return simulate(main, seed)

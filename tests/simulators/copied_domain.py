@@ -5,15 +5,15 @@ import json
 from dataclasses import dataclass, field
 
 from keystead.core.domain.change_request import AddDomainKey, DomainChange, DropDomainKey, RetireDomainKey
-from keystead.core.keys.record import KeyRecord, merged
+from keystead.core.keys.record import KeyRecord, apply_key_change
 from keystead.core.protocols.aws_json.extension import DESCRIBE_SHREDDING, SHRED_KEY
 from keystead.core.protocols.module_session.work import Outcome
 from keystead.identifiers import DomainKeyId, KeyId
 from tests.simulators.attacker import Attacker
 from tests.simulators.memory_root_slots import MemorySlotDomain
-from tests.simulators.modules import SHREDDABLE, FrontEnd, ModuleDomain
+from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd, ModuleDomain
 
-PLAIN = b"the recipe of the house"
+SECRET_PLAINTEXT = b"the recipe of the house"
 
 
 @dataclass
@@ -28,7 +28,7 @@ class CopiedDomain:
 
     def __post_init__(self) -> None:
         self.front_end = FrontEnd(self.domain)
-        self.old = self.domain.state.newest
+        self.old = self.domain.state.newest_key_id
         position = self.domain.hosts[0].module.membership._state_store.record  # noqa: SLF001 - what is on its disk
         assert position is not None
         self.tokens.append(position.token)
@@ -44,7 +44,7 @@ class CopiedDomain:
     def key(self) -> KeyId:
         """Create a key with two versions and full permissions for its owner."""
         key = self.front_end.create()
-        self.execute("PutKeyPolicy", key, PolicyName="default", Policy=SHREDDABLE)
+        self.execute("PutKeyPolicy", key, PolicyName="default", Policy=SHREDDABLE_POLICY)
         self.execute("RotateKeyOnDemand", key)
         return key
 
@@ -59,7 +59,7 @@ class CopiedDomain:
 
     def encrypted(self, key: KeyId) -> bytes:
         """Return a ciphertext under a key."""
-        answer = self.execute("Encrypt", key, Plaintext=base64.b64encode(PLAIN).decode())
+        answer = self.execute("Encrypt", key, Plaintext=base64.b64encode(SECRET_PLAINTEXT).decode())
         return base64.b64decode(answer["CiphertextBlob"])
 
     def execute(self, operation: str, key: KeyId, **members: object) -> dict[str, str]:
@@ -80,9 +80,9 @@ class CopiedDomain:
         self.disks += [host.disk.snapshot() for host in self.domain.hosts]
         self.records += self.front_end.records.values()
 
-    def change(self, asked: DomainChange) -> None:
+    def change(self, requested: DomainChange) -> None:
         """Install a change of the domain; keep the token, and a copy after each step."""
-        token = self.domain.propose(asked)
+        token = self.domain.propose(requested)
         self.tokens.append(token)
         self.copy()
         self.domain.promises(token)
@@ -96,7 +96,7 @@ class CopiedDomain:
             outcome = self.domain.rewrapped(record)
             assert outcome.change is not None
             assert outcome.left_behind is bool(self.marked and key == self.closed)
-            self.front_end.records[key] = merged(record, outcome.change)
+            self.front_end.records[key] = apply_key_change(record, outcome.change)
         self.copy()
 
     def rotate(self) -> None:
@@ -107,7 +107,7 @@ class CopiedDomain:
     def drop(self, domain_key: DomainKeyId) -> None:
         """Drop a domain key."""
         self.change(RetireDomainKey(domain_key))
-        self.domain.clock.time += self.domain.state.parameters.retirement
+        self.domain.clock.time += self.domain.state.parameters.retirement_ms
         offers = self.domain.offers(domain_key)
         self.copy()
         self.change(DropDomainKey(domain_key, offers, ()))

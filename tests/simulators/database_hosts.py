@@ -5,8 +5,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from keystead.core.domain.quorum import KOfOperators, Rules
-from keystead.core.domain.state import DomainState, Operator, Permission, operator_id
-from keystead.core.protocols.introductions import CLIENT_USER, INTRODUCTIONS, SERVER_USER, Introduction
+from keystead.core.domain.state import DomainState, Operator, Permission, derive_operator_id
+from keystead.core.protocols.introductions import CLIENT_USER, INTRODUCTION_CODEC, SERVER_USER, Introduction
 from keystead.identifiers import DomainId
 from keystead.primitives import pinned_certificates
 from keystead.primitives.openssh import OperatorKey
@@ -22,20 +22,20 @@ class SimulatedHost:
         self.name = name
         self.coordinator = coordinator or OperatorKey.generate(SystemRandomness(), "")
         self.link = link or OperatorKey.generate(SystemRandomness(), "")
-        signer = operator_id(self.coordinator.public)
+        signer = derive_operator_id(self.coordinator.public)
         server, _ = pinned_certificates.generate(signer.hex(), SERVER_USER, ["127.0.0.1"])
         client, _ = pinned_certificates.generate(signer.hex(), CLIENT_USER)
         self.introduction = Introduction(DOMAIN, signer, name, f"{name}.example", server, client)
 
     def signed(self, key: OperatorKey | None = None, **changed: Any) -> bytes:
         """Return the host's signed introduction, optionally with changed fields or another key."""
-        return INTRODUCTIONS.encode(replace(self.introduction, **changed), (key or self.coordinator).sign_ed25519)
+        return INTRODUCTION_CODEC.encode(replace(self.introduction, **changed), (key or self.coordinator).sign_ed25519)
 
 
-def domain_of(*hosts: SimulatedHost) -> DomainState:
+def make_domain_state(*hosts: SimulatedHost) -> DomainState:
     """Return a domain that lists the coordinators and links of these hosts."""
     operators = [
-        Operator.of(name, key.public, frozenset({permission}))
+        Operator.from_public_key(name, key.public, frozenset({permission}))
         for host in hosts
         for name, key, permission in (
             (f"{host.name}-coordinator", host.coordinator, Permission.CARRY),
@@ -43,4 +43,4 @@ def domain_of(*hosts: SimulatedHost) -> DomainState:
         )
     ]
     rules = Rules(KOfOperators(1, (bytes(16),)))
-    return DomainState(DOMAIN, 1, (), tuple(sorted(operators, key=lambda one: one.id)), rules, ())
+    return DomainState(DOMAIN, 1, (), tuple(sorted(operators, key=lambda operator: operator.id)), rules, ())

@@ -10,10 +10,10 @@ from keystead.core.ports import Buffer, Channel
 from keystead.core.protocols import device
 from keystead.errors import PeerUnavailable
 from keystead.persistence.domain_directory import DomainDirectory
-from keystead.services.device.domain import FollowedDomain
+from keystead.services.device.domain import DomainTracker
 from keystead.services.device.pin import PinFile
 from keystead.services.device.server import DeviceConnection
-from keystead.services.device.token import Token
+from keystead.services.device.token import Pkcs11Token
 from keystead.services.security_module.device import Device
 from keystead.services.security_module.state.device_slot import DeviceRootSlot
 from keystead.services.security_module.state.root_slot import RootSlot
@@ -25,34 +25,34 @@ from tests.simulators.soft_hsm import PASSWORD
 class DirectDevice(Channel):
     """The module's connection to a device service, which responds before ``call`` returns."""
 
-    def __init__(self, token: Token, domain: FollowedDomain | None = None) -> None:
+    def __init__(self, token: Pkcs11Token, domain: DomainTracker | None = None) -> None:
         self.token = token
         self.domain = domain
-        self.losses = 0
+        self.disconnect_count = 0
         self.failures: list[str] = []
         """What the service reported."""
         self._connection: DeviceConnection | None = None
-        self._answers: list[bytes] = []
+        self._responses: list[bytes] = []
 
-    def call(self, request: device.Request) -> device.Answer:
+    def call(self, request: device.Request) -> device.Response:
         """Return the service's response, connecting first if necessary."""
         if self._connection is None:
             self._connection = DeviceConnection(self.token, self.domain, self.failures.append)
             self._connection.opened(self)
-        self._connection.received(device.REQUESTS.encode(request))
-        if not self._answers:
+        self._connection.received(device.REQUEST_CODEC.encode(request))
+        if not self._responses:
             raise PeerUnavailable("the connection ended")
-        return device.ANSWERS.decode(self._answers.pop())
+        return device.RESPONSE_CODEC.decode(self._responses.pop())
 
     def send(self, message: Buffer) -> None:
         """Receive a response."""
-        self._answers.append(bytes(message))
+        self._responses.append(bytes(message))
 
     def close(self) -> None:
         """End the connection, as a service that restarts does."""
         connection, self._connection = self._connection, None
         if connection is not None:
-            self.losses += 1
+            self.disconnect_count += 1
             connection.closed()
 
 
@@ -69,8 +69,8 @@ class DeviceHost(ModuleHost):
             pin = self.domain.folder / "pin"
             pin.write_text(PASSWORD)
             pin_file = PinFile(pin, MemoryDisk(self.randomness))
-            token = Token(self.domain.library, self.name, pin_file, self.name.encode())
-            self.device = DirectDevice(token, FollowedDomain(self.published))
+            token = Pkcs11Token(self.domain.library, self.name, pin_file, self.name.encode())
+            self.device = DirectDevice(token, DomainTracker(self.published))
         self.device.close()
         return DeviceRootSlot(Device(self.device))
 
@@ -108,7 +108,7 @@ class DeviceDomain(ModuleDomain):
 
 
 @contextmanager
-def answering(path: Path, *connections: list[bytes | None]) -> Iterator[None]:
+def serve_responses(path: Path, *connections: list[bytes | None]) -> Iterator[None]:
     """Respond to each request on each connection with these bytes; None closes the connection instead."""
 
     def serve(listener: socket.socket) -> None:
@@ -129,6 +129,6 @@ def answering(path: Path, *connections: list[bytes | None]) -> Iterator[None]:
         thread.join()
 
 
-def message(content: bytes) -> bytes:
+def add_length_prefix(content: bytes) -> bytes:
     """Return a message in its wire format."""
     return len(content).to_bytes(4, "big") + content

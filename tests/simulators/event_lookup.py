@@ -13,29 +13,29 @@ from keystead.core.operations.operation import Operation
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.ports import Channel, ChannelHandler
 from keystead.core.protocols.authentication import AuthenticatedRequest
-from keystead.core.protocols.aws_json.decoding import decode
+from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.extension import LOOKUP_EVENTS
-from keystead.core.protocols.event_lookup import ANSWERS, TrailEvents
+from keystead.core.protocols.event_lookup import RESPONSE_CODEC, TrailEvents
 from keystead.errors import PeerUnavailable
 from keystead.identifiers import AccountId, KeyId, root_arn
-from keystead.key_requests.admission import Admitted
-from keystead.key_requests.execution import Executed
+from keystead.key_requests.admission import AdmittedRequest
+from keystead.key_requests.execution import ExecutedRequest
 from keystead.persistence.event_index import EventIndex
 from keystead.services.event_reader.server import EventReader
-from keystead.services.frontend.stages.events import EventLookup
-from keystead.services.security_module.offered_trail import TrailConnection
-from keystead.transport.event_readers import EventReaders
+from keystead.services.frontend.stages.lookup_events import LookupEventsStage
+from keystead.services.security_module.audit_export import AuditExportConnection
+from keystead.transport.audit_trail_server import RemovalPolicy
+from keystead.transport.clients.event_reader_client import EventReaderClient
 from keystead.transport.exchange import RequestConnection
-from keystead.transport.offered_trail import Terms
 from tests.simulators.archived_module import DirectChannel
 from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain
 
-OTHER = AccountId("444455556666")
-READER = "events"
-_FOREVER = Retention(36_500, 1.0)
+SECOND_ACCOUNT = AccountId("444455556666")
+READER_ADDRESS = "events"
+_UNLIMITED_RETENTION = Retention(36_500, 1.0)
 
 
-class Lookup:
+class EventLookupHost:
     """A host with two modules, on which customers use keys and look up the resulting events."""
 
     def __init__(self, folder: Path, seed: int = 0) -> None:
@@ -45,7 +45,7 @@ class Lookup:
         self.front_ends = self.sessions()
         self.down: set[str] = set()
         """Addresses that refuse connections."""
-        self.retention = _FOREVER
+        self.retention = _UNLIMITED_RETENTION
         self.tamper: Callable[[TrailEvents], TrailEvents] = lambda answer: answer
         """Alters the responses, as a compromised event reader would."""
         self.reports: list[tuple[str, dict[str, Any]]] = []
@@ -54,7 +54,7 @@ class Lookup:
 
     def sessions(self) -> list[FrontEnd]:
         """Return a front end for each module, which share the keys."""
-        found = [FrontEnd(self.domain, place) for place in range(2)]
+        found = [FrontEnd(self.domain, index) for index in range(2)]
         records = self.front_ends[0].records if hasattr(self, "front_ends") else {}
         for front_end in found:
             front_end.records = records
@@ -72,24 +72,24 @@ class Lookup:
             self.domain.clock,
             lambda event, **fields: self.reports.append((event, fields)),
         )
-        readers = EventReaders(self)
-        readers.use([READER])
-        self.lookup = EventLookup(readers, self.domain, self.domain.clock, self.refused.append)
+        readers = EventReaderClient(self)
+        readers.use([READER_ADDRESS])
+        self.lookup = LookupEventsStage(readers, self.domain, self.domain.clock, self.refused.append)
 
     async def connect(self, address: str, handler: ChannelHandler) -> Channel:
         """Connect to a module's trail or to the event reader."""
-        if address in self.down or address not in {READER, *self.hosts}:
+        if address in self.down or address not in {READER_ADDRESS, *self.hosts}:
             raise PeerUnavailable("connection refused")
         accepted: ChannelHandler
-        if address == READER:
+        if address == READER_ADDRESS:
             accepted = RequestConnection(
-                self.reader.answer,
+                self.reader.handle_request,
                 lambda error: self.reports.append(("lookup_refused", {"kind": type(error).__name__})),
             )
         else:
-            module, terms = self.hosts[address].module, Terms(None, self.retention)
-            accepted = TrailConnection(module, module.trail, module.clock, terms, lambda _: None, lambda _: None)
-        accepted.opened(_Tampering(handler, self) if address == READER else DirectChannel(handler))
+            module, terms = self.hosts[address].module, RemovalPolicy(None, self.retention)
+            accepted = AuditExportConnection(module, module.trail, module.clock, terms, lambda _: None, lambda _: None)
+        accepted.opened(_TamperingChannel(handler, self) if address == READER_ADDRESS else DirectChannel(handler))
         channel = DirectChannel(accepted)
         handler.opened(channel)
         return channel
@@ -120,31 +120,33 @@ class Lookup:
         outcome = front_end.single(action, body, *records, account=account, principal=root_arn(account))
         return {"error": outcome.code} if outcome.code else json.decode(bytes(outcome.body) or b"{}")
 
-    def permit(self, account: AccountId = ACCOUNT, **members: Any) -> tuple[Admitted, Executed]:
+    def permit(self, account: AccountId = ACCOUNT, **members: Any) -> tuple[AdmittedRequest, ExecutedRequest]:
         """Have a module authorize a customer's LookupEvents request."""
         body, front_end = json.encode(members), self.front_ends[0]
         operation: Operation = OPERATIONS[LOOKUP_EVENTS]
         outcome = front_end.single(LOOKUP_EVENTS, body, account=account, principal=root_arn(account))
         authenticated = AuthenticatedRequest(b"", b"", account, REGION)
-        return Admitted(operation, body, decode(LOOKUP_EVENTS, body), authenticated), Executed(outcome)
+        return AdmittedRequest(operation, body, decode_request(LOOKUP_EVENTS, body), authenticated), ExecutedRequest(
+            outcome
+        )
 
     async def events(self, account: AccountId = ACCOUNT, **members: Any) -> dict[str, Any]:
         """Return the LookupEvents response that the customer receives."""
         admitted, executed = self.permit(account, **members)
-        for address in self.reader.new_modules():
-            await self.reader.follow(address)
+        for address in self.reader.add_new_modules():
+            await self.reader.catch_up(address)
         outcome = (await self.lookup.complete(admitted, executed)).outcome
         assert not outcome.code, outcome.code
         answer: dict[str, Any] = json.decode(outcome.body)
         return answer
 
-    def look(self, account: AccountId = ACCOUNT, **members: Any) -> dict[str, Any]:
+    def look_up(self, account: AccountId = ACCOUNT, **members: Any) -> dict[str, Any]:
         """Call LookupEvents from outside an event loop."""
         return asyncio.run(self.events(account, **members))
 
     def names(self, account: AccountId = ACCOUNT, **members: Any) -> list[str]:
         """Return the event names, newest first, except those of LookupEvents itself."""
-        found = [event["EventName"] for event in self.look(account, **members)["Events"]]
+        found = [event["EventName"] for event in self.look_up(account, **members)["Events"]]
         return [name for name in found if name != LOOKUP_EVENTS]
 
     @contextmanager
@@ -155,13 +157,13 @@ class Lookup:
         self.down -= {*addresses}
 
 
-class _Tampering(DirectChannel):
+class _TamperingChannel(DirectChannel):
     """The channel of a compromised event reader, which alters its responses."""
 
-    def __init__(self, other: ChannelHandler, lookup: Lookup) -> None:
+    def __init__(self, other: ChannelHandler, lookup: EventLookupHost) -> None:
         super().__init__(other)
         self._lookup = lookup
 
     def send(self, message: Any) -> None:
         """Deliver an altered response."""
-        super().send(ANSWERS.encode(tuple(map(self._lookup.tamper, ANSWERS.decode(message)))))
+        super().send(RESPONSE_CODEC.encode(tuple(map(self._lookup.tamper, RESPONSE_CODEC.decode(message)))))

@@ -7,26 +7,26 @@ from functools import cache
 from pathlib import Path
 
 from keystead.core.keys.metadata import Suspension
-from keystead.primitives.private_keys import check, public_of
+from keystead.primitives.private_keys import derive_public_key, validate_material
 from keystead.primitives.secret import Buffer
 
 SUSPENSION = Suspension(since=1_790_000_000_000, holder=bytes(32), lock=bytes(384), domain_key=bytes(16))
 """The suspension field in the metadata of a suspended key."""
 
-_KEYS = Path(__file__).parent / "rsa_keys"
-_checked = cache(check)
+_KEY_DIRECTORY = Path(__file__).parent / "rsa_keys"
+_cached_check = cache(validate_material)
 
 
 def check_once(spec: str, private: Buffer) -> None:
     """Validate a private key of this spec; skip keys that were validated before."""
-    _checked(spec, bytes(private))
+    _cached_check(spec, bytes(private))
 
 
 def private_key(owner: str = "alice", spec: str = "RSA_3072") -> bytes:
     """Return the owner's private key as PKCS #8 in DER."""
-    return (_KEYS / f"{owner}.{spec}.der").read_bytes()
+    return (_KEY_DIRECTORY / f"{owner}.{spec}.der").read_bytes()
 
 
 def public_key(owner: str = "alice", spec: str = "RSA_3072") -> bytes:
     """Return the owner's public key as SubjectPublicKeyInfo in DER."""
-    return public_of(spec, private_key(owner, spec))
+    return derive_public_key(spec, private_key(owner, spec))

@@ -13,14 +13,14 @@ from math import inf
 
 import msgspec
 
-from keystead.core.audit.blocks import DIGEST, LENGTH, TAG
+from keystead.core.audit.blocks import DIGEST_BYTES, LENGTH_PREFIX_BYTES, TAG_BYTES
 from keystead.core.request_ids import format_request_id
 
-_USED = 6
+_RECORD_BLOCK_TAG = 6
 """Tag of a block with the requests of a frame, by account."""
 
 
-class Ending(Enum):
+class CallOutcome(Enum):
     """How a call ended for its client."""
 
     DONE = "done"
@@ -47,16 +47,16 @@ class Call:
     """ReEncrypt: the context of the new ciphertext."""
     denies: bool = False
     """PutKeyPolicy: whether the policy denies all use of the key."""
-    fate: Ending = Ending.UNKNOWN
+    fate: CallOutcome = CallOutcome.UNKNOWN
     returned: float = inf
     """When the client received the response; infinite if it never did."""
     code: str = ""
     """The error code, if the call was rejected."""
-    answer: "Answer | None" = None
+    answer: "CallResponse | None" = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer:
+class CallResponse:
     """The content of a successful response."""
 
     key_id: str = ""
@@ -105,7 +105,7 @@ class Exposure:
 
 
 @dataclass(frozen=True, slots=True)
-class Opening:
+class AttackerDecryption:
     """A successful decryption by an attacker with all remaining and all previously recorded data."""
 
     key_id: str
@@ -133,22 +133,22 @@ class History:
     secrets: dict[str, bytes] = field(default_factory=dict)
     """Key material that only modules may hold, by a name for the report."""
     exposures: list[Exposure] = field(default_factory=list)
-    openings: list[Opening] = field(default_factory=list)
+    openings: list[AttackerDecryption] = field(default_factory=list)
     audit: list[AuditRecord] | None = None
     closing: float | None = None
     """When the faults ended and the final check of all acknowledged data began."""
 
-    def done(self, call: Call, returned: float, answer: Answer) -> None:
+    def done(self, call: Call, returned: float, answer: CallResponse) -> None:
         """Record a successful call."""
-        self.calls.append(replace(call, fate=Ending.DONE, returned=returned, answer=answer))
+        self.calls.append(replace(call, fate=CallOutcome.DONE, returned=returned, answer=answer))
 
     def refused(self, call: Call, returned: float, code: str) -> None:
         """Record an error that means that the call had no effect."""
-        self.calls.append(replace(call, fate=Ending.REFUSED, returned=returned, code=code))
+        self.calls.append(replace(call, fate=CallOutcome.REFUSED, returned=returned, code=code))
 
     def unknown(self, call: Call, code: str) -> None:
         """Record that the client cannot know whether the call took effect."""
-        self.calls.append(replace(call, fate=Ending.UNKNOWN, code=code))
+        self.calls.append(replace(call, fate=CallOutcome.UNKNOWN, code=code))
 
     def expose(self, exposures: Iterable[Exposure]) -> None:
         """Record bytes that were seen outside the modules."""
@@ -156,9 +156,9 @@ class History:
 
     def record_audit_block(self, block: bytes, at: float) -> None:
         """Add the audit records in a block of an audit trail."""
-        kind, *fields = msgspec.msgpack.decode(block[LENGTH : -TAG - DIGEST])
+        kind, *fields = msgspec.msgpack.decode(block[LENGTH_PREFIX_BYTES : -TAG_BYTES - DIGEST_BYTES])
         self.audit = self.audit or []
-        if kind == _USED:
+        if kind == _RECORD_BLOCK_TAG:
             uses = [use for account in fields[0] for use in msgspec.msgpack.decode(account)[-1]]
             self.audit.extend(AuditRecord(format_request_id(use[0]).decode(), at) for use in uses)
 

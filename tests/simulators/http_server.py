@@ -7,16 +7,16 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from keystead.host.system import HostClock
-from keystead.transport.http.parsing import Limits
-from keystead.transport.http.server import Server
+from keystead.transport.http.parsing import HttpLimits
+from keystead.transport.http.server import HttpServer
 
 
 @asynccontextmanager
-async def serving(application: Any, limits: Limits | None = None) -> AsyncIterator[int]:
+async def run_http_server(application: Any, limits: HttpLimits | None = None) -> AsyncIterator[int]:
     """Serve an application within the block, and yield its port."""
     listener = socket.create_server(("127.0.0.1", 0))
     port: int = listener.getsockname()[1]
-    server = Server(application, HostClock(), None, limits)
+    server = HttpServer(application, HostClock(), None, limits)
     # The listener is bound already, so that connections wait until the server is up.
     running = asyncio.create_task(server.serve(listener))
     try:

@@ -12,19 +12,19 @@ import botocore.session
 from botocore.awsrequest import AWSPreparedRequest, AWSResponse
 from botocore.config import Config
 
-from keystead.core.identities.register import find_identity
+from keystead.core.identities.principals import find_identity
 from keystead.core.identities.session import StsSession
 from keystead.core.protocols import authentication
-from keystead.core.protocols.aws_query.decoding import IAM, STS, VERSIONS
+from keystead.core.protocols.aws_query.decoding import API_VERSIONS, IAM, STS
 from keystead.identifiers import AccountId, Region
 from keystead.primitives.digest import sha256
-from keystead.services.authentication.authenticator import SigningKeys
-from keystead.services.authentication.changes import changing
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.services.authentication.identity_requests import IdentityRequests
-from keystead.services.authentication.trail import Witness
-from tests.simulators.identity_trail import memory_trail
-from tests.simulators.query_answers import check_answer
+from keystead.services.authentication.audit_trail import ChangeRecorder
+from keystead.services.authentication.authenticator import SignatureVerifier
+from keystead.services.authentication.changes import lock_for_change
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.services.authentication.identity_requests import IdentityRequestHandler
+from tests.simulators.identity_trail import make_memory_trail
+from tests.simulators.query_responses import check_response
 from tests.simulators.simulated_host import MemoryDisk, MemoryLog, SeededRandomness
 
 ACCOUNT = AccountId("111122223333")
@@ -38,23 +38,23 @@ class IdentityClients:
 
     def __init__(self, **options: Any) -> None:
         """Start with an empty disk; ``options`` are passed to ``IdentityRequestHandler``."""
-        dice = SeededRandomness(5, "identity clients")
-        self.disk = MemoryDisk(dice)
-        self.credentials = SealedCredentials(self.disk, dice)
+        randomness = SeededRandomness(5, "identity clients")
+        self.disk = MemoryDisk(randomness)
+        self.credentials = CredentialStore(self.disk, randomness)
         self.root = self.credentials.create_root(ACCOUNT)
         self.reported: list[str] = []
         self.log = MemoryLog()
 
-        def change(witness: Witness) -> AbstractContextManager[SealedCredentials]:
-            return changing(self.disk, dice, "", witness)
+        def change(witness: ChangeRecorder) -> AbstractContextManager[CredentialStore]:
+            return lock_for_change(self.disk, randomness, "", witness)
 
-        self.requests = IdentityRequests(
+        self.requests = IdentityRequestHandler(
             self.credentials,
-            SigningKeys(self.credentials),
+            SignatureVerifier(self.credentials),
             frozenset({REGION}),
             change,
-            memory_trail(self.log),
-            dice,
+            make_memory_trail(self.log),
+            randomness,
             lambda _, kind: self.reported.append(kind),
             **options,
         )
@@ -74,7 +74,7 @@ class IdentityClients:
             aws_session_token=token,
             config=Config(retries={"total_max_attempts": 1}, parameter_validation=check),
         )
-        client.meta.events.register("before-send", self._answer)
+        client.meta.events.register("before-send", self._handle_request)
         return client
 
     def user(self, name: str, *policies: object, path: str = "/") -> Any:
@@ -89,34 +89,34 @@ class IdentityClients:
     def session(self, arn: str, **fields: Any) -> tuple[str, str, str]:
         """Return the credentials of a new session that expires in an hour."""
         now = int(datetime.now(UTC).timestamp()) * 1000
-        identity = find_identity(self.credentials.register, arn)
+        identity = find_identity(self.credentials.identities, arn)
         made = StsSession(
-            key=self.credentials.new_key("ASIA"),
+            key=self.credentials.generate_access_key("ASIA"),
             arn=arn,
             unique_id=identity.unique_id,
             issued=now,
             expires=now + 3_600_000,
             **fields,
         )
-        return made.key.id, made.key.secret.decode(), self.credentials.token(made)
+        return made.key.id, made.key.secret.decode(), self.credentials.create_session_token(made)
 
-    def _answer(self, request: AWSPreparedRequest, **_: object) -> AWSResponse:
+    def _handle_request(self, request: AWSPreparedRequest, **_: object) -> AWSResponse:
         """Respond to a request instead of sending it over the network."""
-        headers = {name.lower(): _bytes(value) for name, value in request.headers.items()} | {
+        headers = {name.lower(): _to_bytes(value) for name, value in request.headers.items()} | {
             "host": b"identity.invalid"
         }
         sent = datetime.now(UTC)
         if "x-amz-date" in headers:  # as in all signed requests
             sent = datetime.strptime(headers["x-amz-date"].decode(), "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
-        body = _bytes(request.body)
+        body = _to_bytes(request.body)
         received = authentication.AuthenticationRequest(
             b"", ";".join(headers).encode(), tuple(headers.values()), sha256(body), "192.0.2.7", secure=True
         )
-        asked = authentication.IdentityRequest(1, received, body)
-        answer = asyncio.run(self.requests.answer(asked, int(sent.timestamp()) * 1000))
+        identity_request = authentication.IdentityRequest(1, received, body)
+        answer = asyncio.run(self.requests.handle(identity_request, int(sent.timestamp()) * 1000))
         form = parse_qs(body.decode())
-        service = IAM if form["Version"] == [VERSIONS[IAM]] else STS
-        check_answer(service, *form["Action"], answer.status, answer.body)
+        service = IAM if form["Version"] == [API_VERSIONS[IAM]] else STS
+        check_response(service, *form["Action"], answer.status, answer.body)
         return AWSResponse(request.url, answer.status, {"content-type": "text/xml"}, _Body(answer.body))
 
 
@@ -131,5 +131,5 @@ class _Body:
         yield self._content
 
 
-def _bytes(value: str | bytes) -> bytes:
+def _to_bytes(value: str | bytes) -> bytes:
     return value if isinstance(value, bytes) else value.encode()

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs, urlencode, urlsplit
 
-from tests.simulators.web_tokens import HEADER, encoded, key_set, signed_token
+from tests.simulators.web_tokens import HEADER, encode_base64url, key_set, signed_token
 
-CLIENT = "keystead-cli"
+CLIENT_ID = "keystead-cli"
 DEVICE_GRANT = "urn:ietf:params:oauth:grant-type:device_code"
 
 
@@ -74,7 +74,7 @@ class IdentityProvider:
         form = {name: values[0] for name, values in parse_qs(query).items()}
         self.asked.append(form.get("grant_type", path))
         if path == "/authorize":
-            code = encoded(sha256(str(len(self._codes)).encode()).digest())
+            code = encode_base64url(sha256(str(len(self._codes)).encode()).digest())
             self._codes[code] = form
             handler.send_response(302)
             handler.send_header(
@@ -103,19 +103,19 @@ class IdentityProvider:
                 }
             case "/keys":
                 return 200, self.keys()
-            case "/device" if form["client_id"] == CLIENT and "offline_access" not in form["scope"]:
+            case "/device" if form["client_id"] == CLIENT_ID and "offline_access" not in form["scope"]:
                 page = {"verification_uri": f"{self.url}/activate", "user_code": "WDJB-MJHT"}
                 return 200, {**page, "device_code": "device", "expires_in": 300, "interval": 1}
-            case "/token" if form["client_id"] == CLIENT:
-                return self._tokens(form)
+            case "/token" if form["client_id"] == CLIENT_ID:
+                return self._issue_tokens(form)
         return 404, {"error": "not_found"}
 
-    def _tokens(self, form: dict[str, str]) -> tuple[int, Any]:
+    def _issue_tokens(self, form: dict[str, str]) -> tuple[int, Any]:
         nonce = {}
         match form["grant_type"]:
             case "authorization_code":
                 begun = self._codes.pop(form["code"])
-                challenge = encoded(sha256(form["code_verifier"].encode()).digest())
+                challenge = encode_base64url(sha256(form["code_verifier"].encode()).digest())
                 if begun["code_challenge"] != challenge or begun["redirect_uri"] != form["redirect_uri"]:
                     return 400, {"error": "invalid_grant"}
                 nonce = {"nonce": begun["nonce"]}
@@ -132,5 +132,5 @@ class IdentityProvider:
     def token(self, **claims: Any) -> str:
         """Return an ID token for the person."""
         now = int(time.time())
-        standard = {"iss": self.url, "aud": CLIENT, "iat": now, "exp": now + self.lifetime}
+        standard = {"iss": self.url, "aud": CLIENT_ID, "iat": now, "exp": now + self.lifetime}
         return signed_token({**standard, **self.claims, **claims}, {**HEADER, "kid": str(self.key)}, self.key)

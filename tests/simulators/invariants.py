@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from tests.simulators.checks import calls, domain, secrecy
-from tests.simulators.checks.timeline import Timeline, closes
+from tests.simulators.checks.timeline import Timeline, is_closing_call
 from tests.simulators.history import History
 
 
@@ -47,20 +47,20 @@ class Report:
 Check = Callable[[History, Timeline], Iterator[str]]
 
 CHECKS: dict[str, tuple[Callable[[History], bool], Check]] = {
-    "I1": (lambda history: history.closing is not None, calls.lost),
-    "I2": (lambda history: bool(history.ended), calls.resurrected),
-    "I3": (lambda history: bool(history.calls), calls.confused),
-    "I4": (lambda history: bool(history.secrets and history.exposures), secrecy.exposed),
-    "I5": (lambda history: bool(history.installed), domain.without_quorum),
-    "I6": (lambda history: bool(history.installed), domain.forked),
-    "I7": (lambda history: history.audit is not None, calls.unlogged),
-    "I8": (lambda history: bool(history.sealings), secrecy.repeated),
-    "I9": (lambda history: any(map(closes, history.calls)), calls.served_after_closing),
+    "I1": (lambda history: history.closing is not None, calls.find_lost_keys),
+    "I2": (lambda history: bool(history.ended), calls.find_resurrected_keys),
+    "I3": (lambda history: bool(history.calls), calls.find_wrong_responses),
+    "I4": (lambda history: bool(history.secrets and history.exposures), secrecy.find_exposed_secrets),
+    "I5": (lambda history: bool(history.installed), domain.find_states_without_quorum),
+    "I6": (lambda history: bool(history.installed), domain.find_forks),
+    "I7": (lambda history: history.audit is not None, calls.find_unaudited_calls),
+    "I8": (lambda history: bool(history.sealings), secrecy.find_repeated_nonces),
+    "I9": (lambda history: any(map(is_closing_call, history.calls)), calls.find_uses_of_closed_keys),
 }
 """For each invariant: whether a history has the data to check it, and the function that finds violations."""
 
 
-def judge(history: History, *, staleness: float = 0.0) -> Report:
+def check_invariants(history: History, *, staleness: float = 0.0) -> Report:
     """Return every violation in a history.
 
     For ``staleness`` seconds after a key was closed or opened, another front end may still respond from its cache.

@@ -14,25 +14,32 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import structs
 
 from keystead.core.domain.state import DomainState
-from keystead.core.key_stores.store import CLUSTER, EXTERNAL, Failure, KeyStore, KeyStoreError, fate
-from keystead.core.operations.quotas import KEY_STORE, SHARED
+from keystead.core.key_stores.store import (
+    CLOUDHSM_STORE_TYPE,
+    EXTERNAL_STORE_TYPE,
+    KeyStore,
+    KeyStoreError,
+    KeyStoreFailure,
+    get_bound_key_state,
+)
+from keystead.core.operations.quotas import KEY_STORE_QUOTA, SHARED_QUOTA_RATES
 from keystead.core.protocols.aws_json.shapes import XksProxyAuthenticationCredentialType
 from keystead.core.protocols.key_store_requests import (
     BindingStatus,
     KeyBinding,
     KeyStoreRequest,
-    next_bindings,
-    reconcile_request,
-    signed_request,
-    verified_request,
+    build_reconcile_request,
+    parse_next_bindings,
+    sign_request,
+    verify_request,
 )
-from keystead.core.protocols.signed import active_members
+from keystead.core.protocols.signed import get_active_member_keys
 from keystead.core.tokens.ciphertext_blob import OuterLayer
 from keystead.errors import ServiceError
-from keystead.services.key_stores.administration import Administration
-from keystead.services.key_stores.ports import KeyStoreBacking
-from keystead.services.key_stores.reconciliation import Reconciliation
-from keystead.services.key_stores.register import Register
+from keystead.services.key_stores.administration import KeyStoreManager
+from keystead.services.key_stores.ports import KeyStoreBackend
+from keystead.services.key_stores.reconciliation import Reconciler
+from keystead.services.key_stores.registry import KeyStoreRegistry
 from keystead.services.key_stores.server import RequestHandler
 from keystead.services.security_module.key_stores import SignedKeyStoreRequests
 from tests.simulators.operations import SimulatedService
@@ -42,14 +49,14 @@ from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 MODULE = "module-1"
 SERVICE = "key stores"
 CLUSTERS = {"cluster-a2b3c4d5e6f": "one anchor", "cluster-f2b3c4d5e6f": "one anchor", "cluster-z2b3c4d5e6f": "another"}
-HSM = {
+HSM_STORE_PARAMETERS = {
     "custom_key_store_name": "hsm",
     "cloud_hsm_cluster_id": "cluster-a2b3c4d5e6f",
     "trust_anchor_certificate": "one\nanchor\n",
     "key_store_password": "sesame-9",
 }
 
-XKS = {
+XKS_STORE_PARAMETERS = {
     "custom_key_store_name": "external",
     "custom_key_store_type": "EXTERNAL_KEY_STORE",
     "xks_proxy_connectivity": "PUBLIC_ENDPOINT",
@@ -61,12 +68,12 @@ XKS = {
 }
 
 
-class SimulatedBacking(KeyStoreBacking):
+class SimulatedBackend(KeyStoreBackend):
     """The HSM or external key manager behind a key store: keys in a dictionary."""
 
     def __init__(self, randomness: SeededRandomness) -> None:
         self.keys: dict[str, bytes] = {}
-        self.failure: Failure | None = None
+        self.failure: KeyStoreFailure | None = None
         self.gate: asyncio.Event | None = None
         """If set, connecting waits for this event."""
         self.reached: set[str] = set()
@@ -74,34 +81,34 @@ class SimulatedBacking(KeyStoreBacking):
         """If set, the number of random bytes to return instead of the requested number."""
         self._randomness = randomness
 
-    async def reach(self, store: KeyStore, request: KeyStoreRequest) -> None:
+    async def connect(self, store: KeyStore, request: KeyStoreRequest) -> None:
         """Raise the configured error, if there is one."""
         if self.gate is not None:
             await self.gate.wait()
-        self._look()
+        self._raise_configured_failure()
         self.reached.add(store.id)
 
-    async def leave(self, store: KeyStore) -> None:
+    async def disconnect(self, store: KeyStore) -> None:
         """Disconnect."""
         self.reached.discard(store.id)
 
-    async def place(self, store: KeyStore, request: KeyStoreRequest) -> str:
+    async def provision_key(self, store: KeyStore, request: KeyStoreRequest) -> str:
         """Return the external key's id, or create a key."""
-        self._look()
+        self._raise_configured_failure()
         name = request.key or request.resource.rpartition("/")[2]
         self.keys.setdefault(name, self._randomness.token(32))
         return name
 
     async def encrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
         """Encrypt."""
-        self._look()
+        self._raise_configured_failure()
         vector = self._randomness.token(12)
         sealed = AESGCM(self.keys[request.key]).encrypt(vector, request.content, request.resource.encode())
         return OuterLayer(vector=vector, ciphertext=sealed[:-16], tag=sealed[-16:]).encode()
 
     async def decrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
         """Decrypt."""
-        self._look()
+        self._raise_configured_failure()
         parts = OuterLayer.decode(request.content)
         try:
             return AESGCM(self.keys[request.key]).decrypt(
@@ -112,14 +119,14 @@ class SimulatedBacking(KeyStoreBacking):
 
     async def destroy(self, store: KeyStore, key: str) -> None:
         """Delete a key."""
-        self._look()
+        self._raise_configured_failure()
         self.keys.pop(key, None)
 
-    async def random(self, store: KeyStore, size: int) -> bytes:
+    async def generate_random(self, store: KeyStore, size: int) -> bytes:
         """Return zeros: the module's own randomness must suffice."""
         return bytes(size if self.drawn is None else self.drawn)
 
-    def _look(self) -> None:
+    def _raise_configured_failure(self) -> None:
         if self.failure is not None:
             raise KeyStoreError(self.failure)
 
@@ -132,7 +139,7 @@ class SimulatedKeyStores:
     loop: asyncio.AbstractEventLoop
     carried: list[KeyStoreRequest] = field(default_factory=list)
     tamper: Callable[[bytes], bytes] = lambda answer: answer
-    rate: float = SHARED[KEY_STORE]
+    rate: float = SHARED_QUOTA_RATES[KEY_STORE_QUOTA]
     """Requests per second that each key store accepts; takes effect at the next start."""
     unfinished: list[tuple[str, str]] = field(default_factory=list)
     """Deleted keys whose cleanup is incomplete, with the reason."""
@@ -140,7 +147,7 @@ class SimulatedKeyStores:
     def __post_init__(self) -> None:
         randomness = SeededRandomness(3, SERVICE)
         self.disk = MemoryDisk(randomness)
-        self.backing = SimulatedBacking(randomness)
+        self.backing = SimulatedBackend(randomness)
         identity, key = module(MODULE), person(SERVICE).key
         service = self.service
         service.domain = structs.replace(service.domain, members=(member(MODULE),))
@@ -150,12 +157,12 @@ class SimulatedKeyStores:
 
     def start(self) -> None:
         """Start the service on its stored state."""
-        self.register = Register(self.disk, SeededRandomness(4, SERVICE))
-        backings: dict[str, KeyStoreBacking] = {EXTERNAL: self.backing, CLUSTER: self.backing}
+        self.register = KeyStoreRegistry(self.disk, SeededRandomness(4, SERVICE))
+        backings: dict[str, KeyStoreBackend] = {EXTERNAL_STORE_TYPE: self.backing, CLOUDHSM_STORE_TYPE: self.backing}
         self.backings = backings
-        administration = Administration(self.register, backings, CLUSTERS, self)
-        administration.begin()
-        self.reconciliation = Reconciliation(
+        administration = KeyStoreManager(self.register, backings, CLUSTERS, self)
+        administration.fail_interrupted_connections()
+        self.reconciliation = Reconciler(
             self.register, backings, self, lambda *response: self.unfinished.append(response)
         )
         signing = person(SERVICE).key
@@ -177,25 +184,29 @@ class SimulatedKeyStores:
 
     def carry(self, request: bytes) -> bytes:
         """Return the response to a key store request."""
-        self.carried.append(verified_request(request, active_members(self.domain()), self.now()))
-        return self.tamper(self.loop.run_until_complete(self.handler.answer(request)))
+        self.carried.append(verify_request(request, get_active_member_keys(self.domain()), self.now()))
+        return self.tamper(self.loop.run_until_complete(self.handler.handle_request(request)))
 
     def reconcile(self) -> None:
         """Report the state of all keys, at most a page at a time, and have leftover keys destroyed in HSMs."""
-        self._told(self._told(()))
-        self.loop.run_until_complete(self.reconciliation.destroy())
+        self._report_keys(self._report_keys(()))
+        self.loop.run_until_complete(self.reconciliation.destroy_orphaned_keys())
 
-    def _told(self, wanted: tuple[KeyBinding, ...]) -> tuple[KeyBinding, ...]:
+    def _report_keys(self, wanted: tuple[KeyBinding, ...]) -> tuple[KeyBinding, ...]:
         """Report keys as a module does; return the keys to report next."""
         records = {metadata.arn: metadata for metadata in map(self.service.key_metadata, self.service.records)}
         fates = {
-            binding: fate(binding, records[binding.resource]) if binding.resource in records else "missing"
+            binding: get_bound_key_state(binding, records[binding.resource])
+            if binding.resource in records
+            else "missing"
             for binding in wanted
         }
         identity = module(MODULE)
         findings = tuple([BindingStatus(binding, found) for binding, found in fates.items() if found is not None])
-        request = signed_request(reconcile_request(identity.id, self.now(), findings), identity.signing.sign_ed25519)
-        return next_bindings(self.loop.run_until_complete(self.handler.answer(request)))
+        request = sign_request(
+            build_reconcile_request(identity.id, self.now(), findings), identity.signing.sign_ed25519
+        )
+        return parse_next_bindings(self.loop.run_until_complete(self.handler.handle_request(request)))
 
     def settle(self) -> None:
         """Run background work to its end."""
@@ -204,7 +215,7 @@ class SimulatedKeyStores:
 
     def create(self, **members: Any) -> str:
         """Create and connect a key store, and return its id."""
-        store: str = self.service.call("CreateCustomKeyStore", **(members or HSM)).custom_key_store_id
+        store: str = self.service.call("CreateCustomKeyStore", **(members or HSM_STORE_PARAMETERS)).custom_key_store_id
         self.service.call("ConnectCustomKeyStore", custom_key_store_id=store)
         self.settle()
         return store

@@ -31,7 +31,7 @@ class ProcessState:
         self.tasks: list[asyncio.Task[Any]] = []
 
 
-fate: ContextVar[ProcessState | None] = ContextVar("fate", default=None)
+current_process: ContextVar[ProcessState | None] = ContextVar("fate", default=None)
 """The process that the running callback belongs to; None outside of any."""
 
 
@@ -78,7 +78,7 @@ class SimLoop(asyncio.BaseEventLoop):
     def __init__(self, seed: int = 0, horizon: float = 3600.0) -> None:
         """Take the seed, and the virtual second at which the simulation is aborted."""
         super().__init__()
-        self.dice = random.Random(f"loop/{seed}")
+        self.rng = random.Random(f"loop/{seed}")
         self.horizon = horizon
         self.dead: set[asyncio.Task[Any]] = set()
         """Tasks of killed processes: they never run again, and are kept so that they are not finalised meanwhile."""
@@ -86,7 +86,7 @@ class SimLoop(asyncio.BaseEventLoop):
         self._numbered = 0
         self._selector = _NoSelector(self)
         self._clock_resolution = 1e-9
-        self.set_task_factory(_new_task)  # type: ignore[arg-type]
+        self.set_task_factory(_create_task)  # type: ignore[arg-type]
 
     def create_future(self) -> asyncio.Future[Any]:
         """Return a future of this loop."""
@@ -122,7 +122,7 @@ class SimLoop(asyncio.BaseEventLoop):
             except BaseException as error:  # noqa: BLE001 -- as an executor does
                 done.set_exception(error)
 
-        self.call_later(self.dice.uniform(0.00001, 0.001), run)
+        self.call_later(self.rng.uniform(0.00001, 0.001), run)
         return done
 
     def discard(self, process: ProcessState) -> None:
@@ -148,7 +148,7 @@ class SimLoop(asyncio.BaseEventLoop):
             timer._scheduled = False  # type: ignore[attr-defined]  # noqa: SLF001 -- as the base does
             self._ready.append(timer)
         runnable = [handle for handle in self._ready if _may_run(handle)]
-        self.dice.shuffle(runnable)
+        self.rng.shuffle(runnable)
         self._ready.clear()
         self._ready.extend(runnable)
 
@@ -162,11 +162,11 @@ def simulate(main: Callable[[], Coroutine[Any, Any, T]], seed: int = 0, horizon:
     try:
         return loop.run_until_complete(main())
     finally:
-        _end(loop)
+        _cancel_remaining_tasks(loop)
         loop.close()
 
 
-def _end(loop: SimLoop) -> None:
+def _cancel_remaining_tasks(loop: SimLoop) -> None:
     """Cancel the tasks of live processes, and dispose of those of dead ones without running them."""
     loop.horizon = float("inf")
 
@@ -185,7 +185,7 @@ def _end(loop: SimLoop) -> None:
 
 
 def _may_run(handle: asyncio.Handle) -> bool:
-    process = handle._context.get(fate)  # type: ignore[attr-defined]  # noqa: SLF001 -- only the context identifies its process
+    process = handle._context.get(current_process)  # type: ignore[attr-defined]  # noqa: SLF001 -- only the context identifies its process
     if process is None:
         return True
     if process.alive and process.paused:
@@ -193,11 +193,11 @@ def _may_run(handle: asyncio.Handle) -> bool:
     return bool(process.alive and not process.paused)
 
 
-def _new_task(loop: SimLoop, coroutine: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:
+def _create_task(loop: SimLoop, coroutine: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:
     """Create a task and have its process reference it, so that a dead process's tasks are never finalised."""
     task = _SimTask(loop.next_number(), coroutine, loop=loop, **options)
     context = options.get("context")
-    process = fate.get() if context is None else context.get(fate)
+    process = current_process.get() if context is None else context.get(current_process)
     if process is not None:
         process.tasks.append(task)
         task.add_done_callback(process.tasks.remove)

@@ -2,7 +2,13 @@
 
 from msgspec.structs import replace
 
-from keystead.core.domain.installation import AcceptedToken, Decision, InstallationStage, Submission, TokenRepository
+from keystead.core.domain.installation import (
+    AcceptedToken,
+    InstallationStage,
+    Submission,
+    SubmissionDecision,
+    TokenRepository,
+)
 from keystead.errors import ConflictError
 from keystead.identifiers import ModuleId
 
@@ -14,15 +20,15 @@ class MemoryTokenRepository(TokenRepository):
         """Start empty."""
         self.submissions: dict[bytes, Submission] = {}
         self._accepted: dict[bytes, AcceptedToken] = {}
-        self._buried: dict[bytes, AcceptedToken] = {}
+        self._abandoned_tokens: dict[bytes, AcceptedToken] = {}
 
-    async def record(self, submission: Submission) -> None:
+    async def save_submission(self, submission: Submission) -> None:
         """Store a submission with its decision."""
         token_hash = submission.position.hash
         if token_hash in self._accepted:
             return
-        if submission.decision is Decision.ACCEPTED:
-            self._check_alone(submission.predecessor)
+        if submission.decision is SubmissionDecision.ACCEPTED:
+            self._check_no_other_successor(submission.predecessor)
             self._accepted[token_hash] = AcceptedToken(
                 token=submission.token,
                 submitter=submission.submitter,
@@ -35,13 +41,13 @@ class MemoryTokenRepository(TokenRepository):
 
     async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a member's promise."""
-        kept = self._accepted[token]
-        self._accepted[token] = replace(kept, promises=dict(kept.promises) | {member: promise})
+        stored = self._accepted[token]
+        self._accepted[token] = replace(stored, promises=dict(stored.promises) | {member: promise})
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store that a member has installed a token."""
-        kept = self._accepted[token]
-        self._accepted[token] = replace(kept, installed={member: now} | dict(kept.installed))
+        stored = self._accepted[token]
+        self._accepted[token] = replace(stored, installed={member: now} | dict(stored.installed))
 
     async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
         """Store the stage of an installation."""
@@ -50,32 +56,35 @@ class MemoryTokenRepository(TokenRepository):
 
     async def save_abandonment(self, token: bytes, approved: bytes) -> None:
         """Store that a quorum abandons a token."""
-        kept = self._accepted[token]
-        releases = kept.releases if kept.abandonment == approved else {}
-        self._accepted[token] = replace(kept, abandonment=approved, releases=dict(releases))
+        stored = self._accepted[token]
+        releases = stored.releases if stored.abandonment == approved else {}
+        self._accepted[token] = replace(stored, abandonment=approved, releases=dict(releases))
         await self.set_stage(token, InstallationStage.ABANDONING)
 
     async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's release."""
-        kept = self._accepted[token]
-        self._accepted[token] = replace(kept, releases={member: release} | dict(kept.releases))
+        stored = self._accepted[token]
+        self._accepted[token] = replace(stored, releases={member: release} | dict(stored.releases))
 
     async def mark_abandoned(self, token: bytes) -> None:
         """Mark a token as abandoned."""
-        self._buried[token] = self._accepted.pop(token)
-        self.submissions[token] = replace(self.submissions[token], decision=Decision.ABANDONED)
+        self._abandoned_tokens[token] = self._accepted.pop(token)
+        self.submissions[token] = replace(self.submissions[token], decision=SubmissionDecision.ABANDONED)
 
-    async def abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned(self) -> list[AcceptedToken]:
         """Return the abandoned tokens."""
-        return self._in_order(self._buried)
+        return self._sort_by_version(self._abandoned_tokens)
 
-    async def accepted(self) -> list[AcceptedToken]:
+    async def list_accepted(self) -> list[AcceptedToken]:
         """Return the accepted tokens by version."""
-        return self._in_order(self._accepted)
+        return self._sort_by_version(self._accepted)
 
-    def _in_order(self, kept: dict[bytes, AcceptedToken]) -> list[AcceptedToken]:
-        return [kept[one] for one in sorted(kept, key=lambda one: self.submissions[one].position.version)]
+    def _sort_by_version(self, stored: dict[bytes, AcceptedToken]) -> list[AcceptedToken]:
+        return [
+            stored[token_hash]
+            for token_hash in sorted(stored, key=lambda token_hash: self.submissions[token_hash].position.version)
+        ]
 
-    def _check_alone(self, predecessor: bytes) -> None:
-        if any(self.submissions[one].predecessor == predecessor for one in self._accepted):
+    def _check_no_other_successor(self, predecessor: bytes) -> None:
+        if any(self.submissions[token_hash].predecessor == predecessor for token_hash in self._accepted):
             raise ConflictError("another token was accepted after the same predecessor")

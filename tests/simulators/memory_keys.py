@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Final
 
 from keystead.core.domain_key_rotation.repository import (
-    ListedKey,
+    KeyToRewrap,
     RemainingKeys,
     RemainingKeysReader,
     RewrapOutcome,
@@ -14,20 +14,20 @@ from keystead.core.domain_key_rotation.repository import (
     RewrapWriter,
 )
 from keystead.core.keys.record import (
-    ALIASES,
-    GRANTS,
-    TAGS,
-    UNLIMITED,
+    ALIASES_ATTACHMENT,
+    GRANTS_ATTACHMENT,
+    TAGS_ATTACHMENT,
+    UNLIMITED_KEYS,
     AliasChange,
     Change,
     KeyChange,
+    KeyOwner,
     KeyRecord,
-    Owner,
-    merged,
+    apply_key_change,
 )
 from keystead.core.keys.repository import DomainKeyFence, HeadReader, KeyReader, KeyWriter
-from keystead.core.operations.access.grant_index import retiring_principals
-from keystead.core.protocols.module_session.rewrapping import RestingKey
+from keystead.core.operations.access.grant_index import list_retiring_principals
+from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
 from keystead.primitives.digest import sha256
@@ -44,11 +44,11 @@ _HEAD: Final = -1
 class _State:
     """One immutable state of the repository; each change makes the next from copies, or none if it fails."""
 
-    keys: dict[KeyId, tuple[Owner, KeyRecord]] = field(default_factory=dict)
-    aliases: dict[tuple[Owner, AliasName], KeyId] = field(default_factory=dict)
-    homes: dict[KeyId, dict[int, DomainKeyId]] = field(default_factory=dict)
+    keys: dict[KeyId, tuple[KeyOwner, KeyRecord]] = field(default_factory=dict)
+    aliases: dict[tuple[KeyOwner, AliasName], KeyId] = field(default_factory=dict)
+    domain_keys: dict[KeyId, dict[int, DomainKeyId]] = field(default_factory=dict)
     """The domain key that wraps each version's token and, at ``_HEAD``, the metadata record."""
-    living: dict[Owner, int] = field(default_factory=dict)
+    key_counts: dict[KeyOwner, int] = field(default_factory=dict)
     """The number of keys that are not deleted, by account and region."""
     replication_pending: frozenset[KeyId] = frozenset()
 
@@ -56,7 +56,7 @@ class _State:
 class MemoryKeyRepository(KeyReader, HeadReader, KeyWriter, DomainKeyFence, RemainingKeysReader, RewrapWriter):
     """Implements every port of the key repository. Owned by one event loop."""
 
-    def __init__(self, rotations: MemoryRotationRepository | None = None, most_keys: int = UNLIMITED) -> None:
+    def __init__(self, rotations: MemoryRotationRepository | None = None, most_keys: int = UNLIMITED_KEYS) -> None:
         """Start empty, with no domain key admitted. An account may have ``most_keys`` in each region."""
         self._most_keys = most_keys
         self._rotations = rotations or MemoryRotationRepository()
@@ -64,82 +64,95 @@ class MemoryKeyRepository(KeyReader, HeadReader, KeyWriter, DomainKeyFence, Rema
         self._state = _State()
         self._writable: dict[DomainKeyId, bool] = {}
 
-    async def record(self, key_id: KeyId, owner: Owner | None = None) -> KeyRecord | None:
+    async def get_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Return one key's record."""
         found = self._state.keys.get(key_id)
         return None if found is None or owner not in {None, found[0]} else found[1]
 
-    async def alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
+    async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the key that an alias points to."""
         return self._state.aliases.get(((account, region), name))
 
-    async def page_of_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
+    async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
         """Return a page ordered by id."""
         keys = self._state.keys
-        ids = (each for each in sorted(keys) if keys[each][0] == (account, region) and each > after)
-        return [KeyRecord(keys[each][1].head, {}, {}) for each in islice(ids, limit)]
+        ids = (listed_id for listed_id in sorted(keys) if keys[listed_id][0] == (account, region) and listed_id > after)
+        return [KeyRecord(keys[listed_id][1].head, {}, {}) for listed_id in islice(ids, limit)]
 
-    async def page_with_labels(
+    async def list_keys_with_aliases_and_tags(
         self, account: AccountId, region: Region, after: KeyId, limit: int
     ) -> list[tuple[KeyId, KeyRecord]]:
         """Return a page ordered by id."""
         keys = self._state.keys
-        ids = (each for each in sorted(keys) if keys[each][0] == (account, region) and each > after)
-        return [(each, _listed(keys[each][1], ALIASES, TAGS)) for each in islice(ids, limit)]
+        ids = (listed_id for listed_id in sorted(keys) if keys[listed_id][0] == (account, region) and listed_id > after)
+        return [
+            (listed_id, _trim_for_listing(keys[listed_id][1], ALIASES_ATTACHMENT, TAGS_ATTACHMENT))
+            for listed_id in islice(ids, limit)
+        ]
 
-    async def page_of_heads(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
+    async def list_heads(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         """Return a page ordered by id."""
-        return self._heads(self._state.keys, after, limit)
+        return self._list_heads(self._state.keys, after, limit)
 
-    async def page_of_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
+    async def list_heads_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         """Return a page ordered by id."""
-        return self._heads(self._state.replication_pending, after, limit)
+        return self._list_heads(self._state.replication_pending, after, limit)
 
-    async def page_of_aliases(
+    async def list_aliases(
         self, account: AccountId, region: Region, after: AliasName, limit: int
     ) -> list[tuple[AliasName, KeyRecord]]:
         """Return a page ordered by name."""
         names = sorted(name for owner, name in self._state.aliases if owner == (account, region) and name > after)
         target = self._state.aliases
         return [
-            (name, _listed(self._state.keys[target[(account, region), name]][1], ALIASES))
+            (name, _trim_for_listing(self._state.keys[target[(account, region), name]][1], ALIASES_ATTACHMENT))
             for name in islice(names, limit)
         ]
 
-    async def page_of_retirable(self, region: Region, principal: str, start: KeyId, limit: int) -> list[KeyRecord]:
+    async def list_keys_with_retirable_grants(
+        self, region: Region, principal: str, start: KeyId, limit: int
+    ) -> list[KeyRecord]:
         """Return a page ordered by id."""
         keys = self._state.keys
-        found = (keys[each] for each in sorted(keys) if each >= start and keys[each][0][1] == region)
-        meant = (record for _, record in found if principal in retiring_principals(record.attachments.get(GRANTS, b"")))
-        return [_listed(record, GRANTS) for record in islice(meant, limit)]
+        found = (
+            keys[listed_id] for listed_id in sorted(keys) if listed_id >= start and keys[listed_id][0][1] == region
+        )
+        meant = (
+            record
+            for _, record in found
+            if principal in list_retiring_principals(record.attachments.get(GRANTS_ATTACHMENT, b""))
+        )
+        return [_trim_for_listing(record, GRANTS_ATTACHMENT) for record in islice(meant, limit)]
 
-    async def count(self) -> int:
+    async def count_keys(self) -> int:
         """Return the number of keys that were not deleted."""
-        return sum(self._state.living.values())
+        return sum(self._state.key_counts.values())
 
     async def apply(self, change: Change, **_: bool) -> None:
         """Apply a change atomically."""
-        following = self._following()
+        next_state = self._copy_state()
         for key in change.keys:
             self._check_fence(key)
-            _put_key(following, key)
-            self._count(following, key)
+            _put_key(next_state, key)
+            self._update_key_count(next_state, key)
         for alias in change.aliases:
-            _put_alias(following, alias)
+            _put_alias(next_state, alias)
         settled = self._state.replication_pending - {key.key_id for key in change.keys}
         self._state = replace(
-            following, replication_pending=settled | {key.key_id for key in change.keys if key.replication_pending}
+            next_state, replication_pending=settled | {key.key_id for key in change.keys if key.replication_pending}
         )
 
     async def remove(self, key_id: KeyId, head: bytes) -> None:
         """Remove a key whose metadata no module can open."""
-        following = self._following()
-        found = following.keys.pop(key_id, None)
+        next_state = self._copy_state()
+        found = next_state.keys.pop(key_id, None)
         if found is None or found[1].head != head:
             raise ConflictError("the key is not as it was read")
-        del following.homes[key_id]
-        aliases = {place: target for place, target in following.aliases.items() if target != key_id}
-        self._state = replace(following, aliases=aliases, replication_pending=following.replication_pending - {key_id})
+        del next_state.domain_keys[key_id]
+        aliases = {alias_key: target for alias_key, target in next_state.aliases.items() if target != key_id}
+        self._state = replace(
+            next_state, aliases=aliases, replication_pending=next_state.replication_pending - {key_id}
+        )
 
     async def admit(self, domain_key: DomainKeyId, now: int) -> None:
         """Accept records under a domain key, unless it was closed before."""
@@ -151,62 +164,71 @@ class MemoryKeyRepository(KeyReader, HeadReader, KeyWriter, DomainKeyFence, Rema
         if domain_key in self._writable:
             self._writable[domain_key] = False
 
-    async def page_under(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[ListedKey]:
+    async def list_keys_under(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
         """Return a page ordered by id."""
         keys = self._state.keys
-        ids = (each for each in sorted(keys) if each > after and self._rests(each, domain_key) == _LIVE)
-        records = [(each, keys[each][1]) for each in islice(ids, limit)]
-        return [ListedKey(each, RestingKey(record.head, dict(record.tokens))) for each, record in records]
+        ids = (
+            listed_id
+            for listed_id in sorted(keys)
+            if listed_id > after and self._classify_key(listed_id, domain_key) == _LIVE
+        )
+        records = [(listed_id, keys[listed_id][1]) for listed_id in islice(ids, limit)]
+        return [
+            KeyToRewrap(listed_id, WrappedKeyRecord(record.head, dict(record.tokens))) for listed_id, record in records
+        ]
 
-    async def count_under(self, domain_key: DomainKeyId) -> RemainingKeys:
+    async def count_keys_under(self, domain_key: DomainKeyId) -> RemainingKeys:
         """Return how many records are under a domain key."""
-        found = [self._rests(each, domain_key) for each in self._state.keys]
+        found = [self._classify_key(listed_id, domain_key) for listed_id in self._state.keys]
         return RemainingKeys(found.count(_LIVE), found.count(_LEFT_BEHIND))
 
     async def rewrap(self, rotation: int, moved: Sequence[RewrapOutcome], now: int) -> RewrapResult:
         """Replace the keys that have not changed since they were listed; an error changes nothing."""
-        following, left_behind, replaced = self._following(), {}, 0
-        for one in moved:
-            head_hash = sha256(one.listed.resting.head)
-            if one.change is not None:
-                self._check_fence(one.change)
-                head_hash = sha256(one.change.head)
-                if not _is_as_listed(following, one):
+        next_state, left_behind, replaced = self._copy_state(), {}, 0
+        for outcome in moved:
+            head_hash = sha256(outcome.listed.resting.head)
+            if outcome.change is not None:
+                self._check_fence(outcome.change)
+                head_hash = sha256(outcome.change.head)
+                if not _is_as_listed(next_state, outcome):
                     continue
-                _put_key(following, one.change)
+                _put_key(next_state, outcome.change)
                 replaced += 1
-            if one.left_behind:
-                left_behind[one.listed.key_id] = head_hash
-        self._state = following
+            if outcome.left_behind:
+                left_behind[outcome.listed.key_id] = head_hash
+        self._state = next_state
         self._left_behind |= left_behind
         if replaced:
             self._rotations.rewrapped(rotation, replaced, now)
         return RewrapResult(replaced)
 
-    def _following(self) -> _State:
+    def _copy_state(self) -> _State:
         state = self._state
         return replace(
             state,
             keys=state.keys.copy(),
             aliases=state.aliases.copy(),
-            homes=state.homes.copy(),
-            living=state.living.copy(),
+            domain_keys=state.domain_keys.copy(),
+            key_counts=state.key_counts.copy(),
         )
 
-    def _heads(self, ids: Iterable[KeyId], after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
+    def _list_heads(self, ids: Iterable[KeyId], after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         keys = self._state.keys
-        return [(each, keys[each][1].head) for each in islice((one for one in sorted(ids) if one > after), limit)]
+        return [
+            (listed_id, keys[listed_id][1].head)
+            for listed_id in islice((one for one in sorted(ids) if one > after), limit)
+        ]
 
-    def _count(self, state: _State, key: KeyChange) -> None:
+    def _update_key_count(self, state: _State, key: KeyChange) -> None:
         owner = (key.account, key.region)
         is_new = key.revives or not key.replaces
-        living = state.living.get(owner, 0) + is_new - key.ends
+        living = state.key_counts.get(owner, 0) + is_new - key.ends
         if living > self._most_keys:
             raise QuotaExceeded("the account has as many keys as it may have")
-        state.living[owner] = living
+        state.key_counts[owner] = living
 
-    def _rests(self, key_id: KeyId, domain_key: DomainKeyId) -> str:
-        homes = self._state.homes[key_id]
+    def _classify_key(self, key_id: KeyId, domain_key: DomainKeyId) -> str:
+        homes = self._state.domain_keys[key_id]
         if homes[_HEAD] == domain_key:
             return _LIVE
         if domain_key not in homes.values():
@@ -225,15 +247,15 @@ def _put_key(state: _State, key: KeyChange) -> None:
     if not key.replaces:
         if key.key_id in state.keys:
             raise DuplicateError("there is a key with this id")
-        state.keys[key.key_id] = (owner, merged(KeyRecord(b"", {}, {}), key))
-        state.homes[key.key_id] = _homes(key)
+        state.keys[key.key_id] = (owner, apply_key_change(KeyRecord(b"", {}, {}), key))
+        state.domain_keys[key.key_id] = _get_domain_keys(key)
         return
     found = state.keys.get(key.key_id)
     if found is None or found[0] != owner or sha256(found[1].head) != key.replaces:
         raise ConflictError("the key is not as it was read")
-    state.keys[key.key_id] = (owner, merged(found[1], key))
-    homes = state.homes[key.key_id] | _homes(key)
-    state.homes[key.key_id] = {version: home for version, home in homes.items() if version not in key.removed}
+    state.keys[key.key_id] = (owner, apply_key_change(found[1], key))
+    homes = state.domain_keys[key.key_id] | _get_domain_keys(key)
+    state.domain_keys[key.key_id] = {version: home for version, home in homes.items() if version not in key.removed}
 
 
 def _is_as_listed(state: _State, moved: RewrapOutcome) -> bool:
@@ -247,24 +269,24 @@ def _is_as_listed(state: _State, moved: RewrapOutcome) -> bool:
     return True
 
 
-def _homes(key: KeyChange) -> dict[int, DomainKeyId]:
+def _get_domain_keys(key: KeyChange) -> dict[int, DomainKeyId]:
     return {_HEAD: key.head_domain_key} | {token.version: token.domain_key for token in key.tokens}
 
 
 def _put_alias(state: _State, alias: AliasChange) -> None:
-    place = ((alias.account, alias.region), alias.name)
-    found = state.aliases.get(place)
+    alias_key = ((alias.account, alias.region), alias.name)
+    found = state.aliases.get(alias_key)
     if alias.replaces is None and alias.target is not None and found is not None:
         raise DuplicateError("the alias name is taken")
     if found != alias.replaces or (alias.target is None and found is None):
         raise ConflictError("the alias is not as it was read")
     if alias.target is None:
-        del state.aliases[place]
+        del state.aliases[alias_key]
     elif alias.target in state.keys:
-        state.aliases[place] = alias.target
+        state.aliases[alias_key] = alias.target
     else:
         raise ConflictError("there is no key for the alias")
 
 
-def _listed(record: KeyRecord, *kinds: str) -> KeyRecord:
-    return KeyRecord(record.head, {}, {one: content for one, content in record.attachments.items() if one in kinds})
+def _trim_for_listing(record: KeyRecord, *kinds: str) -> KeyRecord:
+    return KeyRecord(record.head, {}, {kind: content for kind, content in record.attachments.items() if kind in kinds})

@@ -6,17 +6,17 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.state.escrow import EscrowClient, EscrowConnection, RootSecretEscrow
 from keystead.services.security_module.state.memory_slot import MemoryRootSlot
-from keystead.services.security_module.state.module_file import opens, stored_generation
+from keystead.services.security_module.state.module_file import can_open, read_generation
 from keystead.services.security_module.state.root_slot import RootSlot
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import SeededRandomness
 
 
-class End(Channel):
+class RecordedEscrowChannel(Channel):
     """One end of a channel; delivers each message immediately to the other end and records it."""
 
     def __init__(self, hears: ChannelHandler, record: list[bytes]) -> None:
-        self._hears = hears
+        self._receiver = hears
         self._record = record
         self.open = True
 
@@ -24,13 +24,13 @@ class End(Channel):
         """Deliver a message."""
         if self.open:
             self._record.append(bytes(message))
-            self._hears.received(bytes(message))
+            self._receiver.received(bytes(message))
 
     def close(self) -> None:
         """Notify the other end."""
         if self.open:
             self.open = False
-            self._hears.closed()
+            self._receiver.closed()
 
 
 class MemorySlotHost(ModuleHost):
@@ -49,10 +49,10 @@ class MemorySlotHost(ModuleHost):
 
     def root_slot(self) -> RootSlot:
         """Return the root slot, restored from every other module."""
-        fits = partial(opens, self.disk)
-        self.slot = MemoryRootSlot(self.name.encode().ljust(16), stored_generation(self.disk), fits, self.randomness)
+        fits = partial(can_open, self.disk)
+        self.slot = MemoryRootSlot(self.name.encode().ljust(16), read_generation(self.disk), fits, self.randomness)
         self.deposits: dict[str, EscrowClient] = {}
-        self.slot.changed = self.go_on
+        self.slot.on_change = self.synchronize_deposits
         for name in self.domain.keepers:
             if name != self.name:
                 self.deposit(name)
@@ -63,10 +63,10 @@ class MemorySlotHost(ModuleHost):
         ours = EscrowClient(self.slot, keeper, self.randomness, EventLog(self.event_log, self.domain.clock))
         theirs = EscrowConnection(self.domain.keepers[keeper])
         self.deposits[keeper] = ours
-        ours.opened(End(theirs, self.domain.recorded))
-        theirs.opened(End(ours, self.domain.recorded))
+        ours.opened(RecordedEscrowChannel(theirs, self.domain.recorded))
+        theirs.opened(RecordedEscrowChannel(ours, self.domain.recorded))
 
-    def go_on(self) -> None:
+    def synchronize_deposits(self) -> None:
         """Deposit new secrets with the other modules."""
         for deposit in tuple(self.deposits.values()):
             deposit.synchronize()

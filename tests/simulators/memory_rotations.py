@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from keystead.core.domain_key_rotation.repository import DomainKeyUsage, RotationRepository
+from keystead.core.domain_key_rotation.repository import RotationRepository, TotalDomainKeyUsage
 from keystead.core.domain_key_rotation.rotation import Rotation
-from keystead.core.protocols.module_session.rewrapping import KeyUsage
+from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, ModuleId
 
@@ -19,27 +19,29 @@ class MemoryRotationRepository(RotationRepository):
         self.backups: list[tuple[int, frozenset[DomainKeyId]]] = []
         self.admitted: dict[DomainKeyId, int] = {}
         self._rotations: list[Rotation] = []
-        self._usages: dict[tuple[ModuleId, bytes, DomainKeyId], DomainKeyUsage] = {}
+        self._usages: dict[tuple[ModuleId, bytes, DomainKeyId], TotalDomainKeyUsage] = {}
 
-    async def newest(self) -> Rotation | None:
+    async def get_latest(self) -> Rotation | None:
         """Return the latest rotation."""
         return self._rotations[-1] if self._rotations else None
 
     async def begin(self, rotation: Rotation) -> None:
         """Store a new rotation."""
         last = self._rotations[-1] if self._rotations else None
-        if last is not None and (last.open or last.number >= rotation.number):
+        if last is not None and (last.is_open or last.number >= rotation.number):
             raise ConflictError("another rotation was begun")
         self._rotations.append(rotation)
 
-    async def keep(self, rotation: Rotation) -> Rotation:
+    async def update(self, rotation: Rotation) -> Rotation:
         """Store the rotation's state, except for the count of rewrapped keys, which ``rewrapped`` adds up."""
         last = self._rotations[-1]
         if (last.number, last.revision) != (rotation.number, rotation.revision):
             raise ConflictError("the rotation is not as it was read")
-        kept = replace(rotation, revision=rotation.revision + 1, rewrapped=last.rewrapped, last_rewrap=last.last_rewrap)
-        self._rotations[-1] = kept
-        return kept
+        stored = replace(
+            rotation, revision=rotation.revision + 1, rewrapped=last.rewrapped, last_rewrap=last.last_rewrap
+        )
+        self._rotations[-1] = stored
+        return stored
 
     def rewrapped(self, rotation: int, count: int, now: int) -> None:
         """Add to the count of rewrapped keys."""
@@ -47,30 +49,32 @@ class MemoryRotationRepository(RotationRepository):
         if last.number == rotation:
             self._rotations[-1] = replace(last, rewrapped=last.rewrapped + count, last_rewrap=now)
 
-    async def count(self, module: ModuleId, incarnation: bytes, usages: Sequence[KeyUsage]) -> None:
+    async def record_usage(self, module: ModuleId, incarnation: bytes, usages: Sequence[DomainKeyUsage]) -> None:
         """Store a module's usage counts since its start."""
-        for one in usages:
-            place = (module, incarnation, DomainKeyId(one.domain_key))
-            before = self._usages.get(place, DomainKeyUsage())
-            if one.operations >= before.operations and one.refusals >= before.refusals:
-                self._usages[place] = DomainKeyUsage(one.operations, one.refusals)
+        for reported in usages:
+            usage_key = (module, incarnation, DomainKeyId(reported.domain_key))
+            before = self._usages.get(usage_key, TotalDomainKeyUsage())
+            if reported.operations >= before.operations and reported.refusals >= before.refusals:
+                self._usages[usage_key] = TotalDomainKeyUsage(reported.operations, reported.refusals)
 
-    async def usage(self) -> Mapping[DomainKeyId, DomainKeyUsage]:
+    async def get_usage(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
         """Return the usage counts of all modules."""
-        total: dict[DomainKeyId, DomainKeyUsage] = {}
+        total: dict[DomainKeyId, TotalDomainKeyUsage] = {}
         for (_, _, domain_key), usage in self._usages.items():
-            before = total.get(domain_key, DomainKeyUsage())
-            total[domain_key] = DomainKeyUsage(before.operations + usage.operations, before.refusals + usage.refusals)
+            before = total.get(domain_key, TotalDomainKeyUsage())
+            total[domain_key] = TotalDomainKeyUsage(
+                before.operations + usage.operations, before.refusals + usage.refusals
+            )
         return total
 
-    async def added(self, domain_key: DomainKeyId) -> int:
+    async def get_admission_time(self, domain_key: DomainKeyId) -> int:
         """Return when the repository first accepted records under a domain key."""
         return self.admitted.get(domain_key, 0)
 
-    async def replicas_behind(self) -> Sequence[str]:
+    async def list_lagging_replicas(self) -> Sequence[str]:
         """Return nothing: memory has no replicas."""
         return ()
 
-    async def domain_keys_of_backups(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
+    async def list_backup_domain_keys(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
         """Return the domain keys that each backup since then needs."""
         return [needed for begun, needed in self.backups if begun > after]

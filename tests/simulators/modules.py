@@ -22,43 +22,55 @@ from keystead.core.domain.change_request import (
 )
 from keystead.core.domain.genesis import Genesis, MemberSignature
 from keystead.core.domain.quorum import KOfOperators, Rules
-from keystead.core.domain.state import DomainState, Member, MemberRole, Operator, Permission, operator_id
-from keystead.core.format_level import NEWEST
-from keystead.core.keys.record import Change, KeyRecord, merged
+from keystead.core.domain.state import DomainState, Member, MemberRole, Operator, Permission, derive_operator_id
+from keystead.core.format_level import NEWEST_LEVEL
+from keystead.core.keys.record import Change, KeyRecord, apply_key_change
 from keystead.core.ports import Buffer, Channel, Disk
 from keystead.core.protocols.module_session import handshake, messages
 from keystead.core.protocols.module_session.handshake import Session
-from keystead.core.protocols.module_session.messages import Answer, Refused, Request
+from keystead.core.protocols.module_session.messages import ErrorResponse, Request, Response
 from keystead.core.protocols.module_session.operator_connection import (
-    Answered,
     ConnectionEvent,
-    FrameRefused,
+    FrameRejectionEvent,
+    FrameResponseEvent,
     OperatorEnd,
-    Responded,
+    ReplyEvent,
 )
-from keystead.core.protocols.module_session.rewrapping import RestingKey, RewrappedKey, decode_rewrapped, encode_rewrap
-from keystead.core.protocols.module_session.work import Item, Outcome, Work, decode_outcomes, encode_work, pack_work
-from keystead.core.protocols.proof import LIFETIME, Claims, proof_key
+from keystead.core.protocols.module_session.rewrapping import (
+    RewrappedKey,
+    WrappedKeyRecord,
+    decode_rewrap_response,
+    encode_rewrap_request,
+)
+from keystead.core.protocols.module_session.work import (
+    Outcome,
+    RequestFrame,
+    WorkItem,
+    decode_outcomes,
+    encode_work,
+    pack_work,
+)
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims, derive_proof_key
 from keystead.errors import Refusal
 from keystead.identifiers import AccountId, DomainId, DomainKeyId, KeyId, ModuleId, Region, root_arn
-from keystead.persistence.domain_directory import Documents, publish_genesis
+from keystead.persistence.domain_directory import DomainDocuments, publish_genesis
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey
-from keystead.primitives.signatures import IdentityPublic
+from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.module import Host, SecurityModule, TrustAnchors
+from keystead.services.security_module.module import HostServices, SecurityModule, TrustAnchors
 from keystead.services.security_module.server import ModuleHandler
 from keystead.services.security_module.state.root_slot import FileRootSlot, RootSlot
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.policies import policy_allowing_shredding
-from tests.simulators.proofs import ClaimsProver, existing
+from tests.simulators.proofs import ClaimsProver, list_existing_principals
 from tests.simulators.signers import Signer
 from tests.simulators.simulated_host import MemoryDisk, MemoryLog, SeededRandomness, SettableClock
 
 ACCOUNT = AccountId("111122223333")
 REGION = Region("eu-central-1")
-SHREDDABLE = policy_allowing_shredding(ACCOUNT)
+SHREDDABLE_POLICY = policy_allowing_shredding(ACCOUNT)
 
 
 @dataclass
@@ -93,7 +105,7 @@ class PinnedDomains:
 
 def publish(disk: Disk, version: int, token: bytes, promises: Iterable[bytes]) -> None:
     """Publish an installed token with its promises."""
-    Documents(disk).publish(version, token, {ModuleId(promise.CODEC.decode(one).member): one for one in promises})
+    DomainDocuments(disk).publish(version, token, {ModuleId(promise.CODEC.decode(one).member): one for one in promises})
 
 
 class ModuleHost:
@@ -108,7 +120,7 @@ class ModuleHost:
         self.pinned: DomainId | None = None
         self.event_log = LogLines()
         self.halted = 0
-        self.level = NEWEST
+        self.level = NEWEST_LEVEL
         """The format level that a coordinator sends to the module when it starts."""
         self.start()
 
@@ -120,11 +132,11 @@ class ModuleHost:
         self.module = SecurityModule(
             state_store,
             lambda: self.pinned,
-            Host(clock, self.randomness, self.log, self.halt),
+            HostServices(clock, self.randomness, self.log, self.halt),
             EventLog(self.event_log, clock),
             trust_anchors=TrustAnchors(partners=PinnedDomains(self.domain)),
         )
-        self.module.vault.permitted_level.use(self.level)
+        self.module.vault.permitted_level.raise_to(self.level)
         self.module.resume()
 
     def root_slot(self) -> RootSlot:
@@ -135,11 +147,11 @@ class ModuleHost:
         """Called by the module when it cannot continue."""
         self.halted += 1
 
-    def peer(self) -> "Peer":
+    def peer(self) -> "OperatorPeer":
         """Connect to the module."""
-        return Peer(ModuleHandler(self.module))
+        return OperatorPeer(ModuleHandler(self.module))
 
-    def call(self, request: Request) -> Answer:
+    def call(self, request: Request) -> Response:
         """Make one call on a connection of its own."""
         return self.peer().call(request)
 
@@ -148,7 +160,9 @@ class ModuleHost:
         """The module as a genesis lists it."""
         answer = self.call(messages.Identify())
         assert isinstance(answer, messages.PublicIdentity)
-        return Member.of(self.name, IdentityPublic(answer.ed25519, answer.mldsa65), answer.sealing, answer.slot)
+        return Member.from_public_keys(
+            self.name, IdentityPublicKey(answer.ed25519, answer.mldsa65), answer.sealing, answer.slot
+        )
 
 
 class Handler(Protocol):
@@ -164,7 +178,7 @@ class Handler(Protocol):
         """Handle the end of the connection."""
 
 
-class Peer:
+class OperatorPeer:
     """An operator's end of a connection to a module, in the same thread."""
 
     def __init__(self, handler: Handler) -> None:
@@ -190,27 +204,27 @@ class Peer:
             self.open = False
             self.handler.closed()
 
-    def call(self, request: Request) -> Answer:
+    def call(self, request: Request) -> Response:
         """Return the response to a call."""
-        self.handler.received(self.connection.call(request))
+        self.handler.received(self.connection.encode_call(request))
         answered = self.heard[-1]
-        assert isinstance(answered, Answered)
-        return answered.answer
+        assert isinstance(answered, ReplyEvent)
+        return answered.response
 
-    def attach(self, session: Session, client_nonce: bytes) -> Answer:
+    def attach(self, session: Session, client_nonce: bytes) -> Response:
         """Return the response to Attach."""
         self.handler.received(self.connection.attach(session, client_nonce))
         answered = self.heard[-1]
-        assert isinstance(answered, Answered)
-        return answered.answer
+        assert isinstance(answered, ReplyEvent)
+        return answered.response
 
-    def exchange(self, frame: bytes) -> bytes | Refused:
+    def exchange(self, frame: bytes) -> bytes | ErrorResponse:
         """Return the content of the response to a frame, or the error response."""
         self.handler.received(frame)
         match self.heard[-1]:
-            case Responded(content):
+            case FrameResponseEvent(content):
                 return bytes(content)
-            case FrameRefused(refusal):
+            case FrameRejectionEvent(refusal):
                 return refusal
             case other:
                 raise AssertionError(other)
@@ -228,7 +242,7 @@ class ModuleDomain:
             name: OperatorKey.generate(self.randomness, name)
             for name in ("officer", "carrier", "front-end", "other-front-end", "voucher")
         }
-        may = {
+        permissions = {
             "officer": Permission.GOVERN,
             "carrier": Permission.CARRY,
             "front-end": Permission.SERVE,
@@ -236,7 +250,8 @@ class ModuleDomain:
             "voucher": Permission.VOUCH,
         }
         self.operators = {
-            name: Operator.of(name, self.keys[name].public, frozenset((may[name],))) for name in self.keys
+            name: Operator.from_public_key(name, self.keys[name].public, frozenset((permissions[name],)))
+            for name in self.keys
         }
         self.founded: tuple[DomainState, bytes] | None = None
         self.tokens: list[bytes] = []
@@ -256,29 +271,31 @@ class ModuleDomain:
         body = genesis.encode_body(
             nonce=self.randomness.token(32),
             created=self.clock.now(),
-            members=[self._listed(host) for host in self.hosts],
+            members=[self._make_member(host) for host in self.hosts],
             operators=self.operators.values(),
             rules=Rules(KOfOperators(1, (officer,))),
         )
-        ours = [genesis.sign_as_operator(body, self.operators[name].id, key) for name, key in self.keys.items()]
-        signed = Genesis(body, tuple(sorted(ours, key=lambda one: one.operator)), ())
+        operator_signatures = [
+            genesis.sign_as_operator(body, self.operators[name].id, key) for name, key in self.keys.items()
+        ]
+        signed = Genesis(body, tuple(sorted(operator_signatures, key=lambda one: one.operator)), ())
         self.drafted = genesis.CODEC.encode(signed)
-        theirs = []
+        member_signatures = []
         for host in self.hosts:
-            host.pinned = genesis.domain_id(body)
+            host.pinned = genesis.compute_domain_id(body)
             answer = host.call(messages.SignGenesis(self.drafted))
-            assert isinstance(answer, messages.Signed), answer
-            theirs.append(MemberSignature(host.member.id, answer.signature))
+            assert isinstance(answer, messages.GenesisSignatureResponse), answer
+            member_signatures.append(MemberSignature(host.member.id, answer.signature))
         self.genesis = genesis.CODEC.encode(
-            Genesis(body, signed.operators, tuple(sorted(theirs, key=lambda one: one.member)))
+            Genesis(body, signed.operators, tuple(sorted(member_signatures, key=lambda one: one.member)))
         )
         for host in self.hosts:
             answer = host.call(messages.AdoptGenesis(self.genesis))
-            assert isinstance(answer, messages.Ingested), answer
-        self.founded = genesis.verify_genesis(self.genesis), genesis.domain_id(body)
+            assert isinstance(answer, messages.InstallationResponse), answer
+        self.founded = genesis.verify_genesis(self.genesis), genesis.compute_domain_id(body)
         return self
 
-    def _listed(self, host: ModuleHost) -> Member:
+    def _make_member(self, host: ModuleHost) -> Member:
         role = MemberRole.RECOVERY if host.name in self.recovery else MemberRole.ACTIVE
         return msgspec.structs.replace(host.member, role=role)
 
@@ -307,14 +324,15 @@ class ModuleDomain:
         nonce = self.randomness.token(16)
         request = change_request.CODEC.encode(ChangeRequest(self.state.domain, self.hash, change, expires, nonce))
         signatures = [
-            change_request.sign(request, self.operators[name].id, self.keys[name]) for name in signers or ("officer",)
+            change_request.sign_request(request, self.operators[name].id, self.keys[name])
+            for name in signers or ("officer",)
         ]
         return change_request.APPROVED_CODEC.encode(ApprovedRequest(request, tuple(signatures)))
 
     def propose(self, change: DomainChange) -> bytes:
         """Return the token that the first module makes for a change."""
         answer = self.hosts[0].call(messages.Propose(self.approved(change)))
-        assert isinstance(answer, messages.Proposed), answer
+        assert isinstance(answer, messages.TokenResponse), answer
         return answer.token
 
     def promises(self, token: bytes) -> tuple[bytes, ...]:
@@ -324,7 +342,7 @@ class ModuleDomain:
             if host.name in self.recovery:
                 continue
             answer = host.call(messages.PromiseSuccessor(token))
-            assert isinstance(answer, messages.Promised), answer
+            assert isinstance(answer, messages.PromiseResponse), answer
             given.append(answer.promise)
         return tuple(given)
 
@@ -333,8 +351,8 @@ class ModuleDomain:
         promises = self.promises(token)
         for host in self.hosts:
             answer = host.call(messages.Ingest(token, promises))
-            assert isinstance(answer, messages.Ingested), answer
-        successor = succession.accept(self.state, self.hash, token, None)
+            assert isinstance(answer, messages.InstallationResponse), answer
+        successor = succession.verify_successor(self.state, self.hash, token, None)
         self.founded = successor.state, successor.hash
         self.tokens.append(token)
         self.promised.append(promises)
@@ -346,34 +364,36 @@ class ModuleDomain:
         else:
             publish(disk, version, self.tokens[version - 1], self.promised[version - 1])
 
-    def change(self, asked: DomainChange) -> None:
+    def change(self, requested: DomainChange) -> None:
         """Install a change on every module."""
-        self.install(self.propose(asked))
+        self.install(self.propose(requested))
 
     def offers(self, dropping: bytes = b"") -> tuple[bytes, ...]:
         """Return every module's offer for a token that drops this key, ordered as in a drop."""
         made = {}
         for host in self.hosts:
             answer = host.call(messages.MakeOffer(dropping))
-            assert isinstance(answer, messages.Offered), answer
+            assert isinstance(answer, messages.OfferResponse), answer
             made[host.module.identity.id] = answer.offer
         return tuple(offer for _, offer in sorted(made.items()))
 
     def with_retired_key(self) -> DomainKeyId:
         """Add a domain key, retire the previous one long enough for it to be dropped, and return it."""
-        old = self.state.newest
+        old = self.state.newest_key_id
         self.change(AddDomainKey())
         self.change(RetireDomainKey(old))
-        self.clock.time += self.state.parameters.retirement
+        self.clock.time += self.state.parameters.retirement_ms
         return old
 
     def rewrapped(self, record: KeyRecord) -> RewrappedKey:
         """Return a record as the first module rewraps it."""
         peer = self.hosts[0].peer()
-        assert isinstance(peer.attach(self.session("carrier"), self.randomness.token(16)), messages.Attached)
-        content = peer.exchange(peer.connection.seal(encode_rewrap((RestingKey(record.head, record.tokens),))))
+        assert isinstance(peer.attach(self.session("carrier"), self.randomness.token(16)), messages.AttachResponse)
+        content = peer.exchange(
+            peer.connection.seal(encode_rewrap_request((WrappedKeyRecord(record.head, record.tokens),)))
+        )
         assert isinstance(content, bytes)
-        (outcome,) = decode_rewrapped(content).outcomes
+        (outcome,) = decode_rewrap_response(content).outcomes
         return outcome
 
     def session(self, name: str, host: int = 0) -> Session:
@@ -381,20 +401,20 @@ class ModuleDomain:
         peer = self.hosts[host].peer()
         return self.session_on(peer, name)
 
-    def session_on(self, peer: Peer, name: str) -> Session:
+    def session_on(self, peer: OperatorPeer, name: str) -> Session:
         """Negotiate a session on this connection."""
         greeting = peer.connection.greeting
         assert greeting is not None
         key = self.keys[name]
         ephemeral = RecipientKey.generate(self.randomness)
         nonce = self.randomness.token(16)
-        offer = handshake.offer(
-            key, operator_id(key.public), self.state.domain_id, greeting, ephemeral, nonce, self.clock.now()
+        offer = handshake.create_hello(
+            key, derive_operator_id(key.public), self.state.domain_id, greeting, ephemeral, nonce, self.clock.now()
         )
         answer = peer.call(messages.Negotiate(offer.hello))
-        assert isinstance(answer, messages.Negotiated), answer
+        assert isinstance(answer, messages.SessionResponse), answer
         members = {member.id: member.ed25519 for member in self.state.members}
-        return offer.accepted(answer.accept, members, self.clock.now())
+        return offer.verify_accept(answer.accept, members, self.clock.now())
 
 
 class FrontEnd:
@@ -408,14 +428,14 @@ class FrontEnd:
         self.records: dict[KeyId, KeyRecord] = {}
         self.peer = self.connect(host)
         derived = bytearray(32)
-        proof_key(self.voucher.key.view, derived)
+        derive_proof_key(self.voucher.key.view, derived)
         self.prover = ClaimsProver(derived)
 
-    def connect(self, host: int) -> Peer:
+    def connect(self, host: int) -> OperatorPeer:
         """Attach the session to a module of the domain."""
         peer = self.domain.hosts[host].peer()
         answer = peer.attach(self.session, self.domain.randomness.token(16))
-        assert isinstance(answer, messages.Attached), answer
+        assert isinstance(answer, messages.AttachResponse), answer
         return peer
 
     def claims(self, action: str, body: bytes, **changed: Any) -> Claims:
@@ -430,19 +450,21 @@ class FrontEnd:
             "body": sha256(body),
             "audience": self.session.operator,
             "issued": now,
-            "expires": now + LIFETIME,
+            "expires": now + PROOF_LIFETIME_MS,
             "context": {"aws:sourceip": "192.0.2.1"},
-            "existing": existing(action, body),
+            "existing": list_existing_principals(action, body),
         }
         return Claims(**fields | changed)
 
-    def item(self, action: str, body: bytes, *records: KeyRecord, signer: Signer | None = None, **changed: Any) -> Item:
+    def item(
+        self, action: str, body: bytes, *records: KeyRecord, signer: Signer | None = None, **changed: Any
+    ) -> WorkItem:
         """Return an item with a valid proof, and with the signature of a client that makes one for modules."""
         claims = self.claims(action, body, **changed)
         signature = b"" if signer is None else signer.sign(action, claims.body, claims.issued, claims.region)
-        return Item(self.prover.prove(claims, signature), body, records)
+        return WorkItem(self.prover.prove(claims, signature), body, records)
 
-    def submit(self, *items: Item, voucher: bytes | None = None) -> tuple[Outcome, ...]:
+    def submit(self, *items: WorkItem, voucher: bytes | None = None) -> tuple[Outcome, ...]:
         """Return the outcomes of a frame of these items; changes are applied."""
         made_by = self.voucher.operator_key_token if voucher is None else voucher
         work = pack_work([(item, made_by) for item in items])
@@ -456,13 +478,13 @@ class FrontEnd:
 
     def show(self, *heads: bytes) -> None:
         """Notify the module of the metadata records that were written."""
-        content = encode_work(Work((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
+        content = encode_work(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
         assert isinstance(self.peer.exchange(self.peer.connection.seal(content)), bytes)
 
     def apply(self, change: Change) -> None:
         """Write a module's changes to the repository."""
         for key in change.keys:
-            self.records[key.key_id] = merged(self.records.get(key.key_id, KeyRecord(b"", {}, {})), key)
+            self.records[key.key_id] = apply_key_change(self.records.get(key.key_id, KeyRecord(b"", {}, {})), key)
 
     def single(self, action: str, body: bytes, *records: KeyRecord, **changed: Any) -> Outcome:
         """Return the outcome of one item in a frame of its own."""

@@ -13,7 +13,7 @@ from tests.simulators.simulated_host import SimProcess
 Describe = Callable[[bytes], str]
 
 
-def first_byte(message: bytes) -> str:
+def describe_by_first_byte(message: bytes) -> str:
     """Describe a message by its first byte, which is its type in most of our protocols."""
     return f"kind-{message[0]}" if message else "empty"
 
@@ -21,10 +21,10 @@ def first_byte(message: bytes) -> str:
 class SimNetwork:
     """Connects the processes of one simulation. Its seed determines all delays and faults."""
 
-    def __init__(self, loop: SimLoop, seed: int, describe: Describe = first_byte) -> None:
+    def __init__(self, loop: SimLoop, seed: int, describe: Describe = describe_by_first_byte) -> None:
         """Take the loop, the seed, and a function that describes messages in the trace."""
         self.loop = loop
-        self.dice = random.Random(f"network/{seed}")
+        self.rng = random.Random(f"network/{seed}")
         self.delay = (0.00005, 0.002)
         """Minimum and maximum latency of a message, in seconds."""
         self.cut_chance = 0.0
@@ -34,11 +34,11 @@ class SimNetwork:
         self.describe = describe
         self.listeners: dict[str, _SimListener] = {}
         self.severed: set[frozenset[str]] = set()
-        self.pairs: list[_Pair] = []
+        self.pairs: list[_Connection] = []
         self.hosts: dict[str, str] = {}
         """The host of each process and address. All that are not listed are on one host."""
         self._partitions: set[tuple[str, str]] = set()
-        self._held: list[_End] = []
+        self._held: list[_Endpoint] = []
         """The recipient of each message that cannot pass yet."""
         self._changed = asyncio.Event()
         """Set when a partition ends."""
@@ -71,30 +71,30 @@ class SimNetwork:
         self._partitions.discard((source, target))
         held, self._held = self._held, []
         for end in held:
-            end.pass_on()
+            end.schedule_delivery()
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
-    def is_parted(self, source: str, target: str) -> bool:
+    def is_partitioned(self, source: str, target: str) -> bool:
         """Whether traffic is blocked from the host of one process or address to the host of another."""
         return (self.hosts.get(source, ""), self.hosts.get(target, "")) in self._partitions
 
-    def hold(self, end: "_End") -> None:
+    def hold(self, end: "_Endpoint") -> None:
         """Deliver a message to this end when the partition has ended."""
         self._held.append(end)
 
     async def until_joined(self, one: str, other: str) -> None:
         """Return when messages pass between two processes or addresses, in both directions."""
-        while self.is_parted(one, other) or self.is_parted(other, one):
+        while self.is_partitioned(one, other) or self.is_partitioned(other, one):
             await self._changed.wait()
 
-    def note(self, source: str, target: str, kind: str, length: int) -> None:
+    def add_to_trace(self, source: str, target: str, kind: str, length: int) -> None:
         """Add a line to the trace."""
         self.trace.append(f"{self.loop.time():.9f} {source} {target} {kind} {length}")
 
     def latency(self) -> float:
         """Return the delay of the next message in seconds."""
-        return self.dice.uniform(*self.delay)
+        return self.rng.uniform(*self.delay)
 
 
 class SimNode:
@@ -111,11 +111,11 @@ class SimNode:
         await asyncio.sleep(network.latency())
         listener = network.listeners.get(address)
         if listener is None or frozenset((self._process.name, listener.process.name)) in network.severed:
-            network.note(self._process.name, address, "refused", 0)
+            network.add_to_trace(self._process.name, address, "refused", 0)
             raise PeerUnavailable(f"connection to {address} refused")
-        pair = _Pair(network, _End(network, self._process), _End(network, listener.process))
+        pair = _Connection(network, _Endpoint(network, self._process), _Endpoint(network, listener.process))
         network.pairs.append(pair)
-        network.note(self._process.name, listener.process.name, "connect", 0)
+        network.add_to_trace(self._process.name, listener.process.name, "connect", 0)
         pair.server.schedule(lambda: pair.server.begin(listener.accept()))
         pair.client.begin(handler)
         return pair.client
@@ -150,10 +150,10 @@ class _SimListener(Listener):
                 pair.server.close()
 
 
-class _Pair:
+class _Connection:
     """A connection: two ends, and the messages on their way to each."""
 
-    def __init__(self, network: SimNetwork, client: "_End", server: "_End") -> None:
+    def __init__(self, network: SimNetwork, client: "_Endpoint", server: "_Endpoint") -> None:
         self.client = client
         self.server = server
         self._network = network
@@ -161,22 +161,22 @@ class _Pair:
         for end in (client, server):
             end.process.when_killed(self.cut)
 
-    def other(self, end: "_End") -> "_End":
+    def other(self, end: "_Endpoint") -> "_Endpoint":
         return self.server if end is self.client else self.client
 
     def cut(self) -> None:
         """Break the connection: messages on their way are lost, and both ends are notified."""
         if self in self._network.pairs:
             self._network.pairs.remove(self)
-            self._network.note(self.client.process.name, self.server.process.name, "cut", 0)
+            self._network.add_to_trace(self.client.process.name, self.server.process.name, "cut", 0)
             for end in (self.client, self.server):
                 end.lose()
 
 
-class _End(Channel):
+class _Endpoint(Channel):
     """One end of a connection. Incoming messages queue here, and each delivery takes the oldest."""
 
-    pair: _Pair
+    pair: _Connection
 
     def __init__(self, network: SimNetwork, process: SimProcess) -> None:
         self.process = process
@@ -199,8 +199,8 @@ class _End(Channel):
             return
         peer = self.pair.other(self)
         content = bytes(message)
-        self._network.note(self.process.name, peer.process.name, self._network.describe(content), len(content))
-        if self._network.dice.random() < self._network.cut_chance:
+        self._network.add_to_trace(self.process.name, peer.process.name, self._network.describe(content), len(content))
+        if self._network.rng.random() < self._network.cut_chance:
             self.pair.cut()
         else:
             peer.arrive(content)
@@ -222,11 +222,11 @@ class _End(Channel):
     def arrive(self, message: bytes | None) -> None:
         """Deliver a message after a delay and in order; None is the end of the connection."""
         self._inbox.append(message)
-        self.pass_on()
+        self.schedule_delivery()
 
-    def pass_on(self) -> None:
+    def schedule_delivery(self) -> None:
         """Have a message delivered, unless a partition is in between."""
-        if self._network.is_parted(self.pair.other(self).process.name, self.process.name):
+        if self._network.is_partitioned(self.pair.other(self).process.name, self.process.name):
             self._network.hold(self)
             return
         self._last_arrival = max(self._last_arrival, self._network.loop.time() + self._network.latency())

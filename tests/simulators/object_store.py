@@ -16,11 +16,11 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 from multidict import CIMultiDict
 
-from keystead.core.objects.data_keys import read_tagging, write_tagging
-from keystead.core.objects.documents import document
+from keystead.core.objects.data_keys import parse_tagging_document, render_tagging_document
+from keystead.core.objects.documents import encode_document
 from keystead.services.storage.object_store import ObjectStore
 
-COPY = "x-amz-copy-source"
+COPY_HEADER = "x-amz-copy-source"
 _DATE = "Tue, 22 Dec 2026 04:05:06 GMT"
 
 
@@ -79,8 +79,8 @@ class SimObjectStore(ObjectStore):
 
     def __init__(self, dice: Random) -> None:
         self.entries: dict[str, Entry] = {}
-        self._brief = self._lasting = self._room = None
-        self._dice = dice
+        self._short_pool = self._streaming_pool = self._get_free_bytes = None
+        self._rng = dice
         self._context = copy_context()
 
     async def _send(  # type: ignore[override]
@@ -88,50 +88,54 @@ class SimObjectStore(ObjectStore):
     ) -> StoreResponse:
         """Respond after a delay; the request completes even if its sender is cancelled."""
         content = body if isinstance(body, bytes) else b"".join([piece async for piece in body])
-        answer = self._answer(method, name, query, dict(headers or {}), content)
+        answer = self._handle_request(method, name, query, dict(headers or {}), content)
         return await asyncio.shield(asyncio.get_running_loop().create_task(answer, context=self._context))
 
-    async def _answer(self, method: str, name: str, query: str, headers: dict[str, str], body: bytes) -> StoreResponse:
-        await self._pause()
-        asked = dict(parse_qsl(query, keep_blank_values=True))
+    async def _handle_request(
+        self, method: str, name: str, query: str, headers: dict[str, str], body: bytes
+    ) -> StoreResponse:
+        await self._delay()
+        parameters = dict(parse_qsl(query, keep_blank_values=True))
         if "/" not in name:
-            answer = self._of_bucket(method, name, asked)
-        elif "tagging" in asked:
-            answer = await self._tagging(method, name, body)
+            answer = self._handle_bucket_request(method, name, parameters)
+        elif "tagging" in parameters:
+            answer = await self._handle_tagging(method, name, body)
         elif method == "PUT":
-            answer = await (self._copy(name, headers) if COPY in headers else self._write(name, headers, body))
+            answer = await (self._copy(name, headers) if COPY_HEADER in headers else self._write(name, headers, body))
         elif method == "DELETE":
             self.entries.pop(name, None)
             answer = StoreResponse(204)
         else:
             answer = self._read(method, name, headers)
-        await self._pause()
+        await self._delay()
         return answer
 
-    async def _pause(self) -> None:
-        await asyncio.sleep(self._dice.expovariate(1000))
+    async def _delay(self) -> None:
+        await asyncio.sleep(self._rng.expovariate(1000))
 
-    def _of_bucket(self, method: str, name: str, asked: Mapping[str, str]) -> StoreResponse:
+    def _handle_bucket_request(self, method: str, name: str, parameters: Mapping[str, str]) -> StoreResponse:
         if method != "GET":
             return StoreResponse(200)
-        prefix = f"{name}/{asked.get('prefix', '')}"
-        found = [("Contents", {"Key": one[len(name) + 1 :]}) for one in sorted(self.entries) if one.startswith(prefix)]
-        return StoreResponse(200, content=document("Answer", [] if "versioning" in asked else found))
+        prefix = f"{name}/{parameters.get('prefix', '')}"
+        found = [
+            ("Contents", {"Key": path[len(name) + 1 :]}) for path in sorted(self.entries) if path.startswith(prefix)
+        ]
+        return StoreResponse(200, content=encode_document("Answer", [] if "versioning" in parameters else found))
 
-    async def _tagging(self, method: str, name: str, body: bytes) -> StoreResponse:
+    async def _handle_tagging(self, method: str, name: str, body: bytes) -> StoreResponse:
         entry = self.entries.get(name)
         if entry is None:
             return StoreResponse(404)
         if method == "GET":
-            return StoreResponse(200, content=write_tagging(entry.tags))
-        await self._pause()  # without a lock
-        self.entries[name] = msgspec.structs.replace(entry, tags=read_tagging(body))
+            return StoreResponse(200, content=render_tagging_document(entry.tags))
+        await self._delay()  # without a lock
+        self.entries[name] = msgspec.structs.replace(entry, tags=parse_tagging_document(body))
         return StoreResponse(200)
 
     async def _write(self, name: str, headers: dict[str, str], body: bytes) -> StoreResponse:
         if not self._may_write(name, headers):
             return StoreResponse(412)
-        entry = Entry(body, _described(headers), dict(parse_qsl(headers.get("x-amz-tagging", ""))))
+        entry = Entry(body, _select_stored_headers(headers), dict(parse_qsl(headers.get("x-amz-tagging", ""))))
         self.entries[name] = entry
         return StoreResponse(200, {"ETag": entry.etag, "Date": _DATE})
 
@@ -142,20 +146,20 @@ class SimObjectStore(ObjectStore):
         return "if-match" not in headers or (present is not None and present.etag == headers["if-match"])
 
     async def _copy(self, name: str, headers: dict[str, str]) -> StoreResponse:
-        source = unquote(headers[COPY]).lstrip("/")
+        source = unquote(headers[COPY_HEADER]).lstrip("/")
         entry = self.entries.get(source)
         if entry is None:
             return StoreResponse(404)
-        if headers.get(f"{COPY}-if-match", entry.etag) != entry.etag:
+        if headers.get(f"{COPY_HEADER}-if-match", entry.etag) != entry.etag:
             return StoreResponse(412)
-        await self._pause()
+        await self._delay()
         if source == name:  # only the metadata is written, to whatever is there now
             entry = self.entries.get(name, entry)
         elif not self._may_write(name, headers):
             return StoreResponse(412)
         tags = dict(parse_qsl(headers.get("x-amz-tagging", "")))
-        self.entries[name] = Entry(entry.content, _described(headers), tags)
-        return StoreResponse(200, content=document("CopyObjectResult", {"ETag": entry.etag}))
+        self.entries[name] = Entry(entry.content, _select_stored_headers(headers), tags)
+        return StoreResponse(200, content=encode_document("CopyObjectResult", {"ETag": entry.etag}))
 
     def _read(self, method: str, name: str, headers: Mapping[str, str]) -> StoreResponse:
         entry = self.entries.get(name)
@@ -164,7 +168,7 @@ class SimObjectStore(ObjectStore):
         if headers.get("if-match", entry.etag) != entry.etag:
             return StoreResponse(412)
         count = {"x-amz-tagging-count": str(len(entry.tags))} if entry.tags else {}
-        told = {
+        response_headers = {
             **entry.headers,
             **count,
             "ETag": entry.etag,
@@ -172,14 +176,14 @@ class SimObjectStore(ObjectStore):
             "Content-Length": str(len(entry.content)),
         }
         if method == "HEAD":
-            return StoreResponse(200, told)
+            return StoreResponse(200, response_headers)
         if "range" in headers:
             first, last = headers["range"].removeprefix("bytes=").split("-")
-            return StoreResponse(206, told, entry.content[int(first) : int(last) + 1])
-        return StoreResponse(200, told, entry.content)
+            return StoreResponse(206, response_headers, entry.content[int(first) : int(last) + 1])
+        return StoreResponse(200, response_headers, entry.content)
 
 
-def _described(headers: Mapping[str, str]) -> dict[str, str]:
+def _select_stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
     return {
         name: value
         for name, value in headers.items()

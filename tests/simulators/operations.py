@@ -17,42 +17,51 @@ from keystead.core.domain.quorum import KOfOperators, Rules
 from keystead.core.domain.state import DomainKeyEntry, DomainState, Holder, SlotKind
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import (
-    ALIASES,
-    GRANTS,
-    TAGS,
+    ALIASES_ATTACHMENT,
+    GRANTS_ATTACHMENT,
+    TAGS_ATTACHMENT,
     AliasChange,
     Change,
     KeyRecord,
     OpenedKey,
-    merged,
+    apply_key_change,
     open_record,
 )
 from keystead.core.operations import lookup as lookups
-from keystead.core.operations.access.aliases import already_exists
-from keystead.core.operations.access.grant_index import retiring_principals
-from keystead.core.operations.conditions import of_key
+from keystead.core.operations.access.aliases import build_alias_exists_error
+from keystead.core.operations.access.grant_index import list_retiring_principals
+from keystead.core.operations.conditions import get_key_conditions
 from keystead.core.operations.context import (
-    AdmittedPolicy,
     AuthorizationRequest,
     Authorizer,
     OperationContext,
     OperationResult,
     ResourceAccess,
+    ValidatedPolicy,
 )
 from keystead.core.operations.key_store_port import KeyStores, NoKeyStores
-from keystead.core.operations.lookup import AliasesPage, EachKey, KeyIfAny, Keys, KeysPage, Lookup, SearchedPage, Wanted
-from keystead.core.operations.operation import perform
-from keystead.core.operations.quotas import throttled
-from keystead.core.operations.recipients import Attestation, NoTrustedRoots
-from keystead.core.operations.references import AliasNamed, Reference
+from keystead.core.operations.lookup import (
+    AliasesPage,
+    KeyLookup,
+    KeysPage,
+    Lookup,
+    OptionalKey,
+    OptionalKeys,
+    RequiredKeys,
+    SearchPage,
+)
+from keystead.core.operations.operation import perform_operation
+from keystead.core.operations.quotas import build_throttling_error
+from keystead.core.operations.recipients import NoTrustedRoots, RecipientVerifier
+from keystead.core.operations.references import AliasReference, KeyReference
 from keystead.core.operations.table import find_operation
-from keystead.core.policy.condition_keys import Values
+from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.grants import Grant
 from keystead.core.policy.request import RequestContext
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.aws_json.model import Shape
-from keystead.core.protocols.proof import LIFETIME, Claims
-from keystead.core.replication.message import Contents, CustomersRequest, ReadMessage, Replication
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims
+from keystead.core.replication.message import AuthorizedRequest, MessageContents, Replication, VerifiedMessage
 from keystead.errors import ConflictError, DuplicateError, KeyStoreRequired, NotPinned, ServiceError
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, OperatorId, Region, root_arn
 from keystead.primitives.digest import sha256
@@ -61,19 +70,19 @@ from tests.simulators.vault import SimulatedVault
 ACCOUNT = AccountId("111122223333")
 OTHER_ACCOUNT = AccountId("444455556666")
 REGION = Region("eu-central-1")
-START = 1_790_000_000_123
-ANY_TEXT = "any text"
-Missing: TypeAlias = Callable[[int, Reference], ServiceError]
+START_TIME_MS = 1_790_000_000_123
+ANY_MESSAGE = "any text"
+NotFoundErrorFactory: TypeAlias = Callable[[int, KeyReference], ServiceError]
 """Makes the error for a missing key from its index in the request and its reference."""
 
 
 @contextmanager
-def refused(code: str, message: str | None = ANY_TEXT) -> Iterator[None]:
+def refused(code: str, message: str | None = ANY_MESSAGE) -> Iterator[None]:
     """Assert that the block raises this error, and with this message if one is given."""
     with pytest.raises(ServiceError) as caught:
         yield
     assert caught.value.code == code
-    assert message in (ANY_TEXT, caught.value.message)
+    assert message in (ANY_MESSAGE, caught.value.message)
 
 
 @dataclass
@@ -83,7 +92,7 @@ class SimulatedAuthorizer:
     denied: set[str] = field(default_factory=set)
     asked: list[ResourceAccess] = field(default_factory=list)
     refused_policies: set[str] = field(default_factory=set)
-    patience: int = 1_000_000
+    step_budget: int = 1_000_000
     """The policy evaluation steps that the caller has left."""
 
     @property
@@ -91,10 +100,10 @@ class SimulatedAuthorizer:
         """The requested actions and resources, in order."""
         return [(access.action, access.resource) for access in self.asked]
 
-    def conditions(self, place: int = -1) -> Mapping[str, Values]:
+    def conditions(self, index: int = -1) -> Mapping[str, ConditionValue]:
         """Return the condition values of the request and key in the last access, or an earlier one."""
-        access = self.asked[place]
-        return {**of_key(access.key), **access.conditions()}
+        access = self.asked[index]
+        return {**get_key_conditions(access.key), **access.conditions()}
 
     def authorize(self, context: OperationContext, access: ResourceAccess) -> None:
         """Record the access; deny it if its action is in ``denied``."""
@@ -116,42 +125,42 @@ class SimulatedAuthorizer:
 
     def charge(self, context: OperationContext, steps: int) -> None:
         """Subtract the steps from the budget."""
-        if steps > self.patience:
-            raise throttled()
-        self.patience -= steps
+        if steps > self.step_budget:
+            raise build_throttling_error()
+        self.step_budget -= steps
 
-    def admit_retirement(
+    def authorize_retirement(
         self, context: OperationContext, access: ResourceAccess, grant: Grant, issuer: AccountId
     ) -> None:
         """Record the access; deny it if its action is in ``denied``."""
         self.authorize(context, access)
 
-    def admit_policy(
+    def validate_policy(
         self, context: OperationContext, access: ResourceAccess, policy: str, *, bypass_lockout_check: bool
-    ) -> AdmittedPolicy:
+    ) -> ValidatedPolicy:
         """Reject the policies in ``refused_policies``; return others unchanged."""
         if policy in self.refused_policies and not bypass_lockout_check:
             raise ServiceError("MalformedPolicyDocumentException", "refused")
-        return AdmittedPolicy(policy)
+        return ValidatedPolicy(policy)
 
 
 class NoReplication:
     """The replication of a module whose configuration names no other region."""
 
-    def write_message(self, key: OpenedKey, to: Region, about: CustomersRequest | None = None) -> bytes:
+    def write_message(self, key: OpenedKey, to: Region, about: AuthorizedRequest | None = None) -> bytes:
         """Raise NotPinned."""
         raise NotPinned(to)
 
-    def read_contents(self, message: bytes, region: Region) -> Contents:
+    def read_contents(self, message: bytes, region: Region) -> MessageContents:
         """Raise NotPinned."""
         raise NotPinned(region)
 
-    def read_message(self, message: bytes, region: Region) -> ReadMessage:
+    def read_message(self, message: bytes, region: Region) -> VerifiedMessage:
         """Raise NotPinned."""
         raise NotPinned(region)
 
 
-def one_key_domain(domain_key: DomainKeyId) -> DomainState:
+def make_single_key_domain(domain_key: DomainKeyId) -> DomainState:
     """Return the state of a domain with one module, at its first version with this domain key."""
     entry = DomainKeyEntry(domain_key, bytes(32), 1)
     holder = Holder(bytes(16), bytes(32), SlotKind.FILE, 0)
@@ -168,10 +177,10 @@ class SimulatedService:
     """If set, the authorizer to use instead of ``authorizer``."""
     records: dict[KeyId, KeyRecord] = field(default_factory=dict)
     aliases: dict[tuple[AccountId, Region, AliasName], KeyId] = field(default_factory=dict)
-    domain: DomainState = field(default_factory=lambda: one_key_domain(SimulatedVault().domain_key_id))
+    domain: DomainState = field(default_factory=lambda: make_single_key_domain(SimulatedVault().domain_key_id))
     replication: Replication = field(default_factory=NoReplication)
-    clock: int = START
-    attestation: Attestation = field(default_factory=NoTrustedRoots)
+    clock: int = START_TIME_MS
+    attestation: RecipientVerifier = field(default_factory=NoTrustedRoots)
     key_stores: KeyStores = field(default_factory=NoKeyStores)
     missing: set[str] = field(default_factory=set)
     """Principals that do not exist; every other principal in a policy or grant does."""
@@ -195,10 +204,12 @@ class SimulatedService:
     def answer(self, name: str, request: Shape, claims: Claims) -> Any:
         """Handle a request with these claims: look up and open records, perform the operation, apply the change."""
         operation = find_operation(name)
-        claims = replace(claims, existing=self._existing(operation.named_principals(request)))
-        request = operation.with_default_key(request, claims)
+        claims = replace(claims, existing_principals=self._resolve_principals(operation.named_principals(request)))
+        request = operation.apply_default_key(request, claims)
         lookup = operation.lookup(request, AccountId(claims.account), Region(claims.region))
-        names, records = self._looked_up(lookup, claims.account, partial(operation.not_found_error, request, claims))
+        names, records = self._look_up(
+            lookup, claims.account, partial(operation.build_not_found_error, request, claims)
+        )
         keys = tuple(self.open(record) for record in self.tamper(records))
         authorizer = self.policies or self.authorizer
         answers: tuple[bytes, ...] = ()
@@ -216,43 +227,45 @@ class SimulatedService:
                 answers=answers,
             )
             try:
-                self.result = perform(operation, context, request, keys)
+                self.result = perform_operation(operation, context, request, keys)
                 break
             except KeyStoreRequired as needed:
                 answers = (*answers, self.carry(needed.key_store_request))
         if self.result.change is not None:
             self.apply(self.result.change)
-        return self.result.answer
+        return self.result.response
 
-    def _existing(self, named: Collection[str]) -> dict[str, str]:
+    def _resolve_principals(self, named: Collection[str]) -> dict[str, str]:
         return {name: self.unique_ids.get(name, name) for name in named if name not in self.missing}
 
-    def _looked_up(
-        self, lookup: Lookup, account: str, missing: Missing
+    def _look_up(
+        self, lookup: Lookup, account: str, missing: NotFoundErrorFactory
     ) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
         match lookup:
-            case Keys():
-                records = {index: self._found(index, want, missing) for index, want in lookup.list_own_first(account)}
+            case RequiredKeys():
+                records = {
+                    index: self._find_record(index, want, missing) for index, want in lookup.list_own_first(account)
+                }
                 return (), tuple(records[index] for index in sorted(records))
-            case EachKey(wanted):
-                ids = [(want, self._key_id(want.reference)) for want in wanted]
-                return (), tuple(want.trimmed(self.records[found]) for want, found in ids if found in self.records)
-            case KeyIfAny(reference):
-                wanted_id = self._key_id(reference)
+            case OptionalKeys(wanted):
+                ids = [(want, self._resolve_key_id(want.reference)) for want in wanted]
+                return (), tuple(want.trim_record(self.records[found]) for want, found in ids if found in self.records)
+            case OptionalKey(reference):
+                wanted_id = self._resolve_key_id(reference)
                 return (), tuple(one for key_id, one in self.records.items() if key_id == wanted_id)
-        return self._page(lookup)
+        return self._list_page(lookup)
 
-    def _page(
-        self, lookup: KeysPage | SearchedPage | AliasesPage | lookups.RetirablePage
+    def _list_page(
+        self, lookup: KeysPage | SearchPage | AliasesPage | lookups.RetirableGrantsPage
     ) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
         match lookup:
             case KeysPage():
                 return (), self._page_of_keys(lookup)
-            case SearchedPage():
-                return self._searched(lookup)
+            case SearchPage():
+                return self._search_keys(lookup)
             case AliasesPage():
                 return self._page_of_aliases(lookup)
-            case lookups.RetirablePage():
+            case lookups.RetirableGrantsPage():
                 return (), self._page_of_retirable(lookup)
 
     def claims(self, name: str, account: AccountId = ACCOUNT) -> Claims:
@@ -266,7 +279,7 @@ class SimulatedService:
             body=bytes(32),
             audience=OperatorId(bytes(16)),
             issued=self.clock,
-            expires=self.clock + LIFETIME,
+            expires=self.clock + PROOF_LIFETIME_MS,
             context={},
             default_key=self.default_key,
         )
@@ -301,30 +314,30 @@ class SimulatedService:
                 raise ConflictError(key.key_id)
         for alias in change.aliases:
             if self.aliases.get((alias.account, alias.region, alias.name)) != alias.replaces:
-                raise already_exists(alias) if alias.replaces is None else ConflictError(alias.name)
+                raise build_alias_exists_error(alias) if alias.replaces is None else ConflictError(alias.name)
         for key in change.keys:
             empty = KeyRecord(b"", {}, {})
-            self.records[key.key_id] = merged(self.records.get(key.key_id, empty), key)
+            self.records[key.key_id] = apply_key_change(self.records.get(key.key_id, empty), key)
         for alias in change.aliases:
-            self._point(alias)
+            self._apply_alias_change(alias)
 
-    def _point(self, alias: AliasChange) -> None:
-        place = (alias.account, alias.region, alias.name)
+    def _apply_alias_change(self, alias: AliasChange) -> None:
+        alias_key = (alias.account, alias.region, alias.name)
         if alias.target is None:
-            del self.aliases[place]
+            del self.aliases[alias_key]
         else:
-            self.aliases[place] = alias.target
+            self.aliases[alias_key] = alias.target
 
-    def _found(self, place: int, want: Wanted, missing: Missing) -> KeyRecord:
+    def _find_record(self, index: int, want: KeyLookup, missing: NotFoundErrorFactory) -> KeyRecord:
         reference = want.reference
-        key_id = self._key_id(reference)
+        key_id = self._resolve_key_id(reference)
         record = None if key_id is None else self.records.get(key_id)
         if record is None:
-            raise missing(place, reference)
-        return want.trimmed(record)
+            raise missing(index, reference)
+        return want.trim_record(record)
 
-    def _key_id(self, reference: Reference) -> KeyId | None:
-        if isinstance(reference, AliasNamed):
+    def _resolve_key_id(self, reference: KeyReference) -> KeyId | None:
+        if isinstance(reference, AliasReference):
             return self.aliases.get((reference.account, reference.region, reference.alias))
         return reference.key_id
 
@@ -334,29 +347,35 @@ class SimulatedService:
         return tuple(KeyRecord(self.records[key_id].head, {}, {}) for key_id in own[: page.limit + 1])
 
     def _page_of_aliases(self, page: AliasesPage) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
-        places = sorted(place for place in self.aliases if place[0] == page.account and place[2] > page.after)
-        shown = places[: page.limit + 1]
-        return tuple(place[2] for place in shown), tuple(
-            _listed(self.records[self.aliases[place]], ALIASES) for place in shown
+        alias_keys = sorted(
+            alias_key for alias_key in self.aliases if alias_key[0] == page.account and alias_key[2] > page.after
+        )
+        shown = alias_keys[: page.limit + 1]
+        return tuple(alias_key[2] for alias_key in shown), tuple(
+            _trim_for_listing(self.records[self.aliases[alias_key]], ALIASES_ATTACHMENT) for alias_key in shown
         )
 
-    def _searched(self, page: SearchedPage) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
-        ids = [one for one in sorted(self.records) if one > page.after and page.may_have(one, self.records[one])]
-        own = [one for one in ids if self.key_metadata(one).account == page.account]
+    def _search_keys(self, page: SearchPage) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
+        ids = [
+            key_id
+            for key_id in sorted(self.records)
+            if key_id > page.after and page.may_match(key_id, self.records[key_id])
+        ]
+        own = [key_id for key_id in ids if self.key_metadata(key_id).account == page.account]
         shown = own[: page.limit + 1]
         return tuple(map(AliasName, shown[page.limit :])), tuple(
-            _listed(self.records[one], ALIASES, TAGS) for one in shown
+            _trim_for_listing(self.records[key_id], ALIASES_ATTACHMENT, TAGS_ATTACHMENT) for key_id in shown
         )
 
-    def _page_of_retirable(self, page: lookups.RetirablePage) -> tuple[KeyRecord, ...]:
+    def _page_of_retirable(self, page: lookups.RetirableGrantsPage) -> tuple[KeyRecord, ...]:
         records = (self.records[key_id] for key_id in sorted(self.records) if key_id >= page.start)
         found = [
-            _listed(one, GRANTS)
+            _trim_for_listing(one, GRANTS_ATTACHMENT)
             for one in records
-            if page.principal in retiring_principals(one.attachments.get(GRANTS, b""))
+            if page.principal in list_retiring_principals(one.attachments.get(GRANTS_ATTACHMENT, b""))
         ]
         return tuple(found[: page.limit + 1])
 
 
-def _listed(record: KeyRecord, *kinds: str) -> KeyRecord:
-    return KeyRecord(record.head, {}, {one: text for one, text in record.attachments.items() if one in kinds})
+def _trim_for_listing(record: KeyRecord, *kinds: str) -> KeyRecord:
+    return KeyRecord(record.head, {}, {kind: text for kind, text in record.attachments.items() if kind in kinds})

@@ -16,9 +16,9 @@ import pytest
 
 from keystead.primitives import openssh, signatures
 
-_PUBLIC_SIZE = 1952
+_PUBLIC_KEY_BYTES = 1952
 MLDSA65_SIZE = 3309
-_REMEMBERED = 10_000
+_VERIFICATION_CACHE_SIZE = 10_000
 
 
 @contextmanager
@@ -28,7 +28,7 @@ def quick_signatures() -> Iterator[None]:
         patch.setattr(signatures, "MLDSA65PrivateKey", DigestKey)
         patch.setattr(signatures, "MLDSA65PublicKey", DigestKey)
         for module in (signatures, openssh):
-            patch.setattr(module, "Ed25519PublicKey", _remembering(module.Ed25519PublicKey))
+            patch.setattr(module, "Ed25519PublicKey", _cache_verifications(module.Ed25519PublicKey))
         yield
 
 
@@ -48,7 +48,7 @@ class DigestKey:
     @classmethod
     def from_seed_bytes(cls, seed: bytes) -> Self:
         """Return the key for this seed."""
-        return cls(shake_256(seed).digest(_PUBLIC_SIZE))
+        return cls(shake_256(seed).digest(_PUBLIC_KEY_BYTES))
 
     @classmethod
     def from_public_bytes(cls, public: bytes) -> Self:
@@ -73,8 +73,8 @@ class DigestKey:
             raise ValueError("the signature does not match the key and message")
 
 
-def _remembering(kind: Any) -> Any:
-    @lru_cache(_REMEMBERED)
+def _cache_verifications(kind: Any) -> Any:
+    @lru_cache(_VERIFICATION_CACHE_SIZE)
     def verify(public: bytes, signature: bytes, message: bytes) -> None:
         kind.from_public_bytes(public).verify(signature, message)
 

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from tests.simulators.history import Answer, Call, History, Sealing
+from tests.simulators.history import Call, CallResponse, History, Sealing
 
-FAULTS = frozenset(
+INDETERMINATE_ERRORS = frozenset(
     {
         "DependencyTimeoutException",
         "KMSInternalException",
@@ -18,7 +18,7 @@ FAULTS = frozenset(
 """Errors that leave open whether the request took effect."""
 
 
-def call_of(client: str, operation: str, invoked: float, parameters: Mapping[str, Any]) -> Call:
+def make_call_entry(client: str, operation: str, invoked: float, parameters: Mapping[str, Any]) -> Call:
     """Return the history's entry for a request.
 
     Requests must name keys by id, so that the history can tell them apart.
@@ -37,11 +37,11 @@ def call_of(client: str, operation: str, invoked: float, parameters: Mapping[str
     )
 
 
-def answer_of(call: Call, response: Mapping[str, Any], request_id: str) -> Answer:
+def make_response_entry(call: Call, response: Mapping[str, Any], request_id: str) -> CallResponse:
     """Return the history's entry for a response."""
     made = b"" if call.operation == "Decrypt" else response.get("CiphertextBlob", b"")
     key_id = response.get("KeyMetadata", response).get("KeyId", "")
-    return Answer(
+    return CallResponse(
         key_id=key_id.rpartition("/")[2],
         ciphertext=made,
         plaintext=response.get("Plaintext", b""),
@@ -50,7 +50,7 @@ def answer_of(call: Call, response: Mapping[str, Any], request_id: str) -> Answe
     )
 
 
-def record_done(history: History, call: Call, returned: float, answer: Answer) -> None:
+def record_success(history: History, call: Call, returned: float, answer: CallResponse) -> None:
     """Record a response, and the key version and nonce of its ciphertext."""
     history.done(call, returned, answer)
     if answer.ciphertext:
@@ -61,7 +61,7 @@ def record_done(history: History, call: Call, returned: float, answer: Answer) -
 
 def record_error(history: History, call: Call, returned: float, code: str) -> None:
     """Record an error as a rejection, unless it leaves open whether the call took effect."""
-    if code in FAULTS:
+    if code in INDETERMINATE_ERRORS:
         history.unknown(call, code)
     else:
         history.refused(call, returned, code)

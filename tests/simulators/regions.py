@@ -15,24 +15,24 @@ from msgspec.structs import replace
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import Change, KeyRecord, OpenedKey
-from keystead.core.operations.table import QUOTAS, find_operation
+from keystead.core.operations.table import REQUEST_QUOTAS, find_operation
 from keystead.core.protocols.authentication import AuthenticatedRequest, AuthenticationRequest
-from keystead.core.protocols.aws_json.model import KMS
+from keystead.core.protocols.aws_json.model import KMS_TARGET_PREFIX
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.work import Item, Outcome
+from keystead.core.protocols.module_session.work import Outcome, WorkItem
 from keystead.core.replication.applying import has_pending_replication
-from keystead.core.request_ids import RequestIds
+from keystead.core.request_ids import RequestIdGenerator
 from keystead.errors import PeerUnavailable, RepositoryUnavailable
 from keystead.identifiers import KeyId, Region, root_arn
-from keystead.key_requests.admission import Admission
-from keystead.key_requests.execution import Execution, KeyStoreRequests
+from keystead.key_requests.admission import AdmissionController
+from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.services.frontend.application import Application
+from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
 from keystead.services.frontend.replicator import RegionAccess, Replicator
-from keystead.transport.shared_stamps import SharedStamps
-from tests.simulators.front_end import NoKeyStores, request_of, response_to, together
+from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
+from tests.simulators.front_end import NoKeyStores, call_application, join_headers, make_http_request
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ACCOUNT, FrontEnd, ModuleDomain
 from tests.simulators.signers import Signer
@@ -78,11 +78,11 @@ class RegionInMemory:
         self.down = False
         self.control_is_down = False
         """Whether this region's modules serve customers but exchange no replication messages."""
-        self.tamper: Callable[[Item], Item] = lambda item: item
+        self.tamper: Callable[[WorkItem], WorkItem] = lambda item: item
         self.written: list[bytes] = []
         """The replication messages of this region's modules, as on the network."""
 
-    async def submit(self, item: Item, _voucher: bytes, _digest: bytes = b"") -> Outcome:
+    async def submit(self, item: WorkItem, _voucher: bytes, _digest: bytes = b"") -> Outcome:
         """Execute an item."""
         return self._execute(item)
 
@@ -97,30 +97,30 @@ class RegionInMemory:
         """Notify the modules of the metadata records that were written."""
         self.front_end.show(*heads)
 
-    def _execute(self, item: Item) -> Outcome:
-        self._reach()
+    def _execute(self, item: WorkItem) -> Outcome:
+        self._check_is_up()
         (outcome,) = self.front_end.submit(self.tamper(item))
         if outcome.replication_message:
             self.written.append(outcome.replication_message)
         return outcome
 
-    async def control(self, request: messages.Request) -> messages.Answer:
+    async def control(self, request: messages.Request) -> messages.Response:
         """Call the second module, which has seen none of the customers' requests."""
-        self._reach()
+        self._check_is_up()
         if self.control_is_down:
             raise PeerUnavailable("the region is disconnected")
         answer = self.domain.hosts[1].call(request)
-        if isinstance(answer, messages.Refused):
-            raise answer.error()
-        if isinstance(answer, messages.ReplicationWritten):
+        if isinstance(answer, messages.ErrorResponse):
+            raise answer.to_exception()
+        if isinstance(answer, messages.WriteReplicationResponse):
             self.written += answer.replication_messages.values()
-        if isinstance(answer, messages.ReplicationApplied) and answer.reply:
+        if isinstance(answer, messages.ApplyReplicationResponse) and answer.reply:
             self.written.append(answer.reply)
         return answer
 
     def has(self, key_id: str) -> bool:
         """Whether a key with this id exists."""
-        return asyncio.run(self.repository.record(KeyId(key_id))) is not None
+        return asyncio.run(self.repository.get_record(KeyId(key_id))) is not None
 
     def key_metadata(self, key_id: str) -> KeyMetadata:
         """Return a key's stored metadata."""
@@ -132,17 +132,17 @@ class RegionInMemory:
 
     async def opened_now(self, key_id: str) -> OpenedKey:
         """Return a key as a module opens it, from within an event loop."""
-        record = await self.repository.record(KeyId(key_id))
+        record = await self.repository.get_record(KeyId(key_id))
         assert record is not None
         return self.domain.hosts[0].module.vault.open_record(record)
 
-    def _reach(self) -> None:
+    def _check_is_up(self) -> None:
         if self.down:
             raise PeerUnavailable("the region is down")
 
 
 @dataclass
-class Answer:
+class RegionResponse:
     """A response as the client receives it."""
 
     status: int
@@ -173,83 +173,93 @@ class Regions:
     signer: Signer | None = None
     """The caller's asymmetric access key, if any, whose signatures modules can verify."""
 
-    is_carrying: bool = False
+    waits_for_replication: bool = False
     """Whether the test runs the replicator, so that a request that creates a replica waits for it."""
 
     def __post_init__(self) -> None:
         self.writes = WriteBudget()
         self.of = {name: RegionInMemory(name, seed, self.writes) for seed, name in enumerate(self.names, self.seed)}
-        for one in self.of.values():
-            one.domain.others = {name: other.domain for name, other in self.of.items() if other is not one}
+        for region in self.of.values():
+            region.domain.others = {name: other.domain for name, other in self.of.items() if other is not region}
         clock, randomness = self.of[self.names[0]].domain.clock, SeededRandomness(0, "regions")
-        for one in self.of.values():
-            one.domain.clock = clock
-            for host in one.domain.hosts:
+        for region in self.of.values():
+            region.domain.clock = clock
+            for host in region.domain.hosts:
                 host.module.clock = clock
         self.clock = clock
-        caches = {name: RecordsCache(one.repository, clock, SharedStamps(randomness)) for name, one in self.of.items()}
+        caches = {
+            name: RecordsCache(region.repository, clock, InvalidationStamps(randomness))
+            for name, region in self.of.items()
+        }
         self.access = {
-            name: RegionAccess(one.repository, one.repository, one, caches[name].invalidate)
-            for name, one in self.of.items()
+            name: RegionAccess(region.repository, region.repository, region, caches[name].invalidate)
+            for name, region in self.of.items()
         }
         self.replicator = Replicator(self.access, self.complaints.append)
-        admission = Admission(clock, dict.fromkeys(QUOTAS, inf))
+        admission = AdmissionController(clock, dict.fromkeys(REQUEST_QUOTAS, inf))
         executions = {
-            name: Execution(
-                RecordLocator(one.repository, caches[name]),
+            name: RequestExecutor(
+                RecordLocator(region.repository, caches[name]),
                 caches[name],
-                KeyStoreRequests(one, NoKeyStores()),
-                one.repository,
+                KeyStoreRelay(region, NoKeyStores()),
+                region.repository,
                 admission,
                 randomness,
-                self._written,
+                self._schedule_replication,
             )
-            for name, one in self.of.items()
+            for name, region in self.of.items()
         }
-        health = HealthCheck([], self.vouches, [one.repository for one in self.of.values()], clock)
-        self.application = Application(
-            self, admission, executions, health, RequestIds(randomness), lambda _, kind: self.complaints.append(kind)
+        health = HealthCheck([], self.vouches, [region.repository for region in self.of.values()], clock)
+        self.application = KmsApplication(
+            self,
+            admission,
+            executions,
+            health,
+            RequestIdGenerator(randomness),
+            lambda _, kind: self.complaints.append(kind),
         )
-        for one in self.of.values():
-            asyncio.run(one.repository.admit(one.domain.state.newest, 1))
+        for region in self.of.values():
+            asyncio.run(region.repository.admit(region.domain.state.newest_key_id, 1))
 
-    async def _written(self, change: Change) -> None:
-        if self.is_carrying:
+    async def _schedule_replication(self, change: Change) -> None:
+        if self.waits_for_replication:
             await self.replicator.schedule_and_wait(change)
         else:
             self.replicator.schedule(change)
 
     async def authenticate(self, request: AuthenticationRequest) -> AuthenticatedRequest:
         """Return a proof for the region that the request was signed for."""
-        return self._vouched(request)
+        return self._make_proof(request)
 
     async def vouches(self) -> bool:
         """Return True: authentication is always available."""
         return True
 
-    def _vouched(self, request: AuthenticationRequest) -> AuthenticatedRequest:
-        headers = together(request)
+    def _make_proof(self, request: AuthenticationRequest) -> AuthenticatedRequest:
+        headers = join_headers(request)
         signed = headers[b"x-region"].decode()
-        region = request.elsewhere or signed
+        region = request.other_region or signed
         front_end = self.of[Region(region)].front_end
-        stated = front_end.claims(headers[b"x-amz-target"].decode().removeprefix(KMS), b"")
+        stated = front_end.claims(headers[b"x-amz-target"].decode().removeprefix(KMS_TARGET_PREFIX), b"")
         claims = replace(
             stated,
             region=signed,
-            elsewhere=request.elsewhere,
+            other_region=request.other_region,
             principal=self.principal,
             account_policies=(*stated.account_policies, *self.account_policies),
             body=request.body_digest,
-            existing={name: self.unique_ids.get(name, name) for name in request.named if name not in self.missing},
+            existing_principals={
+                name: self.unique_ids.get(name, name) for name in request.named_principals if name not in self.missing
+            },
         )
         signature = b""
         if self.signer is not None:
             signature = self.signer.sign(claims.action, claims.body, claims.issued, signed)
         return AuthenticatedRequest(front_end.prover.prove(claims, signature), b"voucher", ACCOUNT, Region(region))
 
-    def call(self, region: Region, operation: str, /, **members: Any) -> Answer:
+    def call(self, region: Region, operation: str, /, **members: Any) -> RegionResponse:
         """Handle a request that was signed for a region."""
-        return asyncio.run(self.called(region, operation, **members))
+        return asyncio.run(self.call_async(region, operation, **members))
 
     def done(self, region: Region, operation: str, /, **members: Any) -> dict[str, Any]:
         """Return the response to a request that must succeed."""
@@ -260,8 +270,8 @@ class Regions:
     def wait(self, milliseconds: int) -> None:
         """Advance the clock and renew the sessions."""
         self.clock.time += milliseconds
-        for one in self.of.values():
-            one.front_end = FrontEnd(one.domain)
+        for region in self.of.values():
+            region.front_end = FrontEnd(region.domain)
 
     def done_as(self, principal: str, region: Region, operation: str, /, **members: Any) -> dict[str, Any]:
         """Return the response to another principal's request, which must succeed."""
@@ -278,21 +288,21 @@ class Regions:
     def restart_replication(self) -> None:
         """Restart the replicator, which first looks for interrupted work."""
         self.replicator = Replicator(self.access, self.complaints.append)
-        asyncio.run(self._looked())
+        asyncio.run(self._find_interrupted_work())
 
-    async def _looked(self) -> None:
+    async def _find_interrupted_work(self) -> None:
         """Find interrupted work, and assert that no key with pending messages is marked as settled."""
-        for one in self.of.values():
-            found = {key for key, _ in await one.repository.page_of_pending_replication(KeyId(""), 100)}
-            every = [key for key, _ in await one.repository.page_of_heads(KeyId(""), 100)]
-            assert found >= {key for key in every if has_pending_replication((await one.opened_now(key)).metadata)}
-        await self.replicator.find_unsettled()
+        for region in self.of.values():
+            found = {key for key, _ in await region.repository.list_heads_pending_replication(KeyId(""), 100)}
+            every = [key for key, _ in await region.repository.list_heads(KeyId(""), 100)]
+            assert found >= {key for key in every if has_pending_replication((await region.opened_now(key)).metadata)}
+        await self.replicator.find_pending()
 
     def replicated(self, *replicas: Region, **members: Any) -> str:
         """Return the id of a new key in the first region with replicas in these."""
         key: str = self.done(self.names[0], "CreateKey", MultiRegion=True, **members)["KeyMetadata"]["KeyId"]
-        for one in replicas:
-            self.done(self.names[0], "ReplicateKey", KeyId=key, ReplicaRegion=one)
+        for replica_region in replicas:
+            self.done(self.names[0], "ReplicateKey", KeyId=key, ReplicaRegion=replica_region)
             assert self.settle()
         return key
 
@@ -300,14 +310,14 @@ class Regions:
         """Delete a key whose waiting period has passed, as a coordinator does."""
         self.done(region, "ScheduleKeyDeletion", KeyId=key, PendingWindowInDays=7)
         self.wait(8 * 86_400_000)
-        one = self.of[region]
-        record = asyncio.run(one.repository.record(KeyId(key)))
+        simulated = self.of[region]
+        record = asyncio.run(simulated.repository.get_record(KeyId(key)))
         assert record is not None
-        due = one.domain.hosts[0].call(messages.AttestDue((record.head,)))
-        assert isinstance(due, messages.DueAttested)
-        ended = one.domain.hosts[1].call(messages.EndDue(record.head, record.attachments, due.statements[0]))
-        assert isinstance(ended, messages.DueEnded), ended
-        asyncio.run(one.repository.apply(ended.change))
+        due = simulated.domain.hosts[0].call(messages.AttestDue((record.head,)))
+        assert isinstance(due, messages.ExpiryStatementsResponse)
+        ended = simulated.domain.hosts[1].call(messages.EndDue(record.head, record.attachments, due.statements[0]))
+        assert isinstance(ended, messages.ScheduledDeletionResponse), ended
+        asyncio.run(simulated.repository.apply(ended.change))
         self.restart_replication()
 
     def metadata(self, region: Region, key: str) -> dict[str, Any]:
@@ -315,7 +325,7 @@ class Regions:
         content: dict[str, Any] = self.done(region, "DescribeKey", KeyId=key)["KeyMetadata"]
         return content
 
-    async def called(self, region: Region, operation: str, /, **members: Any) -> Answer:
+    async def call_async(self, region: Region, operation: str, /, **members: Any) -> RegionResponse:
         """Handle a request from within an event loop."""
         body = json.dumps(members).encode()
         headers = {
@@ -323,5 +333,5 @@ class Regions:
             "content-type": "application/x-amz-json-1.1",
             "x-region": region,
         }
-        answer = await response_to(self.application, request_of(headers, body, secure=True))
-        return Answer(answer.status, json.loads(answer.body) if answer.body else {})
+        answer = await call_application(self.application, make_http_request(headers, body, secure=True))
+        return RegionResponse(answer.status, json.loads(answer.body) if answer.body else {})

@@ -10,34 +10,44 @@ from keystead.core.domain.quorum import KOfOperators, Rules
 from keystead.core.domain.state import DomainState, Member, Operator, Permission
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Listener, Network, Randomness
 from keystead.core.protocols.module_session.connection import ModuleEnd, SessionOwner
-from keystead.core.protocols.module_session.handshake import LIFETIME, GrantedSession, accept, admit
+from keystead.core.protocols.module_session.handshake import (
+    SESSION_LIFETIME_MS,
+    GrantedSession,
+    create_accept,
+    verify_hello,
+)
 from keystead.core.protocols.module_session.messages import (
-    FRAME,
-    GREETING_CALL,
-    Answer,
+    FRAME_KIND,
+    UNSOLICITED_CALL_NUMBER,
     Attach,
     Call,
     Greeting,
     Negotiate,
-    Negotiated,
+    Response,
+    SessionResponse,
+    build_error_response,
     decode_call,
     encode_reply,
-    kind_of,
-    refused,
+    get_message_kind,
 )
-from keystead.core.protocols.module_session.work import Outcome, Outcomes, PackedItem, decode_work, encode_outcomes
-from keystead.core.tokens.envelope import SealedClass, header
+from keystead.core.protocols.module_session.work import Outcome, PackedItem, ResponseFrame, decode_work, encode_outcomes
+from keystead.core.tokens.envelope import SealedClass, encode_header
 from keystead.errors import FormatError, Refusal
 from keystead.identifiers import DomainId, DomainKeyId, OperatorId
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import PUBLIC_SIZE
 from keystead.primitives.labels import Label
-from keystead.primitives.openssh import OperatorKey, OperatorPublic
-from keystead.primitives.sealing import NONCE, seal, unseal
+from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
+from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey
-from keystead.services.security_module.requests.sessions import SESSION_KEY_SIZE, SessionClaims, claims_of, content
-from keystead.transport.session_keeper import OperatorIdentity
+from keystead.services.security_module.requests.sessions import (
+    SESSION_KEY_SIZE,
+    SessionClaims,
+    pack_token_content,
+    unpack_claims,
+)
+from keystead.transport.modules.session_keeper import OperatorIdentity
 
 Execute = Callable[[PackedItem], Outcome]
 
@@ -65,13 +75,13 @@ class SessionDomain:
     def __init__(self, count: int, clock: Clock, randomness: Randomness) -> None:
         """Create ``count`` module identities; ``module`` starts a module."""
         key = OperatorKey.generate(randomness, "front end")
-        public = OperatorPublic.from_line(key.public_line)
-        operator = Operator.of("front-end", public, frozenset((Permission.SERVE,)))
+        public = OperatorPublicKey.from_line(key.public_line)
+        operator = Operator.from_public_key("front-end", public, frozenset((Permission.SERVE,)))
         self.identity = OperatorIdentity(operator=operator.id, key=key)
         self.domain = DomainId(randomness.token(32))
         self.identities = [IdentityKey.generate(randomness) for _ in range(count)]
         self.members = [
-            Member.of(f"module-{number + 1}", identity.public, bytes(PUBLIC_SIZE))
+            Member.from_public_keys(f"module-{number + 1}", identity.public, bytes(PUBLIC_SIZE))
             for number, identity in enumerate(self.identities)
         ]
         self.state = DomainState(
@@ -85,7 +95,7 @@ class SessionDomain:
         self.view = KnownDomain(self.state)
         self.clock = clock
         self.shared_key = Secret.random(32, randomness)
-        self.lifetime = LIFETIME
+        self.lifetime = SESSION_LIFETIME_MS
         self.newest = DomainKeyId(bytes(16))
         """The domain key that operator key tokens name; the shared key stands for every one."""
 
@@ -126,30 +136,30 @@ class SessionModule:
             token_hash=bytes(32),
         )
 
-    def negotiate(self, request: Negotiate, greeting: Greeting) -> Negotiated:
+    def negotiate(self, request: Negotiate, greeting: Greeting) -> SessionResponse:
         """Grant a session."""
         self.negotiations += 1
         now = self.domain.clock.now()
-        admitted = admit(request.hello, greeting, self.operators, now)
+        admitted = verify_hello(request.hello, greeting, self.operators, now)
         key = Secret.random(SESSION_KEY_SIZE, self.randomness)
         expires = now + self.domain.lifetime
-        nonce = self.randomness.token(NONCE)
-        packed = content(key.view, SessionClaims(admitted.operator, now, expires))
-        named = header(SealedClass.OPERATOR_KEY_TOKEN, self.domain.newest)
+        nonce = self.randomness.token(NONCE_BYTES)
+        packed = pack_token_content(key.view, SessionClaims(admitted.operator, now, expires))
+        named = encode_header(SealedClass.OPERATOR_KEY_TOKEN, self.domain.newest)
         token = (
             named
             + nonce
             + seal(self.domain.shared_key.view, Label.OPERATOR_KEY_TOKEN, nonce, packed, self.domain.domain)
         )
         grant = GrantedSession(session_key=key, operator_key_token=token, expires=expires)
-        return Negotiated(accept(admitted, grant, self.member.id, self.identity))
+        return SessionResponse(create_accept(admitted, grant, self.member.id, self.identity))
 
     def opened(self, operator_key_token: bytes) -> tuple[SessionOwner, bytes]:
         """Open an operator key token."""
-        stated = len(header(SealedClass.OPERATOR_KEY_TOKEN, self.domain.newest))
-        nonce, sealed = operator_key_token[stated : stated + NONCE], operator_key_token[stated + NONCE :]
+        stated = len(encode_header(SealedClass.OPERATOR_KEY_TOKEN, self.domain.newest))
+        nonce, sealed = operator_key_token[stated : stated + NONCE_BYTES], operator_key_token[stated + NONCE_BYTES :]
         packed = unseal(self.domain.shared_key.view, Label.OPERATOR_KEY_TOKEN, nonce, sealed, self.domain.domain)
-        claims = claims_of(packed)
+        claims = unpack_claims(packed)
         return SessionOwner(operator=claims.operator, expires=claims.expires), packed[:SESSION_KEY_SIZE]
 
 
@@ -164,33 +174,33 @@ class ModuleHandler(ChannelHandler):
     def opened(self, channel: Channel) -> None:
         """Send the greeting."""
         self.channel = channel
-        channel.send(encode_reply(GREETING_CALL, self.connection.greeting))
+        channel.send(encode_reply(UNSOLICITED_CALL_NUMBER, self.connection.greeting))
 
     def received(self, message: Buffer) -> None:
         """Handle a call or a frame; close the channel after an invalid one."""
         if self.channel is None:
             return
         try:
-            if kind_of(message) == FRAME:
-                self.channel.send(self._served(message))
+            if get_message_kind(message) == FRAME_KIND:
+                self.channel.send(self._handle_frame(message))
             else:
-                self.channel.send(self._answered(decode_call(message)))
+                self.channel.send(self._encode_response(decode_call(message)))
         except Refusal as refusal:
-            self.channel.send(encode_reply(GREETING_CALL, refused(refusal)))
+            self.channel.send(encode_reply(UNSOLICITED_CALL_NUMBER, build_error_response(refusal)))
             self.channel.close()
 
     def closed(self) -> None:
         """Forget the session keys."""
-        self.connection.end()
+        self.connection.close()
 
-    def _answered(self, call: Call) -> bytes:
+    def _encode_response(self, call: Call) -> bytes:
         try:
-            answer: Answer = self._answer(call)
+            answer: Response = self._handle_call(call)
         except Refusal as refusal:
-            answer = refused(refusal)
+            answer = build_error_response(refusal)
         return encode_reply(call.number, answer)
 
-    def _answer(self, call: Call) -> Answer:
+    def _handle_call(self, call: Call) -> Response:
         if isinstance(call.request, Negotiate):
             return self.module.negotiate(call.request, self.connection.greeting)
         if isinstance(call.request, Attach):
@@ -198,11 +208,11 @@ class ModuleHandler(ChannelHandler):
             return self.connection.attach(call.request, owner, key, self.module.domain.clock.now())
         raise FormatError("this module has sessions only")
 
-    def _served(self, frame: Buffer) -> bytes:
+    def _handle_frame(self, frame: Buffer) -> bytes:
         now = self.module.domain.clock.now()
-        _, asked = self.connection.open(frame, self.module.operators, now)
+        _, plaintext = self.connection.open(frame, self.module.operators, now)
         self.module.frames += 1
-        items = decode_work(asked).items
+        items = decode_work(plaintext).items
         self.module.items += len(items)
-        outcomes = Outcomes(tuple([self.module.execute(item) for item in items]))
+        outcomes = ResponseFrame(tuple([self.module.execute(item) for item in items]))
         return self.connection.seal(encode_outcomes(outcomes))

@@ -5,20 +5,20 @@ from collections.abc import Mapping
 
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
 from keystead.core.domain.genesis import verify_genesis
-from keystead.core.domain.state import DomainState, operator_id
-from keystead.core.domain.succession import accept
+from keystead.core.domain.state import DomainState, derive_operator_id
+from keystead.core.domain.succession import verify_successor
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import ReceiptSignature
-from keystead.core.keys.record import KeyRecord, merged
-from keystead.core.protocols.module_session.messages import ReceiptSigned, Refused, SignReceipt
+from keystead.core.keys.record import KeyRecord, apply_key_change
+from keystead.core.protocols.module_session.messages import ErrorResponse, ReceiptResponse, SignReceipt
 from keystead.errors import Refusal
 from keystead.identifiers import KeyId, root_arn
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.modules import ACCOUNT, FrontEnd, ModuleDomain
 
-_ALLOWING = {"Effect": "Allow", "Principal": {"AWS": root_arn(ACCOUNT)}, "Action": "keystead:*", "Resource": "*"}
-POLICY = json.dumps({"Version": "2012-10-17", "Statement": [_ALLOWING]})
+_ALLOW_STATEMENT = {"Effect": "Allow", "Principal": {"AWS": root_arn(ACCOUNT)}, "Action": "keystead:*", "Resource": "*"}
+POLICY = json.dumps({"Version": "2012-10-17", "Statement": [_ALLOW_STATEMENT]})
 """Lets the account's root user shred the key, and nothing else."""
 
 
@@ -29,7 +29,7 @@ class ShreddedKey:
         """Create the key and mark it for shredding, in a new domain or the one given."""
         self.domain = (domain or ModuleDomain(2)).with_key()
         self.tokens = self.domain.tokens
-        self.old = self.domain.state.newest
+        self.old = self.domain.state.newest_key_id
         self.front_end = FrontEnd(self.domain)
         self.key: KeyId = KeyId(self.answer("CreateKey", {"Policy": POLICY, "BypassPolicyLockoutSafetyCheck": True}))
         assert self.answer("Keystead.ShredKey", {"KeyId": self.key}, self.record) == "SHRED_PENDING"
@@ -51,64 +51,64 @@ class ShreddedKey:
         outcome = self.domain.rewrapped(self.record)
         assert outcome.left_behind
         assert outcome.change is not None
-        self.front_end.records[self.key] = merged(self.record, outcome.change)
+        self.front_end.records[self.key] = apply_key_change(self.record, outcome.change)
         self.domain.change(RetireDomainKey(self.old))
-        self.domain.clock.time += self.domain.state.parameters.retirement
+        self.domain.clock.time += self.domain.state.parameters.retirement_ms
         self.domain.change(DropDomainKey(self.old, self.domain.offers(self.old), ()))
         return self
 
     def request_receipt(
         self, host: int = 0, by: OperatorKey | None = None, **changed: object
-    ) -> ReceiptSigned | Refusal:
+    ) -> ReceiptResponse | Refusal:
         """Return a module's response to an operator's request for its signature; by default the officer's."""
-        return signed(self.domain, self.record, host, by, **changed)
+        return request_receipt_signature(self.domain, self.record, host, by, **changed)
 
     def receipt(self) -> bytes:
         """Return the receipt, signed by every member."""
-        return receipt_of(self.domain, self.record)
+        return collect_receipt(self.domain, self.record)
 
     def states(self) -> Mapping[bytes, DomainState]:
         """Return the domain's states by the hashes of their tokens."""
-        return states_of(self.domain.genesis, self.tokens)
+        return verify_domain_states(self.domain.genesis, self.tokens)
 
 
-def signed(
+def request_receipt_signature(
     domain: ModuleDomain, record: KeyRecord, host: int = 0, by: OperatorKey | None = None, **changed: object
-) -> ReceiptSigned | Refusal:
+) -> ReceiptResponse | Refusal:
     """Return a module's response to an operator who requests its signature on a receipt; by default the officer."""
-    asking = by or domain.keys["officer"]
+    requester = by or domain.keys["officer"]
     fields: dict[str, object] = {
         "head": record.head,
         "tokens": record.tokens,
-        "operator": operator_id(asking.public),
-        "signature": asking.sign(receipts.NAMESPACE, sha256(record.head)),
+        "operator": derive_operator_id(requester.public),
+        "signature": requester.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head)),
     }
     answer = domain.hosts[host].call(SignReceipt(**fields | changed))  # type: ignore[arg-type]
-    if isinstance(answer, Refused):
-        return answer.error()
-    assert isinstance(answer, ReceiptSigned)
+    if isinstance(answer, ErrorResponse):
+        return answer.to_exception()
+    assert isinstance(answer, ReceiptResponse)
     return answer
 
 
-def receipt_of(domain: ModuleDomain, record: KeyRecord) -> bytes:
+def collect_receipt(domain: ModuleDomain, record: KeyRecord) -> bytes:
     """Return the receipt for a shredded key, signed by every member."""
     signatures, bodies = [], set()
     for number, host in enumerate(domain.hosts):
-        answer = signed(domain, record, number)
-        assert isinstance(answer, ReceiptSigned), answer
+        answer = request_receipt_signature(domain, record, number)
+        assert isinstance(answer, ReceiptResponse), answer
         signatures.append(ReceiptSignature(host.member.id, answer.signature))
         bodies.add(answer.body)
     (body,) = bodies
     return receipts.encode_receipt(body, signatures)
 
 
-def states_of(genesis: bytes, tokens: list[bytes]) -> Mapping[bytes, DomainState]:
+def verify_domain_states(genesis: bytes, tokens: list[bytes]) -> Mapping[bytes, DomainState]:
     """Return the domain states that these documents prove, by the hashes of their tokens."""
     state = verify_genesis(genesis)
     at: bytes = state.domain
     found = {}
     for token in tokens:
-        successor = accept(state, at, token, None)
+        successor = verify_successor(state, at, token, None)
         state, at = successor.state, successor.hash
         found[at] = state
     return found

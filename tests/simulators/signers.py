@@ -9,11 +9,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from keystead.core.protocols.aws_json.model import EXTENSION, KMS
-from keystead.core.protocols.sigv4.client_signature import CODEC, ClientSignature
+from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, KMS_TARGET_PREFIX
+from keystead.core.protocols.sigv4.client_signature import CLIENT_SIGNATURE_CODEC, ClientSignature
 from keystead.primitives.digest import sha256
 
-HEADERS = ("host", "x-amz-date", "x-amz-region-set", "x-amz-target")
+SIGNED_HEADERS = ("host", "x-amz-date", "x-amz-region-set", "x-amz-target")
 
 
 class Signer:
@@ -28,8 +28,10 @@ class Signer:
     def sign(self, action: str, body_digest: bytes, now: int, region: str, **changed: bytes) -> bytes:
         """Return a request's signature in the format used in proofs; ``changed`` overrides header values."""
         timestamp = datetime.fromtimestamp(now // 1000, UTC).strftime("%Y%m%dT%H%M%SZ")
-        target = action if action.startswith(EXTENSION) else f"{KMS}{action}"
-        sent = dict(zip(HEADERS, (b"localhost", timestamp.encode(), region.encode(), target.encode()), strict=True))
+        target = action if action.startswith(KEYSTEAD_TARGET_PREFIX) else f"{KMS_TARGET_PREFIX}{action}"
+        sent = dict(
+            zip(SIGNED_HEADERS, (b"localhost", timestamp.encode(), region.encode(), target.encode()), strict=True)
+        )
         return self.sign_headers(sent | {name.replace("_", "-"): value for name, value in changed.items()}, body_digest)
 
     def sign_headers(self, headers: dict[str, bytes], body_digest: bytes, service: str = "kms") -> bytes:
@@ -41,11 +43,11 @@ class Signer:
         scope = f"{timestamp[:8]}/{service}/aws4_request"
         text = f"AWS4-ECDSA-P256-SHA256\n{timestamp}\n{scope}\n{sha256(canonical).hex()}".encode()
         signature = self._private.sign(text, ec.ECDSA(SHA256(), deterministic_signing=True))
-        return CODEC.encode(ClientSignature(self.public, signature, names, tuple(headers.values())))
+        return CLIENT_SIGNATURE_CODEC.encode(ClientSignature(self.public, signature, names, tuple(headers.values())))
 
     def authorization(self, access_key_id: str, headers: dict[str, bytes], body_digest: bytes) -> bytes:
         """Return the header with the signature over these headers."""
-        signature = CODEC.decode(self.sign_headers(headers, body_digest))
+        signature = CLIENT_SIGNATURE_CODEC.decode(self.sign_headers(headers, body_digest))
         credential = f"{access_key_id}/{headers['x-amz-date'].decode()[:8]}/kms/aws4_request"
         signed = f"SignedHeaders={signature.names}, Signature={signature.signature.hex()}"
         return f"AWS4-ECDSA-P256-SHA256 Credential={credential}, {signed}".encode()

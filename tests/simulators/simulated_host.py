@@ -10,11 +10,11 @@ from typing import Any
 
 from keystead.core.ports import FileUnchanged, LogUsage
 from keystead.errors import NotWrittenDown
-from tests.simulators.loop import ProcessState, SimLoop, fate
+from tests.simulators.loop import ProcessState, SimLoop, current_process
 
-EPOCH = 1_700_000_000_000
+SIMULATION_START_MS = 1_700_000_000_000
 """The time at which simulations begin."""
-START = 1_790_000_000_000
+DEFAULT_TIME_MS = 1_790_000_000_000
 """The initial time of a ``SettableClock``."""
 
 
@@ -27,20 +27,20 @@ class SimClock:
 
     def now(self) -> int:
         """Return the milliseconds since the Unix epoch."""
-        return EPOCH + int(self._loop.time() * 1000) + self.error
+        return SIMULATION_START_MS + int(self._loop.time() * 1000) + self.error
 
     def monotonic(self) -> float:
         """Return virtual seconds."""
         return self._loop.time()
 
-    processor = monotonic
+    cpu_time = monotonic
 
 
 @dataclass
 class SettableClock:
     """A clock that a test sets."""
 
-    time: int = START
+    time: int = DEFAULT_TIME_MS
 
     def now(self) -> int:
         """Return the time that was set."""
@@ -50,22 +50,22 @@ class SettableClock:
         """Return the time that was set, in seconds."""
         return self.time / 1000
 
-    processor = monotonic
+    cpu_time = monotonic
 
 
 class SeededRandomness:
     """Random bytes determined by a seed and a name. Each process has its own source, independent of the others."""
 
     def __init__(self, seed: int, name: str) -> None:
-        self._dice = random.Random(f"{name}/{seed}")
+        self._rng = random.Random(f"{name}/{seed}")
 
     def token(self, size: int) -> bytes:
         """Return ``size`` bytes."""
-        return self._dice.randbytes(size)
+        return self._rng.randbytes(size)
 
     def fill(self, buffer: bytearray | memoryview) -> None:
         """Fill the buffer."""
-        buffer[:] = self._dice.randbytes(len(buffer))
+        buffer[:] = self._rng.randbytes(len(buffer))
 
 
 class PowerCut(BaseException):
@@ -83,7 +83,7 @@ class MemoryDisk:
         self._randomness = randomness
         self._files: dict[str, bytes] = {}
         self._writes_left: int | None = None
-        self.room: int | None = None
+        self.writes_until_full: int | None = None
         """The number of writes that succeed before the disk is full; None for no limit."""
 
     def cut_power_at(self, write: int) -> None:
@@ -96,17 +96,17 @@ class MemoryDisk:
 
     def write(self, name: str, content: bytes) -> None:
         """Replace the content atomically."""
-        if self.room is not None:
-            if not self.room:
+        if self.writes_until_full is not None:
+            if not self.writes_until_full:
                 raise FileUnchanged(ENOSPC, "full")
-            self.room -= 1
+            self.writes_until_full -= 1
         self._change(lambda: self._files.__setitem__(name, bytes(content)))
 
     def remove(self, name: str) -> None:
         """Overwrite the file and remove it."""
         self._change(lambda: self._overwrite(name), lambda: self._files.pop(name, None))
 
-    def hold(self, *, patient: bool = False) -> None:
+    def hold(self, *, wait: bool = False) -> None:
         """Do nothing: no other process uses this disk."""
 
     def release(self) -> None:
@@ -139,10 +139,10 @@ class MemoryLog:
         self.files = {} if files is None else files
         self.is_broken = False
         """Whether writes fail. Appended data is stored all the same, which is the worst case."""
-        self._doubtful = 0
+        self._unacknowledged_bytes = 0
         self.disk = 2**40
         """Size of the disk, which has nothing else."""
-        self.changed = START
+        self.changed = DEFAULT_TIME_MS
         """When the oldest file was last written."""
 
     def newest(self) -> int:
@@ -170,21 +170,21 @@ class MemoryLog:
         """Create a file with this content, and truncate what was not acknowledged before."""
         if self.is_broken:
             raise NotWrittenDown("broken")
-        if self._doubtful:
-            del self.files[self.newest()][-self._doubtful :]
-            self._doubtful = 0
+        if self._unacknowledged_bytes:
+            del self.files[self.newest()][-self._unacknowledged_bytes :]
+            self._unacknowledged_bytes = 0
         self.files[number] = bytearray(content)
 
-    def go_on(self, number: int, end: int) -> None:
+    def resume_at(self, number: int, end: int) -> None:
         """Truncate the file at ``end`` and continue appending there."""
         del self.files[number][end:]
-        self._doubtful = 0
+        self._unacknowledged_bytes = 0
 
     def append(self, content: bytes) -> None:
         """Append to the newest file."""
         self.files[self.newest()] += content
         if self.is_broken:
-            self._doubtful = len(content)
+            self._unacknowledged_bytes = len(content)
             raise NotWrittenDown("broken")
 
 
@@ -195,9 +195,9 @@ class SimProcess:
         self.name = name
         self.fate = ProcessState()
         self._loop = loop
-        self._at_death: list[Callable[[], None]] = []
+        self._kill_callbacks: list[Callable[[], None]] = []
         self.context = copy_context()
-        self.context.run(fate.set, self.fate)
+        self.context.run(current_process.set, self.fate)
 
     @property
     def alive(self) -> bool:
@@ -220,9 +220,9 @@ class SimProcess:
     def kill(self) -> None:
         """Kill the process: none of its callbacks runs again, not even a ``finally``, and its connections break."""
         self._loop.discard(self.fate)
-        for died in self._at_death:
-            died()
+        for callback in self._kill_callbacks:
+            callback()
 
-    def when_killed(self, died: Callable[[], None]) -> None:
+    def when_killed(self, callback: Callable[[], None]) -> None:
         """Call a function when the process is killed."""
-        self._at_death.append(died)
+        self._kill_callbacks.append(callback)

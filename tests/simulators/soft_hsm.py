@@ -36,7 +36,7 @@ def make_tokens(folder: Path, *labels: str) -> Mapping[str, str]:
     return environment
 
 
-def hardware_modules(folder: Path, libraries: Mapping[str, str]) -> tuple[list[str], Mapping[str, str]]:
+def configure_hardware_modules(folder: Path, libraries: Mapping[str, str]) -> tuple[list[str], Mapping[str, str]]:
     """Return the options and environment with which ``keystead up`` gives each module a token for all of its keys.
 
     ``libraries`` has the PKCS #11 library of each module, by the module's name.
@@ -55,7 +55,7 @@ class UnreliableHsm:
 
     def __init__(self, folder: Path) -> None:
         """Compile the wrapper library into the directory."""
-        self._folder = folder
+        self._directory = folder
         self.library = str(folder / "unreliable.so")
         source = Path(__file__).with_name("unreliable_hsm.c")
         named = (f'-DSOFTHSM="{LIBRARY}"', f'-DFOLDER="{folder}"')
@@ -64,37 +64,37 @@ class UnreliableHsm:
 
     def fail(self, function: str, value: int, times: int = 1) -> None:
         """Make the next calls of a function return this value."""
-        with (self._folder / "faults").open("a") as faults:
+        with (self._directory / "faults").open("a") as faults:
             faults.write(f"{function} {value} {times}\n")
 
-    def be_cloudhsm(self) -> None:
+    def emulate_cloudhsm(self) -> None:
         """Accept passwords and templates, and create initialization vectors, as AWS CloudHSM does."""
-        (self._folder / "cloudhsm").touch()
+        (self._directory / "cloudhsm").touch()
 
-    def be_yubihsm(self) -> None:
+    def emulate_yubihsm(self) -> None:
         """Accept templates of new secrets as YubiHSM 2 does."""
-        (self._folder / "yubihsm").touch()
+        (self._directory / "yubihsm").touch()
 
     def calls(self, function: str) -> int:
         """Return how often a function was called."""
-        return (self._folder / "calls").read_text().split().count(function)
+        return (self._directory / "calls").read_text().split().count(function)
 
     @property
     def generated(self) -> set[str]:
         """The labels of all keys that were generated here."""
-        return set((self._folder / "generated").read_text().split())
+        return set((self._directory / "generated").read_text().split())
 
     @property
     def unwrapped(self) -> set[str]:
         """The labels of all keys that were brought here wrapped."""
-        return set((self._folder / "unwrapped").read_text().split())
+        return set((self._directory / "unwrapped").read_text().split())
 
     @property
     def codes(self) -> list[bytes]:
         """The authentication codes that were computed here."""
-        return [bytes.fromhex(code) for code in (self._folder / "codes").read_text().split()]
+        return [bytes.fromhex(code) for code in (self._directory / "codes").read_text().split()]
 
     def recover(self) -> None:
         """Stop returning errors, and forget what was recorded."""
         for name in ("faults", "calls", "cloudhsm", "yubihsm", "generated", "unwrapped", "codes"):
-            (self._folder / name).unlink(missing_ok=True)
+            (self._directory / name).unlink(missing_ok=True)

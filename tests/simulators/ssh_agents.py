@@ -14,28 +14,28 @@ from typing import Final
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from keystead.primitives.openssh import FIDO_KEY, OperatorPublic, Reader, string
+from keystead.primitives.openssh import FIDO_KEY_TYPE, OperatorPublicKey, SshReader, encode_ssh_string
 
-IDENTITIES: Final = 0x0B
+REQUEST_IDENTITIES: Final = 0x0B
 IDENTITIES_ANSWER: Final = b"\x0c"
-SIGN: Final = 0x0D
-SIGNED: Final = b"\x0e"
-FAILURE: Final = string(b"\x05")
+SIGN_REQUEST: Final = 0x0D
+SIGN_RESPONSE: Final = b"\x0e"
+FAILURE: Final = encode_ssh_string(b"\x05")
 USER_PRESENT: Final = 0x01
 
-Answers = Callable[[bytes], bytes]
+AgentResponder = Callable[[bytes], bytes]
 """Maps a request to the response, including its length prefix."""
 
 
 class FakeAgent:
     """An agent that serves one connection after another."""
 
-    def __init__(self, path: Path, answers: Answers) -> None:
+    def __init__(self, path: Path, answers: AgentResponder) -> None:
         """Listen at an unused path."""
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(str(path))
         self._listener.listen()
-        self._answers = answers
+        self._respond = answers
         self._thread = Thread(target=self._serve, daemon=True)
         self._thread.start()
 
@@ -46,12 +46,12 @@ class FakeAgent:
             except OSError:  # closed
                 return
             with suppress(OSError):  # the client disconnected mid-request
-                self._converse(connection)
+                self._serve_connection(connection)
 
-    def _converse(self, connection: socket.socket) -> None:
-        with connection, connection.makefile("rb") as heard:
-            while length := heard.read(4):
-                connection.sendall(self._answers(heard.read(struct.unpack(">I", length)[0])))
+    def _serve_connection(self, connection: socket.socket) -> None:
+        with connection, connection.makefile("rb") as stream:
+            while length := stream.read(4):
+                connection.sendall(self._respond(stream.read(struct.unpack(">I", length)[0])))
 
     def close(self) -> None:
         """Stop listening."""
@@ -72,16 +72,21 @@ class FidoDevice:
         """The device's user presence flags; 0 means that no user is present."""
         self.counter = 0
         raw = self._key.public_key().public_bytes_raw()
-        self.public = OperatorPublic(kind=FIDO_KEY, ed25519=raw, application=application)
+        self.public = OperatorPublicKey(kind=FIDO_KEY_TYPE, ed25519=raw, application=application)
 
-    def answer(self, asked: bytes) -> bytes:
+    def answer(self, request: bytes) -> bytes:
         """Respond to an agent request as an ssh-agent with only this key."""
-        if asked[0] == IDENTITIES:
-            return string(IDENTITIES_ANSWER + struct.pack(">I", 1) + string(self.public.wire()) + string(b"device"))
-        reader = Reader(asked[1:])
-        if asked[0] != SIGN or reader.string() != self.public.wire():
+        if request[0] == REQUEST_IDENTITIES:
+            return encode_ssh_string(
+                IDENTITIES_ANSWER
+                + struct.pack(">I", 1)
+                + encode_ssh_string(self.public.to_wire())
+                + encode_ssh_string(b"device")
+            )
+        reader = SshReader(request[1:])
+        if request[0] != SIGN_REQUEST or reader.read_string() != self.public.to_wire():
             return FAILURE
-        return string(SIGNED + string(self.signature(reader.string())))
+        return encode_ssh_string(SIGN_RESPONSE + encode_ssh_string(self.signature(reader.read_string())))
 
     def signature(self, message: bytes) -> bytes:
         """Return the encoded signature over a message (PROTOCOL.u2f, "SSH U2F signatures")."""
@@ -89,11 +94,11 @@ class FidoDevice:
         trailer = bytes((self.flags,)) + struct.pack(">I", self.counter)
         application = hashlib.sha256(self.application.encode()).digest()
         raw = self._key.sign(application + trailer + hashlib.sha256(message).digest())
-        return string(FIDO_KEY.encode()) + string(raw) + trailer
+        return encode_ssh_string(FIDO_KEY_TYPE.encode()) + encode_ssh_string(raw) + trailer
 
 
 @contextmanager
-def answering(path: Path, answers: Answers) -> Iterator[None]:
+def run_agent(path: Path, answers: AgentResponder) -> Iterator[None]:
     """Run an agent at a path for the duration of the block."""
     agent = FakeAgent(path, answers)
     try:

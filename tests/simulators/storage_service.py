@@ -13,15 +13,15 @@ from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 
 from keystead.core.objects.buckets import Bucket
-from keystead.core.objects.key_requests import key_requests
-from keystead.core.objects.requests import parse
+from keystead.core.objects.key_requests import build_key_requests
+from keystead.core.objects.requests import parse_s3_request
 from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.authentication import PermittedRequest, ProvenKeyRequest, StorageRequest
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region, key_arn, parse_arn
 from keystead.primitives.digest import sha256
-from keystead.services.storage.application import Application
+from keystead.services.storage.application import StorageApplication
 from tests.simulators.object_store import SimObjectStore
 
 REGION, ACCOUNT = Region("us-east-1"), AccountId("1" * 12)
@@ -32,7 +32,7 @@ _CONNECTION: Any = SimpleNamespace(
 )
 
 
-class Sent:
+class ResponseWriter:
     """Collects the response that a client receives."""
 
     transport = None
@@ -57,7 +57,7 @@ class Sent:
         """Do nothing: they are sent."""
 
 
-class Answer(msgspec.Struct, frozen=True):
+class S3Response(msgspec.Struct, frozen=True):
     """A response as the client receives it."""
 
     status: int
@@ -65,7 +65,7 @@ class Answer(msgspec.Struct, frozen=True):
     content: bytes
 
 
-class Keys:
+class FakeKms:
     """KMS keys that do not really encrypt, but decrypt only with the same key and encryption context."""
 
     def __init__(self, randomness: Randomness) -> None:
@@ -82,36 +82,38 @@ class Keys:
     async def execute(self, request: ProvenKeyRequest, _voucher: bytes, _region: Region) -> bytes:
         """Handle a KMS request."""
         await asyncio.sleep(0.001)
-        asked = msgspec.json.decode(request.body)
+        parameters = msgspec.json.decode(request.body)
         if request.action == "GenerateDataKey":
             plaintext = self._randomness.token(32)
-            return self._encrypted(asked["KeyId"], plaintext, asked["EncryptionContext"], Plaintext=plaintext)
-        blob = CiphertextBlob.decode(msgspec.convert(asked["CiphertextBlob"], bytes, strict=False))
+            return self._encrypt(parameters["KeyId"], plaintext, parameters["EncryptionContext"], Plaintext=plaintext)
+        blob = CiphertextBlob.decode(msgspec.convert(parameters["CiphertextBlob"], bytes, strict=False))
         arn = key_arn(REGION, ACCOUNT, blob.key_id)
         if arn not in self.versions:
             raise ServiceError("NotFoundException")
-        context = asked.get("EncryptionContext", asked.get("SourceEncryptionContext"))
-        if self.versions[arn] < blob.version or blob.sealed[:32] != _digest(context):
+        context = parameters.get("EncryptionContext", parameters.get("SourceEncryptionContext"))
+        if self.versions[arn] < blob.version or blob.sealed[:32] != _hash_context(context):
             raise ServiceError("InvalidCiphertextException")
         if request.action == "Decrypt":
             return msgspec.json.encode({"KeyId": arn, "Plaintext": blob.sealed[32:64]})
-        return self._encrypted(asked["DestinationKeyId"], blob.sealed[32:64], asked["DestinationEncryptionContext"])
+        return self._encrypt(
+            parameters["DestinationKeyId"], blob.sealed[32:64], parameters["DestinationEncryptionContext"]
+        )
 
-    def _encrypted(self, arn: str, plaintext: bytes, context: Mapping[str, str], **more: bytes) -> bytes:
+    def _encrypt(self, arn: str, plaintext: bytes, context: Mapping[str, str], **more: bytes) -> bytes:
         named = parse_arn(arn)
         assert named is not None
-        sealed = _digest(context) + plaintext + bytes(16)
+        sealed = _hash_context(context) + plaintext + bytes(16)
         blob = CiphertextBlob(
             KeyId(named.resource.removeprefix("key/")), self.versions[arn], self._randomness.token(16), sealed
         ).encode()
         return msgspec.json.encode({"KeyId": arn, "CiphertextBlob": blob, **more})
 
 
-def _digest(context: Mapping[str, str]) -> bytes:
+def _hash_context(context: Mapping[str, str]) -> bytes:
     return bytes(sha256(repr(sorted(context.items())).encode()))
 
 
-class Owner:
+class PermissiveAuthorizer:
     """Allows every request, as an authentication service does for the owner of all buckets."""
 
     def __init__(self, default_key: str) -> None:
@@ -121,17 +123,17 @@ class Owner:
     async def authorize(self, request: StorageRequest) -> Any:
         """Return the verdict."""
         self.asked.append(request)
-        parsed = parse(request.method, request.path, request.query, request.headers, request.domain)
+        parsed = parse_s3_request(request.method, request.path, request.query, request.headers, request.domain)
         proven = [
-            ProvenKeyRequest(one.action, one.body, b"", ACCOUNT)
-            for one in key_requests(parsed, self._bucket, request.data_keys)
+            ProvenKeyRequest(key_request.action, key_request.body, b"", ACCOUNT)
+            for key_request in build_key_requests(parsed, self._bucket, request.data_keys)
         ]
         return SimpleNamespace(request=PermittedRequest(0, ACCOUNT, REGION, tuple(proven)), voucher=b"")
 
 
-def storage_service(
-    store: SimObjectStore, keys: Keys, owner: Owner, clock: Clock, randomness: Randomness, level: int
-) -> Application:
+def make_storage_service(
+    store: SimObjectStore, keys: FakeKms, owner: PermissiveAuthorizer, clock: Clock, randomness: Randomness, level: int
+) -> StorageApplication:
     """Return a storage service of an installation with this format level."""
 
     async def current_level() -> int:
@@ -140,26 +142,28 @@ def storage_service(
     def fail(_request: str, kind: str) -> None:
         raise AssertionError(kind)
 
-    return Application(store, owner, keys, clock, randomness, "localhost", current_level, fail)
+    return StorageApplication(store, owner, keys, clock, randomness, "localhost", current_level, fail)
 
 
-async def call(
-    service: Application, method: str, path: str, headers: Mapping[str, str] | None = None, body: bytes = b""
-) -> Answer:
+async def send_s3_request(
+    service: StorageApplication, method: str, path: str, headers: Mapping[str, str] | None = None, body: bytes = b""
+) -> S3Response:
     """Send a request and return the response."""
-    sent = Sent()
+    sent = ResponseWriter()
     given = CIMultiDict({"Host": "localhost", "Content-Length": str(len(body)), **(headers or {})})
     raw = tuple([(name.encode(), value.encode()) for name, value in given.items()])
     closes = upgrades = chunked = False
     message = RawRequestMessage(
         method, path, HttpVersion11, CIMultiDictProxy(given), raw, closes, None, upgrades, chunked, URL(path)
     )
-    asking: Any = asyncio.current_task()
+    task: Any = asyncio.current_task()
     body_sent: Any = _Payload(body)
-    request = BaseRequest(message, body_sent, _CONNECTION, sent, asking, asyncio.get_running_loop())  # type: ignore[arg-type]
+    request = BaseRequest(message, body_sent, _CONNECTION, sent, task, asyncio.get_running_loop())  # type: ignore[arg-type]
     answer: StreamResponse = await service(request)
     content = answer.body if isinstance(answer, Response) else sent.content
-    return Answer(answer.status, {name.lower(): value for name, value in answer.headers.items()}, bytes(content or b""))
+    return S3Response(
+        answer.status, {name.lower(): value for name, value in answer.headers.items()}, bytes(content or b"")
+    )
 
 
 class _Payload:

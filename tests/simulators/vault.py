@@ -7,14 +7,14 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from random import Random
 
-from keystead.core.keys.metadata import PENDING, KeyMetadata, Suspension
+from keystead.core.keys.metadata import PENDING_VERSION, KeyMetadata, Suspension
 from keystead.core.keys.record import OpenedKey, TokenChange
-from keystead.core.keys.specs import kind
+from keystead.core.keys.specs import get_material_kind
 from keystead.core.keys.vault import (
+    DataKeyPair,
     ImportToken,
-    Material,
-    NewPair,
-    NewToken,
+    NewKeyToken,
+    PlaintextMaterial,
     SealedHead,
     SuspendedMaterial,
     WrappingKey,
@@ -25,16 +25,16 @@ from keystead.core.tokens import ciphertext_blob, import_token, key_token
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.core.tokens.envelope import Envelope, SealedClass
 from keystead.core.tokens.import_token import ImportClaims
-from keystead.core.tokens.key_token import SECRET_SIZES, material_id
+from keystead.core.tokens.key_token import SECRET_KEY_SIZES, compute_material_id
 from keystead.errors import FormatError, RecordError, SealError
 from keystead.identifiers import DomainKeyId
 from keystead.primitives import private_keys, public_keys, wrapping
-from keystead.primitives.digest import authentication_code
+from keystead.primitives.digest import compute_hmac
 from keystead.primitives.labels import Label
 from keystead.primitives.private_keys import PrivateKey
-from keystead.primitives.sealing import NONCE, OVERHEAD, seal, unseal
+from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, seal, unseal
 from keystead.primitives.secret import Secret
-from keystead.primitives.wrapping import unwrap
+from keystead.primitives.wrapping import unwrap_imported_material
 from keystead.services.security_module.vault.handover import HandedOverTokens
 from keystead.services.security_module.vault.vault import parse_imported_material
 from tests.simulators import fixed_rsa_keys
@@ -54,7 +54,7 @@ class SimulatedVault:
     @property
     def handover(self) -> HandedOverTokens:
         """Hands keys over as a security module does."""
-        return HandedOverTokens(self, self, self._secret, self._token_of)
+        return HandedOverTokens(self, self, self._open_secret, self._seal_secret)
 
     def seal(self, sealed_class: SealedClass, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
         """Seal under the domain key."""
@@ -68,90 +68,92 @@ class SimulatedVault:
         """Return bytes derived from the seed."""
         return self._random.randbytes(size)
 
-    def _secret(self, key: OpenedKey, version: int) -> Secret:
-        return Secret.from_buffer(bytearray(self._material(key, version)))
+    def _open_secret(self, key: OpenedKey, version: int) -> Secret:
+        return Secret.from_buffer(bytearray(self._open_material(key, version)))
 
-    def _token_of(self, metadata: KeyMetadata, version: int, material: Secret) -> TokenChange:
-        return self._key_token(metadata, version, bytes(material.view))
+    def _seal_secret(self, metadata: KeyMetadata, version: int, material: Secret) -> TokenChange:
+        return self._seal_key_token(metadata, version, bytes(material.view))
 
     @property
-    def newest(self) -> DomainKeyId:
+    def newest_domain_key(self) -> DomainKeyId:
         """The only domain key."""
         return self.domain_key_id
 
-    def encryptor(self, key: OpenedKey, encryption_context: Mapping[str, str]) -> Callable[[Buffer], bytes]:
+    def make_encryptor(self, key: OpenedKey, encryption_context: Mapping[str, str]) -> Callable[[Buffer], bytes]:
         """Return a function that encrypts under the newest version."""
-        version = key.metadata.newest.number
-        aad = ciphertext_blob.binding(key.metadata.key_id, version, encryption_context)
-        material = self._material(key, version)
+        version = key.metadata.newest_version.number
+        aad = ciphertext_blob.build_binding(key.metadata.key_id, version, encryption_context)
+        material = self._open_material(key, version)
 
         def encrypt(plaintext: Buffer) -> bytes:
-            nonce = self._random.randbytes(NONCE)
+            nonce = self._random.randbytes(NONCE_BYTES)
             sealed = seal(material, Label.CUSTOMER_CIPHERTEXT, nonce, plaintext, aad)
             return CiphertextBlob(key.metadata.key_id, version, nonce, sealed).encode()
 
         return encrypt
 
-    def series(self) -> AbstractContextManager[None]:
+    def share_message_keys(self) -> AbstractContextManager[None]:
         """Change nothing: each ciphertext has a message key of its own."""
         return nullcontext()
 
     def decrypt(self, key: OpenedKey, blob: CiphertextBlob, encryption_context: Mapping[str, str]) -> bytearray:
         """Decrypt with the version named in the blob."""
-        material = self._material(key, key.metadata.held_as(blob.version))
-        aad = blob.aad(encryption_context)
+        material = self._open_material(key, key.metadata.get_local_version_number(blob.version))
+        aad = blob.build_aad(encryption_context)
         return bytearray(unseal(material, Label.CUSTOMER_CIPHERTEXT, blob.nonce, blob.sealed, aad))
 
-    def generate(self, size: int) -> bytearray:
+    def generate_random(self, size: int) -> bytearray:
         """Return bytes derived from the seed."""
         return bytearray(self._random.randbytes(size))
 
-    def new_token(self, metadata: KeyMetadata, version: int) -> NewToken:
+    def generate_token(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
         """Seal new material."""
         return self.seal_material(
-            metadata, version, _identified(metadata, Secret.from_buffer(bytearray(self._fresh(metadata.spec))))
+            metadata,
+            version,
+            _identify_material(metadata, Secret.from_buffer(bytearray(self._generate_material(metadata.spec)))),
         )
 
-    def new_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> WrappingKey:
+    def generate_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> WrappingKey:
         """Seal a fixed private key for each spec."""
         private_key = fixed_rsa_keys.private_key(spec=claims.spec)
-        content = bytes(import_token.content(claims, private_key))
-        token = self._seal(SealedClass.IMPORT_TOKEN, content, _import_binding(metadata))
-        return WrappingKey(private_keys.public_of(claims.spec, private_key), token)
+        content = bytes(import_token.encode_content(claims, private_key))
+        token = self._seal(SealedClass.IMPORT_TOKEN, content, _make_import_binding(metadata))
+        return WrappingKey(private_keys.derive_public_key(claims.spec, private_key), token)
 
     def open_import_token(self, metadata: KeyMetadata, token: bytes) -> ImportToken:
         """Open an import token of this key."""
         try:
-            packed = bytearray(self._open(SealedClass.IMPORT_TOKEN, token, _import_binding(metadata)))
+            packed = bytearray(self._open(SealedClass.IMPORT_TOKEN, token, _make_import_binding(metadata)))
         except RecordError as error:
             raise SealError("not an import token of this key") from error
         claims, private_key = import_token.parse_content(memoryview(packed))
         return ImportToken(claims, Secret.from_buffer(bytearray(private_key)))
 
-    def unwrap(self, metadata: KeyMetadata, token: ImportToken, wrapped: bytes) -> Material:
+    def unwrap(self, metadata: KeyMetadata, token: ImportToken, wrapped: bytes) -> PlaintextMaterial:
         """Unwrap material and validate it against the spec."""
-        unwrapped = unwrap(token.claims.spec, token.private_key.view, token.claims.algorithm, wrapped)
-        return _identified(metadata, Secret.from_buffer(parse_imported_material(metadata.spec, unwrapped)))
+        unwrapped = unwrap_imported_material(token.claims.spec, token.private_key.view, token.claims.algorithm, wrapped)
+        return _identify_material(metadata, Secret.from_buffer(parse_imported_material(metadata.spec, unwrapped)))
 
-    def seal_material(self, metadata: KeyMetadata, version: int, material: Material) -> NewToken:
+    def seal_material(self, metadata: KeyMetadata, version: int, material: PlaintextMaterial) -> NewKeyToken:
         """Seal imported material."""
         self.materials.append(bytes(material.secret.view))
-        change = self._key_token(metadata, version, bytes(material.secret.view))
-        return NewToken(change, material.id, material.public_key)
+        change = self._seal_key_token(metadata, version, bytes(material.secret.view))
+        return NewKeyToken(change, material.id, material.public_key)
 
-    def promote(self, key: OpenedKey, version: int) -> TokenChange:
+    def promote_pending(self, key: OpenedKey, version: int) -> TokenChange:
         """Seal pending material as a new version."""
-        return self._key_token(key.metadata, version, self._material(key, PENDING))
+        return self._seal_key_token(key.metadata, version, self._open_material(key, PENDING_VERSION))
 
     def suspend(self, key: OpenedKey, public_key: bytes) -> SuspendedMaterial:
         """Encrypt all material under a fresh key, and wrap that key for the owner."""
-        owner = wrapping.owner_key_digest(public_key)
+        owner = wrapping.validate_owner_key(public_key)
         under, lock = wrapping.wrap_new_key(public_key, self)
         tokens = []
-        for version in [one for one in key.metadata.versions if one.is_there]:
-            binding = _binding(key.metadata, version.number)
-            material = self._material(key, version.number)
-            content = seal(under.view, Label.SUSPENDED_MATERIAL, bytes(NONCE), material, binding)
+        for version in [candidate for candidate in key.metadata.versions if candidate.has_material]:
+            binding = _make_binding(key.metadata, version.number)
+            material = self._open_material(key, version.number)
+            content = seal(under.view, Label.SUSPENDED_MATERIAL, bytes(NONCE_BYTES), material, binding)
             token = self._seal(SealedClass.SUSPENDED_KEY_TOKEN, content, binding)
             tokens.append(TokenChange(version.number, self.domain_key_id, token))
         return SuspendedMaterial(owner, lock, tuple(tokens))
@@ -163,37 +165,37 @@ class SimulatedVault:
     def reinstate(self, key: OpenedKey, lock_key: Secret) -> tuple[TokenChange, ...]:
         """Return the material to the domain key."""
         tokens = []
-        for version in [one for one in key.metadata.versions if one.is_there]:
-            binding = _binding(key.metadata, version.number)
-            content = self._open(SealedClass.SUSPENDED_KEY_TOKEN, key.token(version.number), binding)
-            material = unseal(lock_key.view, Label.SUSPENDED_MATERIAL, bytes(NONCE), content, binding)
-            tokens.append(self._key_token(key.metadata, version.number, material))
+        for version in [candidate for candidate in key.metadata.versions if candidate.has_material]:
+            binding = _make_binding(key.metadata, version.number)
+            content = self._open(SealedClass.SUSPENDED_KEY_TOKEN, key.get_token(version.number), binding)
+            material = unseal(lock_key.view, Label.SUSPENDED_MATERIAL, bytes(NONCE_BYTES), content, binding)
+            tokens.append(self._seal_key_token(key.metadata, version.number, material))
         return tuple(tokens)
 
-    def new_pair(self, spec: DataKeyPairSpec) -> NewPair:
+    def generate_key_pair(self, spec: DataKeyPairSpec) -> DataKeyPair:
         """Return a new pair."""
-        material = self._fresh(spec)
-        return NewPair(private_keys.written(spec, material), private_keys.public_of(spec, material))
+        material = self._generate_material(spec)
+        return DataKeyPair(private_keys.export_pkcs8(spec, material), private_keys.derive_public_key(spec, material))
 
     def compute_mac(self, key: OpenedKey, algorithm: str, message: Buffer) -> bytes:
         """Return the MAC."""
-        return authentication_code(self._newest(key), algorithm, message)
+        return compute_hmac(self._open_newest_material(key), algorithm, message)
 
     def sign(self, key: OpenedKey, algorithm: str, message_type: str, message: Buffer) -> bytes:
         """Return the signature."""
-        return PrivateKey(key.metadata.spec, self._newest(key)).sign(algorithm, message_type, message)
+        return PrivateKey(key.metadata.spec, self._open_newest_material(key)).sign(algorithm, message_type, message)
 
-    def encrypt_to(self, public_key: bytes, algorithm: str, plaintext: Buffer) -> bytes:
+    def encrypt_rsa(self, public_key: bytes, algorithm: str, plaintext: Buffer) -> bytes:
         """Encrypt to an RSA key, with the library's randomness."""
         return public_keys.encrypt(public_key, algorithm, plaintext)
 
-    def decrypt_with(self, key: OpenedKey, algorithm: str, ciphertext: bytes) -> bytearray:
+    def decrypt_rsa(self, key: OpenedKey, algorithm: str, ciphertext: bytes) -> bytearray:
         """Decrypt with an RSA key."""
-        return PrivateKey(key.metadata.spec, self._newest(key)).decrypt(algorithm, ciphertext)
+        return PrivateKey(key.metadata.spec, self._open_newest_material(key)).decrypt(algorithm, ciphertext)
 
-    def agree(self, key: OpenedKey, public_key: bytes) -> bytearray:
+    def derive_shared_secret(self, key: OpenedKey, public_key: bytes) -> bytearray:
         """Derive a shared secret with a peer."""
-        return PrivateKey(key.metadata.spec, self._newest(key)).agree(public_key)
+        return PrivateKey(key.metadata.spec, self._open_newest_material(key)).agree(public_key)
 
     def encapsulate(self, public_key: bytes) -> tuple[bytearray, bytes]:
         """Encapsulate to an ML-KEM key, with the library's randomness."""
@@ -201,22 +203,22 @@ class SimulatedVault:
 
     def decapsulate(self, key: OpenedKey, encapsulated: bytes) -> bytearray:
         """Decapsulate."""
-        return PrivateKey(key.metadata.spec, self._newest(key)).decapsulate(encapsulated)
+        return PrivateKey(key.metadata.spec, self._open_newest_material(key)).decapsulate(encapsulated)
 
     def fill(self, buffer: bytearray | memoryview) -> None:
         """Fill the buffer with bytes derived from the seed."""
         buffer[:] = self._random.randbytes(len(buffer))
 
-    def _fresh(self, spec: str) -> bytes:
+    def _generate_material(self, spec: str) -> bytes:
         if spec in private_keys.RSA_BITS:
             return fixed_rsa_keys.private_key(spec=spec)
-        if spec in SECRET_SIZES:
-            return self._random.randbytes(SECRET_SIZES[spec])
+        if spec in SECRET_KEY_SIZES:
+            return self._random.randbytes(SECRET_KEY_SIZES[spec])
         with private_keys.generate(spec, self) as fresh:
             return bytes(fresh.view)
 
-    def _newest(self, key: OpenedKey) -> bytes:
-        return self._material(key, key.metadata.newest.number)
+    def _open_newest_material(self, key: OpenedKey) -> bytes:
+        return self._open_material(key, key.metadata.newest_version.number)
 
     def require_level(self, level: int) -> None:
         """Permit every format level."""
@@ -229,37 +231,41 @@ class SimulatedVault:
         """Return the metadata, or raise RecordError."""
         return self._open(SealedClass.KEY_HEAD, sealed, b"")
 
-    def _material(self, key: OpenedKey, version: int) -> bytes:
-        return self._open(SealedClass.KEY_TOKEN, key.token(version), _binding(key.metadata, version))
+    def _open_material(self, key: OpenedKey, version: int) -> bytes:
+        return self._open(SealedClass.KEY_TOKEN, key.get_token(version), _make_binding(key.metadata, version))
 
-    def _key_token(self, metadata: KeyMetadata, version: int, material: bytes) -> TokenChange:
-        token = self._seal(SealedClass.KEY_TOKEN, material, _binding(metadata, version))
+    def _seal_key_token(self, metadata: KeyMetadata, version: int, material: bytes) -> TokenChange:
+        token = self._seal(SealedClass.KEY_TOKEN, material, _make_binding(metadata, version))
         return TokenChange(version, self.domain_key_id, token)
 
     def _seal(self, sealed_class: SealedClass, content: bytes, binding: bytes) -> bytes:
-        nonce = self._random.randbytes(NONCE)
-        empty = Envelope(sealed_class, self.domain_key_id, nonce, bytes(OVERHEAD))
-        sealed = seal(self._domain_key, sealed_class.label, nonce, content, empty.aad(binding))
+        nonce = self._random.randbytes(NONCE_BYTES)
+        empty = Envelope(sealed_class, self.domain_key_id, nonce, bytes(OVERHEAD_BYTES))
+        sealed = seal(self._domain_key, sealed_class.label, nonce, content, empty.build_aad(binding))
         return Envelope(sealed_class, self.domain_key_id, nonce, sealed).encode()
 
     def _open(self, sealed_class: SealedClass, encoded: bytes, binding: bytes) -> bytes:
         self.opened += 1
         try:
             envelope = Envelope.decode(encoded, sealed_class)
-            aad = envelope.aad(binding)
+            aad = envelope.build_aad(binding)
             return unseal(self._domain_key, sealed_class.label, envelope.nonce, envelope.sealed, aad)
         except (FormatError, SealError) as error:
             raise RecordError("does not open under the domain key") from error
 
 
-def _identified(metadata: KeyMetadata, secret: Secret) -> Material:
-    public_key = private_keys.public_of(metadata.spec, secret.view) if kind(metadata.spec) == "pair" else b""
-    return Material(secret, material_id(metadata.key_id, secret.view, public_key), public_key)
+def _identify_material(metadata: KeyMetadata, secret: Secret) -> PlaintextMaterial:
+    public_key = (
+        private_keys.derive_public_key(metadata.spec, secret.view)
+        if get_material_kind(metadata.spec) == "pair"
+        else b""
+    )
+    return PlaintextMaterial(secret, compute_material_id(metadata.key_id, secret.view, public_key), public_key)
 
 
-def _binding(metadata: KeyMetadata, version: int) -> bytes:
-    return key_token.binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
+def _make_binding(metadata: KeyMetadata, version: int) -> bytes:
+    return key_token.build_binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
 
 
-def _import_binding(metadata: KeyMetadata) -> bytes:
-    return import_token.binding(metadata.account, metadata.region, metadata.key_id)
+def _make_import_binding(metadata: KeyMetadata) -> bytes:
+    return import_token.build_binding(metadata.account, metadata.region, metadata.key_id)

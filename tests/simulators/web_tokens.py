@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 HEADER: Mapping[str, Any] = {"alg": "RS256", "kid": "1", "typ": "JWT"}
 
 
-def encoded(content: bytes) -> str:
+def encode_base64url(content: bytes) -> str:
     """Return base64url without padding."""
     return urlsafe_b64encode(content).rstrip(b"=").decode()
 
@@ -30,7 +30,9 @@ def signing_key(number: int = 1) -> rsa.RSAPrivateKey:
 def key_set(number: int = 1, **members: Any) -> dict[str, Any]:
     """Return the public key as a JSON Web Key Set; ``members`` adds or overrides fields of the key."""
     numbers = signing_key(number).public_key().public_numbers()
-    modulus, exponent = (encoded(one.to_bytes((one.bit_length() + 7) // 8, "big")) for one in (numbers.n, numbers.e))
+    modulus, exponent = (
+        encode_base64url(integer.to_bytes((integer.bit_length() + 7) // 8, "big")) for integer in (numbers.n, numbers.e)
+    )
     key = {"kty": "RSA", "use": "sig", "alg": "RS256", "kid": "1", "n": modulus, "e": exponent}
     return {"keys": [key | members]}
 
@@ -38,17 +40,20 @@ def key_set(number: int = 1, **members: Any) -> dict[str, Any]:
 def signed_token(claims: Mapping[str, Any] | str, header: Mapping[str, Any] = HEADER, number: int = 1) -> str:
     """Return a signed token with these claims; a string is taken to be JSON already."""
     text = claims if isinstance(claims, str) else json.dumps(claims)
-    signed = f"{encoded(json.dumps(header).encode())}.{encoded(text.encode())}"
-    return f"{signed}.{encoded(signing_key(number).sign(signed.encode(), padding.PKCS1v15(), SHA256()))}"
+    signed = f"{encode_base64url(json.dumps(header).encode())}.{encode_base64url(text.encode())}"
+    return f"{signed}.{encode_base64url(signing_key(number).sign(signed.encode(), padding.PKCS1v15(), SHA256()))}"
 
 
 def unsigned_token(claims: Mapping[str, Any], algorithm: str = "none") -> str:
     """Return a token without a signature, whose header names an algorithm."""
-    return f"{encoded(json.dumps({**HEADER, 'alg': algorithm}).encode())}.{encoded(json.dumps(claims).encode())}."
+    return (
+        f"{encode_base64url(json.dumps({**HEADER, 'alg': algorithm}).encode())}."
+        f"{encode_base64url(json.dumps(claims).encode())}."
+    )
 
 
-def confused_token(claims: Mapping[str, Any]) -> str:
+def forge_hmac_token(claims: Mapping[str, Any]) -> str:
     """Return an algorithm confusion forgery: a token with an HMAC under the public key."""
     signed = unsigned_token(claims, "HS256").removesuffix(".")
     public = signing_key().public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
-    return f"{signed}.{encoded(hmac.digest(public, signed.encode(), sha256))}"
+    return f"{signed}.{encode_base64url(hmac.digest(public, signed.encode(), sha256))}"

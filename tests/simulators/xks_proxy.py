@@ -24,14 +24,14 @@ from botocore.credentials import Credentials
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from tests.certificates import for_localhost
+from tests.certificates import create_localhost_certificate
 
 ACCESS_KEY = "A" * 20
 SECRET = "s" * 43
 PATH = "/payments/kms/xks/v1"
-PATHS = re.compile(r"/(?:payments|copy-[0-9]+)/kms/xks/v1/")
+PATH_PREFIX_PATTERN = re.compile(r"/(?:payments|copy-[0-9]+)/kms/xks/v1/")
 """The path prefixes that the proxy serves; all of them lead to the same keys."""
-STATUS = {
+ERROR_STATUSES = {
     "AccessDeniedException": 403,
     "AuthenticationFailedException": 401,
     "InvalidUriPathException": 404,
@@ -70,12 +70,12 @@ class Proxy:
         self.keys[key] = os.urandom(32)
         return key
 
-    def answer(self, path: str, asked: dict[str, Any]) -> dict[str, Any]:
+    def answer(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         """Return the response to an authenticated request."""
-        self.asked.append((path, asked))
+        self.asked.append((path, request))
         if self.refusing:
             raise XksError(self.refusing)
-        prefix = PATHS.match(path)
+        prefix = PATH_PREFIX_PATTERN.match(path)
         match path[prefix.end() :].split("/") if prefix else []:
             case ["health"]:
                 return self._health()
@@ -87,7 +87,7 @@ class Proxy:
                     return {"keySpec": "AES_256", "keyUsage": ["ENCRYPT", "DECRYPT"], "keyStatus": status}
                 if key in self.disabled:
                     raise XksError("InvalidStateException")
-                return (self._encrypt if action == "encrypt" else self._decrypt)(AESGCM(self.keys[key]), asked)
+                return (self._encrypt if action == "encrypt" else self._decrypt)(AESGCM(self.keys[key]), request)
             case _:
                 raise XksError("InvalidUriPathException")
 
@@ -96,10 +96,10 @@ class Proxy:
         names = dict.fromkeys(("xksProxyVendor", "xksProxyModel", "ekmVendor"), "Keystead's tests")
         return {"xksProxyFleetSize": 1, "ekmFleetDetails": managers, **names}
 
-    def _encrypt(self, key: AESGCM, asked: dict[str, Any]) -> dict[str, Any]:
-        aad, plaintext = (base64.b64decode(asked[name]) for name in ("additionalAuthenticatedData", "plaintext"))
+    def _encrypt(self, key: AESGCM, request: dict[str, Any]) -> dict[str, Any]:
+        aad, plaintext = (base64.b64decode(request[name]) for name in ("additionalAuthenticatedData", "plaintext"))
         vector, about = os.urandom(12), self.about
-        sealed = key.encrypt(vector, plaintext, bound(aad, about))
+        sealed = key.encrypt(vector, plaintext, make_aad(aad, about))
         ciphertext, tag = sealed[:-16], sealed[-16:]
         parts = {
             "ciphertextMetadata": about,
@@ -110,20 +110,20 @@ class Proxy:
         }
         return {name: base64.b64encode(part).decode() for name, part in parts.items() if part}
 
-    def _decrypt(self, key: AESGCM, asked: dict[str, Any]) -> dict[str, Any]:
+    def _decrypt(self, key: AESGCM, request: dict[str, Any]) -> dict[str, Any]:
         names = ("additionalAuthenticatedData", "ciphertext", "authenticationTag", "initializationVector")
-        aad, ciphertext, tag, vector = (base64.b64decode(asked[name]) for name in names)
-        about = base64.b64decode(asked.get("ciphertextMetadata", ""))
+        aad, ciphertext, tag, vector = (base64.b64decode(request[name]) for name in names)
+        about = base64.b64decode(request.get("ciphertextMetadata", ""))
         try:
-            plaintext = key.decrypt(vector, ciphertext + tag, bound(aad, about))
+            plaintext = key.decrypt(vector, ciphertext + tag, make_aad(aad, about))
         except InvalidTag:
             raise XksError("InvalidCiphertextException") from None
         return {"plaintext": base64.b64encode(plaintext).decode()}
 
 
-def bound(aad: bytes, about: bytes) -> bytes:
+def make_aad(aad: bytes, metadata: bytes) -> bytes:
     """Return the additional data that the external key authenticates."""
-    return len(aad).to_bytes(2, "big") + aad + len(about).to_bytes(1, "big") + about
+    return len(aad).to_bytes(2, "big") + aad + len(metadata).to_bytes(1, "big") + metadata
 
 
 def authenticate(proxy: Proxy, path: str, headers: dict[str, str], body: bytes) -> None:
@@ -146,7 +146,7 @@ def authenticate(proxy: Proxy, path: str, headers: dict[str, str], body: bytes) 
 def running_proxy(folder: Path) -> Iterator[Proxy]:
     """Run a proxy at ``localhost`` for the duration of the block."""
     proxy = Proxy()
-    proxy.certificate, private = for_localhost(folder)
+    proxy.certificate, private = create_localhost_certificate(folder)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(proxy.certificate, private)
 
@@ -162,7 +162,7 @@ def running_proxy(folder: Path) -> Iterator[Proxy]:
                 status, answer = 200, proxy.answering(proxy.answer(self.path, json.loads(body)))
             except XksError as refused:
                 (name,) = refused.args
-                status, answer = STATUS.get(name, 400), {"errorName": name}
+                status, answer = ERROR_STATUSES.get(name, 400), {"errorName": name}
             written = json.dumps(answer).encode()
             self.send_response(status)
             self.send_header("Content-Length", str(len(written)))

@@ -8,8 +8,15 @@ from typing import Any
 import pytest
 import yaml
 
-from keystead.host.configuration import dump
-from keystead.host.production import DOMAIN_FOLDER, NUMBERS, Choices, IdentityService, configurations, folder_of
+from keystead.host.config.production import (
+    CONTAINER_IDS,
+    OWNED_DOMAIN_DIRECTORY,
+    IdentityServiceSettings,
+    ProductionSettings,
+    build_configurations,
+    describe_state_directory,
+)
+from keystead.host.config.toml_io import dump
 from tests.unit.test_deploy_units import FOLDER as UNITS
 from tests.unit.test_deploy_units import parse
 
@@ -19,13 +26,13 @@ SERVICES: dict[str, Any] = yaml.safe_load((CONTAINERS / "compose.yaml").read_tex
 ROLES = [name for name in SERVICES if name not in {"init", "database"}]
 DATABASE = "postgresql://keystead@/keystead?host=/run/postgresql"
 MODULES = dict.fromkeys((name for name in ROLES if name.startswith("module-")), False)
-CONFIGURATIONS = configurations(
-    Choices(
+CONFIGURATIONS = build_configurations(
+    ProductionSettings(
         domain="ab" * 32,
         region="us-east-1",
         modules=MODULES,
         database=DATABASE,
-        identity=IdentityService(),
+        identity=IdentityServiceSettings(),
         issuer_hosts=("login.example.com",),
         events=True,
     )
@@ -51,8 +58,8 @@ def test_there_is_a_container_for_each_role() -> None:
 @pytest.mark.parametrize("role", ROLES)
 def test_a_role_has_its_user_and_groups(role: str) -> None:
     """As its unit has, without the groups of roles that are not here and of the SQLite file."""
-    service, unit, folder = SERVICES[role], unit_of(role), folder_of(role)
-    assert service["user"] == f"{NUMBERS[folder.user]}:{NUMBERS[folder.group]}"
+    service, unit, folder = SERVICES[role], unit_of(role), describe_state_directory(role)
+    assert service["user"] == f"{CONTAINER_IDS[folder.user]}:{CONTAINER_IDS[folder.group]}"
     elsewhere = {
         "keystead-to-repository",
         "keystead-to-link",
@@ -62,7 +69,7 @@ def test_a_role_has_its_user_and_groups(role: str) -> None:
         "keystead-storage",
     }
     groups = set(" ".join(unit.get("SupplementaryGroups", [])).split()) - elsewhere
-    assert {int(group) for group in service.get("group_add", [])} == {NUMBERS[group] for group in groups}
+    assert {int(group) for group in service.get("group_add", [])} == {CONTAINER_IDS[group] for group in groups}
 
 
 @pytest.mark.parametrize("role", ROLES)
@@ -73,7 +80,7 @@ def test_a_role_sees_what_its_configuration_names_and_no_other_roles_files(role:
     assert {path for path in found if path.startswith("/var/lib")} == named
     assert ("/run/postgresql" in found) == ("postgresql://" in text)
     assert found["/etc/keystead"] == ("configuration", False)
-    assert found.get(str(DOMAIN_FOLDER.path), ("", role == "coordinator"))[1] == (role == "coordinator")
+    assert found.get(str(OWNED_DOMAIN_DIRECTORY.path), ("", role == "coordinator"))[1] == (role == "coordinator")
 
 
 @pytest.mark.parametrize("role", ROLES)

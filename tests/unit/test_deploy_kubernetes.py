@@ -14,20 +14,24 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from keystead.admin.kubernetes import objects
+from keystead.admin.provision.kubernetes import build_objects
 from keystead.errors import NotFoundError
-from keystead.host.configuration import dump, load
-from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.pods import AUTHENTICATION, configurations, host_of, running, service_of
-from keystead.host.production import (
-    METRICS_PORT,
-    NUMBERS,
-    Choices,
-    IdentityService,
-    folder_of,
-    monitoring_address,
+from keystead.host.config.pods import (
+    AUTHENTICATION_SERVICES,
+    build_configurations,
+    format_host_name,
+    get_base_service,
+    list_pod_services,
 )
-from keystead.host.role_configuration import (
+from keystead.host.config.production import (
+    CONTAINER_IDS,
+    METRICS_PORT,
+    IdentityServiceSettings,
+    ProductionSettings,
+    describe_state_directory,
+    format_monitoring_address,
+)
+from keystead.host.config.schema import (
     AuditConfiguration,
     AuthenticationConfiguration,
     CoordinatorConfiguration,
@@ -38,24 +42,26 @@ from keystead.host.role_configuration import (
     MetricsConfiguration,
     ModuleConfiguration,
 )
-from keystead.host.roles import address, link_key_file, read_roster
+from keystead.host.config.toml_io import dump, load
+from keystead.host.data_directory import DataDirectory, Installation
+from keystead.host.service_names import format_socket_address, locate_link_key, read_roster
 
 ROOT = Path(__file__).parents[2]
 CHART = ROOT / "deploy" / "helm" / "keystead"
 SEED = CHART / "files" / "seed.py"
 TEMPLATES = "\n".join(path.read_text() for path in sorted((CHART / "templates").iterdir()))
 MODULES = dict.fromkeys(("module-1", "module-2"), False)
-CHOICES = Choices(
+CHOICES = ProductionSettings(
     domain="ab" * 32,
     region="us-east-1",
     modules=MODULES,
     database="postgresql://keystead@db/keystead",
-    identity=IdentityService(),
+    identity=IdentityServiceSettings(),
     events=True,
 )
 ARCHIVED = replace(CHOICES, audit_archives=("s3://trails/keystead",))
 CERTIFICATES = dict.fromkeys(("keystead-tls", "keystead-identity-tls"), (b"certificate", b"key"))
-ROLES = running(tuple(MODULES), identity=True)
+ROLES = list_pod_services(tuple(MODULES), identity=True)
 
 
 def test_the_objects_have_what_the_pods_mount(tmp_path: Path) -> None:
@@ -64,21 +70,21 @@ def test_the_objects_have_what_the_pods_mount(tmp_path: Path) -> None:
         (tmp_path / path).parent.mkdir(exist_ok=True)
         (tmp_path / path).write_text(path)
     for role in ROLES:
-        key = tmp_path / link_key_file(host_of(role))
+        key = tmp_path / locate_link_key(format_host_name(role))
         key.parent.mkdir(parents=True)
         key.write_text(f"link of {role}")
     (tmp_path / "audit").mkdir()
     for name in ("operator_key", "operator_key.pub"):
         (tmp_path / "audit" / name).write_text(f"the archiver's {name}")
     decided = Installation(account_id="111122223333", region=CHOICES.region, domain=CHOICES.domain)
-    made = objects(tmp_path, ARCHIVED, decided, CERTIFICATES)
+    made = build_objects(tmp_path, ARCHIVED, decided, CERTIFICATES)
     assert json.loads(json.dumps(made)) == made
     found = {(one["kind"], one["metadata"]["name"]): one for one in made["items"]}
     for role in ROLES:
-        host = host_of(role)
-        service = service_of(role)
+        host = format_host_name(role)
+        service = get_base_service(role)
         secret, file = host, f"{service}-file"
-        if role in {*MODULES, *AUTHENTICATION}:
+        if role in {*MODULES, *AUTHENTICATION_SERVICES}:
             secret, file = f"{host}-first-files", f"{host}.{service}-file"
         assert b64decode(found["Secret", secret]["data"][file]).decode() == f"{service}/{service}-file"
         assert b64decode(found["Secret", f"{host}-link"]["data"]["operator_key"]).decode() == f"link of {role}"
@@ -97,11 +103,11 @@ def made_of(folder: Path, roles: Iterable[str]) -> list[dict[str, Any]]:
     """Return the objects of a data directory that has the files of these roles."""
     (folder / "domain").mkdir(exist_ok=True)
     for role in roles:
-        for path in (folder / role / "key", folder / link_key_file(host_of(role))):
+        for path in (folder / role / "key", folder / locate_link_key(format_host_name(role))):
             path.parent.mkdir(parents=True)
             path.touch()
     decided = Installation(account_id="111122223333", region=CHOICES.region, domain=CHOICES.domain)
-    return objects(folder, CHOICES, decided, {})["items"]
+    return build_objects(folder, CHOICES, decided, {})["items"]
 
 
 def test_a_domain_of_version_0_2_is_restored_with_one_authentication_service(tmp_path: Path) -> None:
@@ -129,12 +135,12 @@ def test_many_documents_fit_into_the_objects(tmp_path: Path) -> None:
 
 def test_every_role_reaches_the_others_through_links() -> None:
     """What a role connects to is what its link wants from a pod whose link offers it."""
-    found = configurations(CHOICES)
+    found = build_configurations(CHOICES)
     links = {role: found[f"{role}.link"] for role in ROLES}
     offered = {}
     for role, link in links.items():
         assert isinstance(link, LinkConfiguration)
-        offered[host_of(role)] = set(link.offers)
+        offered[format_host_name(role)] = set(link.offers)
     for role, link in links.items():
         assert isinstance(link, LinkConfiguration)
         assert link.peers
@@ -148,7 +154,7 @@ def test_every_role_reaches_the_others_through_links() -> None:
 
 def test_an_archiver_runs_beside_each_module() -> None:
     """It finds the module's socket, its own files and its key where the pod has them."""
-    found = configurations(ARCHIVED)
+    found = build_configurations(ARCHIVED)
     archiver, module = found["audit"], found["module-2"]
     assert isinstance(archiver, AuditConfiguration)
     assert isinstance(module, ModuleConfiguration)
@@ -159,7 +165,7 @@ def test_an_archiver_runs_beside_each_module() -> None:
     authentication = found["authentication"]
     assert isinstance(authentication, AuthenticationConfiguration)
     assert authentication.audit_listen is None
-    assert "audit" not in configurations(CHOICES)
+    assert "audit" not in build_configurations(CHOICES)
 
 
 def test_pods_have_the_users_of_their_roles() -> None:
@@ -170,9 +176,9 @@ def test_pods_have_the_users_of_their_roles() -> None:
     }
     assert set(users) == {"module", "coordinator", "authentication", "cryptography", "identity"}
     for component, numbers in users.items():
-        folder = folder_of("module-1" if component == "module" else component)
-        assert numbers == (str(NUMBERS[folder.user]), str(NUMBERS[folder.group]))
-    assert f"runAsUser: {NUMBERS['keystead-link']}" in TEMPLATES
+        folder = describe_state_directory("module-1" if component == "module" else component)
+        assert numbers == (str(CONTAINER_IDS[folder.user]), str(CONTAINER_IDS[folder.group]))
+    assert f"runAsUser: {CONTAINER_IDS['keystead-link']}" in TEMPLATES
 
 
 def test_operators_commands_find_the_domain_in_the_coordinators_pod(tmp_path: Path) -> None:
@@ -183,18 +189,18 @@ def test_operators_commands_find_the_domain_in_the_coordinators_pod(tmp_path: Pa
     for _ in range(2):
         assert seed(tmp_path, pod="keystead-coordinator-0").returncode == 0
     data = tmp_path / "data"
-    assert DataDirectory(data).installation() == decided
+    assert DataDirectory(data).read_installation() == decided
     assert read_roster(data) == ("module-1", "module-2")
-    found = configurations(CHOICES)["coordinator"]
+    found = build_configurations(CHOICES)["coordinator"]
     assert isinstance(found, CoordinatorConfiguration)
     for role, expected in zip(("coordinator", *MODULES), (found.listen, *found.modules), strict=True):
-        target = (data / address(role).removeprefix("unix:")).readlink()
+        target = (data / format_socket_address(role).removeprefix("unix:")).readlink()
         assert f"unix:/run/keystead/{target.relative_to(tmp_path)}" == expected
 
 
 def seed(runtime: Path, *paths: Path | str, pod: str = "keystead-module-1") -> subprocess.CompletedProcess[str]:
     """Run the program of the init container. Each source is a folder, or the beginning of paths."""
-    for name, configuration in configurations(CHOICES).items():
+    for name, configuration in build_configurations(CHOICES).items():
         (runtime / f"{name}.toml").write_text(dump(configuration))
     written = [
         f"{path}/" if isinstance(path, Path) and number % 2 == 0 else str(path) for number, path in enumerate(paths)
@@ -241,7 +247,7 @@ def test_a_pod_serves_the_metrics_of_its_processes(tmp_path: Path) -> None:
     found = load(tmp_path / "metrics.toml", MetricsConfiguration)
     assert found.port == METRICS_PORT
     named = {path.replace(str(tmp_path), "/run/keystead") for path in found.processes.values()}
-    assert named == {monitoring_address("module-2"), monitoring_address("link")}
+    assert named == {format_monitoring_address("module-2"), format_monitoring_address("link")}
 
 
 def test_the_archiver_has_a_folder_of_its_own_on_the_volume(tmp_path: Path) -> None:
@@ -271,10 +277,10 @@ def test_the_archiver_reads_its_folder_as_another_user(tmp_path: Path) -> None:
 def test_the_archiver_has_a_user_and_sees_one_socket() -> None:
     """Whoever controls it reaches neither the module's other sockets nor the link's."""
     (container,) = re.findall(r"- name: archiver\n.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
-    folder = folder_of("audit")
-    assert f"runAsUser: {NUMBERS[folder.user]}\n        runAsGroup: {NUMBERS[folder.group]}\n" in container
+    folder = describe_state_directory("audit")
+    assert f"runAsUser: {CONTAINER_IDS[folder.user]}\n        runAsGroup: {CONTAINER_IDS[folder.group]}\n" in container
     mounted = dict(re.findall(r"{name: sockets, mountPath: ([^,}]+)(?:, subPath: ([^,}]+))?}", container))
-    found = configurations(ARCHIVED)
+    found = build_configurations(ARCHIVED)
     module, archiver = found["module-1"], found["audit"]
     assert isinstance(module, ModuleConfiguration)
     assert isinstance(archiver, AuditConfiguration)
@@ -285,9 +291,9 @@ def test_the_archiver_has_a_user_and_sees_one_socket() -> None:
 def test_the_fetcher_has_a_user_and_sees_one_socket() -> None:
     """Whoever controls it can tell the authentication service which keys an issuer has, and no more."""
     (container,) = re.findall(r"- name: fetcher\n.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
-    assert f"runAsUser: {NUMBERS[folder_of('fetcher').user]}\n" in container
+    assert f"runAsUser: {CONTAINER_IDS[describe_state_directory('fetcher').user]}\n" in container
     mounted = re.findall(r"{name: (\w+), mountPath: ([^,}]+)", container)
-    found = configurations(replace(CHOICES, issuer_hosts=("login.example.com",)))
+    found = build_configurations(replace(CHOICES, issuer_hosts=("login.example.com",)))
     fetcher, authentication = found["fetcher"], found["authentication"]
     assert isinstance(fetcher, FetcherConfiguration)
     assert isinstance(authentication, AuthenticationConfiguration)
@@ -299,8 +305,8 @@ def test_the_fetcher_has_a_user_and_sees_one_socket() -> None:
 def test_an_event_reader_runs_beside_each_module(tmp_path: Path) -> None:
     """It sees the module's trail, its own files and its own socket, which the link offers to front ends."""
     (container,) = re.findall(r"- name: events\n.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
-    assert f"runAsUser: {NUMBERS[folder_of('events').user]}\n" in container
-    found = configurations(CHOICES)
+    assert f"runAsUser: {CONTAINER_IDS[describe_state_directory('events').user]}\n" in container
+    found = build_configurations(CHOICES)
     module, reader, front_end = found["module-1"], found["events"], found["cryptography"]
     assert isinstance(module, ModuleConfiguration)
     assert isinstance(reader, EventsConfiguration)

@@ -9,9 +9,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.host.configuration import load
-from keystead.host.production import DOMAIN_FOLDER, REPOSITORY_FOLDER, Choices, configurations, folder_of
-from keystead.host.role_configuration import (
+from keystead.host.config.production import (
+    OWNED_DOMAIN_DIRECTORY,
+    OWNED_REPOSITORY_DIRECTORY,
+    ProductionSettings,
+    build_configurations,
+    describe_state_directory,
+)
+from keystead.host.config.schema import (
     AuditConfiguration,
     AuthenticationConfiguration,
     CoordinatorConfiguration,
@@ -27,7 +32,8 @@ from keystead.host.role_configuration import (
     ModuleConfiguration,
     StorageConfiguration,
 )
-from keystead.services.key_stores.proxy import THREADS
+from keystead.host.config.toml_io import load
+from keystead.services.key_stores.proxy import MAX_CONCURRENT_REQUESTS_PER_HOST
 
 ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / "deploy" / "systemd"
@@ -294,24 +300,24 @@ def test_a_sample_configuration_stays_where_its_unit_lets_it(path: Path) -> None
 
 def test_init_writes_what_the_samples_show() -> None:
     """``keystead init`` leaves out what few hosts have, such as the storage service, the archiver and devices."""
-    choices = Choices(
+    choices = ProductionSettings(
         domain="DOMAIN", region="REGION", modules=dict.fromkeys(("module-1", "module-2"), False), name="host-a"
     )
     shown = {path.stem: load(path, KINDS[path.stem.partition("-")[0]]) for path in SAMPLES}
     for rare in ("storage", "identity", "fetcher", "keystores", "audit", "events", "device-1", "database"):
         del shown[rare]
-    assert configurations(choices) == shown
+    assert build_configurations(choices) == shown
 
 
 def test_init_gives_files_to_the_users_of_the_units() -> None:
     """Otherwise systemd would change the owner of everything, and the group of the domain's documents is shared."""
     for path in SERVICES:
-        folder = folder_of(role_of(path) if "@" not in path.name else f"{role_of(path)}-1")
+        folder = describe_state_directory(role_of(path) if "@" not in path.name else f"{role_of(path)}-1")
         service = parse(path)["Service"]
         group = "keystead-to-link" if folder.user == "keystead-database" else folder.group  # only the link connects
         assert ([folder.user], [group]) == (service["User"], service["Group"])
     tmpfiles = [line.split() for line in (FOLDER / "keystead.tmpfiles.conf").read_text().splitlines() if line[0] == "d"]
-    for folder in (DOMAIN_FOLDER, REPOSITORY_FOLDER):
+    for folder in (OWNED_DOMAIN_DIRECTORY, OWNED_REPOSITORY_DIRECTORY):
         assert ["d", str(folder.path), f"0{folder.mode:o}", folder.user, folder.group, "-"] in tmpfiles
 
 
@@ -359,4 +365,4 @@ def test_the_target_starts_every_unit() -> None:
 def test_the_key_store_service_may_have_its_threads() -> None:
     """Of many hosts of proxies, each under load: one thread too many, and no key store is served."""
     (most,) = parse(FOLDER / "keystead-keystores.service")["Service"]["TasksMax"]
-    assert int(most) >= 16 * THREADS
+    assert int(most) >= 16 * MAX_CONCURRENT_REQUESTS_PER_HOST

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap import RoleName
+from keystead.bootstrap import ServiceName
 from keystead.core.keys.specs import ALGORITHMS
-from keystead.core.objects.conditions import SOURCES, ValueSource
-from keystead.core.policy.principals import principal
-from keystead.core.policy.request import of_principal
-from keystead.core.protocols.proof import FROM_CONNECTION, FROM_CREDENTIALS
+from keystead.core.objects.conditions import CONDITION_KEY_SOURCES, ValueSource
+from keystead.core.policy.principals import build_principal
+from keystead.core.policy.request import get_principal_conditions
+from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_CONDITION_KEYS
 from tools.render_reference import PAGES
 
 ROOT = Path(__file__).parents[2]
@@ -107,7 +107,11 @@ def test_the_threat_model_numbers_each_entry_once(letter: str, form: str) -> Non
 
 @pytest.mark.parametrize(
     ("document", "title"),
-    [("ARCHITECTURE.md", "The way of a request"), ("ARCHITECTURE.md", "The tree"), ("CONTRIBUTING.md", "How to add")],
+    [
+        ("ARCHITECTURE.md", "The path of a request"),
+        ("ARCHITECTURE.md", "Source tree"),
+        ("CONTRIBUTING.md", "How to add"),
+    ],
 )
 def test_the_way_through_the_code_exists(document, title):
     """Each folder or file that these sections name for a stage, a job or a step is there."""
@@ -120,18 +124,18 @@ def test_the_way_through_the_code_exists(document, title):
 
 def test_the_architecture_leads_from_each_role_to_its_code():
     """Since operators know some services by other names."""
-    section = (ROOT / "ARCHITECTURE.md").read_text().partition("\n## The tree")[2].partition("\n## ")[0]
-    assert sorted(re.findall(r"^\| `serve (\w+)` \|", section, re.MULTILINE)) == sorted(RoleName)
+    section = (ROOT / "ARCHITECTURE.md").read_text().partition("\n## Source tree")[2].partition("\n## ")[0]
+    assert sorted(re.findall(r"^\| `serve (\w+)` \|", section, re.MULTILINE)) == sorted(ServiceName)
 
 
 def test_the_threat_model_says_who_states_condition_keys() -> None:
     """Those in proofs, those that a storage service adds, and those that follow from the caller whom a proof names."""
-    section = (ROOT / "docs" / "threat-model.md").read_text().partition("## Who states what policies test")[2]
+    section = (ROOT / "docs" / "threat-model.md").read_text().partition("## Sources of condition keys")[2]
     cells = re.findall(r"^\| (`[^|]+) \|", section.partition("\n## ")[0], re.MULTILINE)
-    of_caller = of_principal(principal("arn:aws:iam::111122223333:user/alice"))
+    of_caller = get_principal_conditions(build_principal("arn:aws:iam::111122223333:user/alice"))
     assert [set(re.findall("`([^`]+)`", cell.lower())) for cell in cells] == [
-        FROM_CREDENTIALS,
-        FROM_CONNECTION,
-        {key for key, source in SOURCES.items() if source is ValueSource.STORAGE_SERVICE},
+        CREDENTIAL_CONDITION_KEYS,
+        CONNECTION_CONDITION_KEYS,
+        {key for key, source in CONDITION_KEY_SOURCES.items() if source is ValueSource.STORAGE_SERVICE},
         of_caller.keys(),
     ]

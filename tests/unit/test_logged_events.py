@@ -9,8 +9,8 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 SOURCE = ROOT / "src" / "keystead"
 FILES = [path for folder in ("bootstrap", "services", "transport") for path in (SOURCE / folder).rglob("*.py")]
-LOGGING = {"info", "warning", "error", "rarely", "event", "_report", "report"}
-WITH_REASON = {"_log_problems", "reporter"}
+LOGGING = {"log", "log_throttled", "info", "warning", "error", "rarely", "event", "_report", "report"}
+WITH_REASON = {"_make_partner_reporter", "reporter"}
 """Functions that return one which logs this event with a reason."""
 LEVELS = {"info", "warning", "error"}
 COMPUTED = {
@@ -61,7 +61,7 @@ def notices(path: Path, node: ast.ClassDef) -> Iterator[tuple[str, str, set[str]
 def documented() -> dict[str, set[str]]:
     """Return the fields of each event on the page."""
     found = {}
-    page = (ROOT / "docs" / "reference" / "logs.md").read_text().partition("## Several roles")[2]
+    page = (ROOT / "docs" / "reference" / "logs.md").read_text().partition("## Several services")[2]
     for events, fields in re.findall(r"^\| (`[^|]+) \|([^|]*)\|", page, re.MULTILINE):
         for event in re.findall("`([^`]+)`", events):
             assert event not in found, event

@@ -5,12 +5,12 @@ import subprocess
 from pathlib import Path
 
 import keystead
-from keystead.bootstrap.supervisor.children import COMMAND
+from keystead.bootstrap.supervisor.children import KEYSTEAD_COMMAND
 
 
 def test_roles_run_no_code_from_the_data_directory(tmp_path):
     (tmp_path / "keystead.py").write_text("open('ran', 'w').close()")
-    subprocess.run([*COMMAND, "--version"], cwd=tmp_path, check=True, capture_output=True)
+    subprocess.run([*KEYSTEAD_COMMAND, "--version"], cwd=tmp_path, check=True, capture_output=True)
     assert not (tmp_path / "ran").exists()
 
 

@@ -26,7 +26,7 @@ def test_each_document_has_its_outcome(vector: dict[str, Any]) -> None:
         document = document[:position] + bytes.fromhex(put) + document[position + taken :]
     outcome = "ok"
     try:
-        ATTESTATION.attested(document, vector["now"])
+        ATTESTATION.verify_document(document, vector["now"])
     except Refusal as refusal:
         outcome = type(refusal).__name__
     assert outcome == vector["outcome"]

@@ -38,4 +38,4 @@ def test_each_trail_has_its_outcome(parts: list[str], vector: dict[str, Any]) ->
         outcome = type(refusal).__name__
     assert outcome == vector["outcome"]
     if outcome == "ok":
-        assert (reader.uses, reader.signed, reader.rest) == (vector["uses"], vector["signed"], vector["rest"])
+        assert (reader.uses, reader.signed, reader.trailing_bytes) == (vector["uses"], vector["signed"], vector["rest"])

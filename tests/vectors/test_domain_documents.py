@@ -47,8 +47,8 @@ def test_each_change_request_has_its_outcome(vector: Vector) -> None:
     outcome = "ok"
     try:
         approved = change_request.APPROVED_CODEC.decode(bytes.fromhex(vector["approved"]))
-        state = genesis.initial_state(body)
-        succession.approve(state, state.domain, approved, REQUESTS["now"])
+        state = genesis.build_initial_state(body)
+        succession.verify_request(state, state.domain, approved, REQUESTS["now"])
     except Refusal as refusal:
         outcome = type(refusal).__name__
     assert outcome == vector["outcome"]
@@ -61,7 +61,7 @@ def test_each_domain_token_has_its_outcome(vector: Vector) -> None:
     outcome = "ok"
     try:
         state = genesis.verify_genesis(bytes.fromhex(TOKENS["genesis"]))
-        successor = succession.accept(state, state.domain, token, TOKENS["now"])
+        successor = succession.verify_successor(state, state.domain, token, TOKENS["now"])
         recipient = module(vector["recipient"])
         opened = open_domain_keys(successor, recipient.id, recipient.sealing)
         assert {key.hex(): secret.view.hex() for key, secret in opened.items()} == TOKENS["domain_keys"]
@@ -73,7 +73,7 @@ def test_each_domain_token_has_its_outcome(vector: Vector) -> None:
 def test_the_promises_of_the_vectors_suffice() -> None:
     """Both members have promised the token."""
     state = genesis.verify_genesis(bytes.fromhex(TOKENS["genesis"]))
-    successor = succession.accept(state, state.domain, bytes.fromhex(TOKENS["token"]), TOKENS["now"])
+    successor = succession.verify_successor(state, state.domain, bytes.fromhex(TOKENS["token"]), TOKENS["now"])
     promises = map(bytes.fromhex, TOKENS["promises"].values())
     require_promises(state, state.domain, successor, promises)
 

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tools.generate_vectors import VECTORS, generated
+from tools.generate_vectors import VECTORS, generate_files
 
-FILES = dict(generated())
+FILES = dict(generate_files())
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)

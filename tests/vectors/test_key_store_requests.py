@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.protocols.key_store_requests import verified_request, verified_response
+from keystead.core.protocols.key_store_requests import verify_request, verify_response
 from keystead.errors import Refusal
 from keystead.identifiers import ModuleId
 
@@ -27,9 +27,9 @@ def outcome(vector: dict[str, Any]) -> str:
     members = {ModuleId(bytes.fromhex(vector["module"])): bytes.fromhex(vector["module_key"])}
     try:
         if vector["kind"] == "order":
-            verified_request(encoded, members, vector["now"])
+            verify_request(encoded, members, vector["now"])
         else:
-            verified_response(encoded, [bytes.fromhex(vector["service_key"])], members, vector["now"])
+            verify_response(encoded, [bytes.fromhex(vector["service_key"])], members, vector["now"])
     except Refusal as refusal:
         return type(refusal).__name__
     return "ok"

@@ -33,9 +33,9 @@ def test_vector(name: str) -> None:
         return
     state_store = open_state_store(FileRootSlot(disk, randomness), disk, randomness)
     found = {
-        "signing": state_store.identity.signing.secret().view.hex(),
-        "sealing": state_store.identity.sealing.secret().view.hex(),
-        "offered": state_store.offered.secret().view.hex() if state_store.offered else "",
+        "signing": state_store.identity.signing.get_secret().view.hex(),
+        "sealing": state_store.identity.sealing.get_secret().view.hex(),
+        "offered": state_store.offered_key.get_secret().view.hex() if state_store.offered_key else "",
         "position": MEMBERSHIP_RECORDS.encode(state_store.record).hex() if state_store.record else "",
     }
     assert found == {part: vector[part] for part in found}

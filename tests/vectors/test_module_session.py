@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from keystead.core.protocols.module_session.frame import Route, module_end
-from keystead.core.protocols.module_session.handshake import admit
+from keystead.core.protocols.module_session.frame import Route, create_module_end
+from keystead.core.protocols.module_session.handshake import verify_hello
 from keystead.core.protocols.module_session.messages import Greeting
 from keystead.errors import Refusal
 from keystead.identifiers import DomainId, ModuleId, OperatorId
@@ -45,7 +45,7 @@ def _admit(vector: dict[str, Any]) -> None:
         token_hash=bytes(32),
     )
     operators = {OperatorId(bytes.fromhex(vector["operator"])): bytes.fromhex(vector["operator_key"])}
-    admit(bytes.fromhex(vector["hello"]), greeting, operators, vector["now"])
+    verify_hello(bytes.fromhex(vector["hello"]), greeting, operators, vector["now"])
 
 
 def _last_content(vector: dict[str, Any]) -> bytearray:
@@ -54,7 +54,7 @@ def _last_content(vector: dict[str, Any]) -> bytearray:
         incarnation=bytes.fromhex(vector["incarnation"]),
         connection=bytes.fromhex(vector["connection"]),
     )
-    receiver = module_end(bytes.fromhex(vector["session_key"]), route).receiver
+    receiver = create_module_end(bytes.fromhex(vector["session_key"]), route).receiver
     *before, last = [bytes.fromhex(frame) for frame in vector["frames"]]
     for frame in before:
         receiver.open(frame)

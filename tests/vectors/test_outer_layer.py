@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.tokens.ciphertext_blob import OuterBlob, OuterLayer, decode_any
+from keystead.core.tokens.ciphertext_blob import OuterBlob, OuterLayer, decode_any_blob
 from keystead.errors import FormatError
 
 VECTORS: list[dict[str, Any]] = json.loads(
@@ -19,7 +19,7 @@ def test_each_vector_has_its_outcome(vector: dict[str, Any]) -> None:
     """It is decoded and encodes to the same bytes, or it is refused."""
     encoded = bytes.fromhex(vector["blob"])
     try:
-        blob = decode_any(encoded)
+        blob = decode_any_blob(encoded)
         layer = OuterLayer.decode(blob.layer) if isinstance(blob, OuterBlob) else None
     except FormatError:
         layer = None

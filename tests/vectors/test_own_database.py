@@ -3,9 +3,9 @@
 import json
 from pathlib import Path
 
-from keystead.core.protocols.introductions import verified
+from keystead.core.protocols.introductions import verify_introduction
 from keystead.primitives.openssh import OperatorKey
-from tests.simulators.database_hosts import SimulatedHost, domain_of
+from tests.simulators.database_hosts import SimulatedHost, make_domain_state
 from tests.simulators.simulated_host import SeededRandomness
 
 VECTOR = json.loads((Path(__file__).parents[2] / "spec" / "vectors" / "own-database.json").read_text())
@@ -15,6 +15,6 @@ def test_the_introduction_is_as_specified() -> None:
     """Certificates are signed at random, so they are given."""
     host = SimulatedHost(VECTOR["name"], coordinator=OperatorKey.generate(SeededRandomness(0, "coordinator"), ""))
     encoded = host.signed(**{name: VECTOR[name].encode() for name in ("server_certificate", "client_certificate")})
-    assert (host.coordinator.public.line(), encoded.hex()) == (VECTOR["coordinator"], VECTOR["introduction"])
-    found = verified(encoded, host.name, domain_of(host))
+    assert (host.coordinator.public.to_line(), encoded.hex()) == (VECTOR["coordinator"], VECTOR["introduction"])
+    found = verify_introduction(encoded, host.name, make_domain_state(host))
     assert (found.domain.hex(), found.address) == (VECTOR["domain"], VECTOR["address"])

@@ -24,7 +24,7 @@ def test_vector(name: str) -> None:
     slot = PassphraseRootSlot(disk, randomness, Secret.from_buffer(bytearray.fromhex(vector["passphrase"])))
     if vector["outcome"] != "ok":
         with pytest.raises(OperatorError):
-            slot.secrets()
+            slot.load_secrets()
         return
-    found = {generation: secret.view.hex() for generation, secret in slot.secrets().items()}
+    found = {generation: secret.view.hex() for generation, secret in slot.load_secrets().items()}
     assert found == {vector["generation"]: vector["secret"]}

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.protocols.proof import verify
+from keystead.core.protocols.proof import verify_proof
 from keystead.errors import Refusal
 from keystead.identifiers import OperatorId
 from keystead.primitives.digest import Mac
@@ -25,7 +25,7 @@ def test_each_vector_has_its_outcome(vector: dict[str, Any]) -> None:
 def outcome(vector: dict[str, Any]) -> str:
     """Return ``ok`` or the name of the error."""
     try:
-        verify(
+        verify_proof(
             Mac(bytes.fromhex(vector["proof_key"])),
             bytes.fromhex(vector["proof"]),
             OperatorId(bytes.fromhex(vector["audience"])),

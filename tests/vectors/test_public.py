@@ -22,7 +22,7 @@ from cryptography_vectors import open_vector_file
 
 from keystead.errors import FormatError, SignatureError
 from keystead.primitives import private_keys, public_keys
-from keystead.primitives.digest import authentication_code
+from keystead.primitives.digest import compute_hmac
 from keystead.primitives.private_keys import PrivateKey
 
 CURVES: dict[str, ec.EllipticCurve] = {
@@ -101,7 +101,7 @@ def test_hmac(size: int) -> None:
     tried = 0
     for _, vector in vectors(f"HMAC/rfc-4231-sha{size}.txt"):
         key, message, mac = octets(vector, "Key", "Msg", "MD")
-        assert authentication_code(key, f"HMAC_SHA_{size}", message) == mac
+        assert compute_hmac(key, f"HMAC_SHA_{size}", message) == mac
         tried += 1
     assert tried == 6
 
@@ -238,7 +238,7 @@ def test_ed25519() -> None:
     assert len(some) == 16
     for secret, public, message, signed in some:
         seed, signature = secret[:32], signed[:64]
-        assert private_keys.public_of(spec, seed)[-32:] == public
+        assert private_keys.derive_public_key(spec, seed)[-32:] == public
         assert PrivateKey(spec, seed).sign(algorithm, "RAW", message) == signature
         told = spki(RAW_PUBLIC[spec].from_public_bytes(public))
         assert holds(told, algorithm, "RAW", message, signature)
@@ -253,7 +253,7 @@ def test_ml_dsa(size: int) -> None:
     seed, public, context, message, signed = octets(vector, "xi", "pk", "ctx", "msg", "sm")
     signature = signed.removesuffix(message)
     told = spki(RAW_PUBLIC[spec].from_public_bytes(public))
-    assert private_keys.public_of(spec, seed) == told
+    assert private_keys.derive_public_key(spec, seed) == told
     digest = hashlib.shake_256(public).digest(64)
     mu = hashlib.shake_256(digest + b"\x00" + bytes((len(context),)) + context + message).digest(64)
     assert holds(told, algorithm, "EXTERNAL_MU", mu, signature)
@@ -269,7 +269,7 @@ def test_ml_kem(size: int) -> None:
     first, second, public, encapsulation, secret, bad, implied = octets(
         vector, "d", "z", "pk", "ct", "ss", "ct_n", "ss_n"
     )
-    assert private_keys.public_of(spec, first + second) == spki(RAW_PUBLIC[spec].from_public_bytes(public))
+    assert private_keys.derive_public_key(spec, first + second) == spki(RAW_PUBLIC[spec].from_public_bytes(public))
     assert PrivateKey(spec, first + second).decapsulate(encapsulation) == secret
     assert PrivateKey(spec, first + second).decapsulate(bad) == implied
 

@@ -8,20 +8,22 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.state import DomainState, MemberRole
-from keystead.core.replication.message import CODEC, Address, decrypt_material, verify_message
+from keystead.core.replication.message import MESSAGE_CODEC, RegionAddress, decrypt_material, verify_message
 from keystead.errors import NotAMember, Refusal
 from keystead.identifiers import ModuleId
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.secret import Secret
-from tests.simulators.shredded_key import states_of
+from tests.simulators.shredded_key import verify_domain_states
 
 VECTORS: dict[str, Any] = json.loads((Path(__file__).parents[2] / "spec/vectors/replication-message.json").read_text())
-HERE = Address(VECTORS["region"], bytes.fromhex(VECTORS["domain"]))
+HERE = RegionAddress(VECTORS["region"], bytes.fromhex(VECTORS["domain"]))
 
 
 def sender() -> DomainState:
     """Return the sender's domain."""
-    *_, state = states_of(bytes.fromhex(VECTORS["genesis"]), list(map(bytes.fromhex, VECTORS["tokens"]))).values()
+    *_, state = verify_domain_states(
+        bytes.fromhex(VECTORS["genesis"]), list(map(bytes.fromhex, VECTORS["tokens"]))
+    ).values()
     return state
 
 
@@ -34,7 +36,7 @@ def test_a_message_of_an_inactive_member_is_refused() -> None:
 
 def test_a_member_without_a_package_gets_no_material() -> None:
     """It joined after the message was written. Other members can open their packages."""
-    replication_message = CODEC.decode(bytes.fromhex(VECTORS["letter"]))
+    replication_message = MESSAGE_CODEC.decode(bytes.fromhex(VECTORS["letter"]))
     key = RecipientKey.from_secret(Secret.from_buffer(bytearray.fromhex(VECTORS["sealing_key"])))
     with pytest.raises(NotAMember):
         decrypt_material(replication_message, ModuleId(bytes(16)), key)

@@ -10,12 +10,12 @@ import pytest
 from keystead.core.tokens import import_token, key_token
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.core.tokens.envelope import Envelope, SealedClass
-from keystead.core.tokens.key_token import material_sizes
+from keystead.core.tokens.key_token import get_material_sizes
 from keystead.errors import FormatError, Refusal
 from keystead.identifiers import AccountId, DomainId, KeyId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE, MessageKey
+from keystead.primitives.sealing import NONCE_BYTES, MessageKey
 from keystead.primitives.wrapping import unwrap_for_owner
 from keystead.services.security_module.requests import sessions as operator_key_token
 
@@ -28,7 +28,7 @@ def open_blob(vector: Vector) -> None:
     encoded = bytes.fromhex(vector["blob"])
     blob = CiphertextBlob.decode(encoded)
     assert blob.encode() == encoded
-    aad = blob.aad(vector["encryption_context"])
+    aad = blob.build_aad(vector["encryption_context"])
     material = bytes.fromhex(vector["material"])
     label = Label.CUSTOMER_CIPHERTEXT if blob.number is None else Label.CIPHERTEXT_SERIES
     plaintext = MessageKey(material, label, blob.nonce).unseal(blob.sealed, aad, blob.number or 0)
@@ -45,8 +45,8 @@ def open_key_token(vector: Vector) -> None:
     assert envelope.encode() == encoded
     bound = _binding(vector)
     domain_key = bytes.fromhex(vector["domain_key"])
-    with open_key(domain_key, Label.KEY_TOKEN, envelope.nonce, envelope.sealed, envelope.aad(bound)) as material:
-        if len(material) not in material_sizes(vector["spec"]):
+    with open_key(domain_key, Label.KEY_TOKEN, envelope.nonce, envelope.sealed, envelope.build_aad(bound)) as material:
+        if len(material) not in get_material_sizes(vector["spec"]):
             raise FormatError("material of the wrong size")
         assert material.view.hex() == vector["material"]
     assert envelope.domain_key.hex() == vector["domain_key_id"]
@@ -55,10 +55,10 @@ def open_key_token(vector: Vector) -> None:
 def open_operator_key_token(vector: Vector) -> None:
     """Open an operator key token for the vector's domain."""
     envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedClass.OPERATOR_KEY_TOKEN)
-    aad = envelope.aad(operator_key_token.binding(DomainId(bytes.fromhex(vector["domain"]))))
+    aad = envelope.build_aad(operator_key_token.build_associated_data(DomainId(bytes.fromhex(vector["domain"]))))
     domain_key = bytes.fromhex(vector["domain_key"])
     with open_key(domain_key, Label.OPERATOR_KEY_TOKEN, envelope.nonce, envelope.sealed, aad) as packed:
-        claims = operator_key_token.claims_of(packed.view)
+        claims = operator_key_token.unpack_claims(packed.view)
         assert packed.view[: operator_key_token.SESSION_KEY_SIZE].hex() == vector["session_key"]
     assert (claims.operator.hex(), claims.issued, claims.expires) == (
         vector["operator"],
@@ -71,7 +71,7 @@ def open_import_token(vector: Vector) -> None:
     """Open an import token for the vector's key."""
     envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedClass.IMPORT_TOKEN)
     key = AccountId(vector["account"]), Region(vector["region"]), KeyId(vector["key_id"])
-    aad = envelope.aad(import_token.binding(*key))
+    aad = envelope.build_aad(import_token.build_binding(*key))
     domain_key = bytes.fromhex(vector["domain_key"])
     with open_key(domain_key, Label.IMPORT_TOKEN, envelope.nonce, envelope.sealed, aad) as packed:
         claims, private_key = import_token.parse_content(packed.view)
@@ -88,9 +88,9 @@ def open_suspended_key_token(vector: Vector) -> None:
     envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedClass.SUSPENDED_KEY_TOKEN)
     bound = _binding(vector)
     domain_key, lock_key = (bytes.fromhex(vector[name]) for name in ("domain_key", "lock_key"))
-    label, aad = Label.SUSPENDED_KEY_TOKEN, envelope.aad(bound)
+    label, aad = Label.SUSPENDED_KEY_TOKEN, envelope.build_aad(bound)
     with open_key(domain_key, label, envelope.nonce, envelope.sealed, aad) as content:
-        nonce, sealed = bytes(content.view[:NONCE]), bytes(content.view[NONCE:])
+        nonce, sealed = bytes(content.view[:NONCE_BYTES]), bytes(content.view[NONCE_BYTES:])
     with open_key(lock_key, Label.SUSPENDED_MATERIAL, nonce, sealed, bound) as material:
         assert material.view.hex() == vector["material"]
 
@@ -103,7 +103,7 @@ def open_lock(vector: Vector) -> None:
 
 
 def _binding(vector: Vector) -> bytes:
-    return key_token.binding(
+    return key_token.build_binding(
         AccountId(vector["account"]),
         Region(vector["region"]),
         KeyId(vector["key_id"]),

@@ -9,8 +9,8 @@ import pytest
 from keystead.core.audit import archiving
 from keystead.core.protocols import authentication, links
 from keystead.core.protocols import root_escrow as root_keeping
-from keystead.core.protocols.coordination import ANSWERS, ORDERS, REQUESTS
-from keystead.core.protocols.monitoring import REPORTS
+from keystead.core.protocols.coordination import ORDER_CODEC, REQUEST_CODEC, RESPONSE_CODEC
+from keystead.core.protocols.monitoring import REPORT_CODEC
 from keystead.errors import Refusal
 
 FOLDER = Path(__file__).parent.parent.parent / "spec" / "vectors"
@@ -20,17 +20,17 @@ DECODERS: dict[str, Callable[[bytes], object]] = {
     "other service": authentication.decode_at_other_service,
     "storage service": authentication.decode_at_storage_service,
     "key store service": authentication.decode_at_key_store_service,
-    "coordinator": REQUESTS.decode,
-    "operator": ANSWERS.decode,
-    "signature": ORDERS.decode,
-    "keeper": root_keeping.REQUESTS.decode,
-    "kept module": root_keeping.ANSWERS.decode,
-    "link": links.OPENINGS.decode,
-    "exchange": links.MESSAGES.decode,
-    "trail": archiving.REQUESTS.decode,
-    "archiver": archiving.ANSWERS.decode,
-    "acknowledgement": archiving.ACKNOWLEDGEMENTS.decode,
-    "monitor": REPORTS.decode,
+    "coordinator": REQUEST_CODEC.decode,
+    "operator": RESPONSE_CODEC.decode,
+    "signature": ORDER_CODEC.decode,
+    "keeper": root_keeping.REQUEST_CODEC.decode,
+    "kept module": root_keeping.RESPONSE_CODEC.decode,
+    "link": links.OPENING_CODEC.decode,
+    "exchange": links.MESSAGE_CODEC.decode,
+    "trail": archiving.REQUEST_CODEC.decode,
+    "archiver": archiving.RESPONSE_CODEC.decode,
+    "acknowledgement": archiving.ACKNOWLEDGEMENT_CODEC.decode,
+    "monitor": REPORT_CODEC.decode,
 }
 VECTORS: list[dict[str, str]] = [
     vector

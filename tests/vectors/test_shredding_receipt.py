@@ -8,7 +8,7 @@ import pytest
 
 from keystead.core.keys.receipt import verify_receipt
 from keystead.errors import Refusal
-from tests.simulators.shredded_key import states_of
+from tests.simulators.shredded_key import verify_domain_states
 
 VECTORS: dict[str, Any] = json.loads((Path(__file__).parents[2] / "spec/vectors/shredding-receipt.json").read_text())
 
@@ -19,7 +19,9 @@ def test_each_receipt_has_its_outcome(vector: dict[str, Any]) -> None:
     receipt = bytes.fromhex(VECTORS["receipt"])
     for position, taken, put in vector["edits"]:
         receipt = receipt[:position] + bytes.fromhex(put) + receipt[position + taken :]
-    states = states_of(bytes.fromhex(VECTORS["genesis"]), [bytes.fromhex(token) for token in VECTORS["tokens"]])
+    states = verify_domain_states(
+        bytes.fromhex(VECTORS["genesis"]), [bytes.fromhex(token) for token in VECTORS["tokens"]]
+    )
     outcome = "ok"
     try:
         verify_receipt(receipt, states)

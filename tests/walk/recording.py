@@ -12,9 +12,9 @@ from typing import Any
 import boto3
 import pytest
 
-from tests.walk.items import covered
+from tests.walk.items import list_covered_items
 
-SEEN: set[str] = set()
+COVERED_ITEMS: set[str] = set()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -22,18 +22,22 @@ def pytest_configure(config: pytest.Config) -> None:
     boto3.setup_default_session()
     session = boto3.DEFAULT_SESSION
     assert session is not None
-    session.events.register("provide-client-params.kms", _sent)
-    session.events.register("after-call.kms", _answered)
+    session.events.register("provide-client-params.kms", _record_request)
+    session.events.register("after-call.kms", _record_response)
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
     """Write the covered items, one per line."""
-    (Path(os.environ["WALK_RECORD"]) / str(os.getpid())).write_text("".join(f"{item}\n" for item in sorted(SEEN)))
+    (Path(os.environ["WALK_RECORD"]) / str(os.getpid())).write_text(
+        "".join(f"{item}\n" for item in sorted(COVERED_ITEMS))
+    )
 
 
-def _sent(params: dict[str, Any], context: dict[str, Any], **_: Any) -> None:
+def _record_request(params: dict[str, Any], context: dict[str, Any], **_: Any) -> None:
     context["members"] = params
 
 
-def _answered(http_response: Any, model: Any, context: dict[str, Any], **_: Any) -> None:
-    SEEN.update(covered(model, context["members"], http_response.status_code, http_response.content))
+def _record_response(http_response: Any, model: Any, context: dict[str, Any], **_: Any) -> None:
+    COVERED_ITEMS.update(
+        list_covered_items(model, context["members"], http_response.status_code, http_response.content)
+    )

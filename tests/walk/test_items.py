@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from botocore.session import get_session
 
-from tests.walk.items import covered, declared
+from tests.walk.items import list_covered_items, list_declared_items
 
 MODEL = get_session().get_service_model("kms")
 REFUSED = "1 validation error detected: Value '' at '{}' failed to satisfy constraint: {}"
@@ -17,7 +17,9 @@ TAG = {"Tags": [{"TagKey": "a"}]}
 
 def exchange(operation: str, members: dict[str, Any], status: int, **answer: Any) -> set[str]:
     """Return the items that an exchange covers."""
-    return covered(MODEL.operation_model(operation), members, status, json.dumps(answer).encode() if answer else b"")
+    return list_covered_items(
+        MODEL.operation_model(operation), members, status, json.dumps(answer).encode() if answer else b""
+    )
 
 
 @pytest.mark.parametrize(
@@ -57,7 +59,7 @@ def exchange(operation: str, members: dict[str, Any], status: int, **answer: Any
 def test_an_exchange_covers_exactly_these_items(items: set[str], found: set[str]) -> None:
     """The model declares all of them."""
     assert found == items
-    assert found <= declared(MODEL)
+    assert found <= list_declared_items(MODEL)
 
 
 def test_an_undeclared_member_is_an_error() -> None:
@@ -66,7 +68,7 @@ def test_an_undeclared_member_is_an_error() -> None:
 
 
 def test_each_kind_of_item_is_declared() -> None:
-    assert declared(MODEL) >= {
+    assert list_declared_items(MODEL) >= {
         "CreateKey",
         "CreateKey error TagException",
         "CreateKey input Tags.TagKey",
@@ -78,4 +80,4 @@ def test_each_kind_of_item_is_declared() -> None:
         "KeySpec RSA_2048",
         "GrantOperation Sign",
     }
-    assert "CreateKey constraint Description min" not in declared(MODEL)
+    assert "CreateKey constraint Description min" not in list_declared_items(MODEL)

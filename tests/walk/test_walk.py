@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from botocore.session import get_session
 
-from tests.walk.items import declared
+from tests.walk.items import list_declared_items
 
 ROOT = Path(__file__).parents[2]
 MODEL = get_session().get_service_model("kms")
@@ -26,13 +26,13 @@ Attested recipients and custom key stores need a service that believes in attest
 def excused_by(name: str) -> set[str]:
     """Return the items that a reason excuses."""
     patterns = REASONS[name].get("items", ())
-    return {item for item in declared(MODEL) for pattern in patterns if fnmatchcase(item, pattern)}
+    return {item for item in list_declared_items(MODEL) for pattern in patterns if fnmatchcase(item, pattern)}
 
 
 @pytest.mark.parametrize("name", REASONS)
 def test_each_reason_excuses_something(name: str) -> None:
     """Every pattern matches a declared item, and every test that a reason names exists."""
-    items, reason = declared(MODEL), REASONS[name]
+    items, reason = list_declared_items(MODEL), REASONS[name]
     assert reason["because"]
     assert [one for one in reason.get("items", ()) if not any(fnmatchcase(item, one) for item in items)] == []
     for shown_by in reason.get("shown_by", ()):
@@ -55,9 +55,10 @@ def test_the_suite_covers_the_service_model_except_for_the_reasons(tmp_path: Pat
     excused = set().union(*map(excused_by, REASONS))
     undeclared = {item for reason in REASONS.values() for item in reason.get("undeclared", ())}
     findings = {
-        "neither covered nor excused": declared(MODEL) - covered - excused,
+        "neither covered nor excused": list_declared_items(MODEL) - covered - excused,
         "excused, though covered": excused & covered,
-        "answered, though not declared": covered - declared(MODEL) - undeclared,
-        "excused as undeclared, but declared or no longer answered": undeclared - (covered - declared(MODEL)),
+        "answered, though not declared": covered - list_declared_items(MODEL) - undeclared,
+        "excused as undeclared, but declared or no longer answered": undeclared
+        - (covered - list_declared_items(MODEL)),
     }
     assert {finding: sorted(items) for finding, items in findings.items() if items} == {}

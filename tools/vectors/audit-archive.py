@@ -3,16 +3,16 @@
 import msgspec
 
 from keystead.core.audit.archiving import (
-    ACKNOWLEDGEMENTS,
-    ANSWERS,
-    REQUESTS,
+    ACKNOWLEDGEMENT_CODEC,
+    REQUEST_CODEC,
+    RESPONSE_CODEC,
     Acknowledgement,
     PartContent,
     PartRemoved,
     ReadPart,
     ReadTrail,
     RemovePart,
-    TrailRefused,
+    TrailErrorResponse,
     TrailStatus,
 )
 from keystead.identifiers import ModuleId
@@ -24,27 +24,31 @@ _DIGEST = bytes(32)
 
 def generate() -> list[Vector]:
     """Return a vector for each message and each invalid case."""
-    read = REQUESTS.encode(ReadPart(7, 262_144))
-    acknowledgement = ACKNOWLEDGEMENTS.encode(Acknowledgement(1, _MODULE, 7, _DIGEST))
-    status = ANSWERS.encode(TrailStatus(_MODULE, 3, 7, due=True))
+    read = REQUEST_CODEC.encode(ReadPart(7, 262_144))
+    acknowledgement = ACKNOWLEDGEMENT_CODEC.encode(Acknowledgement(1, _MODULE, 7, _DIGEST))
+    status = RESPONSE_CODEC.encode(TrailStatus(_MODULE, 3, 7, due=True))
     return [
-        _vector("ok: read trail", "trail", "ok", REQUESTS.encode(ReadTrail())),
-        _vector("ok: read part", "trail", "ok", read),
-        _vector("ok: remove part", "trail", "ok", REQUESTS.encode(RemovePart(acknowledgement, b"signature"))),
-        _vector("ok: trail", "archiver", "ok", status),
-        _vector("ok: content", "archiver", "ok", ANSWERS.encode(PartContent(b"content"))),
-        _vector("ok: removed", "archiver", "ok", ANSWERS.encode(PartRemoved())),
-        _vector("ok: refused", "archiver", "ok", ANSWERS.encode(TrailRefused(164, "not archived"))),
-        _vector("ok: acknowledgement", "acknowledgement", "ok", acknowledgement),
-        _vector("empty", "trail", "FormatError", b""),
-        _vector("truncated by one byte", "trail", "FormatError", read[:-1]),
-        _vector("trailing byte", "trail", "FormatError", read + b"\x00"),
-        _vector("an answer", "trail", "FormatError", status),
-        _vector("negative part", "trail", "FormatError", msgspec.msgpack.encode([2, -1, 0])),
-        _vector("another format", "acknowledgement", "FormatError", msgspec.msgpack.encode([2, _MODULE, 7, _DIGEST])),
-        _vector("short digest", "acknowledgement", "FormatError", msgspec.msgpack.encode([1, _MODULE, 7, _DIGEST[1:]])),
+        _make_vector("ok: read trail", "trail", "ok", REQUEST_CODEC.encode(ReadTrail())),
+        _make_vector("ok: read part", "trail", "ok", read),
+        _make_vector("ok: remove part", "trail", "ok", REQUEST_CODEC.encode(RemovePart(acknowledgement, b"signature"))),
+        _make_vector("ok: trail", "archiver", "ok", status),
+        _make_vector("ok: content", "archiver", "ok", RESPONSE_CODEC.encode(PartContent(b"content"))),
+        _make_vector("ok: removed", "archiver", "ok", RESPONSE_CODEC.encode(PartRemoved())),
+        _make_vector("ok: refused", "archiver", "ok", RESPONSE_CODEC.encode(TrailErrorResponse(164, "not archived"))),
+        _make_vector("ok: acknowledgement", "acknowledgement", "ok", acknowledgement),
+        _make_vector("empty", "trail", "FormatError", b""),
+        _make_vector("truncated by one byte", "trail", "FormatError", read[:-1]),
+        _make_vector("trailing byte", "trail", "FormatError", read + b"\x00"),
+        _make_vector("an answer", "trail", "FormatError", status),
+        _make_vector("negative part", "trail", "FormatError", msgspec.msgpack.encode([2, -1, 0])),
+        _make_vector(
+            "another format", "acknowledgement", "FormatError", msgspec.msgpack.encode([2, _MODULE, 7, _DIGEST])
+        ),
+        _make_vector(
+            "short digest", "acknowledgement", "FormatError", msgspec.msgpack.encode([1, _MODULE, 7, _DIGEST[1:]])
+        ),
     ]
 
 
-def _vector(name: str, to: str, outcome: str, message: bytes) -> Vector:
+def _make_vector(name: str, to: str, outcome: str, message: bytes) -> Vector:
     return {"name": name, "to": to, "message": message.hex(), "outcome": outcome}

@@ -3,20 +3,20 @@
 import msgspec
 
 from keystead.core.protocols.authentication import (
-    Authenticated,
+    AuthenticationBatch,
     AuthenticationRequest,
-    Batch,
+    AuthenticVerdict,
     Challenge,
-    Denied,
-    DifferingRegisterRequest,
+    DenialVerdict,
+    DifferentStoreRequest,
     Introduction,
-    KeyStoreKeys,
     KeyStoreKeysRequest,
-    NewestRegister,
-    NewestRegisterRequest,
-    RenewedRecords,
-    RenewRecords,
-    Verdicts,
+    KeyStoreKeysResponse,
+    NewerStoreRequest,
+    ResealRecordsRequest,
+    ResealRecordsResponse,
+    StoreResponse,
+    VerdictBatch,
     encode,
 )
 from keystead.identifiers import AccountId, OperatorId, Region
@@ -29,18 +29,18 @@ _INTRODUCTION = Introduction(OperatorId(bytes(range(16))), bytes(range(64)))
 _REQUEST = AuthenticationRequest(
     b"", b"host;x-amz-target", (b"localhost", b"TrentService.ListKeys"), sha256(b"{}"), "192.0.2.7", secure=False
 )
-_BATCH = Batch(7, (_REQUEST,))
-_REGISTER_REQUEST = NewestRegisterRequest(
+_BATCH = AuthenticationBatch(7, (_REQUEST,))
+_REGISTER_REQUEST = NewerStoreRequest(
     operator=_INTRODUCTION.operator, nonce=bytes(32), recipient=bytes(1216), generation=7, key_id=bytes(range(8))
 )
-_DIFFERING_REQUEST = DifferingRegisterRequest(**msgspec.structs.asdict(_REGISTER_REQUEST), fingerprint=bytes(range(32)))
-_REGISTER = NewestRegister(_INTRODUCTION.operator, b"sealed register", b"sealed key")
+_DIFFERING_REQUEST = DifferentStoreRequest(**msgspec.structs.asdict(_REGISTER_REQUEST), fingerprint=bytes(range(32)))
+_REGISTER = StoreResponse(_INTRODUCTION.operator, b"sealed register", b"sealed key")
 _KEYS_REQUEST = KeyStoreKeysRequest(bytes(range(32)), bytes(1216), _INTRODUCTION.signature)
-_KEYS = KeyStoreKeys(_INTRODUCTION.operator, b"sealed keys")
-_VERDICTS = Verdicts(
+_KEYS = KeyStoreKeysResponse(_INTRODUCTION.operator, b"sealed keys")
+_VERDICTS = VerdictBatch(
     7,
     (b"token", b""),
-    (Authenticated(b"proof", 0, _ACCOUNT, _REGION), Denied("AccessDeniedException", None)),
+    (AuthenticVerdict(b"proof", 0, _ACCOUNT, _REGION), DenialVerdict("AccessDeniedException", None)),
 )
 
 
@@ -50,62 +50,76 @@ def generate() -> list[Vector]:
     longer = msgspec.msgpack.encode([2, _INTRODUCTION.operator, _INTRODUCTION.signature, None])
     wide = msgspec.msgpack.encode([3, 7]).replace(b"\x92\x03\x07", b"\x93\x03\xcd\x00\x07") + b"\x90"
     return [
-        _vector("ok: introduction", "service", "ok", introduction),
-        _vector("ok: batch", "service", "ok", batch),
-        _vector(
-            "ok: a request that names somebody", "service", "ok", _naming(_ACCOUNT, f"arn:aws:iam::{_ACCOUNT}:role/app")
+        _make_vector("ok: introduction", "service", "ok", introduction),
+        _make_vector("ok: batch", "service", "ok", batch),
+        _make_vector(
+            "ok: a request that names somebody",
+            "service",
+            "ok",
+            _encode_batch_with_names(_ACCOUNT, f"arn:aws:iam::{_ACCOUNT}:role/app"),
         ),
-        _vector("ok: empty batch", "service", "ok", encode(Batch(7, ()))),
-        _vector("ok: challenge", "front end", "ok", encode(_CHALLENGE)),
-        _vector("ok: verdicts", "front end", "ok", verdicts),
-        _vector("ok: newest register request", "service", "ok", encode(_REGISTER_REQUEST)),
-        _vector("ok: differing register request", "service", "ok", encode(_DIFFERING_REQUEST)),
-        _vector("ok: newest register", "other service", "ok", encode(_REGISTER)),
-        _vector("ok: records to renew", "service", "ok", encode(RenewRecords(2, (("documents", b"sealed"),)))),
-        _vector("ok: renewed records", "storage service", "ok", encode(RenewedRecords(3, (b"sealed again", b"")))),
-        _vector("ok: request for the keys of key stores", "service", "ok", encode(_KEYS_REQUEST)),
-        _vector("ok: keys of key stores", "key store service", "ok", encode(_KEYS)),
-        _vector("empty", "service", "FormatError", b""),
-        _vector("truncated by one byte", "service", "FormatError", batch[:-1]),
-        _vector("trailing byte", "service", "FormatError", batch + b"\x00"),
-        _vector("one element more", "service", "FormatError", longer),
-        _vector("a number in a longer form", "service", "FormatError", wide),
-        _vector("unknown kind", "service", "FormatError", msgspec.msgpack.encode([9, 7, ()])),
-        _vector("a message of the other end", "service", "FormatError", verdicts),
-        _vector("reflected to a front end", "front end", "FormatError", batch),
-        _vector(
+        _make_vector("ok: empty batch", "service", "ok", encode(AuthenticationBatch(7, ()))),
+        _make_vector("ok: challenge", "front end", "ok", encode(_CHALLENGE)),
+        _make_vector("ok: verdicts", "front end", "ok", verdicts),
+        _make_vector("ok: newest register request", "service", "ok", encode(_REGISTER_REQUEST)),
+        _make_vector("ok: differing register request", "service", "ok", encode(_DIFFERING_REQUEST)),
+        _make_vector("ok: newest register", "other service", "ok", encode(_REGISTER)),
+        _make_vector(
+            "ok: records to renew", "service", "ok", encode(ResealRecordsRequest(2, (("documents", b"sealed"),)))
+        ),
+        _make_vector(
+            "ok: renewed records", "storage service", "ok", encode(ResealRecordsResponse(3, (b"sealed again", b"")))
+        ),
+        _make_vector("ok: request for the keys of key stores", "service", "ok", encode(_KEYS_REQUEST)),
+        _make_vector("ok: keys of key stores", "key store service", "ok", encode(_KEYS)),
+        _make_vector("empty", "service", "FormatError", b""),
+        _make_vector("truncated by one byte", "service", "FormatError", batch[:-1]),
+        _make_vector("trailing byte", "service", "FormatError", batch + b"\x00"),
+        _make_vector("one element more", "service", "FormatError", longer),
+        _make_vector("a number in a longer form", "service", "FormatError", wide),
+        _make_vector("unknown kind", "service", "FormatError", msgspec.msgpack.encode([9, 7, ()])),
+        _make_vector("a message of the other end", "service", "FormatError", verdicts),
+        _make_vector("reflected to a front end", "front end", "FormatError", batch),
+        _make_vector(
             "signature of another size", "service", "FormatError", encode(Introduction(_INTRODUCTION.operator, b""))
         ),
-        _vector(
+        _make_vector(
             "operator of another size", "service", "FormatError", encode(Introduction(OperatorId(b"x"), bytes(64)))
         ),
-        _vector("body digest of another size", "service", "FormatError", encode(Batch(7, (_cut(_REQUEST),)))),
-        _vector("recipient of another size", "service", "FormatError", encode(_to(bytes(1215)))),
-        _vector("too many records", "service", "FormatError", encode(RenewRecords(2, (("documents", b""),) * 65))),
-        _vector("keys of key stores for another service", "other service", "FormatError", encode(_KEYS)),
-        _vector("a register for a front end", "front end", "FormatError", encode(_REGISTER)),
-        _vector("more names than there can be", "service", "FormatError", _naming(*[""] * 2185)),
-        _vector("challenge of another size", "front end", "FormatError", encode(Challenge(bytes(31)))),
-        _vector("voucher at a negative place", "front end", "FormatError", encode(_misplaced(-1))),
-        _vector("verdict of an unknown kind", "front end", "FormatError", verdicts.replace(b"\xa1y", b"\xa1z")),
+        _make_vector(
+            "body digest of another size",
+            "service",
+            "FormatError",
+            encode(AuthenticationBatch(7, (_truncate_digest(_REQUEST),))),
+        ),
+        _make_vector("recipient of another size", "service", "FormatError", encode(_replace_recipient(bytes(1215)))),
+        _make_vector(
+            "too many records", "service", "FormatError", encode(ResealRecordsRequest(2, (("documents", b""),) * 65))
+        ),
+        _make_vector("keys of key stores for another service", "other service", "FormatError", encode(_KEYS)),
+        _make_vector("a register for a front end", "front end", "FormatError", encode(_REGISTER)),
+        _make_vector("more names than there can be", "service", "FormatError", _encode_batch_with_names(*[""] * 2185)),
+        _make_vector("challenge of another size", "front end", "FormatError", encode(Challenge(bytes(31)))),
+        _make_vector("voucher at a negative place", "front end", "FormatError", encode(_make_verdicts(-1))),
+        _make_vector("verdict of an unknown kind", "front end", "FormatError", verdicts.replace(b"\xa1y", b"\xa1z")),
     ]
 
 
-def _cut(request: AuthenticationRequest) -> AuthenticationRequest:
+def _truncate_digest(request: AuthenticationRequest) -> AuthenticationRequest:
     return msgspec.structs.replace(request, body_digest=request.body_digest[:-1])
 
 
-def _to(recipient: bytes) -> NewestRegisterRequest:
+def _replace_recipient(recipient: bytes) -> NewerStoreRequest:
     return msgspec.structs.replace(_REGISTER_REQUEST, recipient=recipient)
 
 
-def _naming(*names: str) -> bytes:
-    return encode(Batch(7, (msgspec.structs.replace(_REQUEST, named=names),)))
+def _encode_batch_with_names(*names: str) -> bytes:
+    return encode(AuthenticationBatch(7, (msgspec.structs.replace(_REQUEST, named_principals=names),)))
 
 
-def _misplaced(place: int) -> Verdicts:
-    return Verdicts(7, (b"token",), (Authenticated(b"proof", place, _ACCOUNT, _REGION),))
+def _make_verdicts(voucher_index: int) -> VerdictBatch:
+    return VerdictBatch(7, (b"token",), (AuthenticVerdict(b"proof", voucher_index, _ACCOUNT, _REGION),))
 
 
-def _vector(name: str, to: str, outcome: str, message: bytes) -> Vector:
+def _make_vector(name: str, to: str, outcome: str, message: bytes) -> Vector:
     return {"name": name, "to": to, "message": message.hex(), "outcome": outcome}

@@ -10,7 +10,7 @@ from keystead.core.backup_segments import (
     seal_segment,
 )
 from keystead.core.journal import build_epoch_entry
-from tools.sealed_vectors import Vector, sealed_vectors, seeded
+from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors
 
 _TIME = 1_700_000_000_000
 _SHORTEST_BYTES = 65
@@ -18,10 +18,10 @@ _SHORTEST_BYTES = 65
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    key, number = seeded("backup stream key", 32), 2
+    key, number = derive_bytes("backup stream key", 32), 2
     segment = Segment(
         chain=Chain(1, _TIME, 0, follows_rollback=False),
-        previous=SegmentLink(1, seeded("backup previous segment", 32)),
+        previous=SegmentLink(1, derive_bytes("backup previous segment", 32)),
         time=_TIME + 5_000,
         after=JOURNAL_START,
         entries=(build_epoch_entry(None, _TIME),),
@@ -38,12 +38,14 @@ def generate() -> list[Vector]:
         "stream_id": derive_stream_id(key),
         "number": number,
         "content": SEGMENT_CODEC.encode(segment).hex(),
-        "stored": seal_segment(key, number, segment, seeded("backup segment nonce", 16)).hex(),
+        "stored": seal_segment(key, number, segment, derive_bytes("backup segment nonce", 16)).hex(),
     }
-    other_key = seeded("another backup stream key", 32)
+    other_key = derive_bytes("another backup stream key", 32)
     of_other_stream = {"stream_key": other_key.hex(), "stream_id": derive_stream_id(other_key)}
     return [
-        *sealed_vectors(good, "stored", _SHORTEST_BYTES, {"nonce": 1, "ciphertext": 17, "tag": -33, "commitment": -1}),
+        *make_damage_vectors(
+            good, "stored", _SHORTEST_BYTES, {"nonce": 1, "ciphertext": 17, "tag": -33, "commitment": -1}
+        ),
         good | {"name": "another number", "outcome": "SealError", "number": number + 1},
         good | {"name": "another stream", "outcome": "SealError"} | of_other_stream,
     ]

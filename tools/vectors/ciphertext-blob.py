@@ -1,22 +1,22 @@
 """Generates the vectors of ``spec/ciphertext-blob.md``."""
 
-from keystead.core.tokens.ciphertext_blob import CiphertextBlob, binding
+from keystead.core.tokens.ciphertext_blob import CiphertextBlob, build_binding
 from keystead.identifiers import KeyId
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import seal
-from tools.sealed_vectors import Vector, replaced, sealed_vectors, seeded
+from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
 
-_MATERIAL = seeded("blob material", 32)
-_NONCE = seeded("blob nonce", 16)
+_MATERIAL = derive_bytes("blob material", 32)
+_NONCE = derive_bytes("blob nonce", 16)
 _KEY = KeyId("0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0")
 _MULTI_REGION = KeyId("mrk-0f1e2d3c4b5a69788796a5b4c3d2e1f0")
 _CONTEXT = {"purpose": "example", "a": "first by its key", "é": ""}
-_SHORTEST = 2 + 16 + 4 + 16 + 48
+_MIN_SEALED_BYTES = 2 + 16 + 4 + 16 + 48
 
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    good = _vector("ok", _KEY, 3, b"sixteen and more bytes", _CONTEXT)
+    good = _make_vector("ok", _KEY, 3, b"sixteen and more bytes", _CONTEXT)
     blob = bytes.fromhex(good["blob"])
     parts = {
         "kind and id of the key": 2,
@@ -27,11 +27,11 @@ def generate() -> list[Vector]:
         "commitment": -1,
     }
     return [
-        *sealed_vectors(good, "blob", _SHORTEST, parts),
-        _vector("ok: nothing, without encryption context", _KEY, 1, b"", {}),
-        _vector("ok: a multi-Region key", _MULTI_REGION, 1, b"plaintext", {}),
-        _vector("ok: 4,096 bytes make less than 6,144", _KEY, 2**32 - 1, bytes(4096), {}),
-        good | {"name": "another key's material", "outcome": "SealError", "material": seeded("other", 32).hex()},
+        *make_damage_vectors(good, "blob", _MIN_SEALED_BYTES, parts),
+        _make_vector("ok: nothing, without encryption context", _KEY, 1, b"", {}),
+        _make_vector("ok: a multi-Region key", _MULTI_REGION, 1, b"plaintext", {}),
+        _make_vector("ok: 4,096 bytes make less than 6,144", _KEY, 2**32 - 1, bytes(4096), {}),
+        good | {"name": "another key's material", "outcome": "SealError", "material": derive_bytes("other", 32).hex()},
         good | {"name": "without its encryption context", "outcome": "SealError", "encryption_context": {}},
         good
         | {
@@ -39,15 +39,21 @@ def generate() -> list[Vector]:
             "outcome": "SealError",
             "encryption_context": _CONTEXT | {"purpose": "first by its key", "a": "example"},
         },
-        good | {"name": "a key id of unknown kind", "outcome": "FormatError", "blob": replaced(blob, 1, b"\x02").hex()},
-        good | {"name": "version 0 of the key", "outcome": "FormatError", "blob": replaced(blob, 18, bytes(4)).hex()},
+        good
+        | {
+            "name": "a key id of unknown kind",
+            "outcome": "FormatError",
+            "blob": overwrite_bytes(blob, 1, b"\x02").hex(),
+        },
+        good
+        | {"name": "version 0 of the key", "outcome": "FormatError", "blob": overwrite_bytes(blob, 18, bytes(4)).hex()},
         good
         | {"name": "the same digits as a multi-Region key", "outcome": "SealError", "blob": _as_multi_region(blob)},
     ]
 
 
-def _vector(name: str, key: KeyId, version: int, plaintext: bytes, context: dict[str, str]) -> Vector:
-    sealed = seal(_MATERIAL, Label.CUSTOMER_CIPHERTEXT, _NONCE, plaintext, binding(key, version, context))
+def _make_vector(name: str, key: KeyId, version: int, plaintext: bytes, context: dict[str, str]) -> Vector:
+    sealed = seal(_MATERIAL, Label.CUSTOMER_CIPHERTEXT, _NONCE, plaintext, build_binding(key, version, context))
     return {
         "name": name,
         "outcome": "ok",
@@ -61,4 +67,4 @@ def _vector(name: str, key: KeyId, version: int, plaintext: bytes, context: dict
 
 
 def _as_multi_region(blob: bytes) -> str:
-    return replaced(blob, 1, b"\x01").hex()
+    return overwrite_bytes(blob, 1, b"\x01").hex()

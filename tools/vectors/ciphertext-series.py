@@ -1,22 +1,22 @@
 """Generates the vectors of a series in ``spec/ciphertext-blob.md``."""
 
-from keystead.core.tokens.ciphertext_blob import SERIES_FORMAT, CiphertextBlob, binding
+from keystead.core.tokens.ciphertext_blob import SERIES_FORMAT, CiphertextBlob, build_binding
 from keystead.identifiers import KeyId
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import MessageKey
-from tools.sealed_vectors import Vector, replaced, sealed_vectors, seeded
+from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
 
-_MATERIAL = seeded("series material", 32)
-_NONCE = seeded("series nonce", 16)
+_MATERIAL = derive_bytes("series material", 32)
+_NONCE = derive_bytes("series nonce", 16)
 _KEY = KeyId("0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0")
 _VERSION = 3
-_SHORTEST = 2 + 16 + 4 + 16 + 2 + 48
-_NUMBER = 38
+_MIN_SEALED_BYTES = 2 + 16 + 4 + 16 + 2 + 48
+_NUMBER_OFFSET = 38
 
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    good = _vector("ok", 1, b"sixteen and more bytes", {"purpose": "example"})
+    good = _make_vector("ok", 1, b"sixteen and more bytes", {"purpose": "example"})
     blob = bytes.fromhex(good["blob"])
     parts = {
         "kind and id of the key": 2,
@@ -27,19 +27,20 @@ def generate() -> list[Vector]:
         "tag": -33,
         "commitment": -1,
     }
-    alone = b"\x01" + blob[1:_NUMBER] + blob[_NUMBER + 2 :]
+    alone = b"\x01" + blob[1:_NUMBER_OFFSET] + blob[_NUMBER_OFFSET + 2 :]
     return [
-        *sealed_vectors(good, "blob", _SHORTEST, parts),
-        _vector("ok: the first one, nothing, without encryption context", 0, b"", {}),
-        _vector("ok: the last one that there can be", 2**16 - 1, b"plaintext", {}),
+        *make_damage_vectors(good, "blob", _MIN_SEALED_BYTES, parts),
+        _make_vector("ok: the first one, nothing, without encryption context", 0, b"", {}),
+        _make_vector("ok: the last one that there can be", 2**16 - 1, b"plaintext", {}),
         good | {"name": "without its encryption context", "outcome": "SealError", "encryption_context": {}},
         good | {"name": "as if it were in no series", "outcome": "SealError", "blob": alone.hex()},
-        good | {"name": "version 0 of the key", "outcome": "FormatError", "blob": replaced(blob, 18, bytes(4)).hex()},
+        good
+        | {"name": "version 0 of the key", "outcome": "FormatError", "blob": overwrite_bytes(blob, 18, bytes(4)).hex()},
     ]
 
 
-def _vector(name: str, number: int, plaintext: bytes, context: dict[str, str]) -> Vector:
-    bound = binding(_KEY, _VERSION, context, SERIES_FORMAT)
+def _make_vector(name: str, number: int, plaintext: bytes, context: dict[str, str]) -> Vector:
+    bound = build_binding(_KEY, _VERSION, context, SERIES_FORMAT)
     sealed = MessageKey(_MATERIAL, Label.CIPHERTEXT_SERIES, _NONCE).seal(plaintext, bound, number)
     return {
         "name": name,

@@ -6,15 +6,15 @@ from typing import Any
 
 import cbor2
 
-from tools.sealed_vectors import Vector, edits, flipped
+from tools.sealed_vectors import Vector, compute_edits, flip_bit
 
 _FIXTURE = json.loads((Path(__file__).parent.parent / "domain_fixture.json").read_text())
 _TOKEN = bytes.fromhex(_FIXTURE["token"])
 _PURPOSE, _VERSION, _BODY, _MAC, _SIGNATURE = cbor2.loads(_TOKEN)
 _MODULES = _FIXTURE["modules"]
 _OTHER_KEY = "module-1 with another sealing key"
-_ED25519 = 10
-_MLDSA65 = 100
+_ED25519_OFFSET = 10
+_MLDSA65_OFFSET = 100
 
 
 def generate() -> dict[str, Any]:
@@ -30,30 +30,40 @@ def generate() -> dict[str, Any]:
         "modules": _MODULES | {_OTHER_KEY: _MODULES["module-1"] | {"sealing": _MODULES["module-3"]["sealing"]}},
         "domain_keys": _FIXTURE["domain_keys"],
         "vectors": [
-            _vector("ok: the first member opens it", "ok", _TOKEN),
-            _vector("ok: the second member opens it", "ok", _TOKEN, "module-2"),
-            _vector("foreign package: no member opens it", "NotAMember", _TOKEN, "module-3"),
-            _vector("other key: the member's package is not sealed to it", "SealError", _TOKEN, _OTHER_KEY),
-            _vector("empty", "FormatError", b""),
-            _vector("truncated", "FormatError", _TOKEN[:-1]),
-            _vector("truncated to half", "FormatError", _TOKEN[: len(_TOKEN) // 2]),
-            _vector("trailing byte", "FormatError", _TOKEN + b"\x00"),
-            _vector("other purpose", "FormatError", _encoded(purpose="keystead genesis")),
-            _vector("next version", "FormatError", _encoded(version=2)),
-            _vector("body truncated", "FormatError", _encoded(body=_BODY[:-1])),
-            _vector("MAC truncated", "FormatError", _encoded(mac=_MAC[:-1])),
-            _vector("flipped bit in the MAC", "SignatureError", _encoded(mac=flipped(_MAC, 0))),
-            _vector("flipped bit in a package", "SignatureError", _encoded(body=flipped(_BODY, -1))),
-            _vector("flipped bit in the Ed25519 signature", "SignatureError", _signed(flipped(_SIGNATURE, _ED25519))),
-            _vector("flipped bit in the ML-DSA-65 signature", "SignatureError", _signed(flipped(_SIGNATURE, _MLDSA65))),
-            _vector("without the ML-DSA-65 signature", "SignatureError", _signed(_SIGNATURE[:64])),
-            _vector("the token of version 2", "WrongVersion", bytes.fromhex(_FIXTURE["next_token"])),
-            _vector("the token of another domain", "WrongDomain", bytes.fromhex(_FIXTURE["token_of_another_domain"])),
+            _make_vector("ok: the first member opens it", "ok", _TOKEN),
+            _make_vector("ok: the second member opens it", "ok", _TOKEN, "module-2"),
+            _make_vector("foreign package: no member opens it", "NotAMember", _TOKEN, "module-3"),
+            _make_vector("other key: the member's package is not sealed to it", "SealError", _TOKEN, _OTHER_KEY),
+            _make_vector("empty", "FormatError", b""),
+            _make_vector("truncated", "FormatError", _TOKEN[:-1]),
+            _make_vector("truncated to half", "FormatError", _TOKEN[: len(_TOKEN) // 2]),
+            _make_vector("trailing byte", "FormatError", _TOKEN + b"\x00"),
+            _make_vector("other purpose", "FormatError", _encode_token(purpose="keystead genesis")),
+            _make_vector("next version", "FormatError", _encode_token(version=2)),
+            _make_vector("body truncated", "FormatError", _encode_token(body=_BODY[:-1])),
+            _make_vector("MAC truncated", "FormatError", _encode_token(mac=_MAC[:-1])),
+            _make_vector("flipped bit in the MAC", "SignatureError", _encode_token(mac=flip_bit(_MAC, 0))),
+            _make_vector("flipped bit in a package", "SignatureError", _encode_token(body=flip_bit(_BODY, -1))),
+            _make_vector(
+                "flipped bit in the Ed25519 signature",
+                "SignatureError",
+                _replace_signature(flip_bit(_SIGNATURE, _ED25519_OFFSET)),
+            ),
+            _make_vector(
+                "flipped bit in the ML-DSA-65 signature",
+                "SignatureError",
+                _replace_signature(flip_bit(_SIGNATURE, _MLDSA65_OFFSET)),
+            ),
+            _make_vector("without the ML-DSA-65 signature", "SignatureError", _replace_signature(_SIGNATURE[:64])),
+            _make_vector("the token of version 2", "WrongVersion", bytes.fromhex(_FIXTURE["next_token"])),
+            _make_vector(
+                "the token of another domain", "WrongDomain", bytes.fromhex(_FIXTURE["token_of_another_domain"])
+            ),
         ],
     }
 
 
-def _encoded(
+def _encode_token(
     purpose: str = _PURPOSE,
     version: int = _VERSION,
     body: bytes = _BODY,
@@ -63,9 +73,9 @@ def _encoded(
     return cbor2.dumps([purpose, version, body, mac, signature], canonical=True)
 
 
-def _signed(signature: bytes) -> bytes:
-    return _encoded(signature=signature)
+def _replace_signature(signature: bytes) -> bytes:
+    return _encode_token(signature=signature)
 
 
-def _vector(name: str, outcome: str, token: bytes, recipient: str = "module-1") -> Vector:
-    return {"name": name, "outcome": outcome, "recipient": recipient, "edits": edits(_TOKEN, token)}
+def _make_vector(name: str, outcome: str, token: bytes, recipient: str = "module-1") -> Vector:
+    return {"name": name, "outcome": outcome, "recipient": recipient, "edits": compute_edits(_TOKEN, token)}

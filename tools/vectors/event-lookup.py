@@ -5,19 +5,19 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from keystead.core.audit.accounts import AccountChains
-from keystead.core.audit.blocks import NO_USE, AccountBlock, Use, UseBlock, recorded_claims
+from keystead.core.audit.blocks import EMPTY_ACCOUNT_END, AccountBlock, AuditRecord, RecordBlock, encode_audited_claims
 from keystead.core.protocols.event_lookup import (
-    ANSWERS,
-    FOREVER,
-    PERMITS,
-    STATEMENTS,
+    PERMIT_CODEC,
+    RESPONSE_CODEC,
+    STATEMENT_CODEC,
+    UNBOUNDED_END_MS,
     AccountStatement,
     EventPage,
     EventQuery,
     Permit,
     TrailEvents,
 )
-from keystead.core.protocols.proof import StandingClaims
+from keystead.core.protocols.proof import SharedClaims
 from keystead.identifiers import ModuleId, OperatorId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.openssh import OperatorKey
@@ -30,7 +30,7 @@ _ACCOUNT: Final = "111122223333"
 _KEY: Final = f"arn:aws:kms:eu-central-1:{_ACCOUNT}:key/1234abcd-12ab-34cd-56ef-1234567890ab"
 
 
-class _Row:
+class _CountingRandomness:
     """Randomness that returns the same counting bytes each time."""
 
     def fill(self, buffer: Buffer) -> None:
@@ -38,65 +38,79 @@ class _Row:
         memoryview(buffer)[:] = bytes(range(len(buffer)))
 
 
-_SIGNING: Final = OperatorKey.generate(_Row(), "module")
-_QUERY: Final = EventQuery(_ACCOUNT, 0, FOREVER)
+_SIGNING: Final = OperatorKey.generate(_CountingRandomness(), "module")
+_QUERY: Final = EventQuery(_ACCOUNT, 0, UNBOUNDED_END_MS)
 _PERMIT: Final = Permit(_MODULE, _NOW + 30_000, EventPage(_QUERY, "", 50))
 
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    permit = PERMITS.encode(_PERMIT, _SIGNING.sign_ed25519)
-    answer = _answer()
+    permit = PERMIT_CODEC.encode(_PERMIT, _SIGNING.sign_ed25519)
+    answer = _make_response()
     first, *others = answer.uses
-    other = STATEMENTS.encode(AccountStatement(_MODULE, _NOW, "444455556666", NO_USE, 0), _SIGNING.sign_ed25519)
+    other = STATEMENT_CODEC.encode(
+        AccountStatement(_MODULE, _NOW, "444455556666", EMPTY_ACCOUNT_END, 0), _SIGNING.sign_ed25519
+    )
     return [
-        _permit("permit", "ok", permit),
-        _permit("permit: expired", "ProofExpired", permit, now=_PERMIT.expires),
-        _permit("permit: flipped bit", "SignatureError", permit[:-1] + bytes((permit[-1] ^ 1,))),
-        _permit("permit: signed for another purpose", "SignatureError", permit[:-64] + _wrongly(permit[:-64])),
-        _permit("permit: of no member", "NotAMember", permit, module=bytes(16)),
-        _permit("permit: other version", "FormatError", b"\x02" + permit[1:]),
-        _permit("permit: a statement in its place", "FormatError", answer.statement),
-        _permit("permit: empty", "FormatError", b""),
-        _shown("answer", "ok", answer),
-        _shown("answer: the module is away", "ok", replace(answer, statement=b"", uses=tuple(others))),
-        _shown("answer: the newest uses are missing", "TrailBroken", replace(answer, uses=tuple(others))),
-        _shown("answer: the oldest uses are missing", "TrailBroken", replace(answer, uses=answer.uses[:-1])),
-        _shown("answer: the oldest uses are not kept", "ok", replace(answer, uses=answer.uses[:-1], since=_NOW)),
-        _shown("answer: there are more", "ok", replace(answer, uses=(first,), has_more=True)),
-        _shown("answer: there are always more", "TrailBroken", replace(answer, uses=(), has_more=True)),
-        _shown("answer: a statement about another account", "TrailBroken", replace(answer, statement=other)),
-        _shown("answer: a permit as a statement", "FormatError", replace(answer, statement=permit)),
-        _shown("answer: uses twice", "TrailBroken", replace(answer, uses=(first, first, *others))),
-        _shown(
+        _make_permit_vector("permit", "ok", permit),
+        _make_permit_vector("permit: expired", "ProofExpired", permit, now=_PERMIT.expires),
+        _make_permit_vector("permit: flipped bit", "SignatureError", permit[:-1] + bytes((permit[-1] ^ 1,))),
+        _make_permit_vector(
+            "permit: signed for another purpose", "SignatureError", permit[:-64] + _sign_with_wrong_label(permit[:-64])
+        ),
+        _make_permit_vector("permit: of no member", "NotAMember", permit, module=bytes(16)),
+        _make_permit_vector("permit: other version", "FormatError", b"\x02" + permit[1:]),
+        _make_permit_vector("permit: a statement in its place", "FormatError", answer.statement),
+        _make_permit_vector("permit: empty", "FormatError", b""),
+        _make_response_vector("answer", "ok", answer),
+        _make_response_vector("answer: the module is away", "ok", replace(answer, statement=b"", uses=tuple(others))),
+        _make_response_vector(
+            "answer: the newest uses are missing", "TrailBroken", replace(answer, uses=tuple(others))
+        ),
+        _make_response_vector(
+            "answer: the oldest uses are missing", "TrailBroken", replace(answer, uses=answer.uses[:-1])
+        ),
+        _make_response_vector(
+            "answer: the oldest uses are not kept", "ok", replace(answer, uses=answer.uses[:-1], since=_NOW)
+        ),
+        _make_response_vector("answer: there are more", "ok", replace(answer, uses=(first,), has_more=True)),
+        _make_response_vector("answer: there are always more", "TrailBroken", replace(answer, uses=(), has_more=True)),
+        _make_response_vector(
+            "answer: a statement about another account", "TrailBroken", replace(answer, statement=other)
+        ),
+        _make_response_vector("answer: a permit as a statement", "FormatError", replace(answer, statement=permit)),
+        _make_response_vector("answer: uses twice", "TrailBroken", replace(answer, uses=(first, first, *others))),
+        _make_response_vector(
             "answer: uses of another account", "FormatError", replace(answer, statement=b""), account="444455556666"
         ),
-        _shown("answer: what no module does", "FormatError", _answer("iam:CreateUser")),
+        _make_response_vector("answer: what no module does", "FormatError", _make_response("iam:CreateUser")),
     ]
 
 
-def _answer(action: str = "Encrypt") -> TrailEvents:
+def _make_response(action: str = "Encrypt") -> TrailEvents:
     """Return an event reader's response for a module that has processed three frames of requests."""
-    caller = StandingClaims(
+    caller = SharedClaims(
         f"arn:aws:iam::{_ACCOUNT}:root", _ACCOUNT, Region("eu-central-1"), action, OperatorId(bytes(16)), {}
     )
     accounts, uses = AccountChains(2, {}), list[bytes]()
     for number in range(3):
-        use = Use(bytes((number,)) * 16, 0, (0,), ({"number": str(number)},), "")
-        block = accounts.block(UseBlock(_NOW - 1000 + number, (recorded_claims(caller),), (_KEY,), (use,)))
-        accounts.wrote(0)
+        use = AuditRecord(bytes((number,)) * 16, 0, (0,), ({"number": str(number)},), "")
+        block = accounts.build_block(
+            RecordBlock(_NOW - 1000 + number, (encode_audited_claims(caller),), (_KEY,), (use,))
+        )
+        accounts.commit_block(0)
         uses += block.accounts if isinstance(block, AccountBlock) else ()
-    stated = AccountStatement(_MODULE, _NOW, _ACCOUNT, accounts.end(_ACCOUNT), 0)
+    stated = AccountStatement(_MODULE, _NOW, _ACCOUNT, accounts.get_end(_ACCOUNT), 0)
     return TrailEvents(
-        _MODULE, STATEMENTS.encode(stated, _SIGNING.sign_ed25519), 0, _NOW, tuple(reversed(uses)), has_more=False
+        _MODULE, STATEMENT_CODEC.encode(stated, _SIGNING.sign_ed25519), 0, _NOW, tuple(reversed(uses)), has_more=False
     )
 
 
-def _wrongly(stated: bytes) -> bytes:
+def _sign_with_wrong_label(stated: bytes) -> bytes:
     return _SIGNING.sign_ed25519(Label.ACCOUNT_END, stated)
 
 
-def _permit(name: str, outcome: str, encoded: bytes, *, module: bytes = _MODULE, now: int = _NOW) -> Vector:
+def _make_permit_vector(name: str, outcome: str, encoded: bytes, *, module: bytes = _MODULE, now: int = _NOW) -> Vector:
     return {
         "name": name,
         "outcome": outcome,
@@ -107,11 +121,11 @@ def _permit(name: str, outcome: str, encoded: bytes, *, module: bytes = _MODULE,
     }
 
 
-def _shown(name: str, outcome: str, answer: TrailEvents, account: str = _ACCOUNT) -> Vector:
+def _make_response_vector(name: str, outcome: str, answer: TrailEvents, account: str = _ACCOUNT) -> Vector:
     return {
         "name": name,
         "outcome": outcome,
-        "answer": ANSWERS.encode((answer,)).hex(),
+        "answer": RESPONSE_CODEC.encode((answer,)).hex(),
         "account": account,
         "module_key": _SIGNING.ed25519.hex(),
         "now": _NOW,

@@ -6,7 +6,7 @@ from typing import Any
 
 import cbor2
 
-from tools.sealed_vectors import Vector, edits, flipped
+from tools.sealed_vectors import Vector, compute_edits, flip_bit
 
 _FIXTURE = json.loads((Path(__file__).parent.parent / "domain_fixture.json").read_text())
 _GENESIS = bytes.fromhex(_FIXTURE["genesis"])
@@ -17,35 +17,43 @@ def generate() -> dict[str, Any]:
     """Return the genesis, and a vector for each valid or invalid case, as edits of it."""
     (operator, signature), (first, second) = _OPERATORS[0], _MEMBERS
     vectors = [
-        _vector("ok", "ok", _GENESIS),
-        _vector("empty", "FormatError", b""),
-        _vector("truncated", "FormatError", _GENESIS[:-1]),
-        _vector("trailing byte", "FormatError", _GENESIS + b"\x00"),
-        _vector("next version", "FormatError", _encoded(version=2)),
-        _vector("other purpose", "FormatError", _encoded(purpose="keystead domain token")),
-        _vector("version 2 of the body", "FormatError", _encoded(body=_edited_body(1, 2))),
-        _vector("no members", "FormatError", _encoded(body=_edited_body(4, []))),
-        _vector("members out of order", "FormatError", _encoded(body=_edited_body(4, cbor2.loads(_BODY)[4][::-1]))),
-        _vector("a rule that needs two of one", "UnsatisfiableRule", _encoded(body=_with_count(2))),
-        _vector("flipped bit in the nonce", "SignatureError", _encoded(body=_edited_body(2, bytes(32)))),
-        _vector("no operator signed", "SignatureError", _encoded(operators=[])),
-        _vector(
+        _make_vector("ok", "ok", _GENESIS),
+        _make_vector("empty", "FormatError", b""),
+        _make_vector("truncated", "FormatError", _GENESIS[:-1]),
+        _make_vector("trailing byte", "FormatError", _GENESIS + b"\x00"),
+        _make_vector("next version", "FormatError", _encode_genesis(version=2)),
+        _make_vector("other purpose", "FormatError", _encode_genesis(purpose="keystead domain token")),
+        _make_vector("version 2 of the body", "FormatError", _encode_genesis(body=_replace_body_field(1, 2))),
+        _make_vector("no members", "FormatError", _encode_genesis(body=_replace_body_field(4, []))),
+        _make_vector(
+            "members out of order",
+            "FormatError",
+            _encode_genesis(body=_replace_body_field(4, cbor2.loads(_BODY)[4][::-1])),
+        ),
+        _make_vector(
+            "a rule that needs two of one", "UnsatisfiableRule", _encode_genesis(body=_replace_quorum_count(2))
+        ),
+        _make_vector(
+            "flipped bit in the nonce", "SignatureError", _encode_genesis(body=_replace_body_field(2, bytes(32)))
+        ),
+        _make_vector("no operator signed", "SignatureError", _encode_genesis(operators=[])),
+        _make_vector(
             "the operator's signature is edited",
             "SignatureError",
-            _encoded(operators=[[operator, flipped(signature, -1)]]),
+            _encode_genesis(operators=[[operator, flip_bit(signature, -1)]]),
         ),
-        _vector("a member did not sign", "SignatureError", _encoded(members=[first])),
-        _vector("a member signed twice", "SignatureError", _encoded(members=[first, first])),
-        _vector(
+        _make_vector("a member did not sign", "SignatureError", _encode_genesis(members=[first])),
+        _make_vector("a member signed twice", "SignatureError", _encode_genesis(members=[first, first])),
+        _make_vector(
             "members' signatures exchanged",
             "SignatureError",
-            _encoded(members=[[first[0], second[1]], [second[0], first[1]]]),
+            _encode_genesis(members=[[first[0], second[1]], [second[0], first[1]]]),
         ),
     ]
     return {"genesis": _FIXTURE["genesis"], "vectors": vectors}
 
 
-def _encoded(
+def _encode_genesis(
     purpose: str = _PURPOSE,
     version: int = _VERSION,
     body: bytes = _BODY,
@@ -55,17 +63,17 @@ def _encoded(
     return cbor2.dumps([purpose, version, body, operators, members], canonical=True)
 
 
-def _edited_body(place: int, value: object) -> bytes:
+def _replace_body_field(index: int, value: object) -> bytes:
     plain = cbor2.loads(_BODY)
-    plain[place] = value
+    plain[index] = value
     return cbor2.dumps(plain, canonical=True)
 
 
-def _with_count(count: int) -> bytes:
+def _replace_quorum_count(count: int) -> bytes:
     plain = cbor2.loads(_BODY)
     plain[6][0][1] = count
     return cbor2.dumps(plain, canonical=True)
 
 
-def _vector(name: str, outcome: str, genesis: bytes) -> Vector:
-    return {"name": name, "outcome": outcome, "edits": edits(_GENESIS, genesis)}
+def _make_vector(name: str, outcome: str, genesis: bytes) -> Vector:
+    return {"name": name, "outcome": outcome, "edits": compute_edits(_GENESIS, genesis)}

@@ -10,20 +10,28 @@ from keystead.core.keys.attachments import (
     KeyAlias,
     KeyGrant,
     KeyTag,
-    write_aliases,
-    write_grants,
-    write_tags,
+    encode_aliases,
+    encode_grants,
+    encode_tags,
 )
-from keystead.core.keys.metadata import KeyMetadata, KeyVersion, MultiRegion, OldUse, RecentProof, StoreKey, encode
-from keystead.core.keys.record import ALIASES, GRANTS, POLICY, TAGS
+from keystead.core.keys.metadata import (
+    BackingKey,
+    KeyMetadata,
+    KeyVersion,
+    MultiRegion,
+    OldVersionUse,
+    RecentProof,
+    encode_metadata,
+)
+from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, POLICY_ATTACHMENT, TAGS_ATTACHMENT
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 
 Vector = dict[str, Any]
 _TOKENS = {number: hashlib.sha512(b"token %d" % number).digest() for number in (1, 2)}
 _POLICY = b'{"Version": "2012-10-17", "Statement": []}'
-_TAGS = write_tags((KeyTag("team", "red"), KeyTag("cost", "")))
-_ALIASES = write_aliases((KeyAlias(AliasName("alias/a"), 1, 2), KeyAlias(AliasName("alias/b"), 3, 3)))
-_GRANTS = write_grants(
+_TAGS = encode_tags((KeyTag("team", "red"), KeyTag("cost", "")))
+_ALIASES = encode_aliases((KeyAlias(AliasName("alias/a"), 1, 2), KeyAlias(AliasName("alias/b"), 3, 3)))
+_GRANTS = encode_grants(
     (
         KeyGrant(
             hashlib.sha256(b"grant").hexdigest(),
@@ -37,35 +45,35 @@ _GRANTS = write_grants(
         ),
     )
 )
-_ATTACHMENTS = {POLICY: _POLICY, TAGS: _TAGS, ALIASES: _ALIASES}
+_ATTACHMENTS = {POLICY_ATTACHMENT: _POLICY, TAGS_ATTACHMENT: _TAGS, ALIASES_ATTACHMENT: _ALIASES}
 
-_OTHER = KeyId("1234abcd-12ab-84cd-96ef-1234567890ac")
+_OTHER_KEY_ID = KeyId("1234abcd-12ab-84cd-96ef-1234567890ac")
 _SIGNERS = tuple(sorted(hashlib.sha256(owner).digest() for owner in (b"first", b"second")))
 
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    metadata = _head()
-    written = encode(metadata)
+    metadata = _make_metadata()
+    written = encode_metadata(metadata)
     changed = msgspec.structs.replace
     first, second = metadata.versions
-    granted = encode(changed(metadata, grants=hashlib.sha256(_GRANTS).digest()))
+    granted = encode_metadata(changed(metadata, grants=hashlib.sha256(_GRANTS).digest()))
     imported = changed(metadata, origin="EXTERNAL")
     removed = changed(first, removed_from=hashlib.sha256(b"later domain key").digest()[:16])
     waiting = changed(second, number=0, expires=1_800_000_000_000, description="third")
-    awaiting = encode(changed(imported, versions=()))
-    rotatable = encode(changed(imported, versions=(first,), pending=waiting))
+    awaiting = encode_metadata(changed(imported, versions=()))
+    rotatable = encode_metadata(changed(imported, versions=(first,), pending=waiting))
     discarded = changed(metadata, versions=(removed, second))
-    lacking = encode(changed(imported, versions=(removed, second)))
-    rotating = encode(changed(metadata, rotation_period=365, rotation_due=1_821_536_000_123))
+    lacking = encode_metadata(changed(imported, versions=(removed, second)))
+    rotating = encode_metadata(changed(metadata, rotation_period=365, rotation_due=1_821_536_000_123))
     related = MultiRegion(primary=Region("us-west-2"), former=(metadata.region,), sent_until=first.domain_key)
     replica = changed(metadata, key_id=KeyId("mrk-" + 32 * "0"), multi_region=related, shredded=1_790_000_000_123)
     used = changed(metadata, used=1_790_000_000_123, used_for="Encrypt", used_by=hashlib.sha256(b"use").digest()[:16])
     stored = changed(
-        metadata, origin="AWS_CLOUDHSM", store=StoreKey(store="cks-1", key="1", cluster="cluster-a2b3c4d5e6f")
+        metadata, origin="AWS_CLOUDHSM", store=BackingKey(store="cks-1", key="1", cluster="cluster-a2b3c4d5e6f")
     )
     left = changed(metadata, format=2, left_under=first.domain_key)
-    old = changed(metadata, format=3, old_uses=(OldUse(1, 1_790_000_000_123, "Decrypt", used.used_by or b""),))
+    old = changed(metadata, format=3, old_uses=(OldVersionUse(1, 1_790_000_000_123, "Decrypt", used.used_by or b""),))
     other = hashlib.sha512(b"other token").digest()
     contradictions = {
         "key id in capitals": changed(metadata, key_id=KeyId(metadata.key_id.upper())),
@@ -94,51 +102,63 @@ def generate() -> list[Vector]:
         "token of another key": ({1: other}, {}),
         "token of another version": ({1: _TOKENS[2]}, {}),
         "token of no version": ({3: _TOKENS[2]}, {}),
-        "edited policy": ({}, {POLICY: _POLICY + b" "}),
-        "missing policy": ({}, {POLICY: b""}),
-        "edited tags": ({}, {TAGS: write_tags((KeyTag("team", "blue"),))}),
-        "tags as aliases": ({}, {ALIASES: _TAGS}),
-        "deleted aliases": ({}, {ALIASES: b""}),
-        "grants of a key without grants": ({}, {GRANTS: b"\x90"}),
+        "edited policy": ({}, {POLICY_ATTACHMENT: _POLICY + b" "}),
+        "missing policy": ({}, {POLICY_ATTACHMENT: b""}),
+        "edited tags": ({}, {TAGS_ATTACHMENT: encode_tags((KeyTag("team", "blue"),))}),
+        "tags as aliases": ({}, {ALIASES_ATTACHMENT: _TAGS}),
+        "deleted aliases": ({}, {ALIASES_ATTACHMENT: b""}),
+        "grants of a key without grants": ({}, {GRANTS_ATTACHMENT: b"\x90"}),
         "attachment of an unknown kind": ({}, {"notes": b"x"}),
     }
     return [
-        _vector("ok", "ok", written, _TOKENS, _ATTACHMENTS),
-        _vector("ok: head alone", "ok", written, {}, {}),
-        _vector("ok: a damaged version was discarded", "ok", encode(discarded), {2: _TOKENS[2]}, {}),
-        _vector("ok: one token, one attachment", "ok", written, {2: _TOKENS[2]}, {POLICY: _POLICY}),
-        _vector("ok: with grants", "ok", granted, {}, {GRANTS: _GRANTS}),
-        _vector("ok: rotates by itself", "ok", rotating),
-        _vector("ok: nothing imported yet", "ok", awaiting),
-        _vector("ok: a replica that has ended, as its primary knows", "ok", encode(replica)),
-        _vector("ok: material waits for a rotation", "ok", rotatable, {0: _TOKENS[2], 1: _TOKENS[1]}),
-        _vector("ok: material removed", "ok", lacking, {2: _TOKENS[2]}),
-        _vector("ok: used", "ok", encode(used)),
-        _vector("ok: in a custom key store", "ok", encode(stored)),
-        _vector("ok: material left that never became a version", "ok", encode(left)),
-        _vector("ok: an older version was used", "ok", encode(old)),
-        _vector("ok: made for the data of another key", "ok", encode(changed(metadata, format=3, rekeyed_from=_OTHER))),
-        _vector("ok: obeys two signers", "ok", encode(changed(metadata, format=4, signers=_SIGNERS))),
-        _vector("signers not in order", "refused", encode(changed(metadata, format=4, signers=_SIGNERS[::-1]))),
-        _vector("three signers", "refused", encode(changed(metadata, format=4, signers=(bytes(32), *_SIGNERS)))),
-        _vector("token of removed material", "refused", lacking, {1: _TOKENS[1]}),
-        _vector("another token of what waits", "refused", rotatable, {0: _TOKENS[1]}),
-        _vector("token of what does not wait", "refused", lacking, {0: _TOKENS[2]}),
-        _vector("tags as grants", "refused", granted, {}, {GRANTS: _TAGS}),
-        _vector("empty", "refused", b""),
-        _vector("truncated by one byte", "refused", written[:-1]),
-        _vector("trailing byte", "refused", written + b"\x00"),
-        _vector("format 1 with the field of format 2", "refused", encode(left).replace(b"\x02", b"\x01", 1)),
-        _vector("format 3 without its field", "refused", encode(left).replace(b"\x02", b"\x03", 1)),
-        _vector("format 2 with the field of format 3", "refused", encode(old).replace(b"\x03", b"\x02", 1)),
-        _vector("additional field", "refused", msgspec.msgpack.encode([*msgspec.msgpack.decode(written), 0])),
-        _vector("length in more bytes than needed", "refused", b"\xdd\x00\x00" + written[1:]),
-        *(_vector(name, "refused", encode(wrong)) for name, wrong in contradictions.items()),
-        *(_vector(name, "refused", written, tokens, rest) for name, (tokens, rest) in tampered.items()),
+        _make_vector("ok", "ok", written, _TOKENS, _ATTACHMENTS),
+        _make_vector("ok: head alone", "ok", written, {}, {}),
+        _make_vector("ok: a damaged version was discarded", "ok", encode_metadata(discarded), {2: _TOKENS[2]}, {}),
+        _make_vector("ok: one token, one attachment", "ok", written, {2: _TOKENS[2]}, {POLICY_ATTACHMENT: _POLICY}),
+        _make_vector("ok: with grants", "ok", granted, {}, {GRANTS_ATTACHMENT: _GRANTS}),
+        _make_vector("ok: rotates by itself", "ok", rotating),
+        _make_vector("ok: nothing imported yet", "ok", awaiting),
+        _make_vector("ok: a replica that has ended, as its primary knows", "ok", encode_metadata(replica)),
+        _make_vector("ok: material waits for a rotation", "ok", rotatable, {0: _TOKENS[2], 1: _TOKENS[1]}),
+        _make_vector("ok: material removed", "ok", lacking, {2: _TOKENS[2]}),
+        _make_vector("ok: used", "ok", encode_metadata(used)),
+        _make_vector("ok: in a custom key store", "ok", encode_metadata(stored)),
+        _make_vector("ok: material left that never became a version", "ok", encode_metadata(left)),
+        _make_vector("ok: an older version was used", "ok", encode_metadata(old)),
+        _make_vector(
+            "ok: made for the data of another key",
+            "ok",
+            encode_metadata(changed(metadata, format=3, rekeyed_from=_OTHER_KEY_ID)),
+        ),
+        _make_vector("ok: obeys two signers", "ok", encode_metadata(changed(metadata, format=4, signers=_SIGNERS))),
+        _make_vector(
+            "signers not in order", "refused", encode_metadata(changed(metadata, format=4, signers=_SIGNERS[::-1]))
+        ),
+        _make_vector(
+            "three signers", "refused", encode_metadata(changed(metadata, format=4, signers=(bytes(32), *_SIGNERS)))
+        ),
+        _make_vector("token of removed material", "refused", lacking, {1: _TOKENS[1]}),
+        _make_vector("another token of what waits", "refused", rotatable, {0: _TOKENS[1]}),
+        _make_vector("token of what does not wait", "refused", lacking, {0: _TOKENS[2]}),
+        _make_vector("tags as grants", "refused", granted, {}, {GRANTS_ATTACHMENT: _TAGS}),
+        _make_vector("empty", "refused", b""),
+        _make_vector("truncated by one byte", "refused", written[:-1]),
+        _make_vector("trailing byte", "refused", written + b"\x00"),
+        _make_vector(
+            "format 1 with the field of format 2", "refused", encode_metadata(left).replace(b"\x02", b"\x01", 1)
+        ),
+        _make_vector("format 3 without its field", "refused", encode_metadata(left).replace(b"\x02", b"\x03", 1)),
+        _make_vector(
+            "format 2 with the field of format 3", "refused", encode_metadata(old).replace(b"\x03", b"\x02", 1)
+        ),
+        _make_vector("additional field", "refused", msgspec.msgpack.encode([*msgspec.msgpack.decode(written), 0])),
+        _make_vector("length in more bytes than needed", "refused", b"\xdd\x00\x00" + written[1:]),
+        *(_make_vector(name, "refused", encode_metadata(wrong)) for name, wrong in contradictions.items()),
+        *(_make_vector(name, "refused", written, tokens, rest) for name, (tokens, rest) in tampered.items()),
     ]
 
 
-def _head() -> KeyMetadata:
+def _make_metadata() -> KeyMetadata:
     return KeyMetadata(
         account=AccountId("111122223333"),
         region=Region("eu-central-1"),
@@ -149,7 +169,7 @@ def _head() -> KeyMetadata:
         usage="ENCRYPT_DECRYPT",
         origin="AWS_KMS",
         description="für Löhne",
-        versions=(_version(1, "CREATED"), _version(2, "ON_DEMAND")),
+        versions=(_make_version(1, "CREATED"), _make_version(2, "ON_DEMAND")),
         policy=hashlib.sha256(_POLICY).digest(),
         tags=hashlib.sha256(_TAGS).digest(),
         aliases=hashlib.sha256(_ALIASES).digest(),
@@ -157,7 +177,7 @@ def _head() -> KeyMetadata:
     )
 
 
-def _version(number: int, kind: Literal["CREATED", "ON_DEMAND"]) -> KeyVersion:
+def _make_version(number: int, kind: Literal["CREATED", "ON_DEMAND"]) -> KeyVersion:
     return KeyVersion(
         number=number,
         material_id=hashlib.sha256(b"material %d" % number).digest(),
@@ -168,7 +188,7 @@ def _version(number: int, kind: Literal["CREATED", "ON_DEMAND"]) -> KeyVersion:
     )
 
 
-def _vector(
+def _make_vector(
     name: str,
     outcome: str,
     head: bytes,

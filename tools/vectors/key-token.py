@@ -1,14 +1,14 @@
 """Generates the vectors of ``spec/key-token.md``."""
 
 from keystead.core.tokens.envelope import Envelope, SealedClass
-from keystead.core.tokens.key_token import binding
+from keystead.core.tokens.key_token import build_binding
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.sealing import seal
-from tools.sealed_vectors import Vector, replaced, sealed_vectors, seeded
+from tools.sealed_vectors import Vector, derive_bytes, make_damage_vectors, overwrite_bytes
 
-_DOMAIN_KEY = seeded("key token domain key", 32)
-_DOMAIN_KEY_ID = DomainKeyId(seeded("key token domain key id", 16))
-_MATERIAL = seeded("key token material", 32)
+_DOMAIN_KEY = derive_bytes("key token domain key", 32)
+_DOMAIN_KEY_ID = DomainKeyId(derive_bytes("key token domain key id", 16))
+_MATERIAL = derive_bytes("key token material", 32)
 _BOUND = {
     "account": "111122223333",
     "region": "eu-central-1",
@@ -23,11 +23,11 @@ _OTHERS = {
     "version": 4,
     "usage": "GENERATE_VERIFY_MAC",
 }
-_WRONG = {"SYMMETRIC_DEFAULT": 31, "HMAC_512": 63, "ECC_NIST_P521": 65, "ML_KEM_768": 32, "RSA_2048": 1280}
-_SHORTEST = 2 + 16 + 16 + 48
+_INVALID_SIZES = {"SYMMETRIC_DEFAULT": 31, "HMAC_512": 63, "ECC_NIST_P521": 65, "ML_KEM_768": 32, "RSA_2048": 1280}
+_MIN_SEALED_BYTES = 2 + 16 + 16 + 48
 
 
-_SIZES = {
+_MATERIAL_SIZES = {
     "HMAC_224": 28,
     "HMAC_256": 32,
     "HMAC_384": 48,
@@ -51,44 +51,49 @@ _SIZES = {
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    good = _vector(SealedClass.KEY_TOKEN)
+    good = _make_vector(SealedClass.KEY_TOKEN)
     token = bytes.fromhex(good["token"])
     parts = {"id of the domain key": 2, "nonce": 18, "ciphertext": 40, "tag": -33, "commitment": -1}
     return [
-        *(_of_spec(spec, size, "ok") for spec, size in _SIZES.items()),
-        *(_of_spec(spec, size, "FormatError") for spec, size in _WRONG.items()),
-        *sealed_vectors(good, "token", _SHORTEST, parts),
-        good | {"name": "other domain key", "outcome": "SealError", "domain_key": seeded("other", 32).hex()},
+        *(_make_spec_vector(spec, size, "ok") for spec, size in _MATERIAL_SIZES.items()),
+        *(_make_spec_vector(spec, size, "FormatError") for spec, size in _INVALID_SIZES.items()),
+        *make_damage_vectors(good, "token", _MIN_SEALED_BYTES, parts),
+        good | {"name": "other domain key", "outcome": "SealError", "domain_key": derive_bytes("other", 32).hex()},
         *(good | {"name": f"other {field}", "outcome": "SealError", field: other} for field, other in _OTHERS.items()),
-        good | {"name": "a key head", "outcome": "FormatError", "token": _vector(SealedClass.KEY_HEAD)["token"]},
+        good | {"name": "a key head", "outcome": "FormatError", "token": _make_vector(SealedClass.KEY_HEAD)["token"]},
         good
-        | {"name": "relabelled as a key head", "outcome": "FormatError", "token": replaced(token, 1, b"\x01").hex()},
-        good | {"name": "an unknown class", "outcome": "FormatError", "token": replaced(token, 1, b"\x00").hex()},
+        | {
+            "name": "relabelled as a key head",
+            "outcome": "FormatError",
+            "token": overwrite_bytes(token, 1, b"\x01").hex(),
+        },
+        good
+        | {"name": "an unknown class", "outcome": "FormatError", "token": overwrite_bytes(token, 1, b"\x00").hex()},
         good
         | {
             "name": "a key head relabelled as a key token",
             "outcome": "SealError",
-            "token": replaced(bytes.fromhex(_vector(SealedClass.KEY_HEAD)["token"]), 1, b"\x02").hex(),
+            "token": overwrite_bytes(bytes.fromhex(_make_vector(SealedClass.KEY_HEAD)["token"]), 1, b"\x02").hex(),
         },
     ]
 
 
-def _of_spec(spec: str, size: int, outcome: str) -> Vector:
-    vector = _vector(SealedClass.KEY_TOKEN, spec, seeded(f"key token material {spec}", size))
+def _make_spec_vector(spec: str, size: int, outcome: str) -> Vector:
+    vector = _make_vector(SealedClass.KEY_TOKEN, spec, derive_bytes(f"key token material {spec}", size))
     name = spec if outcome == "ok" else f"{spec}, {size} bytes"
     return vector | {"name": name, "outcome": outcome}
 
 
-def _vector(sealed_class: SealedClass, spec: str = "SYMMETRIC_DEFAULT", material: bytes = _MATERIAL) -> Vector:
-    bound = binding(
+def _make_vector(sealed_class: SealedClass, spec: str = "SYMMETRIC_DEFAULT", material: bytes = _MATERIAL) -> Vector:
+    bound = build_binding(
         AccountId(str(_BOUND["account"])),
         Region(str(_BOUND["region"])),
         KeyId(str(_BOUND["key_id"])),
         int(str(_BOUND["version"])),
         str(_BOUND["usage"]),
     )
-    nonce = seeded("key token nonce", 16)
-    aad = Envelope(sealed_class, _DOMAIN_KEY_ID, nonce, b"").aad(bound)
+    nonce = derive_bytes("key token nonce", 16)
+    aad = Envelope(sealed_class, _DOMAIN_KEY_ID, nonce, b"").build_aad(bound)
     sealed = seal(_DOMAIN_KEY, sealed_class.label, nonce, material, aad)
     return {
         "name": "ok",

@@ -16,18 +16,22 @@ def generate() -> list[Vector]:
     about = OuterLayer(**_PARTS, metadata=bytes(range(20))).encode()
     blob = OuterBlob(_KEY, 1, layer).encode()
     return [
-        _vector("ok", "ok", blob),
-        _vector("ok: metadata of 20 bytes", "ok", OuterBlob(_KEY, 1, about).encode()),
-        _vector("other format", "FormatError", b"\x03" + blob[1:]),
-        _vector("unknown kind of key id", "FormatError", blob[:1] + b"\x02" + blob[2:]),
-        _vector("version 0", "FormatError", OuterBlob(_KEY, 0, layer).encode()),
-        _vector("a vector of 13 bytes", "FormatError", OuterBlob(_KEY, 1, b"\x0d" + layer[1:]).encode()),
-        _vector("a vector that goes beyond the end", "FormatError", OuterBlob(_KEY, 1, b"\xff" + layer[1:]).encode()),
-        _vector("metadata of 21 bytes", "FormatError", OuterBlob(_KEY, 1, layer[:13] + b"\x15" + layer[14:]).encode()),
-        _vector("empty", "FormatError", b""),
-        _vector("nothing but a key", "FormatError", blob[:22]),
+        _make_vector("ok", "ok", blob),
+        _make_vector("ok: metadata of 20 bytes", "ok", OuterBlob(_KEY, 1, about).encode()),
+        _make_vector("other format", "FormatError", b"\x03" + blob[1:]),
+        _make_vector("unknown kind of key id", "FormatError", blob[:1] + b"\x02" + blob[2:]),
+        _make_vector("version 0", "FormatError", OuterBlob(_KEY, 0, layer).encode()),
+        _make_vector("a vector of 13 bytes", "FormatError", OuterBlob(_KEY, 1, b"\x0d" + layer[1:]).encode()),
+        _make_vector(
+            "a vector that goes beyond the end", "FormatError", OuterBlob(_KEY, 1, b"\xff" + layer[1:]).encode()
+        ),
+        _make_vector(
+            "metadata of 21 bytes", "FormatError", OuterBlob(_KEY, 1, layer[:13] + b"\x15" + layer[14:]).encode()
+        ),
+        _make_vector("empty", "FormatError", b""),
+        _make_vector("nothing but a key", "FormatError", blob[:22]),
     ]
 
 
-def _vector(name: str, outcome: str, blob: bytes) -> Vector:
+def _make_vector(name: str, outcome: str, blob: bytes) -> Vector:
     return {"name": name, "outcome": outcome, "blob": blob.hex()}

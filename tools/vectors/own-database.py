@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from keystead.core.protocols.introductions import INTRODUCTIONS
+from keystead.core.protocols.introductions import INTRODUCTION_CODEC
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.database_hosts import SimulatedHost
 from tests.simulators.simulated_host import SeededRandomness
@@ -16,9 +16,9 @@ def generate() -> dict[str, str]:
     certificates = json.loads(_FIXTURE.read_text())
     host = SimulatedHost("host-a", coordinator=OperatorKey.generate(SeededRandomness(0, "coordinator"), ""))
     encoded = host.signed(**{name: text.encode() for name, text in certificates.items()})
-    introduction = INTRODUCTIONS.decode(encoded)
+    introduction = INTRODUCTION_CODEC.decode(encoded)
     return {
-        "coordinator": host.coordinator.public.line(),
+        "coordinator": host.coordinator.public.to_line(),
         "domain": introduction.domain.hex(),
         "name": introduction.name,
         "address": introduction.address,

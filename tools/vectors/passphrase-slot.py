@@ -2,16 +2,16 @@
 
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import seal, stretch_passphrase
-from tools.sealed_vectors import Vector, flipped, replaced, seeded
+from tools.sealed_vectors import Vector, derive_bytes, flip_bit, overwrite_bytes
 
 _PASSPHRASE = "six words that dice have chosen, \N{LATIN SMALL LETTER U WITH DIAERESIS} too".encode()
 
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    generation, secret = 1, seeded("passphrase slot secret", 32)
-    header = b"\x01" + generation.to_bytes(8, "big") + seeded("passphrase slot salt", 16)
-    nonce = seeded("passphrase slot nonce", 16)
+    generation, secret = 1, derive_bytes("passphrase slot secret", 32)
+    header = b"\x01" + generation.to_bytes(8, "big") + derive_bytes("passphrase slot salt", 16)
+    nonce = derive_bytes("passphrase slot nonce", 16)
     with stretch_passphrase(_PASSPHRASE, header[-16:]) as key:
         file = header + nonce + seal(key.view, Label.PASSPHRASE_SLOT, nonce, secret, header)
 
@@ -24,9 +24,9 @@ def generate() -> list[Vector]:
         wrong("another passphrase", file, _PASSPHRASE + b"\n"),
         wrong("truncated by one byte", file[:-1]),
         wrong("trailing byte", file + b"\x00"),
-        wrong("next format", replaced(file, 0, b"\x02")),
-        wrong("flipped bit in the generation", flipped(file, 8)),
-        wrong("flipped bit in the salt", flipped(file, 9)),
-        wrong("flipped bit in the nonce", flipped(file, 25)),
-        wrong("flipped bit in the ciphertext", flipped(file, 41)),
+        wrong("next format", overwrite_bytes(file, 0, b"\x02")),
+        wrong("flipped bit in the generation", flip_bit(file, 8)),
+        wrong("flipped bit in the salt", flip_bit(file, 9)),
+        wrong("flipped bit in the nonce", flip_bit(file, 25)),
+        wrong("flipped bit in the ciphertext", flip_bit(file, 41)),
     ]

@@ -5,9 +5,16 @@ from typing import Any
 
 import msgspec
 
-from keystead.core.protocols.proof import LIFETIME, SKEW, AttachedClaims, Prover, StandingClaims, encoded
-from keystead.core.protocols.sigv4.client_signature import CODEC
-from keystead.core.protocols.sigv4.verification import WINDOW
+from keystead.core.protocols.proof import (
+    MAX_CLOCK_SKEW_MS,
+    PROOF_LIFETIME_MS,
+    AttachedClaims,
+    Prover,
+    SharedClaims,
+    encode_shared_claims,
+)
+from keystead.core.protocols.sigv4.client_signature import CLIENT_SIGNATURE_CODEC
+from keystead.core.protocols.sigv4.verification import MAX_REQUEST_TIME_SKEW_MS
 from keystead.identifiers import OperatorId
 from keystead.primitives.digest import Mac, sha256
 from tests.simulators.signers import Signer
@@ -17,9 +24,9 @@ _KEY = bytes(range(32))
 _NOW = 1_790_000_000_000
 _BODY = b'{"KeyId":"alias/payroll","Plaintext":"aGVsbG8="}'
 _AUDIENCE = OperatorId(bytes(range(16, 32)))
-_HEAD = 65
+_HEADER_BYTES = 65
 """The size of everything before the shared claims."""
-_STANDING = StandingClaims(
+_SHARED_CLAIMS = SharedClaims(
     principal="arn:aws:iam::111122223333:root",
     account="111122223333",
     region="eu-central-1",
@@ -29,78 +36,90 @@ _STANDING = StandingClaims(
 )
 
 _POLICY = '{"Statement":{"Effect":"Allow","Action":"kms:Encrypt","Resource":"*"}}'
-_OF_A_SESSION = msgspec.structs.replace(
-    _STANDING,
+_SESSION_CLAIMS = msgspec.structs.replace(
+    _SHARED_CLAIMS,
     principal="arn:aws:sts::111122223333:assumed-role/payroll/nightly",
     context={"aws:userid": "AROAPAYROLLPAYROLL:nightly", "aws:principaltag/team": "red"},
     attached=AttachedClaims("AROAPAYROLLPAYROLL", "arn:aws:iam::111122223333:role/payroll", (_POLICY,), "", (_POLICY,)),
 )
-_OF_A_POLICY = msgspec.structs.replace(
-    _STANDING, action="PutKeyPolicy", existing={"arn:aws:iam::111122223333:role/payroll": "AROAPAYROLLPAYROLL"}
+_PUT_POLICY_CLAIMS = msgspec.structs.replace(
+    _SHARED_CLAIMS,
+    action="PutKeyPolicy",
+    existing_principals={"arn:aws:iam::111122223333:role/payroll": "AROAPAYROLLPAYROLL"},
 )
-_OF_A_LIMITED_ACCOUNT = msgspec.structs.replace(_STANDING, account_policies=(_POLICY,))
-_FORWARDED = msgspec.structs.replace(_STANDING, chain=(bytes(32),))
-_WITH_A_DEFAULT_KEY = msgspec.structs.replace(_STANDING, action="Keystead.Encrypt", default_key="alias/payroll")
+_ACCOUNT_POLICY_CLAIMS = msgspec.structs.replace(_SHARED_CLAIMS, account_policies=(_POLICY,))
+_FORWARDED = msgspec.structs.replace(_SHARED_CLAIMS, chain=(bytes(32),))
+_DEFAULT_KEY_CLAIMS = msgspec.structs.replace(_SHARED_CLAIMS, action="Keystead.Encrypt", default_key="alias/payroll")
 
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    proof = _proof()
-    fields = list(msgspec.structs.astuple(_STANDING)[:-1])
+    proof = _make_proof()
+    fields = list(msgspec.structs.astuple(_SHARED_CLAIMS)[:-1])
     flipped = bytearray(proof)
     flipped[40] ^= 1
     return [
-        _vector("ok", "ok", proof),
-        _vector("ok: of a session", "ok", _proof(_OF_A_SESSION)),
-        _vector("ok: names who exist", "ok", _proof(_OF_A_POLICY)),
-        _vector("ok: of an account with a policy", "ok", _proof(_OF_A_LIMITED_ACCOUNT)),
-        _vector("ok: with a default key", "ok", _proof(_WITH_A_DEFAULT_KEY)),
-        _vector("ok: last millisecond", "ok", proof, now=_NOW + LIFETIME - 1),
-        _vector("ok: voucher's clock ahead", "ok", proof, now=_NOW - SKEW),
-        _vector("expired", "ProofExpired", proof, now=_NOW + LIFETIME),
-        _vector("from the future", "ProofExpired", proof, now=_NOW - SKEW - 1),
-        _vector("meant to live too long", "ProofExpired", _proof(lifetime=LIFETIME + 1)),
-        _vector("given to another front end", "WrongAudience", proof, audience=bytes(16)),
-        _vector("other body", "WrongBody", proof, body=_BODY + b" "),
-        _vector("other key", "ProofForged", _proof(key=bytes(32))),
-        _vector("flipped bit", "ProofForged", bytes(flipped)),
-        _vector("empty", "ProofForged", b""),
-        _vector("truncated by one byte", "ProofForged", proof[:-1]),
-        _vector("trailing byte", "ProofForged", proof + b"\x00"),
-        _vector("authentic: other version", "FormatError", _authenticated(b"\x03" + proof[1:-32])),
-        _vector("authentic: version 2 without a signature", "FormatError", _authenticated(b"\x02" + proof[1:-32])),
-        _vector("authentic: trailing byte", "FormatError", _authenticated(proof[:-32] + b"\x00")),
-        _vector("authentic: head alone", "FormatError", _authenticated(proof[:_HEAD])),
-        _vector("authentic: head truncated by one byte", "FormatError", _authenticated(proof[: _HEAD - 1])),
-        _vector("authentic: additional field", "FormatError", _written(proof, [*fields, 0])),
-        _vector("authentic: empty default key", "FormatError", _written(proof, [*fields, ""])),
-        _vector("authentic: chain in use", "FormatError", _written(proof, [*fields[:7], [b"link"], *fields[8:]])),
-        _vector("authentic: more names than there can be", "FormatError", _naming(proof, map(str, range(2185)))),
-        _vector("authentic: a name that is too long", "FormatError", _naming(proof, ["a" * 641])),
-        _vector("authentic: short audience", "FormatError", _written(proof, [*fields[:4], bytes(15), *fields[5:]])),
-        _vector("authentic: length in more bytes than needed", "FormatError", _authenticated(_wide(proof))),
-        *_signed(),
+        _make_vector("ok", "ok", proof),
+        _make_vector("ok: of a session", "ok", _make_proof(_SESSION_CLAIMS)),
+        _make_vector("ok: names who exist", "ok", _make_proof(_PUT_POLICY_CLAIMS)),
+        _make_vector("ok: of an account with a policy", "ok", _make_proof(_ACCOUNT_POLICY_CLAIMS)),
+        _make_vector("ok: with a default key", "ok", _make_proof(_DEFAULT_KEY_CLAIMS)),
+        _make_vector("ok: last millisecond", "ok", proof, now=_NOW + PROOF_LIFETIME_MS - 1),
+        _make_vector("ok: voucher's clock ahead", "ok", proof, now=_NOW - MAX_CLOCK_SKEW_MS),
+        _make_vector("expired", "ProofExpired", proof, now=_NOW + PROOF_LIFETIME_MS),
+        _make_vector("from the future", "ProofExpired", proof, now=_NOW - MAX_CLOCK_SKEW_MS - 1),
+        _make_vector("meant to live too long", "ProofExpired", _make_proof(lifetime=PROOF_LIFETIME_MS + 1)),
+        _make_vector("given to another front end", "WrongAudience", proof, audience=bytes(16)),
+        _make_vector("other body", "WrongBody", proof, body=_BODY + b" "),
+        _make_vector("other key", "ProofForged", _make_proof(key=bytes(32))),
+        _make_vector("flipped bit", "ProofForged", bytes(flipped)),
+        _make_vector("empty", "ProofForged", b""),
+        _make_vector("truncated by one byte", "ProofForged", proof[:-1]),
+        _make_vector("trailing byte", "ProofForged", proof + b"\x00"),
+        _make_vector("authentic: other version", "FormatError", _append_mac(b"\x03" + proof[1:-32])),
+        _make_vector("authentic: version 2 without a signature", "FormatError", _append_mac(b"\x02" + proof[1:-32])),
+        _make_vector("authentic: trailing byte", "FormatError", _append_mac(proof[:-32] + b"\x00")),
+        _make_vector("authentic: head alone", "FormatError", _append_mac(proof[:_HEADER_BYTES])),
+        _make_vector("authentic: head truncated by one byte", "FormatError", _append_mac(proof[: _HEADER_BYTES - 1])),
+        _make_vector("authentic: additional field", "FormatError", _replace_claims(proof, [*fields, 0])),
+        _make_vector("authentic: empty default key", "FormatError", _replace_claims(proof, [*fields, ""])),
+        _make_vector(
+            "authentic: chain in use", "FormatError", _replace_claims(proof, [*fields[:7], [b"link"], *fields[8:]])
+        ),
+        _make_vector(
+            "authentic: more names than there can be",
+            "FormatError",
+            _replace_principal_names(proof, map(str, range(2185))),
+        ),
+        _make_vector("authentic: a name that is too long", "FormatError", _replace_principal_names(proof, ["a" * 641])),
+        _make_vector(
+            "authentic: short audience", "FormatError", _replace_claims(proof, [*fields[:4], bytes(15), *fields[5:]])
+        ),
+        _make_vector(
+            "authentic: length in more bytes than needed", "FormatError", _append_mac(_pad_array_length(proof))
+        ),
+        *_generate_signature_vectors(),
     ]
 
 
-def _signed() -> list[Vector]:
+def _generate_signature_vectors() -> list[Vector]:
     """Return the vectors of proofs with the client's own signature."""
-    owner, region, digest = Signer(), _STANDING.region, sha256(_BODY)
+    owner, region, digest = Signer(), _SHARED_CLAIMS.region, sha256(_BODY)
     signature = owner.sign("Encrypt", digest, _NOW, region)
-    sent = CODEC.decode(signature)
+    sent = CLIENT_SIGNATURE_CODEC.decode(signature)
     headers = dict(zip(sent.names.split(";"), sent.values, strict=True))
 
-    def vector(name: str, outcome: str, shown: bytes, standing: StandingClaims = _STANDING) -> Vector:
-        return _vector(f"signed: {name}", outcome, _proof(standing, signature=shown))
+    def vector(name: str, outcome: str, shown: bytes, standing: SharedClaims = _SHARED_CLAIMS) -> Vector:
+        return _make_vector(f"signed: {name}", outcome, _make_proof(standing, signature=shown))
 
     def altered(**fields: object) -> bytes:
-        return CODEC.encode(msgspec.structs.replace(sent, **fields))
+        return CLIENT_SIGNATURE_CODEC.encode(msgspec.structs.replace(sent, **fields))
 
     def of_headers(**changed: bytes) -> bytes:
         found = headers | {name.replace("_", "-"): value for name, value in changed.items()}
         return owner.sign_headers(dict(sorted(found.items())), digest)
 
-    early, late = _NOW + WINDOW, _NOW - WINDOW
+    early, late = _NOW + MAX_REQUEST_TIME_SKEW_MS, _NOW - MAX_REQUEST_TIME_SKEW_MS
     return [
         vector("ok", "ok", signature),
         vector("ok: with another header", "ok", of_headers(content_type=b"application/x-amz-json-1.1")),
@@ -128,30 +147,34 @@ def _signed() -> list[Vector]:
     ]
 
 
-def _proof(
-    standing: StandingClaims = _STANDING, *, lifetime: int = LIFETIME, key: bytes = _KEY, signature: bytes = b""
+def _make_proof(
+    standing: SharedClaims = _SHARED_CLAIMS,
+    *,
+    lifetime: int = PROOF_LIFETIME_MS,
+    key: bytes = _KEY,
+    signature: bytes = b"",
 ) -> bytes:
     proof_id, digest = bytes(range(32, 48)), sha256(_BODY)
-    return Prover(key).prove(encoded(standing), proof_id, digest, _NOW, _NOW + lifetime, signature)
+    return Prover(key).prove(encode_shared_claims(standing), proof_id, digest, _NOW, _NOW + lifetime, signature)
 
 
-def _naming(proof: bytes, names: Iterable[str]) -> bytes:
-    return _written(proof, [*msgspec.structs.astuple(_STANDING)[:9], dict.fromkeys(names, "")])
+def _replace_principal_names(proof: bytes, names: Iterable[str]) -> bytes:
+    return _replace_claims(proof, [*msgspec.structs.astuple(_SHARED_CLAIMS)[:9], dict.fromkeys(names, "")])
 
 
-def _authenticated(stated: bytes) -> bytes:
-    return stated + Mac(_KEY).tag(stated)
+def _append_mac(stated: bytes) -> bytes:
+    return stated + Mac(_KEY).compute_tag(stated)
 
 
-def _written(proof: bytes, fields: list[object]) -> bytes:
-    return _authenticated(proof[:_HEAD] + msgspec.msgpack.encode(fields))
+def _replace_claims(proof: bytes, fields: list[object]) -> bytes:
+    return _append_mac(proof[:_HEADER_BYTES] + msgspec.msgpack.encode(fields))
 
 
-def _wide(proof: bytes) -> bytes:
-    return proof[:_HEAD] + b"\xdc\x00" + bytes((proof[_HEAD] & 0x0F,)) + proof[_HEAD + 1 : -32]
+def _pad_array_length(proof: bytes) -> bytes:
+    return proof[:_HEADER_BYTES] + b"\xdc\x00" + bytes((proof[_HEADER_BYTES] & 0x0F,)) + proof[_HEADER_BYTES + 1 : -32]
 
 
-def _vector(
+def _make_vector(
     name: str, outcome: str, proof: bytes, audience: bytes = _AUDIENCE, body: bytes = _BODY, now: int = _NOW
 ) -> Vector:
     return {

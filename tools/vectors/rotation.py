@@ -3,15 +3,15 @@
 import msgspec
 
 from keystead.core.protocols.coordination import (
-    ANSWERS,
-    ORDERS,
-    REQUESTS,
-    KeyCounts,
-    OrderRotation,
+    ORDER_CODEC,
+    REQUEST_CODEC,
+    RESPONSE_CODEC,
+    DomainKeyCounts,
     ReadRotation,
     RotationAction,
     RotationOrder,
     RotationStatus,
+    SubmitRotationOrder,
 )
 from keystead.identifiers import DomainId, OperatorId
 
@@ -36,35 +36,39 @@ _STATUS = RotationStatus(
     new=_NEW,
     obstacles=("no backup is newer than the last key that was sealed anew",),
     trouble="",
-    counts=(KeyCounts(_OLD, 70_000, 2), KeyCounts(_NEW, 31, 0)),
+    counts=(DomainKeyCounts(_OLD, 70_000, 2), DomainKeyCounts(_NEW, 31, 0)),
 )
 
 
 def generate() -> list[Vector]:
     """Return a vector for each message and each invalid case."""
-    written = ORDERS.encode(_ORDER)
-    request = REQUESTS.encode(OrderRotation(written, OperatorId(bytes(16)), b"signature"))
-    status = ANSWERS.encode(_STATUS)
+    written = ORDER_CODEC.encode(_ORDER)
+    request = REQUEST_CODEC.encode(SubmitRotationOrder(written, OperatorId(bytes(16)), b"signature"))
+    status = RESPONSE_CODEC.encode(_STATUS)
     return [
-        _vector("ok: order", "signature", "ok", written),
-        _vector("ok: order rotation", "coordinator", "ok", request),
-        _vector("ok: read rotation", "coordinator", "ok", REQUESTS.encode(ReadRotation())),
-        _vector("ok: rotation status", "operator", "ok", status),
-        _vector("order: empty", "signature", "FormatError", b""),
-        _vector("order: truncated by one byte", "signature", "FormatError", written[:-1]),
-        _vector("order: trailing byte", "signature", "FormatError", written + b"\x00"),
-        _vector("order: another format", "signature", "FormatError", b"\x96\x02" + written[2:]),
-        _vector("order: unknown action", "signature", "FormatError", _order(9)),
-        _vector("order: domain of another size", "signature", "FormatError", _order(1, b"short")),
-        _vector("order: limit in a longer form", "signature", "FormatError", written[:-3] + b"\xce\x00\x00\x01\xf4"),
-        _vector("operator of another size", "coordinator", "FormatError", msgspec.msgpack.encode([4, b"", b"x", b""])),
-        _vector("status truncated by one byte", "operator", "FormatError", status[:-1]),
+        _make_vector("ok: order", "signature", "ok", written),
+        _make_vector("ok: order rotation", "coordinator", "ok", request),
+        _make_vector("ok: read rotation", "coordinator", "ok", REQUEST_CODEC.encode(ReadRotation())),
+        _make_vector("ok: rotation status", "operator", "ok", status),
+        _make_vector("order: empty", "signature", "FormatError", b""),
+        _make_vector("order: truncated by one byte", "signature", "FormatError", written[:-1]),
+        _make_vector("order: trailing byte", "signature", "FormatError", written + b"\x00"),
+        _make_vector("order: another format", "signature", "FormatError", b"\x96\x02" + written[2:]),
+        _make_vector("order: unknown action", "signature", "FormatError", _encode_command(9)),
+        _make_vector("order: domain of another size", "signature", "FormatError", _encode_command(1, b"short")),
+        _make_vector(
+            "order: limit in a longer form", "signature", "FormatError", written[:-3] + b"\xce\x00\x00\x01\xf4"
+        ),
+        _make_vector(
+            "operator of another size", "coordinator", "FormatError", msgspec.msgpack.encode([4, b"", b"x", b""])
+        ),
+        _make_vector("status truncated by one byte", "operator", "FormatError", status[:-1]),
     ]
 
 
-def _order(action: int, domain: bytes = _DOMAIN) -> bytes:
+def _encode_command(action: int, domain: bytes = _DOMAIN) -> bytes:
     return msgspec.msgpack.encode([1, domain, 3, 2, action, 0])
 
 
-def _vector(name: str, to: str, outcome: str, message: bytes) -> Vector:
+def _make_vector(name: str, to: str, outcome: str, message: bytes) -> Vector:
     return {"name": name, "to": to, "message": message.hex(), "outcome": outcome}

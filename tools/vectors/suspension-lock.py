@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from tools.sealed_vectors import Vector, flipped
+from tools.sealed_vectors import Vector, flip_bit
 
 _FIXTURE = Path(__file__).parents[1] / "lock_fixture.json"
 
@@ -23,6 +23,6 @@ def generate() -> list[Vector]:
         wrong("the private key of somebody else", "FormatError", private_key=other),
         wrong("a private key cut off", "FormatError", private_key=private_key[:-1].hex()),
         wrong("no private key", "FormatError", private_key=""),
-        wrong("flipped bit in the lock", "SealError", lock=flipped(lock, 100).hex()),
+        wrong("flipped bit in the lock", "SealError", lock=flip_bit(lock, 100).hex()),
         wrong("a lock of somebody else", "SealError", lock=lock[::-1].hex()),
     ]

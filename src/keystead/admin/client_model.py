@@ -11,16 +11,22 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, Union, get_args, 
 import msgspec
 
 from keystead.core.protocols.aws_json.extension import KEYSTEAD_OPERATIONS, LOOKUP_EVENTS
-from keystead.core.protocols.aws_json.model import EXTENSION, Shape
+from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, Shape
 from keystead.errors import OperatorError
-from keystead.host.terminal import Exit, print_message, show_json
+from keystead.host.terminal import ExitStatus, print_json, print_message
 
-_TYPES: Final[Mapping[object, str]] = {str: "string", bytes: "blob", int: "integer", bool: "boolean", None: "timestamp"}
-SERVICE: Final = "keystead"
-_VERSION: Final = "2026-12-20"
+_BOTOCORE_TYPES: Final[Mapping[object, str]] = {
+    str: "string",
+    bytes: "blob",
+    int: "integer",
+    bool: "boolean",
+    None: "timestamp",
+}
+SERVICE_NAME: Final = "keystead"
+_API_VERSION: Final = "2026-12-20"
 _METADATA: Final = {
-    "apiVersion": _VERSION,
-    "endpointPrefix": SERVICE,
+    "apiVersion": _API_VERSION,
+    "endpointPrefix": SERVICE_NAME,
     "jsonVersion": "1.1",
     "protocol": "json",
     "protocols": ["json"],
@@ -29,12 +35,12 @@ _METADATA: Final = {
     "serviceId": "Keystead",
     "signatureVersion": "v4",
     "signingName": "kms",
-    "targetPrefix": EXTENSION.rstrip("."),
-    "uid": f"{SERVICE}-{_VERSION}",
+    "targetPrefix": KEYSTEAD_TARGET_PREFIX.rstrip("."),
+    "uid": f"{SERVICE_NAME}-{_API_VERSION}",
 }
 
 
-class _Awaited(NamedTuple):
+class _WaiterCondition(NamedTuple):
     """The response values that end a botocore waiter."""
 
     operation: str
@@ -44,33 +50,37 @@ class _Awaited(NamedTuple):
     failure: object = None
 
 
-_WAITERS: Final[Mapping[str, _Awaited]] = {
-    "KeyShredded": _Awaited("DescribeShredding", "ShreddingStatus", "SHRED_COMPLETE", "NONE"),
-    "KeySuspended": _Awaited("DescribeSuspension", "SuspensionStatus", "SUSPEND_COMPLETE", "NONE"),
-    "KeyMaterialsEnded": _Awaited("ListKeyMaterials", "length(Materials[?MaterialStatus=='END_PENDING'])", 0),
+_WAITERS: Final[Mapping[str, _WaiterCondition]] = {
+    "KeyShredded": _WaiterCondition("DescribeShredding", "ShreddingStatus", "SHRED_COMPLETE", "NONE"),
+    "KeySuspended": _WaiterCondition("DescribeSuspension", "SuspensionStatus", "SUSPEND_COMPLETE", "NONE"),
+    "KeyMaterialsEnded": _WaiterCondition("ListKeyMaterials", "length(Materials[?MaterialStatus=='END_PENDING'])", 0),
 }
-_OF_KMS: Final = {
+_KMS_PAGINATION: Final = {
     "input_token": "Marker",
     "output_token": "NextMarker",
     "more_results": "Truncated",
     "limit_key": "Limit",
 }
 """The pagination members of AWS KMS, which most extension operations use too."""
-_OF_CLOUDTRAIL: Final = {
+_CLOUDTRAIL_PAGINATION: Final = {
     "input_token": "NextToken",
     "output_token": "NextToken",
     "limit_key": "MaxResults",
     "non_aggregate_keys": ["CompleteUntil", "CompleteSince", "ModulesAway"],
 }
 """Clients that merge all pages, such as the AWS CLI, take the ``non_aggregate_keys`` from the first page."""
-_DELAY: Final = 60
-_ATTEMPTS: Final = 60
+_WAITER_DELAY_SECONDS: Final = 60
+_WAITER_MAX_ATTEMPTS: Final = 60
 
 
 def write_model(directory: Path, *, as_json: bool) -> int:
     """Write the service model, paginators and waiters under a botocore model directory."""
-    path = directory / SERVICE / _VERSION / "service-2.json"
-    contents = {path.name: service_model(), "paginators-1.json": paginators(), "waiters-2.json": waiters()}
+    path = directory / SERVICE_NAME / _API_VERSION / "service-2.json"
+    contents = {
+        path.name: build_service_model(),
+        "paginators-1.json": build_paginators(),
+        "waiters-2.json": build_waiters(),
+    }
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         for name, content in contents.items():
@@ -78,17 +88,17 @@ def write_model(directory: Path, *, as_json: bool) -> int:
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}", "choose another --directory") from None
     if as_json:
-        show_json({"model": str(path)})
-    print_message(f"written: {path}; try: aws {SERVICE} help")
-    return Exit.DONE
+        print_json({"model": str(path)})
+    print_message(f"written: {path}; try: aws {SERVICE_NAME} help")
+    return ExitStatus.DONE
 
 
-def service_model() -> dict[str, Any]:
+def build_service_model() -> dict[str, Any]:
     """Return the botocore service model of all extension operations."""
     shapes: dict[str, Any] = {"ErrorMessage": {"type": "string"}}
     operations = {}
     for operation in KEYSTEAD_OPERATIONS.values():
-        name = operation.name.removeprefix(EXTENSION)
+        name = operation.name.removeprefix(KEYSTEAD_TARGET_PREFIX)
         for error in operation.errors:
             shapes[error] = {"type": "structure", "members": {"message": {"shape": "ErrorMessage"}}, "exception": True}
         operations[name] = {
@@ -102,34 +112,34 @@ def service_model() -> dict[str, Any]:
     return {"version": "2.0", "metadata": _METADATA, "operations": operations, "shapes": shapes}
 
 
-def paginators() -> dict[str, Any]:
+def build_paginators() -> dict[str, Any]:
     """Return the botocore paginator definitions."""
-    found = {}
+    pagination = {}
     for operation in KEYSTEAD_OPERATIONS.values():
         if operation.paginated and operation.output is not None:
             fields = msgspec.structs.fields(operation.output)
-            entries = next(field.encode_name for field in fields if get_origin(_plain(field.type)[0]) is list)
-            members = _OF_CLOUDTRAIL if operation.name == LOOKUP_EVENTS else _OF_KMS
-            found[operation.name.removeprefix(EXTENSION)] = members | {"result_key": entries}
-    return {"pagination": found}
+            entries = next(field.encode_name for field in fields if get_origin(_unwrap_type(field.type)[0]) is list)
+            members = _CLOUDTRAIL_PAGINATION if operation.name == LOOKUP_EVENTS else _KMS_PAGINATION
+            pagination[operation.name.removeprefix(KEYSTEAD_TARGET_PREFIX)] = members | {"result_key": entries}
+    return {"pagination": pagination}
 
 
-def waiters() -> dict[str, Any]:
+def build_waiters() -> dict[str, Any]:
     """Return the botocore waiter definitions, for key states that depend on action by the operators."""
     return {
         "version": 2,
         "waiters": {
             name: {
-                "operation": awaited.operation,
-                "delay": _DELAY,
-                "maxAttempts": _ATTEMPTS,
+                "operation": condition.operation,
+                "delay": _WAITER_DELAY_SECONDS,
+                "maxAttempts": _WAITER_MAX_ATTEMPTS,
                 "acceptors": [
-                    {"matcher": "path", "argument": awaited.argument, "expected": expected, "state": state}
-                    for state, expected in (("success", awaited.success), ("failure", awaited.failure))
+                    {"matcher": "path", "argument": condition.argument, "expected": expected, "state": state}
+                    for state, expected in (("success", condition.success), ("failure", condition.failure))
                     if expected is not None
                 ],
             }
-            for name, awaited in _WAITERS.items()
+            for name, condition in _WAITERS.items()
         },
     }
 
@@ -144,30 +154,36 @@ def _add_structure(shape: type[Shape], shapes: dict[str, Any]) -> str:
         if required := [field.encode_name for field in fields if field.required]:
             shapes[name]["required"] = required
         for field in fields:
-            members[field.encode_name] = {"shape": _add(field.type, f"{name}{field.encode_name}", shapes)}
+            members[field.encode_name] = {"shape": _add_shape(field.type, f"{name}{field.encode_name}", shapes)}
     return name
 
 
-def _add(declared: object, name: str, shapes: dict[str, Any]) -> str:
+def _add_shape(declared: object, name: str, shapes: dict[str, Any]) -> str:
     """Add the shape for a Python type to ``shapes``, and return its name. Structures keep their own names."""
-    plain, limits = _plain(declared)
+    plain, limits = _unwrap_type(declared)
     if isinstance(plain, type) and issubclass(plain, Shape):
         return _add_structure(plain, shapes)
     arguments = get_args(plain)
     if get_origin(plain) is list:
-        described: dict[str, Any] = {"type": "list", "member": {"shape": _add(arguments[0], f"{name}Item", shapes)}}
+        definition: dict[str, Any] = {
+            "type": "list",
+            "member": {"shape": _add_shape(arguments[0], f"{name}Item", shapes)},
+        }
     elif get_origin(plain) is dict:
-        key, value = (_add(one, f"{name}{part}", shapes) for one, part in zip(arguments, ("Key", "Value"), strict=True))
-        described = {"type": "map", "key": {"shape": key}, "value": {"shape": value}}
+        key, value = (
+            _add_shape(argument, f"{name}{part}", shapes)
+            for argument, part in zip(arguments, ("Key", "Value"), strict=True)
+        )
+        definition = {"type": "map", "key": {"shape": key}, "value": {"shape": value}}
     elif get_origin(plain) is Literal:
-        described = {"type": "string", "enum": list(arguments)}
+        definition = {"type": "string", "enum": list(arguments)}
     else:
-        described = {"type": _TYPES[plain]}
-    shapes[name] = described | _limits(limits)
+        definition = {"type": _BOTOCORE_TYPES[plain]}
+    shapes[name] = definition | _convert_limits(limits)
     return name
 
 
-def _plain(declared: object) -> tuple[object, msgspec.Meta | None]:
+def _unwrap_type(declared: object) -> tuple[object, msgspec.Meta | None]:
     """Strip ``Annotated`` and ``None`` from a type; return the bare type (None for a timestamp) and its limits."""
     limits = None
     while True:
@@ -175,13 +191,13 @@ def _plain(declared: object) -> tuple[object, msgspec.Meta | None]:
             declared, limits, *_ = get_args(declared)
         if get_origin(declared) not in {Union, UnionType}:
             return declared, limits
-        options = [one for one in get_args(declared) if one is not NoneType]
+        options = [option for option in get_args(declared) if option is not NoneType]
         if len(options) > 1:
             return (bytes if bytes in options else None), limits
         (declared,) = options
 
 
-def _limits(limits: msgspec.Meta | None) -> dict[str, Any]:
+def _convert_limits(limits: msgspec.Meta | None) -> dict[str, Any]:
     if limits is None:
         return {}
     low = limits.min_length if limits.ge is None else limits.ge

@@ -7,20 +7,20 @@ from enum import StrEnum
 from typing import Self
 
 
-class RoleName(StrEnum):
+class ServiceName(StrEnum):
     """The name of a service, as in ``keystead serve NAME``, with the module that has its entry point.
 
     The names repeat those in the table of services, so that a security module does not have to load the table.
     """
 
-    recipe: str
+    entry_point: str
 
-    def __new__(cls, name: str, recipe: str = "") -> Self:
+    def __new__(cls, name: str, entry_point: str = "") -> Self:
         """Create a member. The entry point's module has the same name as the service unless one is given."""
-        role = str.__new__(cls, name)
-        role._value_ = name
-        role.recipe = recipe or name
-        return role
+        member = str.__new__(cls, name)
+        member._value_ = name
+        member.entry_point = entry_point or name
+        return member
 
     MODULE = "module", "security_module"
     DEVICE = "device"

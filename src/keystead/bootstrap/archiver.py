@@ -10,26 +10,26 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from keystead.bootstrap.configured import operator_identity
-from keystead.bootstrap.runtime.socket_discovery import sockets_like
-from keystead.bootstrap.serving import Log, run, until_stopped
-from keystead.bootstrap.watched import watched
-from keystead.core.protocols.monitoring import Report
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.service_config import load_operator_identity
+from keystead.bootstrap.runtime.socket_discovery import find_sockets
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, UsageError
-from keystead.host.configuration import load
-from keystead.host.optional_packages import installation
-from keystead.host.role_configuration import AuditConfiguration
+from keystead.host.config.schema import AuditConfiguration
+from keystead.host.config.toml_io import load
+from keystead.host.optional_packages import format_install_command
 from keystead.host.system import HostClock, HostDisk
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 from keystead.services.archiver.archiver import Archiver
 from keystead.services.archiver.archives import Archive, DirectoryArchive
-from keystead.services.archiver.collector import PORT, Collector
+from keystead.services.archiver.collector import DEFAULT_SYSLOG_PORT, SyslogCollector
 from keystead.transport.unix import UnixNetwork
 
-_BUCKET: Final = "s3://"
-_COLLECTOR: Final = "syslog+tls://"
-_SEE: Final = "see docs/how-to/audit-trail.md"
-THREADS: Final = 64
+_S3_SCHEME: Final = "s3://"
+_SYSLOG_SCHEME: Final = "syslog+tls://"
+_SEE_HOW_TO: Final = "see docs/how-to/audit-trail.md"
+MAX_DESTINATION_THREADS: Final = 64
 """Limits concurrent destinations. Each one, such as a network file system, can block a thread for a long time."""
 
 
@@ -39,65 +39,71 @@ def serve(config: Path) -> int:
     configuration = load(config, AuditConfiguration)
     disk = HostDisk(Path(configuration.directory))
     disk.hold()
-    log = Log("audit", HostClock())
-    archives, collectors = destinations(configuration)
+    log = ServiceLog("audit", HostClock())
+    archives, collectors = open_destinations(configuration)
     archiver = Archiver(
         UnixNetwork(),
-        partial(sockets_like, configuration.trails),
+        partial(find_sockets, configuration.trails),
         archives,
         collectors,
-        operator_identity(configuration.signing_key).key,
+        load_operator_identity(configuration.signing_key).key,
         disk,
-        partial(log.rarely, "error"),
+        partial(log.log_throttled, "error"),
     )
-    run(_serve(configuration, archiver))
+    run_event_loop(_serve(configuration, archiver))
     return 0
 
 
 async def _serve(configuration: AuditConfiguration, archiver: Archiver) -> None:
-    async def monitoring_report() -> Report:
-        return Report("", tuple(archiver.samples()))
+    async def monitoring_report() -> MonitoringReport:
+        return MonitoringReport("", tuple(archiver.samples()))
 
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS))
-    running = asyncio.create_task(archiver.run())
-    stopped = asyncio.create_task(until_stopped())
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(MAX_DESTINATION_THREADS))
+    archiver_task = asyncio.create_task(archiver.run())
+    stopped = asyncio.create_task(wait_for_stop_signal())
     group = configuration.group_may_connect
-    async with watched(
+    async with serve_monitoring(
         monitoring_report, HostClock(), configuration.monitoring, configuration.metrics_port, group_may_connect=group
     ):
-        await asyncio.wait((running, stopped), return_when=asyncio.FIRST_COMPLETED)
-    if running.done():
-        running.result()
-    running.cancel()
+        await asyncio.wait((archiver_task, stopped), return_when=asyncio.FIRST_COMPLETED)
+    if archiver_task.done():
+        archiver_task.result()
+    archiver_task.cancel()
 
 
-def destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archive], Sequence[Collector]]:
+def open_destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archive], Sequence[SyslogCollector]]:
     """Return the configured archives and log collectors; raises OperatorError."""
     if not configuration.destinations:
-        raise UsageError("destinations is empty", f"specify an archive or a log collector; {_SEE}")
-    collectors = [one for one in configuration.destinations if one.startswith(_COLLECTOR)]
-    archives = [archive_at(one) for one in configuration.destinations if one not in collectors]
-    tls = _collector_tls(configuration) if collectors else None
-    return archives, [] if tls is None else [Collector(*_address(one), tls, platform.node()) for one in collectors]
+        raise UsageError("destinations is empty", f"specify an archive or a log collector; {_SEE_HOW_TO}")
+    collectors = [destination for destination in configuration.destinations if destination.startswith(_SYSLOG_SCHEME)]
+    archives = [
+        open_archive(destination) for destination in configuration.destinations if destination not in collectors
+    ]
+    tls = _create_collector_tls_context(configuration) if collectors else None
+    return archives, [] if tls is None else [
+        SyslogCollector(*_parse_collector_address(destination), tls, platform.node()) for destination in collectors
+    ]
 
 
-def archive_at(place: str) -> Archive:
+def open_archive(location: str) -> Archive:
     """Return the archive at an S3 URL or in a directory, which need not exist yet; raises OperatorError."""
-    if "://" not in place:
-        return DirectoryArchive(Path(place), HostDisk)
-    if not place.startswith(_BUCKET):
-        raise UsageError(f"{place} is neither an archive nor a log collector", _SEE)
+    if "://" not in location:
+        return DirectoryArchive(Path(location), HostDisk)
+    if not location.startswith(_S3_SCHEME):
+        raise UsageError(f"{location} is neither an archive nor a log collector", _SEE_HOW_TO)
     try:
         from keystead.services.archiver.s3 import BucketArchive  # noqa: PLC0415  # an optional dependency
     except ImportError:
-        raise OperatorError("archives in S3 need boto3", f"run {installation('s3', 'boto3')}; {_SEE}") from None
+        raise OperatorError(
+            "archives in S3 need boto3", f"run {format_install_command('s3', 'boto3')}; {_SEE_HOW_TO}"
+        ) from None
     try:
-        return BucketArchive(place)
+        return BucketArchive(location)
     except (FormatError, PeerUnavailable) as error:
-        raise UsageError(f"cannot use the archive {place}: {error}", _SEE) from None
+        raise UsageError(f"cannot use the archive {location}: {error}", _SEE_HOW_TO) from None
 
 
-def _collector_tls(configuration: AuditConfiguration) -> ssl.SSLContext:
+def _create_collector_tls_context(configuration: AuditConfiguration) -> ssl.SSLContext:
     """Return the TLS context for connections to log collectors; raises OperatorError."""
     try:
         tls = ssl.create_default_context(cafile=configuration.collector_authorities or None)
@@ -106,19 +112,21 @@ def _collector_tls(configuration: AuditConfiguration) -> ssl.SSLContext:
     except (ssl.SSLError, OSError) as error:
         raise OperatorError(
             f"cannot use collector_authorities or collector_cert: {error.strerror or error}",
-            f"specify PEM files; {_SEE}",
+            f"specify PEM files; {_SEE_HOW_TO}",
         ) from None
     tls.minimum_version = ssl.TLSVersion.TLSv1_2
     return tls
 
 
-def _address(place: str) -> tuple[str, int]:
+def _parse_collector_address(location: str) -> tuple[str, int]:
     """Return the host and port of a log collector URL; raises UsageError."""
     try:
-        parts = urlsplit(place)
-        host, port = parts.hostname, parts.port or PORT
+        parts = urlsplit(location)
+        host, port = parts.hostname, parts.port or DEFAULT_SYSLOG_PORT
     except ValueError:
-        host, port = None, PORT
-    if not host or "@" in place or place.removeprefix(_COLLECTOR).count("/"):
-        raise UsageError(f"{place} is not the address of a log collector", f"write {_COLLECTOR}HOST:PORT; {_SEE}")
+        host, port = None, DEFAULT_SYSLOG_PORT
+    if not host or "@" in location or location.removeprefix(_SYSLOG_SCHEME).count("/"):
+        raise UsageError(
+            f"{location} is not the address of a log collector", f"write {_SYSLOG_SCHEME}HOST:PORT; {_SEE_HOW_TO}"
+        )
     return host, port

@@ -10,75 +10,80 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.bootstrap import configured, identity_usage, several
-from keystead.bootstrap.archived import offered
+from keystead.bootstrap import identity_usage
 from keystead.bootstrap.identity_store_disk import IdentityStoreDisk, StoreFileCache
-from keystead.bootstrap.identity_trail import archived_trail, opened_trail
-from keystead.bootstrap.issuer_keys import follow_issuers
-from keystead.bootstrap.loop_thread import run_on_own_thread
-from keystead.bootstrap.runtime.trust_anchors import trusted_key
-from keystead.bootstrap.serving import Log, run, until_stopped
-from keystead.bootstrap.watched import watched
+from keystead.bootstrap.identity_trail import open_identity_trail, open_trail_for_archiver
+from keystead.bootstrap.issuer_keys import keep_issuer_keys_current
+from keystead.bootstrap.runtime import prefork, service_config
+from keystead.bootstrap.runtime.audit_export import serve_audit_trail
+from keystead.bootstrap.runtime.loop_thread import run_on_own_thread
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.core import metrics
-from keystead.core.audit.identity_events import act_of_host
-from keystead.core.protocols.monitoring import Report
-from keystead.core.request_ids import RequestIds
-from keystead.host import cores, other_hosts, role_configuration, roles, system
+from keystead.core.audit.identity_events import build_host_event
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.core.request_ids import RequestIdGenerator
+from keystead.host import cores, service_names, system
+from keystead.host.config import other_hosts, schema
 from keystead.identifiers import Region
-from keystead.persistence.domain_directory import DomainDirectory, follow
-from keystead.primitives.process import harden_process, hide_memory
+from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_tokens
+from keystead.primitives.process_hardening import harden_process, hide_memory
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import joining
+from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityTrail
 from keystead.services.authentication.authenticator import Authenticator
-from keystead.services.authentication.changes import changing
-from keystead.services.authentication.credentials import SealedCredentials, SnapshotCache
-from keystead.services.authentication.handover import RegisterHandover
-from keystead.services.authentication.identity_requests import IdentityRequests
-from keystead.services.authentication.server import FrontEndConnection, SessionVouching
-from keystead.services.authentication.sharing import RegisterSharing, follow_other_services
+from keystead.services.authentication.changes import lock_for_change
+from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
+from keystead.services.authentication.handover import StoreHandover
+from keystead.services.authentication.identity_requests import IdentityRequestHandler
+from keystead.services.authentication.server import ClientConnection, SessionVoucherSource
+from keystead.services.authentication.sharing import StoreSynchronizer, keep_key_state_current
 from keystead.services.authentication.storage_requests import StorageAuthorizer
-from keystead.services.authentication.trail import IdentityTrail, Witness
-from keystead.transport import connected_modules, session_keeper, unix
-from keystead.transport.register_key_client import RegisterClient
+from keystead.transport import unix
+from keystead.transport.clients.identity_store_client import IdentityStoreClient
+from keystead.transport.modules import connected_modules, session_keeper
 
 _THREAD_SWITCH_SECONDS: Final = 0.0001
 """How long the proof-signing thread waits for a worker to release the interpreter lock. Python's default is 5 ms."""
 
 
-def serve(config: Path) -> int:
+def serve(config_path: Path) -> int:
     """Run the authentication service until a signal stops it; raises OperatorError."""
     hide_memory()  # first, so that it also applies if loading the configuration fails
-    configuration = other_hosts.load_role(config, role_configuration.AuthenticationConfiguration)
-    count = cores.authentication_services(cores.chosen(configuration.cores))
-    number = several.processes(count, "authentication", configuration.listen, configuration.monitoring)
+    configuration = other_hosts.load_with_other_hosts(config_path, schema.AuthenticationConfiguration)
+    process_count = cores.count_authentication_services(cores.resolve_setting(configuration.cores))
+    process_number = prefork.start_workers(
+        process_count, "authentication", configuration.listen, configuration.monitoring
+    )
     harden_process(strict=False)
     sys.setswitchinterval(_THREAD_SWITCH_SECONDS)
-    if number > 1:  # only the first process obtains and shares the identity store; all processes read it
-        joining.wait_for_register(system.HostDisk(Path(configuration.directory)))
-    identity = configured.operator_identity(configuration.operator_key)
-    domains = configured.pinned_domains(configuration.regions)
-    documents = Path(configuration.regions[0].domain_directory)
-    with opened_trail(Path(configuration.directory), identity.key, documents) as trail:
-        run(_serve(config, configuration, identity, domains, trail, number))
+    if process_number > 1:  # only the first process obtains and shares the identity store; all processes read it
+        joining.wait_for_identity_store(system.HostDisk(Path(configuration.directory)))
+    identity = service_config.load_operator_identity(configuration.operator_key)
+    domains = service_config.load_pinned_domains(configuration.regions)
+    domain_directory = Path(configuration.regions[0].domain_directory)
+    with open_identity_trail(Path(configuration.directory), identity.key, domain_directory) as trail:
+        run_event_loop(_serve(config_path, configuration, identity, domains, trail, process_number))
     return 0
 
 
 async def _serve(
-    config: Path,
-    configuration: role_configuration.AuthenticationConfiguration,
+    config_path: Path,
+    configuration: schema.AuthenticationConfiguration,
     identity: session_keeper.OperatorIdentity,
     domains: Mapping[Region, DomainDirectory],
     trail: IdentityTrail,
-    number: int,
+    process_number: int,
 ) -> None:
     """Obtain the identity store if this host is new, then run the process with this number."""
-    log = Log("authentication", system.HostClock())
+    log = ServiceLog("authentication", system.HostClock())
     first_domain = domains[Region(configuration.regions[0].region)]
     if configuration.register:
         disk = system.HostDisk(Path(configuration.directory))
-        with closing(_other_services(config, identity, first_domain)) as peers:
-            await joining.obtain_register(disk, peers, first_domain, partial(log.rarely, "warning"))
-    await _AuthenticationProcess(config, configuration, identity, domains, trail, log).run(number)
+        with closing(_create_peer_clients(config_path, identity, first_domain)) as peers:
+            await joining.obtain_identity_store(disk, peers, first_domain, partial(log.log_throttled, "warning"))
+    await _AuthenticationProcess(config_path, configuration, identity, domains, trail, log).run(process_number)
 
 
 class _AuthenticationProcess:
@@ -86,14 +91,14 @@ class _AuthenticationProcess:
 
     def __init__(
         self,
-        config: Path,
-        configuration: role_configuration.AuthenticationConfiguration,
+        config_path: Path,
+        configuration: schema.AuthenticationConfiguration,
         identity: session_keeper.OperatorIdentity,
         domains: Mapping[Region, DomainDirectory],
         trail: IdentityTrail,
-        log: Log,
+        log: ServiceLog,
     ) -> None:
-        self._config_path = config
+        self._config_path = config_path
         self._configuration = configuration
         self._identity = identity
         self._domains = domains
@@ -104,16 +109,21 @@ class _AuthenticationProcess:
         self._randomness = SystemRandomness()
         self._network = unix.UnixNetwork(group_may_connect=configuration.group_may_connect)
         self._sessions = self._create_module_sessions()
-        self._vouching = SessionVouching(self._sessions)
+        self._vouching = SessionVoucherSource(self._sessions)
 
         directory = Path(configuration.directory)
         self._file_cache, self._snapshots = StoreFileCache(directory), SnapshotCache()
         disk = IdentityStoreDisk(self._file_cache)
-        self._credentials = SealedCredentials(disk, self._randomness, self._snapshots, self._file_cache.read_stamp)
-        self._sharing = RegisterSharing(
-            self._credentials, disk, log.reporter("register_not_shared"), _witness(trail).record_merge
+        self._credentials = CredentialStore(disk, self._randomness, self._snapshots, self._file_cache.read_stamp)
+        self._sharing = StoreSynchronizer(
+            self._credentials,
+            disk,
+            log.create_reporter("register_not_shared"),
+            _create_domain_change_recorder(trail).record_merge,
         )
-        self._archived_trail = archived_trail(directory, identity.key, Path(configuration.regions[0].domain_directory))
+        self._archived_trail = open_trail_for_archiver(
+            directory, identity.key, Path(configuration.regions[0].domain_directory)
+        )
 
         self._authenticator = Authenticator(self._credentials, frozenset(domains), self._randomness)
         self._storage_authorizer = self._create_storage_authorizer()
@@ -123,34 +133,36 @@ class _AuthenticationProcess:
             configuration, self._authenticator.last_uses, self._credentials, log
         )
 
-    async def run(self, number: int) -> None:
+    async def run(self, process_number: int) -> None:
         """Serve as the process with this number until a signal stops it."""
         configuration = self._configuration
         async with asyncio.TaskGroup() as tasks:
             running = [tasks.create_task(work) for work in self._create_background_work()]
-            if number == 1:
+            if process_number == 1:
                 running += [tasks.create_task(work) for work in self._create_first_process_work()]
-            listener = await self._network.listen(unix.numbered(configuration.listen, number), self._accept_connection)
+            listener = await self._network.listen(
+                unix.make_worker_address(configuration.listen, process_number), self._accept_connection
+            )
             async with (
-                offered(
+                serve_audit_trail(
                     self._archived_trail,
-                    configuration if number == 1 else replace(configuration, audit_listen=None),
+                    configuration if process_number == 1 else replace(configuration, audit_listen=None),
                     self._network,
                     self._clock,
-                    lambda refusal: self._log.rarely(
+                    lambda refusal: self._log.log_throttled(
                         "warning", "archiver_refused", kind=type(refusal).__name__, reason=str(refusal)
                     ),
                     lambda part: self._log.info("archived_part_removed", part=part),
                 ),
-                watched(
+                serve_monitoring(
                     self._build_monitoring_report,
                     self._clock,
                     configuration.monitoring,
                     group_may_connect=configuration.group_may_connect,
-                    number=number,
+                    number=process_number,
                 ),
             ):
-                await until_stopped()
+                await wait_for_stop_signal()
             await listener.close()
             for task in running:
                 task.cancel()
@@ -172,36 +184,36 @@ class _AuthenticationProcess:
     def _create_storage_authorizer(self) -> StorageAuthorizer:
         return StorageAuthorizer(
             self._credentials,
-            self._authenticator.signing_keys,
-            lambda: self._credentials.keys.bucket_keys,
+            self._authenticator.signature_verifier,
+            lambda: self._credentials.without_identities.bucket_keys,
             [region.region for region in self._configuration.regions],
             self._randomness,
             self._configuration.longest_presigned_url,
             self._authenticator.last_uses,
         )
 
-    def _create_identity_request_handler(self) -> IdentityRequests:
-        return IdentityRequests(
+    def _create_identity_request_handler(self) -> IdentityRequestHandler:
+        return IdentityRequestHandler(
             self._credentials,
-            self._authenticator.signing_keys,
+            self._authenticator.signature_verifier,
             frozenset(self._domains),
             self._lock_store,
             self._trail,
             self._randomness,
             partial(identity_usage.log_failed_request, self._log),
-            limiter=identity_usage.build_limiter(self._configuration, self._clock),
+            limiter=identity_usage.build_request_limiter(self._configuration, self._clock),
             last_uses=self._authenticator.last_uses,
         )
 
-    def _create_handover(self) -> RegisterHandover:
+    def _create_handover(self) -> StoreHandover:
         files = self._configuration.key_stores
-        key_stores = [trusted_key(Path(file), "key_stores").ed25519 for file in files]
-        return RegisterHandover(
+        key_stores = [load_trusted_key(Path(file), "key_stores").ed25519 for file in files]
+        return StoreHandover(
             self._credentials, lambda: self._first_domain.state, self._identity.operator, self._identity.key, key_stores
         )
 
-    def _accept_connection(self) -> FrontEndConnection:
-        return FrontEndConnection(
+    def _accept_connection(self) -> ClientConnection:
+        return ClientConnection(
             self._authenticator,
             self._storage_authorizer,
             self._vouching,
@@ -212,9 +224,9 @@ class _AuthenticationProcess:
             self._identity_requests,
         )
 
-    def _lock_store(self, recorder: Witness) -> AbstractContextManager[SealedCredentials]:
+    def _lock_store(self, recorder: ChangeRecorder) -> AbstractContextManager[CredentialStore]:
         disk = IdentityStoreDisk(self._file_cache)  # each lock needs its own handle
-        return changing(disk, SystemRandomness(), self._configuration.register, recorder, self._snapshots)
+        return lock_for_change(disk, SystemRandomness(), self._configuration.register, recorder, self._snapshots)
 
     def _create_background_work(self) -> Iterator[Coroutine[object, object, object]]:
         """Yield the background tasks that every process runs."""
@@ -222,75 +234,84 @@ class _AuthenticationProcess:
         for session in self._sessions.values():
             yield session.run()
         for domain in self._domains.values():
-            yield follow(domain, log.reporter("domain_directory_not_followed"))
+            yield poll_for_new_tokens(domain, log.create_reporter("domain_directory_not_followed"))
         yield run_on_own_thread(partial(self._last_use_store.run, self._configuration.register))
-        yield configured.follow_register(
-            partial(asyncio.to_thread, self._credentials.refresh), log.reporter("register_not_followed")
+        yield service_config.watch_identity_store(
+            partial(asyncio.to_thread, self._credentials.refresh), log.create_reporter("register_not_followed")
         )
-        yield follow_issuers(
+        yield keep_issuer_keys_current(
             self._network,
             self._configuration.fetcher,
             self._credentials,
             self._lock_store,
             self._trail,
             self._identity_requests,
-            log.reporter("issuer_keys_not_fetched"),
+            log.create_reporter("issuer_keys_not_fetched"),
         )
-        yield configured.follow_modules(
+        yield service_config.watch_module_addresses(
             self._config_path,
-            role_configuration.AuthenticationConfiguration,
-            configured.use_in_each_region(self._sessions),
-            log.reporter("configuration_not_followed"),
+            schema.AuthenticationConfiguration,
+            service_config.make_address_updater(self._sessions),
+            log.create_reporter("configuration_not_followed"),
         )
 
     def _create_first_process_work(self) -> Iterator[Coroutine[object, object, object]]:
         """Yield the tasks that only one process of a host runs: replacing sealing keys, and sharing the store."""
-        yield follow_other_services(
+        yield keep_key_state_current(
             self._credentials,
             self._trail.operator,
             lambda: self._first_domain.state,
-            self._storage_authorizer.renewal.told,
+            self._storage_authorizer.resealer.reported_generations,
             self._clock,
-            lambda: self._lock_store(_witness(self._trail)),
+            lambda: self._lock_store(_create_domain_change_recorder(self._trail)),
             partial(self._log.info, "register_keys_replaced"),
-            self._log.reporter("register_keys_not_replaced"),
+            self._log.create_reporter("register_keys_not_replaced"),
         )
         if self._configuration.register:
-            peers = _other_services(self._config_path, self._identity, self._first_domain)
+            peers = _create_peer_clients(self._config_path, self._identity, self._first_domain)
             yield run_on_own_thread(partial(self._sharing.run, self._configuration.register, peers))
 
-    async def _build_monitoring_report(self) -> Report:
+    async def _build_monitoring_report(self) -> MonitoringReport:
         unserved = [region for region, session in self._sessions.items() if session.current_session is None]
         problem = f"no module of {', '.join(unserved)} has granted a session" if unserved else ""
         trail_usage = self._archived_trail.usage()
-        verdicts = self._authenticator.verdicts + self._storage_authorizer.verdicts + self._identity_requests.verdicts
-        samples = (
-            metrics.TRAIL_SIZE.sample(trail_usage.size),
-            metrics.TRAIL_FREE.sample(trail_usage.free),
-            metrics.REGISTER_KEYS.sample(self._credentials.has_own_keys),
-            metrics.REGISTER_WENT_BACK.sample(self._sharing.went_back),
-            metrics.REGISTER_LACKS_KEY.sample(self._sharing.lacks_key),
-            *(metrics.MODULES.sample(session.live, region) for region, session in self._sessions.items()),
-            *(metrics.VERDICTS.sample(count, verdict) for verdict, count in verdicts.items()),
+        verdicts = (
+            self._authenticator.verdict_counts
+            + self._storage_authorizer.verdict_counts
+            + self._identity_requests.verdict_counts
         )
-        return Report(problem, samples)
+        samples = (
+            metrics.AUDIT_TRAIL_BYTES.sample(trail_usage.size),
+            metrics.AUDIT_TRAIL_FREE_BYTES.sample(trail_usage.free),
+            metrics.IDENTITY_STORE_HAS_OWN_KEYS.sample(self._credentials.has_own_keys),
+            metrics.IDENTITY_STORE_ROLLBACKS.sample(self._sharing.rollback_count),
+            metrics.IDENTITY_STORE_LACKS_KEY.sample(self._sharing.lacks_key),
+            *(
+                metrics.MODULES_CONNECTED.sample(session.live_count, region)
+                for region, session in self._sessions.items()
+            ),
+            *(metrics.AUTHENTICATION_VERDICTS.sample(count, verdict) for verdict, count in verdicts.items()),
+        )
+        return MonitoringReport(problem, samples)
 
 
-def _other_services(
-    config: Path, identity: session_keeper.OperatorIdentity, domain: DomainDirectory
-) -> joining.RegisterClients:
+def _create_peer_clients(
+    config_path: Path, identity: session_keeper.OperatorIdentity, domain: DomainDirectory
+) -> joining.PeerClients:
     """Return clients for the authentication services of other hosts. The list follows the configuration file."""
 
-    def addresses() -> list[str]:
-        return other_hosts.load_role(config, role_configuration.AuthenticationConfiguration).others
+    def read_addresses() -> list[str]:
+        return other_hosts.load_with_other_hosts(config_path, schema.AuthenticationConfiguration).others
 
-    def client(address: str) -> RegisterClient:
-        return RegisterClient(unix.UnixNetwork(), address, identity, lambda: domain.state, SystemRandomness())
+    def create_client(address: str) -> IdentityStoreClient:
+        return IdentityStoreClient(unix.UnixNetwork(), address, identity, lambda: domain.state, SystemRandomness())
 
-    return joining.RegisterClients(addresses, client)
+    return joining.PeerClients(read_addresses, create_client)
 
 
-def _witness(trail: IdentityTrail) -> Witness:
+def _create_domain_change_recorder(trail: IdentityTrail) -> ChangeRecorder:
     """Return an audit recorder for changes that the service itself makes because the domain has changed."""
-    request_id = RequestIds(SystemRandomness()).make()
-    return Witness(trail, act_of_host(request_id, roles.AUTHENTICATION, "follow-domain", trail.operator))
+    request_id = RequestIdGenerator(SystemRandomness()).generate()
+    return ChangeRecorder(
+        trail, build_host_event(request_id, service_names.AUTHENTICATION, "follow-domain", trail.operator)
+    )

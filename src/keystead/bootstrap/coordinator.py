@@ -13,29 +13,29 @@ from typing import Final
 
 import msgspec
 
-from keystead.bootstrap.configured import follow_modules, operator_identity
-from keystead.bootstrap.continuous_backup import build_continuous_backup
-from keystead.bootstrap.serving import Log, run, until_stopped
-from keystead.bootstrap.watched import watched
+from keystead.bootstrap.runtime.continuous_backup import build_continuous_backup
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.service_config import load_operator_identity, watch_module_addresses
 from keystead.core import metrics
 from keystead.core.domain_key_rotation.rotation import RotationLimits
-from keystead.core.metrics import ReadSamples
+from keystead.core.metrics import SampleSource
 from keystead.core.ports import Clock, Network, Randomness
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, Refusal, RepositoryBusy, RepositoryUnavailable
-from keystead.host.other_hosts import load_role
-from keystead.host.role_configuration import CoordinatorConfiguration
+from keystead.host.config.other_hosts import load_with_other_hosts
+from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence import domain_directory, domain_tokens, key_reader, key_writer, schema
 from keystead.persistence.database import Database
-from keystead.persistence.engine import display_name, is_url, open_database, until_listed, upgrade
+from keystead.persistence.engine import format_display_name, is_url, open_database, upgrade, wait_for_server_list
 from keystead.persistence.journal_copy import JournalCopy, build_copy_path
 from keystead.persistence.lease import Lease
 from keystead.persistence.measured import MeasuredDatabase
 from keystead.persistence.rewrapping import SqlRemainingKeysReader, SqlRewrapWriter
 from keystead.persistence.rotations import SqlRotationRepository
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator import (
     domain_rollback,
@@ -47,19 +47,25 @@ from keystead.services.coordinator import (
 )
 from keystead.services.coordinator.domain_key_rotation.machine_operator import MachineOperator
 from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
-from keystead.services.coordinator.domain_key_rotation.rewrapping import Pace, Rewrapper
+from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper, RewrapRateLimiter
 from keystead.services.coordinator.domain_key_rotation.rotator import RotationPolicy, RotationRepositories, Rotator
 from keystead.services.coordinator.installation import installer, ledger, rebuilding
 from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
 from keystead.services.coordinator.journal_keeper import JournalKeeper
-from keystead.services.coordinator.monitoring import Monitoring, problem_of_keys, samples_of_backup, webhooks_at
-from keystead.transport import connected_modules, module_client, unix
-from keystead.transport.frame_client import FrameClient
+from keystead.services.coordinator.monitoring import (
+    DomainMonitor,
+    create_webhooks,
+    describe_unreadable_keys,
+    read_backup_samples,
+)
+from keystead.transport import unix
+from keystead.transport.modules import connected_modules, module_client
+from keystead.transport.modules.frame_client import FrameClient
 
-_LEAD: Final = "coordinator"
+_LEADER_LEASE_NAME: Final = "coordinator"
 
 
-class RotationParts(msgspec.Struct, frozen=True, kw_only=True):
+class RotationComponents(msgspec.Struct, frozen=True, kw_only=True):
     """The components that rotate domain keys."""
 
     handler: RotationHandler
@@ -68,17 +74,20 @@ class RotationParts(msgspec.Struct, frozen=True, kw_only=True):
 
     def start(self, tasks: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
         """Start the components' background tasks in a task group, and return the tasks."""
-        return [tasks.create_task(task) for task in (self.frame_client.run(), self.rotator.run(), self.handler.count())]
+        return [
+            tasks.create_task(task)
+            for task in (self.frame_client.run(), self.rotator.run(), self.handler.collect_usage())
+        ]
 
 
-class WatchedParts(msgspec.Struct, eq=False):
+class MonitoredComponents(msgspec.Struct, eq=False):
     """The sources of health checks and metrics. The leader adds its own components when it takes over."""
 
     coordinator: Coordinator | None = None
-    measured: list[ReadSamples] = []
+    sample_sources: list[SampleSource] = []
 
 
-def rotation_parts(
+def build_rotation_components(
     configuration: CoordinatorConfiguration,
     coordinator: Coordinator,
     database: Database,
@@ -86,113 +95,119 @@ def rotation_parts(
     clock: Clock,
     randomness: Randomness,
     report: Reporter,
-) -> RotationParts:
+) -> RotationComponents:
     """Construct the components that rotate domain keys, and let the rotator veto domain changes."""
-    identity = operator_identity(configuration.operator_key)
+    identity = load_operator_identity(configuration.operator_key)
     frame_client = FrameClient(
         network, configuration.modules, identity, ledger.LedgerView(coordinator.ledger), clock, randomness
     )
     rotations = SqlRotationRepository(database)
     reader = SqlRemainingKeysReader(database)
-    rewrapping = Rewrapper(reader, SqlRewrapWriter(database), frame_client, clock, Pace(clock))
+    rewrapper = Rewrapper(reader, SqlRewrapWriter(database), frame_client, clock, RewrapRateLimiter(clock))
     rotator = Rotator(
         coordinator,
-        RotationRepositories(rotations=rotations, resting=reader, fence=key_writer.SqlDomainKeyFence(database)),
-        rewrapping,
+        RotationRepositories(rotations=rotations, remaining_keys=reader, fence=key_writer.SqlDomainKeyFence(database)),
+        rewrapper,
         MachineOperator(identity, coordinator, frame_client, clock, randomness),
         clock,
         report,
         RotationPolicy(
             limits=RotationLimits(configuration.rotation_age * 1000, configuration.rotation_operations),
-            settle=configuration.rotation_settle * 1000,
+            retirement_delay_ms=configuration.rotation_settle * 1000,
         ),
     )
-    coordinator.objections = rotator.check_installation
-    handler = RotationHandler(coordinator.ledger, rotator, rewrapping, rotations, frame_client)
-    return RotationParts(handler=handler, frame_client=frame_client, rotator=rotator)
+    coordinator.check_installable = rotator.check_installation
+    handler = RotationHandler(coordinator.ledger, rotator, rewrapper, rotations, frame_client)
+    return RotationComponents(handler=handler, frame_client=frame_client, rotator=rotator)
 
 
 def serve(config: Path) -> int:
     """Run the coordinator until a signal stops it; it resumes unfinished installations at its next start."""
     harden_process(strict=False)
-    configuration = load_role(config, CoordinatorConfiguration)
-    run(_serve(config, configuration))
+    configuration = load_with_other_hosts(config, CoordinatorConfiguration)
+    run_event_loop(_serve(config, configuration))
     return 0
 
 
 async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
-    await _bring_up_to_date(configuration.repository)
-    log = Log("coordinator", HostClock())
+    await _migrate_repository(configuration.repository)
+    log = ServiceLog("coordinator", HostClock())
     network = unix.UnixNetwork(group_may_connect=configuration.group_may_connect)
     if is_url(configuration.repository):
-        await _warn_about_losses(configuration.repository, log)
+        await _warn_about_durability(configuration.repository, log)
     measured_database = MeasuredDatabase(open_database(configuration.repository))
     name = configuration.name or socket.gethostname()
-    database = Lease(measured_database, _LEAD, name, is_contended=is_url(configuration.repository))
+    database = Lease(measured_database, _LEADER_LEASE_NAME, name, is_contended=is_url(configuration.repository))
     journal_copy = JournalCopy(build_copy_path(Path(configuration.operator_key), configuration.domain))
     is_member = partial(_is_member, configuration, measured_database)
-    journal = JournalKeeper(measured_database, journal_copy, name, is_member, HostClock(), log.rarely)
-    keeping_journal = asyncio.create_task(journal.run())
+    journal = JournalKeeper(measured_database, journal_copy, name, is_member, HostClock(), log.log_throttled)
+    journal_task = asyncio.create_task(journal.run())
     backup = build_continuous_backup(configuration, measured_database, name, is_member, log)
-    backing_up = asyncio.create_task(backup.run())
-    publishing = asyncio.create_task(
-        format_levels.publish(
+    backup_task = asyncio.create_task(backup.run())
+    format_level_task = asyncio.create_task(
+        format_levels.keep_level_file_updated(
             schema.SqlLevelRepository(measured_database), HostDisk(Path(configuration.domain_directory), public=True)
         )
     )
-    stopped = asyncio.create_task(until_stopped())
-    watched_parts = WatchedParts(measured=[journal.samples, backup.samples])
+    stopped = asyncio.create_task(wait_for_stop_signal())
+    monitored = MonitoredComponents(sample_sources=[journal.samples, backup.samples])
 
     def get_leader_address() -> str | None:
-        return load_role(config, CoordinatorConfiguration).others.get(database.other_holder)
+        return load_with_other_hosts(config, CoordinatorConfiguration).others.get(database.other_holder)
 
     group = configuration.group_may_connect
     try:
-        async with watched(
-            partial(_build_monitoring_report, watched_parts, database, measured_database),
+        async with serve_monitoring(
+            partial(_build_monitoring_report, monitored, database, measured_database),
             HostClock(),
             configuration.monitoring,
             configuration.metrics_port,
             group_may_connect=group,
         ):
-            if await standby.until_leading(database, network, configuration.listen, get_leader_address, stopped):
+            if await standby.wait_for_leadership(database, network, configuration.listen, get_leader_address, stopped):
                 log.info("leads")
-                await _lead(config, configuration, database, network, stopped, log, watched_parts, journal)
+                await _run_as_leader(config, configuration, database, network, stopped, log, monitored, journal)
     finally:
-        publishing.cancel()
-        keeping_journal.cancel()
-        backing_up.cancel()
+        format_level_task.cancel()
+        journal_task.cancel()
+        backup_task.cancel()
         await journal_copy.close()
         await database.close()
 
 
-async def _build_monitoring_report(monitored: WatchedParts, lease: Lease, database: MeasuredDatabase) -> Report:
+async def _build_monitoring_report(
+    monitored: MonitoredComponents, lease: Lease, database: MeasuredDatabase
+) -> MonitoringReport:
     """Collect health and metrics. Only the leader reports on keys and backups."""
     coordinator = monitored.coordinator
-    samples = [sample for read_samples in monitored.measured for sample in read_samples()]
+    samples = [sample for read_samples in monitored.sample_sources for sample in read_samples()]
     problem = ""
     if coordinator is not None:
         problem, backup_samples = await asyncio.gather(
-            problem_of_keys(lease, coordinator.ledger), samples_of_backup(lease, coordinator.ledger)
+            describe_unreadable_keys(lease, coordinator.ledger), read_backup_samples(lease, coordinator.ledger)
         )
         samples += backup_samples
-    return Report(problem, (metrics.LEADS.sample(coordinator is not None), *database.samples(), *samples))
+    return MonitoringReport(
+        problem, (metrics.COORDINATOR_IS_LEADER.sample(coordinator is not None), *database.samples(), *samples)
+    )
 
 
 async def _is_member(configuration: CoordinatorConfiguration, database: Database) -> bool:
     disk = HostDisk(Path(configuration.domain_directory), public=True)
     documents = domain_directory.DomainDirectory(disk, DomainId(bytes.fromhex(configuration.domain)))
-    return await domain_rollback.is_listed(operator_identity(configuration.operator_key).operator, documents, database)
+    return await domain_rollback.is_operator_listed(
+        load_operator_identity(configuration.operator_key).operator, documents, database
+    )
 
 
-async def _lead(
+async def _run_as_leader(
     config: Path,
     configuration: CoordinatorConfiguration,
     database: Lease,
     network: Network,
     stopped: asyncio.Task[None],
-    log: Log,
-    watched_parts: WatchedParts,
+    log: ServiceLog,
+    monitored: MonitoredComponents,
     journal: JournalKeeper,
 ) -> None:
     """Coordinate the domain until this process is stopped or another coordinator becomes the leader.
@@ -200,17 +215,19 @@ async def _lead(
     Registers the leader's components in ``monitored``, so that health checks and metrics include them.
     """
     coordinator = await _resume_coordinator(configuration, database, log)
-    rotation = rotation_parts(configuration, coordinator, database, network, HostClock(), SystemRandomness(), log.info)
+    rotation = build_rotation_components(
+        configuration, coordinator, database, network, HostClock(), SystemRandomness(), log.info
+    )
 
-    async def check_installation(entry: ledger.Entry) -> None:
+    async def check_installation(entry: ledger.LedgerEntry) -> None:
         await journal.check_domain_change(entry.successor.request.change)
         await rotation.rotator.check_installation(entry)
 
-    coordinator.objections = check_installation
+    coordinator.check_installable = check_installation
     async with asyncio.TaskGroup() as tasks:
         leader = _LeaderComponents(configuration, coordinator, rotation, database, network, log, tasks)
-        watched_parts.measured += [leader.monitoring.samples, rotation.rotator.samples]
-        watched_parts.coordinator = coordinator
+        monitored.sample_sources += [leader.monitoring.samples, rotation.rotator.samples]
+        monitored.coordinator = coordinator
         listener = await network.listen(configuration.listen, lambda: server.OperatorConnection(leader.handler))
         leader.start(config)
         await _wait_for_end_of_leadership(coordinator, database, stopped, log, tasks)
@@ -218,16 +235,20 @@ async def _lead(
         leader.stop()
 
 
-async def _resume_coordinator(configuration: CoordinatorConfiguration, database: Database, log: Log) -> Coordinator:
+async def _resume_coordinator(
+    configuration: CoordinatorConfiguration, database: Database, log: ServiceLog
+) -> Coordinator:
     """Rebuild missing domain tokens in the database, and resume any unfinished installation; raises OperatorError."""
     clock = HostClock()
     disk = HostDisk(Path(configuration.domain_directory), public=True)
-    documents = domain_directory.Documents(disk)
+    documents = domain_directory.DomainDocuments(disk)
     tokens = domain_tokens.SqlTokenRepository(database)
     fence = key_writer.SqlDomainKeyFence(database)
-    coordinator = Coordinator(_ledger(configuration, disk), tokens, fence, documents, clock, log.info)
+    coordinator = Coordinator(_load_ledger(configuration, disk), tokens, fence, documents, clock, log.info)
     try:
-        await rebuilding.rebuild(_ledger(configuration, disk), documents, tokens, fence, clock, log.info)
+        await rebuilding.rebuild_repository(
+            _load_ledger(configuration, disk), documents, tokens, fence, clock, log.info
+        )
         await coordinator.resume()
     except Refusal as refusal:
         raise OperatorError(
@@ -243,35 +264,35 @@ class _LeaderComponents:
         self,
         configuration: CoordinatorConfiguration,
         coordinator: Coordinator,
-        rotation: RotationParts,
+        rotation: RotationComponents,
         database: Database,
         network: Network,
-        log: Log,
+        log: ServiceLog,
         tasks: asyncio.TaskGroup,
     ) -> None:
         """Construct the components, and start one installer per module in ``tasks``."""
         clock, randomness = HostClock(), SystemRandomness()
-        warn = partial(log.rarely, "warning")
+        warn = partial(log.log_throttled, "warning")
         self._rotation = rotation
         self._log = log
         self._task_group = tasks
         self._background_tasks: list[asyncio.Task[None]] = []
-        self._installers = installer.Installers(
+        self._installers = installer.InstallerPool(
             lambda address: installer.Installer(coordinator, network, address, clock, randomness, warn), tasks
         )
-        self._installers.use(configuration.modules)
+        self._installers.set_addresses(configuration.modules)
         clients = connected_modules.ModuleClients(
             lambda address: module_client.ModuleClient(network, address, randomness), configuration.modules
         )
         self._clients = clients
         reader, writer = key_reader.SqlKeyReader(database), key_writer.SqlKeyWriter(database)
         discarder = key_maintenance.DamageDiscarder(coordinator.ledger, reader, writer, clients, clock, log.info)
-        self._levels = format_levels.FormatLevels(
+        self._levels = format_levels.FormatLevelManager(
             schema.SqlLevelRepository(database), clients, coordinator.ledger, warn
         )
         self.handler = server.RequestHandler(coordinator, self._installers, rotation.handler, discarder, self._levels)
-        self.monitoring = Monitoring(
-            webhooks_at(configuration.notify, randomness, log.warning),
+        self.monitoring = DomainMonitor(
+            create_webhooks(configuration.notify, randomness, log.warning),
             configuration.notify_after * 1000,
             self.handler.status,
             clients,
@@ -285,8 +306,8 @@ class _LeaderComponents:
 
     def start(self, config: Path) -> None:
         """Start the background tasks, one of which reloads the module addresses from the file ``config``."""
-        reload_modules = follow_modules(
-            config, CoordinatorConfiguration, self._use_modules, self._log.reporter("configuration_not_followed")
+        reload_modules = watch_module_addresses(
+            config, CoordinatorConfiguration, self._use_modules, self._log.create_reporter("configuration_not_followed")
         )
         self._background_tasks = self._rotation.start(self._task_group)
         self._background_tasks += map(
@@ -308,16 +329,16 @@ class _LeaderComponents:
         self._installers.stop()
 
     def _use_modules(self, configuration: CoordinatorConfiguration) -> None:
-        self._installers.use(configuration.modules)
+        self._installers.set_addresses(configuration.modules)
         self._clients.use(configuration.modules)
         self._rotation.frame_client.use(configuration.modules)
 
 
 async def _wait_for_end_of_leadership(
-    coordinator: Coordinator, lease: Lease, stopped: asyncio.Task[None], log: Log, tasks: asyncio.TaskGroup
+    coordinator: Coordinator, lease: Lease, stopped: asyncio.Task[None], log: ServiceLog, tasks: asyncio.TaskGroup
 ) -> None:
     """Wait until the process is stopped, the lease is lost, or the database has lost domain versions."""
-    lease_lost = tasks.create_task(lease.until_lost())
+    lease_lost = tasks.create_task(lease.renew_until_lost())
     rolled_back = tasks.create_task(domain_rollback.wait_for_lost_versions(coordinator.ledger, lease))
     await asyncio.wait((stopped, lease_lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)
     if rolled_back.done():
@@ -328,30 +349,30 @@ async def _wait_for_end_of_leadership(
     lease_lost.cancel()
 
 
-async def _warn_about_losses(repository: str, log: Log) -> None:
+async def _warn_about_durability(repository: str, log: ServiceLog) -> None:
     """Log each PostgreSQL setting that could cause the loss of acknowledged changes."""
-    from keystead.persistence.postgresql import durability_concerns  # noqa: PLC0415 - takes 70 ms to load
+    from keystead.persistence.postgresql import list_durability_risks  # noqa: PLC0415 - takes 70 ms to load
 
     with suppress(RepositoryUnavailable):  # the next statement reports it
-        for concern in await durability_concerns(repository):
+        for concern in await list_durability_risks(repository):
             log.warning("repository_may_lose_changes", reason=concern)
 
 
-async def _bring_up_to_date(repository: str) -> None:
+async def _migrate_repository(repository: str) -> None:
     """Create the repository, or migrate it to the schema of this version."""
-    await until_listed(repository)
+    await wait_for_server_list(repository)
     try:
         await upgrade(repository)
     except RepositoryUnavailable as error:
         raise OperatorError(
-            f"cannot write the repository {display_name(repository)}: {error}",
+            f"cannot write the repository {format_display_name(repository)}: {error}",
             "check its permissions, or restore it from a backup",
-            may_pass=isinstance(error, RepositoryBusy),
+            is_transient=isinstance(error, RepositoryBusy),
         ) from None
 
 
-def _ledger(configuration: CoordinatorConfiguration, disk: HostDisk) -> ledger.Ledger:
-    genesis = disk.read(domain_directory.GENESIS)
+def _load_ledger(configuration: CoordinatorConfiguration, disk: HostDisk) -> ledger.Ledger:
+    genesis = disk.read(domain_directory.GENESIS_FILE)
     if genesis is None:
         raise OperatorError(
             f"there is no genesis document in {configuration.domain_directory}",

@@ -15,8 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.serving import Log
-from keystead.host.system import HostClock, sync_names
+from keystead.bootstrap.runtime.process import ServiceLog
+from keystead.host.system import HostClock, fsync_directory
 from keystead.services.database import files, former_data
 
 RETRY_INTERVAL_SECONDS: Final = 5.0
@@ -28,7 +28,7 @@ _FIRST_NEEDED_SEGMENT: Final = re.compile(r"REDO WAL file: +([0-9A-F]{24})$", re
 def clone(data: Path, programs: Path, connection: str) -> int:
     """Replace a data directory by a copy of the server at ``connection``, and return the exit code."""
     clock = HostClock()
-    log = Log("database", clock)
+    log = ServiceLog("database", clock)
     folder, incoming = data.with_name(files.FORMER_DATA), data.with_name(f"{data.name}.new")
     if data.exists():
         _set_aside(data, folder / former_data.format_name(clock.now()), programs, log)
@@ -37,7 +37,7 @@ def clone(data: Path, programs: Path, connection: str) -> int:
     copies = former_data.list_copies(folder)
     needed = SPARE_BYTES + (former_data.measure_size(copies[-1].path / "base") if copies else 0)
     if (free := shutil.disk_usage(data.parent).free) < needed:
-        log.rarely("error", "no_space_to_copy_database", free_bytes=free, needed_bytes=needed)
+        log.log_throttled("error", "no_space_to_copy_database", free_bytes=free, needed_bytes=needed)
         return 1
     options = ["--wal-method=stream", "--checkpoint=fast", "--no-password"]  # a spread checkpoint takes minutes
     command = [str(programs / "pg_basebackup"), f"--pgdata={incoming}", f"--dbname={connection}", *options]
@@ -45,11 +45,11 @@ def clone(data: Path, programs: Path, connection: str) -> int:
         shutil.rmtree(incoming, ignore_errors=True)
         return code
     incoming.rename(data)
-    sync_names(data.parent)
+    fsync_directory(data.parent)
     return 0
 
 
-def _set_aside(data: Path, target: Path, programs: Path, log: Log) -> None:
+def _set_aside(data: Path, target: Path, programs: Path, log: ServiceLog) -> None:
     """Move a data directory to ``target`` unless it is empty.
 
     Retries forever, because Patroni would delete the directory after a failure.
@@ -62,11 +62,11 @@ def _set_aside(data: Path, target: Path, programs: Path, log: Log) -> None:
             data.rename(target)
             break
         except OSError as error:
-            log.rarely("error", "former_data_not_set_aside", reason=str(error))
+            log.log_throttled("error", "former_data_not_set_aside", reason=str(error))
             time.sleep(RETRY_INTERVAL_SECONDS)
-    sync_names(target.parent)
-    sync_names(data.parent)
-    log.rarely("warning", "former_data_set_aside", path=str(target))
+    fsync_directory(target.parent)
+    fsync_directory(data.parent)
+    log.log_throttled("warning", "former_data_set_aside", path=str(target))
     with suppress(OSError, subprocess.CalledProcessError):  # a damaged directory stays as it is
         _trim_write_ahead_log(target, programs)
 

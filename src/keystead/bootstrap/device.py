@@ -4,31 +4,31 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.runtime.trust_anchors import pinned_domain
-from keystead.bootstrap.serving import Log, run, until_stopped
-from keystead.bootstrap.watched import watched
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.ports import Disk
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.text import decode_text
 from keystead.errors import FormatError, OperatorError
-from keystead.host.configuration import load
-from keystead.host.optional_packages import installation
-from keystead.host.role_configuration import DeviceConfiguration
+from keystead.host.config.schema import DeviceConfiguration
+from keystead.host.config.toml_io import load
+from keystead.host.optional_packages import format_install_command
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain_directory import DomainDirectory
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.unix import UnixNetwork
 
-_NAME: Final = "name"
+_KEY_NAME_FILE: Final = "name"
 """Holds the random name of this module's keys in the HSM, which may also contain other modules' keys."""
-_NAME_SIZE: Final = 8
+_KEY_NAME_BYTES: Final = 8
 
 
 def serve(config: Path) -> int:
     """Run the device service until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
-    run(_serve(load(config, DeviceConfiguration)))
+    run_event_loop(_serve(load(config, DeviceConfiguration)))
     return 0
 
 
@@ -38,42 +38,42 @@ async def _serve(configuration: DeviceConfiguration) -> None:
     except ImportError:
         raise OperatorError(
             "a PKCS #11 device needs python-pkcs11",
-            f"run {installation('hsm', 'python-pkcs11')}; see docs/how-to/hardware-security-modules.md",
+            f"run {format_install_command('hsm', 'python-pkcs11')}; see docs/how-to/hardware-security-modules.md",
         ) from None
     disk = HostDisk(Path(configuration.directory))
     disk.hold()
     pin_file = pin.PinFile(Path(configuration.pin_file), disk)
-    device = token.Token(configuration.library, configuration.token, pin_file, _name(disk))
+    device = token.Pkcs11Token(configuration.library, configuration.token, pin_file, _load_or_create_key_name(disk))
     device.connect()
-    followed = None
+    followed_domain = None
     if configuration.domain_keys:
-        device.public_key()  # creating the key pair takes seconds
-        followed = domain.FollowedDomain(partial(_published, configuration, []))
+        device.get_public_key()  # creating the key pair takes seconds
+        followed_domain = domain.DomainTracker(partial(_load_current_domain, configuration, []))
     clock = HostClock()
-    log = Log("device", clock)
+    log = ServiceLog("device", clock)
 
-    async def monitoring_report() -> Report:
-        return Report(device.problem, ())
+    async def monitoring_report() -> MonitoringReport:
+        return MonitoringReport(device.problem, ())
 
     group = configuration.group_may_connect
-    async with watched(monitoring_report, clock, configuration.monitoring, group_may_connect=group):
+    async with serve_monitoring(monitoring_report, clock, configuration.monitoring, group_may_connect=group):
         listener = await UnixNetwork(group_may_connect=group).listen(
             configuration.listen,
-            lambda: server.DeviceConnection(device, followed, log.reporter("device_failed")),
+            lambda: server.DeviceConnection(device, followed_domain, log.create_reporter("device_failed")),
         )
-        log.info("device_ready", token=configuration.token, name=_name(disk).hex())
-        await until_stopped()
+        log.info("device_ready", token=configuration.token, name=_load_or_create_key_name(disk).hex())
+        await wait_for_stop_signal()
         await listener.close()
 
 
-def _published(configuration: DeviceConfiguration, opened: list[DomainDirectory]) -> DomainDirectory:
+def _load_current_domain(configuration: DeviceConfiguration, cache: list[DomainDirectory]) -> DomainDirectory:
     """Return the domain's current documents; raises OperatorError or Refusal.
 
     The first call verifies them from the genesis and stores them in ``cache``; later calls only refresh them. Loading
     is lazy because the domain does not exist until the first start of Keystead has founded it.
     """
-    if opened:
-        opened[0].refresh()
+    if cache:
+        cache[0].refresh()
     else:
         file = Path(configuration.domain_file)
         try:
@@ -82,14 +82,14 @@ def _published(configuration: DeviceConfiguration, opened: list[DomainDirectory]
             raise OperatorError(
                 f"cannot read the domain's id in {file}", "check domain_file in the configuration"
             ) from None
-        opened.append(pinned_domain(configuration.domain_directory, domain))
-    return opened[0]
+        cache.append(load_pinned_domain(configuration.domain_directory, domain))
+    return cache[0]
 
 
-def _name(disk: Disk) -> bytes:
+def _load_or_create_key_name(disk: Disk) -> bytes:
     """Return the name of the module's keys in the HSM, generating it on the first start."""
-    name = disk.read(_NAME)
+    name = disk.read(_KEY_NAME_FILE)
     if name is None:
-        name = SystemRandomness().token(_NAME_SIZE)
-        disk.write(_NAME, name)
+        name = SystemRandomness().token(_KEY_NAME_BYTES)
+        disk.write(_KEY_NAME_FILE, name)
     return name

@@ -7,24 +7,24 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.runtime.socket_discovery import sockets_like
-from keystead.bootstrap.runtime.trust_anchors import pinned_domain
-from keystead.bootstrap.serving import Log, run, until_stopped
-from keystead.bootstrap.watched import watched
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.socket_discovery import find_sockets
+from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.audit.archiving import Retention
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
-from keystead.host.configuration import load
-from keystead.host.role_configuration import EventsConfiguration
+from keystead.host.config.schema import EventsConfiguration
+from keystead.host.config.toml_io import load
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import DomainDirectory, follow
+from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_tokens
 from keystead.persistence.event_index import EventIndex
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 from keystead.services.event_reader.server import EventReader
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
-_INDEX: Final = "index.sqlite"
+_INDEX_FILE: Final = "index.sqlite"
 _NICENESS: Final = 10
 """Lowers this process's CPU priority: on a busy host, serving requests matters more than indexing them."""
 
@@ -33,51 +33,51 @@ def serve(config: Path) -> int:
     """Run the event reader until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
     configuration = load(config, EventsConfiguration)
-    domain = pinned_domain(configuration.domain_directory, configuration.domain)
+    domain = load_pinned_domain(configuration.domain_directory, configuration.domain)
     HostDisk(Path(configuration.directory)).hold()
     os.nice(_NICENESS)
-    run(_serve(configuration, domain))
+    run_event_loop(_serve(configuration, domain))
     return 0
 
 
 async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) -> None:
-    clock, log = HostClock(), Log("events", HostClock())
+    clock, log = HostClock(), ServiceLog("events", HostClock())
     try:
-        index = EventIndex(Path(configuration.directory) / _INDEX)
+        index = EventIndex(Path(configuration.directory) / _INDEX_FILE)
     except sqlite3.Error as error:
         raise OperatorError(
             f"cannot create the event index in {configuration.directory}: {error}", "check its owner, and the disk"
         ) from None
     reader = EventReader(
         UnixNetwork(),
-        partial(sockets_like, configuration.trails),
+        partial(find_sockets, configuration.trails),
         index,
         Retention(configuration.keep, configuration.share),
         lambda: domain.state,
         clock,
-        partial(log.rarely, "warning"),
+        partial(log.log_throttled, "warning"),
     )
 
     def log_rejection(error: Exception) -> None:
-        log.rarely("warning", "lookup_refused", kind=type(error).__name__)
+        log.log_throttled("warning", "lookup_refused", kind=type(error).__name__)
 
-    async def monitoring_report() -> Report:
-        return Report("", tuple(reader.samples()))
+    async def monitoring_report() -> MonitoringReport:
+        return MonitoringReport("", tuple(reader.samples()))
 
     group, port = configuration.group_may_connect, configuration.metrics_port
     async with (
-        watched(monitoring_report, clock, configuration.monitoring, port, group_may_connect=group),
+        serve_monitoring(monitoring_report, clock, configuration.monitoring, port, group_may_connect=group),
         asyncio.TaskGroup() as tasks,
     ):
-        lasting = [
+        background_tasks = [
             tasks.create_task(reader.run()),
-            tasks.create_task(follow(domain, log.reporter("domain_directory_not_followed"))),
+            tasks.create_task(poll_for_new_tokens(domain, log.create_reporter("domain_directory_not_followed"))),
         ]
         listener = await UnixNetwork(group_may_connect=group).listen(
-            configuration.listen, lambda: RequestConnection(reader.answer, log_rejection)
+            configuration.listen, lambda: RequestConnection(reader.handle_request, log_rejection)
         )
-        await until_stopped()
+        await wait_for_stop_signal()
         await listener.close()
-        for task in lasting:
+        for task in background_tasks:
             task.cancel()
     index.close()

@@ -11,52 +11,60 @@ from typing import Any
 import msgspec
 
 from keystead import __version__
-from keystead.bootstrap import configured, several
-from keystead.bootstrap.served_region import ALONE, ServedRegion, Sharing, require_repository, serve_region
-from keystead.bootstrap.serving import Log, run, serve_until_stopped
-from keystead.bootstrap.traces import traced
-from keystead.bootstrap.watched import watched
+from keystead.bootstrap.runtime import prefork, service_config
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, serve_until_stopped
+from keystead.bootstrap.runtime.served_region import (
+    SINGLE_WORKER,
+    ServedRegion,
+    WorkerSharing,
+    build_served_region,
+    require_repository,
+)
+from keystead.bootstrap.runtime.tracing import build_traced_application
 from keystead.core import metrics
 from keystead.core.ports import Clock, Network
 from keystead.core.protocols.aws_json.extension import DESCRIBE_DOMAIN, LOOKUP_EVENTS
-from keystead.core.protocols.monitoring import Report
-from keystead.core.request_ids import RequestIds
-from keystead.host import cores, other_hosts, request_quotas, role_configuration, system
-from keystead.host.listener import check_exposure, open_listener, served_certificate
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.core.request_ids import RequestIdGenerator
+from keystead.host import cores, system
+from keystead.host.config import other_hosts, request_quotas, schema
+from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
 from keystead.identifiers import Region
-from keystead.key_requests.admission import Admission
+from keystead.key_requests.admission import AdmissionController
 from keystead.persistence import domain_directory
 from keystead.persistence.domain_progress import SqlDomainProgress
-from keystead.persistence.engine import is_url, server_time
-from keystead.primitives.process import harden_process, hide_memory
+from keystead.persistence.engine import fetch_server_time, is_url
+from keystead.primitives.process_hardening import harden_process, hide_memory
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.frontend.application import Application
-from keystead.services.frontend.bound_keys import BoundKeys
-from keystead.services.frontend.clock_comparison import ClockComparison
+from keystead.services.frontend.application import KmsApplication
+from keystead.services.frontend.bound_keys import BoundKeyReporter
+from keystead.services.frontend.clock_comparison import ClockMonitor
 from keystead.services.frontend.health import HealthCheck
 from keystead.services.frontend.ports import PermittedStage
 from keystead.services.frontend.replicator import RegionAccess, Replicator
 from keystead.services.frontend.request_meter import RequestMeter
-from keystead.services.frontend.stages.domain import DomainDescription
-from keystead.services.frontend.stages.events import EventLookup
-from keystead.transport import authentication_client, unix
-from keystead.transport.event_readers import EventReaders
-from keystead.transport.http.balance import Balance, SharedLoads
-from keystead.transport.http.server import Server
-from keystead.transport.session_keeper import OperatorIdentity
-from keystead.transport.shared_counts import SharedCounts
-from keystead.transport.shared_stamps import SharedStamps
+from keystead.services.frontend.stages.describe_domain import DescribeDomainStage
+from keystead.services.frontend.stages.lookup_events import LookupEventsStage
+from keystead.transport import unix
+from keystead.transport.clients import authentication_client
+from keystead.transport.clients.event_reader_client import EventReaderClient
+from keystead.transport.http.server import HttpServer
+from keystead.transport.modules.session_keeper import OperatorIdentity
+from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
+from keystead.transport.shared_memory.load_balancer import LoadBalancer, SharedLoads
+from keystead.transport.shared_memory.request_counts import SharedRequestCounts
 
 
-class _Siblings(msgspec.Struct, frozen=True):
+class _SharedWorkerState(msgspec.Struct, frozen=True):
     """The socket and shared memory that a host's front end processes have in common, if there are several."""
 
     listener: socket.socket
     """The listening socket on which all of them accept clients."""
     loads: SharedLoads
-    counts: SharedCounts
+    counts: SharedRequestCounts
     """Request counts, because quotas apply to all processes together."""
-    stamps: SharedStamps
+    stamps: InvalidationStamps
     """Cache invalidation stamps for keys and aliases, so that a change takes effect in all processes at once."""
 
 
@@ -66,29 +74,29 @@ def serve(config: Path) -> int:
     Raises OperatorError.
     """
     hide_memory()  # before reading anything: the workers harden themselves only after the fork
-    configuration = other_hosts.load_role(config, role_configuration.CryptographyConfiguration)
-    count = cores.front_ends(cores.chosen(configuration.cores))
-    siblings = None
+    configuration = other_hosts.load_with_other_hosts(config, schema.CryptographyConfiguration)
+    count = cores.count_front_ends(cores.resolve_setting(configuration.cores))
+    shared = None
     if count > 1:
-        check_exposure(configuration.host, tls=configuration.tls_cert is not None)
-        siblings = _Siblings(
+        require_tls_unless_loopback(configuration.host, tls=configuration.tls_cert is not None)
+        shared = _SharedWorkerState(
             open_listener(configuration.listener, configuration.host, configuration.port),
             SharedLoads(count),
-            SharedCounts(),
-            SharedStamps(SystemRandomness()),
+            SharedRequestCounts(),
+            InvalidationStamps(SystemRandomness()),
         )
-    number = several.processes(count, "cryptography", configuration.monitoring)
-    return _serve_one(config, configuration, number, siblings)
+    number = prefork.start_workers(count, "cryptography", configuration.monitoring)
+    return _run_worker(config, configuration, number, shared)
 
 
-def _serve_one(
-    config: Path, configuration: role_configuration.CryptographyConfiguration, number: int, siblings: _Siblings | None
+def _run_worker(
+    config: Path, configuration: schema.CryptographyConfiguration, number: int, shared: _SharedWorkerState | None
 ) -> int:
     """Run one front end process; ``shared`` is None if it is the only one on this host."""
     harden_process(strict=False)
-    front_end = _FrontEnd(configuration, number, siblings)
-    with _listener(configuration, siblings) as listener:
-        run(front_end.serve(listener, config))
+    front_end = _FrontEnd(configuration, number, shared)
+    with _get_listener(configuration, shared) as listener:
+        run_event_loop(front_end.serve(listener, config))
     return 0
 
 
@@ -96,38 +104,42 @@ class _FrontEnd:
     """The components of one front end process, wired together."""
 
     def __init__(
-        self, configuration: role_configuration.CryptographyConfiguration, number: int, siblings: _Siblings | None
+        self, configuration: schema.CryptographyConfiguration, number: int, shared: _SharedWorkerState | None
     ) -> None:
         """Validate the configuration, and construct the components of worker ``number``; raises OperatorError."""
         self._configuration = configuration
         self._number = number
-        self._certificate = served_certificate(configuration.tls_cert, configuration.tls_key)
-        check_exposure(configuration.host, tls=self._certificate is not None)
-        quotas = request_quotas.rates(configuration.request_quotas, configuration.front_ends)
-        identity = configured.operator_identity(configuration.operator_key)
+        self._certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
+        require_tls_unless_loopback(configuration.host, tls=self._certificate is not None)
+        quotas = request_quotas.compute_rates(configuration.request_quotas, configuration.front_ends)
+        identity = service_config.load_operator_identity(configuration.operator_key)
         clock, network = system.HostClock(), unix.UnixNetwork()
         self._clock = clock
         self._randomness = SystemRandomness()
-        self._log = Log("cryptography", clock)
-        preferred, fallbacks = _authentication_services(configuration, number)
+        self._log = ServiceLog("cryptography", clock)
+        preferred, fallbacks = _choose_authentication_services(configuration, number)
         self._authentication = authentication_client.AuthenticationClient(
             network, preferred, identity.operator, identity.key, fallbacks
         )
-        self._regions = self._open_regions(identity, network, siblings)
-        self._balance = None if siblings is None else Balance(siblings.loads, number, clock, system.demanded)
-        self._use_modules = configured.use_in_each_region({region.region: region.pool for region in self._regions})
-        self._clocks = ClockComparison(network, clock, _database_time(self._regions, configuration))
+        self._regions = self._open_regions(identity, network, shared)
+        self._balance = (
+            None if shared is None else LoadBalancer(shared.loads, number, clock, system.read_cpu_demand_seconds)
+        )
+        self._use_modules = service_config.make_address_updater(
+            {region.region: region.pool for region in self._regions}
+        )
+        self._clocks = ClockMonitor(network, clock, _find_database_clock(self._regions, configuration))
         self._clocks.use(configuration.clocks, configuration.link)
         self._events = _EventLookups(self._regions, network, clock, self._log)
-        self._events.use(configuration)
+        self._events.update_addresses(configuration)
         self._health = self._build_health_check()
         self._replicator = self._build_replicator()
         self._meter = RequestMeter()
-        self._server = self._build_server(Admission(clock, quotas, None if siblings is None else siblings.counts))
+        self._server = self._build_server(AdmissionController(clock, quotas, None if shared is None else shared.counts))
 
     async def serve(self, listener: socket.socket, config: Path) -> None:
         """Serve requests until a signal arrives, and reload the configuration file ``config`` when it changes."""
-        monitoring = watched(
+        monitoring = serve_monitoring(
             self._build_monitoring_report,
             self._clock,
             self._configuration.monitoring,
@@ -141,27 +153,27 @@ class _FrontEnd:
             await region.database.close()
 
     def _open_regions(
-        self, identity: OperatorIdentity, network: Network, siblings: _Siblings | None
+        self, identity: OperatorIdentity, network: Network, shared: _SharedWorkerState | None
     ) -> list[ServedRegion]:
         """Verify each region's domain and key repository, and construct its components; raises OperatorError."""
         regions, max_keys = self._configuration.regions, self._configuration.most_keys
-        domains = configured.pinned_domains(regions)
+        domains = service_config.load_pinned_domains(regions)
         for region in regions:
             asyncio.run(require_repository(region.repository))
         # A single front end picks its module at random, since it may be one of many pods.
-        sharing = ALONE if siblings is None else Sharing(self._number - 1, siblings.stamps)
+        sharing = SINGLE_WORKER if shared is None else WorkerSharing(self._number - 1, shared.stamps)
         return [
-            serve_region(region, domains, identity, network, self._clock, self._randomness, max_keys, sharing)
+            build_served_region(region, domains, identity, network, self._clock, self._randomness, max_keys, sharing)
             for region in regions
         ]
 
     def _build_health_check(self) -> HealthCheck:
         return HealthCheck(
-            [region.pool.answers for region in self._regions],
-            self._authentication.vouches,
+            [region.pool.has_responsive_module for region in self._regions],
+            self._authentication.can_authenticate,
             [(region.standbys or region).reader for region in self._regions],
             self._clock,
-            self._clocks.is_right,
+            self._clocks.is_clock_acceptable,
             [region.standbys for region in self._regions if region.standbys is not None],
         )
 
@@ -170,42 +182,44 @@ class _FrontEnd:
             region.region: RegionAccess(region.reader, region.writer, region.pool, region.cache.invalidate)
             for region in self._regions
         }
-        return Replicator(access, self._log.reporter("replication_failed"))
+        return Replicator(access, self._log.create_reporter("replication_failed"))
 
-    def _build_server(self, admission: Admission) -> Server:
+    def _build_server(self, admission: AdmissionController) -> HttpServer:
         """Assemble the request pipeline, with tracing if it is enabled, and the HTTP server around it."""
         executions = {
-            region.region: region.execution(admission, self._randomness, self._replicator.schedule_and_wait)
+            region.region: region.build_execution(admission, self._randomness, self._replicator.schedule_and_wait)
             for region in self._regions
         }
-        request_ids = RequestIds(self._randomness)
+        request_ids = RequestIdGenerator(self._randomness)
 
-        def build_application(wrap: Callable[[Any], Any]) -> Application:
-            return Application(
+        def build_application(wrap: Callable[[Any], Any]) -> KmsApplication:
+            return KmsApplication(
                 wrap(self._authentication),
                 admission,
-                {region: execution.wrapped(wrap) for region, execution in executions.items()},
+                {region: execution.wrap_dependencies(wrap) for region, execution in executions.items()},
                 self._health,
                 request_ids,
-                self._log.request_failed,
+                self._log.log_internal_error,
                 self._meter,
-                _permitted_stages(self._regions, self._events, self._clocks, self._clock),
+                _build_permitted_stages(self._regions, self._events, self._clocks, self._clock),
             )
 
-        application = traced(build_application, os.environ, self._log.reporter("traces_not_sent"))
+        application = build_traced_application(
+            build_application, os.environ, self._log.create_reporter("traces_not_sent")
+        )
         tls = None if self._certificate is None else self._certificate.context
-        return Server(application, self._clock, tls, balance=self._balance)
+        return HttpServer(application, self._clock, tls, balancer=self._balance)
 
-    def _apply_configuration(self, configuration: role_configuration.CryptographyConfiguration) -> None:
+    def _apply_configuration(self, configuration: schema.CryptographyConfiguration) -> None:
         """Switch to the peers in a reloaded configuration, leaving out hosts whose clocks are wrong."""
         self._clocks.use(configuration.clocks, configuration.link)
-        usable = other_hosts.without_hosts(configuration, self._clocks.outliers())
+        usable = other_hosts.exclude_hosts(configuration, self._clocks.find_outliers())
         self._use_modules(usable)
-        self._authentication.use(*_authentication_services(usable, self._number))
-        self._events.use(configuration)
+        self._authentication.use(*_choose_authentication_services(usable, self._number))
+        self._events.update_addresses(configuration)
 
-    async def _build_monitoring_report(self) -> Report:
-        health = await self._health.health()
+    async def _build_monitoring_report(self) -> MonitoringReport:
+        health = await self._health.get_health()
         samples = [
             *self._meter.samples(),
             *self._server.samples(),
@@ -216,82 +230,89 @@ class _FrontEnd:
         for region in self._regions:
             samples += [*region.pool.samples(region.region), *region.database.samples()]
         if self._certificate is not None:
-            samples.append(metrics.CERTIFICATE_EXPIRES.sample(self._certificate.expires()))
-        return Report(health.problem, tuple(samples))
+            samples.append(metrics.CERTIFICATE_EXPIRES.sample(self._certificate.read_expiry_time()))
+        return MonitoringReport(health.problem, tuple(samples))
 
     def _create_background_tasks(self, config: Path) -> Iterator[Coroutine[object, object, None]]:
         """Yield the coroutines that every front end runs for as long as it serves."""
         log = self._log
         yield from (region.pool.run() for region in self._regions)
-        yield from (region.follow_standbys(log) for region in self._regions)
+        yield from (region.watch_standbys(log) for region in self._regions)
         yield self._authentication.run()
         yield self._replicator.run()
-        yield self._clocks.run(self._health.is_ready, None if self._certificate is None else self._certificate.expires)
+        yield self._clocks.run(
+            self._health.is_ready, None if self._certificate is None else self._certificate.read_expiry_time
+        )
         for region in self._regions:
             if region.key_stores is not None:
-                report = log.reporter("key_states_not_reported")
-                yield BoundKeys(region.reader, region.pool, region.key_stores, report).run()
+                report = log.create_reporter("key_states_not_reported")
+                yield BoundKeyReporter(region.reader, region.pool, region.key_stores, report).run()
         for region in self._regions:
-            yield domain_directory.follow(region.domain, log.reporter("domain_directory_not_followed"))
-        yield configured.follow_modules(
+            yield domain_directory.poll_for_new_tokens(
+                region.domain, log.create_reporter("domain_directory_not_followed")
+            )
+        yield service_config.watch_module_addresses(
             config,
-            role_configuration.CryptographyConfiguration,
+            schema.CryptographyConfiguration,
             self._apply_configuration,
-            log.reporter("configuration_not_followed"),
+            log.create_reporter("configuration_not_followed"),
         )
 
     def _create_optional_tasks(self) -> Iterator[Coroutine[object, object, None]]:
         """Yield the optional background tasks: certificate reload and connection balancing."""
         if self._certificate is not None:
-            yield configured.follow_certificate(
+            yield service_config.watch_certificate(
                 self._certificate,
                 partial(self._log.info, "certificate_renewed"),
-                self._log.reporter("certificate_not_followed"),
+                self._log.create_reporter("certificate_not_followed"),
             )
         if self._balance is not None:
             yield self._balance.run(self._health.is_ready)
 
 
-def _listener(configuration: role_configuration.CryptographyConfiguration, siblings: _Siblings | None) -> socket.socket:
-    if siblings is not None:
-        return siblings.listener
+def _get_listener(configuration: schema.CryptographyConfiguration, shared: _SharedWorkerState | None) -> socket.socket:
+    if shared is not None:
+        return shared.listener
     return open_listener(configuration.listener, configuration.host, configuration.port)
 
 
-def _authentication_services(
-    configuration: role_configuration.CryptographyConfiguration, number: int
+def _choose_authentication_services(
+    configuration: schema.CryptographyConfiguration, number: int
 ) -> tuple[str, Sequence[str]]:
     """Return the address of this front end's preferred authentication service, and those of its fallbacks.
 
     A host's front ends are spread evenly over its authentication services. Those may start later than the front end, so
     this is re-evaluated at every configuration poll.
     """
-    near = unix.all_numbered(configuration.authentication)
-    first = (number - 1) % len(near)
-    return near[first], (*near[first + 1 :], *near[:first], *configuration.remote_authentication)
+    local = unix.list_worker_addresses(configuration.authentication)
+    first = (number - 1) % len(local)
+    return local[first], (*local[first + 1 :], *local[:first], *configuration.remote_authentication)
 
 
-def _database_time(
-    served: Sequence[ServedRegion], configuration: role_configuration.CryptographyConfiguration
+def _find_database_clock(
+    regions: Sequence[ServedRegion], configuration: schema.CryptographyConfiguration
 ) -> Callable[[], Awaitable[int]] | None:
     """Return a function that reads the clock of the first PostgreSQL database; None if all regions use SQLite."""
-    for region, configured_region in zip(served, configuration.regions, strict=True):
+    for region, configured_region in zip(regions, configuration.regions, strict=True):
         if is_url(configured_region.repository):
-            return partial(server_time, region.database)
+            return partial(fetch_server_time, region.database)
     return None
 
 
 class _EventLookups:
     """The LookupEvents stage of each region, connected to the event readers in the configuration."""
 
-    def __init__(self, served: Sequence[ServedRegion], network: Network, clock: Clock, log: Log) -> None:
-        self._readers = {one.region: EventReaders(network) for one in served}
-        report = log.reporter("events_not_shown")
+    def __init__(self, regions: Sequence[ServedRegion], network: Network, clock: Clock, log: ServiceLog) -> None:
+        self._readers = {served_region.region: EventReaderClient(network) for served_region in regions}
+        report = log.create_reporter("events_not_shown")
         self.by_region = {
-            one.region: EventLookup(self._readers[one.region], one.domain, clock, report) for one in served
+            served_region.region: LookupEventsStage(
+                self._readers[served_region.region], served_region.domain, clock, report
+            )
+            for served_region in regions
         }
 
-    def use(self, configuration: role_configuration.CryptographyConfiguration) -> None:
+    def update_addresses(self, configuration: schema.CryptographyConfiguration) -> None:
         """Switch to the event readers in a reloaded configuration."""
         for region in configuration.regions:
             readers = self._readers.get(Region(region.region))
@@ -299,15 +320,20 @@ class _EventLookups:
                 readers.use([address for address in (region.events, *region.remote_events) if address])
 
 
-def _permitted_stages(
-    served: Sequence[ServedRegion], events: _EventLookups, clocks: ClockComparison, clock: Clock
+def _build_permitted_stages(
+    regions: Sequence[ServedRegion], events: _EventLookups, clocks: ClockMonitor, clock: Clock
 ) -> dict[tuple[Region, str], PermittedStage]:
     """Return the stages that run the operations which modules only authorize, by region and operation name."""
     stages: dict[tuple[Region, str], PermittedStage] = {}
-    for one in served:
-        progress = SqlDomainProgress(one.database)
-        stages[one.region, DESCRIBE_DOMAIN] = DomainDescription(
-            one.domain, progress, one.pool.answering, clocks.hosts, clock, __version__
+    for served_region in regions:
+        progress = SqlDomainProgress(served_region.database)
+        stages[served_region.region, DESCRIBE_DOMAIN] = DescribeDomainStage(
+            served_region.domain,
+            progress,
+            served_region.pool.find_responsive_modules,
+            clocks.get_host_reports,
+            clock,
+            __version__,
         )
-        stages[one.region, LOOKUP_EVENTS] = events.by_region[one.region]
+        stages[served_region.region, LOOKUP_EVENTS] = events.by_region[served_region.region]
     return stages

@@ -4,87 +4,94 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap import configured
-from keystead.bootstrap.runtime.trust_anchors import pinned_domain
-from keystead.bootstrap.serving import Log, run, serve_until_stopped
-from keystead.bootstrap.watched import watched
+from keystead.bootstrap.runtime import service_config
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, serve_until_stopped
+from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core import metrics
 from keystead.core.domain.state import Permission
 from keystead.core.protocols.aws_query import decoding
-from keystead.core.protocols.monitoring import Report
-from keystead.core.request_ids import RequestIds
-from keystead.host import other_hosts, role_configuration, system
-from keystead.host.listener import check_exposure, open_listener, served_certificate
-from keystead.persistence.domain_directory import follow
-from keystead.primitives.process import harden_process
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.core.request_ids import RequestIdGenerator
+from keystead.host import system
+from keystead.host.config import other_hosts, schema
+from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
+from keystead.persistence.domain_directory import poll_for_new_tokens
+from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.identity.application import REJECTIONS, Application
-from keystead.transport.http.parsing import Limits
-from keystead.transport.http.server import Server
-from keystead.transport.identity_client import IdentityClient
+from keystead.services.identity.application import HTTP_REJECTIONS, Application
+from keystead.transport.clients.identity_client import IdentityClient
+from keystead.transport.http.parsing import HttpLimits
+from keystead.transport.http.server import HttpServer
 from keystead.transport.unix import UnixNetwork
 
-_LIMITS: Final = Limits(connections=1_024, body_bytes=decoding.LONGEST_BODY)
-_OPERATION: Final = "identity"
+_HTTP_LIMITS: Final = HttpLimits(max_connections=1_024, max_body_bytes=decoding.MAX_BODY_BYTES)
+_OPERATION_LABEL: Final = "identity"
 """The operation label of all request metrics, because this service does not parse request bodies."""
 
 
-def serve(config: Path) -> int:
+def serve(config_path: Path) -> int:
     """Run an identity service until a signal stops it, then finish the requests in flight; raises OperatorError."""
     harden_process(strict=False)
-    configuration = other_hosts.load_role(config, role_configuration.IdentityConfiguration)
-    certificate = served_certificate(configuration.tls_cert, configuration.tls_key)
-    check_exposure(configuration.host, tls=certificate is not None)
-    identity = configured.operator_identity(configuration.operator_key)
-    domain = pinned_domain(configuration.domain_directory, configuration.domain)
+    configuration = other_hosts.load_with_other_hosts(config_path, schema.IdentityConfiguration)
+    certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
+    require_tls_unless_loopback(configuration.host, tls=certificate is not None)
+    identity = service_config.load_operator_identity(configuration.operator_key)
+    domain = load_pinned_domain(configuration.domain_directory, configuration.domain)
     clock = system.HostClock()
-    log = Log("identity", clock)
+    log = ServiceLog("identity", clock)
 
     def is_listed() -> bool:
-        operator = domain.state.operator(identity.operator)
+        operator = domain.state.find_operator(identity.operator)
         return operator is not None and Permission.IDENTIFY in operator.permissions
 
     async def main() -> None:
         client = IdentityClient(
             UnixNetwork(), identity, configuration.authentication, configuration.remote_authentication
         )
-        application = Application(client, is_listed, clock, RequestIds(SystemRandomness()), configuration.names)
-        server = Server(application, clock, None if certificate is None else certificate.context, _LIMITS, REJECTIONS)
+        application = Application(client, is_listed, clock, RequestIdGenerator(SystemRandomness()), configuration.names)
+        server = HttpServer(
+            application, clock, None if certificate is None else certificate.context, _HTTP_LIMITS, HTTP_REJECTIONS
+        )
 
-        async def build_monitoring_report() -> Report:
-            health = await application.health()
+        async def build_monitoring_report() -> MonitoringReport:
+            health = await application.check_health()
             problem = "" if health.authentication else "no authentication service answers"
             outcomes = application.outcomes.items()
-            samples = [metrics.REQUESTS.sample(count, _OPERATION, outcome) for outcome, count in outcomes]
+            samples = [metrics.REQUESTS.sample(count, _OPERATION_LABEL, outcome) for outcome, count in outcomes]
             samples += [*server.samples(), metrics.IDENTITY_NAMES.sample(len(configuration.names))]
             if certificate is not None:
-                samples.append(metrics.CERTIFICATE_EXPIRES.sample(certificate.expires()))
-            return Report(problem if health.listed else "the domain does not list this service", tuple(samples))
+                samples.append(metrics.CERTIFICATE_EXPIRES.sample(certificate.read_expiry_time()))
+            return MonitoringReport(
+                problem if health.listed else "the domain does not list this service", tuple(samples)
+            )
 
-        lasting = [
-            follow(domain, log.reporter("domain_directory_not_followed")),
-            configured.follow_modules(
-                config,
-                role_configuration.IdentityConfiguration,
+        background_tasks = [
+            poll_for_new_tokens(domain, log.create_reporter("domain_directory_not_followed")),
+            service_config.watch_module_addresses(
+                config_path,
+                schema.IdentityConfiguration,
                 lambda reloaded: client.use(reloaded.authentication, reloaded.remote_authentication),
-                log.reporter("configuration_not_followed"),
+                log.create_reporter("configuration_not_followed"),
             ),
         ]
         if certificate is not None:
-            renewed = partial(log.info, "certificate_renewed")
-            lasting.append(
-                configured.follow_certificate(certificate, renewed, log.reporter("certificate_not_followed"))
+            log_renewal = partial(log.info, "certificate_renewed")
+            background_tasks.append(
+                service_config.watch_certificate(
+                    certificate, log_renewal, log.create_reporter("certificate_not_followed")
+                )
             )
-        reporting = watched(
+        monitoring = serve_monitoring(
             build_monitoring_report,
             clock,
             configuration.monitoring,
             configuration.metrics_port,
             group_may_connect=configuration.group_may_connect,
         )
-        await serve_until_stopped(server.serve(listener), server.stop, lasting, reporting)
+        await serve_until_stopped(server.serve(listener), server.stop, background_tasks, monitoring)
         client.close()
 
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
-        run(main())
+        run_event_loop(main())
     return 0

@@ -4,10 +4,10 @@ from pathlib import Path
 from typing import Final
 
 from keystead.host.system import HostDisk
-from keystead.persistence.sealed_file import FINGERPRINT_BYTES, sealed_file
-from keystead.persistence.shared_register import CREDENTIALS
+from keystead.persistence.sealed_file import FINGERPRINT_BYTES, format_sealed_file_name
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME
 
-_FILE_NAME: Final = sealed_file(CREDENTIALS)
+_FILE_NAME: Final = format_sealed_file_name(IDENTITY_STORE_NAME)
 
 
 class StoreFileCache:

@@ -4,38 +4,50 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from keystead.core.domain.state import operator_id
-from keystead.core.identities.sealing_keys import LEVEL
-from keystead.host.role_configuration import IDENTITY_TRAIL
+from keystead.core.domain.state import derive_operator_id
+from keystead.core.identities.store import OWN_KEYS_FORMAT_LEVEL
+from keystead.host.config.schema import IDENTITY_TRAIL_PREFIX
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import OperatorId
-from keystead.persistence.domain_directory import format_level
+from keystead.persistence.domain_directory import read_format_level
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.trail import ArchivedIdentityTrail, IdentityTrail
+from keystead.services.authentication.audit_trail import ArchivedIdentityTrail, IdentityTrail
 
 
-def trail_folder(operator: OperatorId) -> str:
+def format_trail_directory_name(operator: OperatorId) -> str:
     """Return the name of the directory that holds the audit trail signed by this operator."""
-    return f"{IDENTITY_TRAIL}{operator.hex()}"
+    return f"{IDENTITY_TRAIL_PREFIX}{operator.hex()}"
 
 
 @contextmanager
-def opened_trail(directory: Path, key: OperatorKey, documents: Path) -> Iterator[IdentityTrail]:
+def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Path) -> Iterator[IdentityTrail]:
     """Open the audit trail that belongs to this operator key, in the service's directory.
 
     Each operator key has its own trail. The format level is read from ``domain_directory``.
     """
-    folder = directory / trail_folder(operator_id(key.public))
-    log = HostLog(folder)
+    trail_directory = directory / format_trail_directory_name(derive_operator_id(key.public))
+    log = HostLog(trail_directory)
     try:
         yield IdentityTrail(
-            lambda: HostDisk(folder), log, key, HostClock(), lambda: format_level(HostDisk(documents, public=True))
+            lambda: HostDisk(trail_directory),
+            log,
+            key,
+            HostClock(),
+            lambda: read_format_level(HostDisk(domain_directory, public=True)),
         )
     finally:
-        log.leave()
+        log.close_without_truncating()
 
 
-def archived_trail(directory: Path, key: OperatorKey, documents: Path) -> ArchivedIdentityTrail:
+def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> ArchivedIdentityTrail:
     """Return the archiver's view of the audit trail. The format level is read from ``domain_directory``."""
-    folder, public = directory / trail_folder(operator_id(key.public)), HostDisk(documents, public=True)
-    return ArchivedIdentityTrail(lambda: HostDisk(folder), HostLog(folder), key, lambda: format_level(public) >= LEVEL)
+    trail_directory, domain_disk = (
+        directory / format_trail_directory_name(derive_operator_id(key.public)),
+        HostDisk(domain_directory, public=True),
+    )
+    return ArchivedIdentityTrail(
+        lambda: HostDisk(trail_directory),
+        HostLog(trail_directory),
+        key,
+        lambda: read_format_level(domain_disk) >= OWN_KEYS_FORMAT_LEVEL,
+    )

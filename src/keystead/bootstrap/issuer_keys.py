@@ -6,26 +6,26 @@ from contextlib import AbstractContextManager
 
 from msgspec.structs import replace
 
-from keystead.core.audit.identity_events import act_of_host
-from keystead.core.identities.issuers import IssuerKey, with_fetched_keys
+from keystead.core.audit.identity_events import build_host_event
+from keystead.core.identities.issuers import IssuerKey, apply_fetched_keys
 from keystead.core.ports import Network
-from keystead.core.request_ids import RequestIds
-from keystead.host import roles
+from keystead.core.request_ids import RequestIdGenerator
+from keystead.host import service_names
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.services.authentication.identity_requests import IdentityRequests
-from keystead.services.authentication.issuer_keys import IssuerKeys
-from keystead.services.authentication.trail import IdentityTrail, Witness
-from keystead.transport.fetcher_client import fetch_key_set
+from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityTrail
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.services.authentication.identity_requests import IdentityRequestHandler
+from keystead.services.authentication.issuer_keys import IssuerKeyRefresher
+from keystead.transport.clients.fetcher_client import fetch_key_set
 
 
-async def follow_issuers(
+async def keep_issuer_keys_current(
     network: Network,
     address: str,
-    credentials: SealedCredentials,
-    change: Callable[[Witness], AbstractContextManager[SealedCredentials]],
+    credentials: CredentialStore,
+    lock_store: Callable[[ChangeRecorder], AbstractContextManager[CredentialStore]],
     trail: IdentityTrail,
-    requests: IdentityRequests,
+    requests: IdentityRequestHandler,
     report: Callable[[str], object],
 ) -> None:
     """Refresh the keys of identity providers until cancelled. Do nothing if the fetcher's ``address`` is empty.
@@ -35,17 +35,22 @@ async def follow_issuers(
     if not address:
         return
 
-    def store(url: str, keys: tuple[IssuerKey, ...]) -> None:
-        act = act_of_host(RequestIds(SystemRandomness()).make(), roles.AUTHENTICATION, "fetch-keys", trail.operator)
-        with change(Witness(trail, act)) as register:
-            stored = register.stored
-            register.store(replace(stored, issuers=with_fetched_keys(stored.issuers, url, keys)))
+    def store_keys(url: str, keys: tuple[IssuerKey, ...]) -> None:
+        event = build_host_event(
+            RequestIdGenerator(SystemRandomness()).generate(),
+            service_names.AUTHENTICATION,
+            "fetch-keys",
+            trail.operator,
+        )
+        with lock_store(ChangeRecorder(trail, event)) as locked:
+            stored = locked.current
+            locked.store(replace(stored, issuers=apply_fetched_keys(stored.issuers, url, keys)))
 
-    followed = IssuerKeys(
-        lambda: credentials.keys.issuers,
+    refresher = IssuerKeyRefresher(
+        lambda: credentials.without_identities.issuers,
         lambda url: fetch_key_set(network, address, url),
-        lambda url, keys: asyncio.to_thread(store, url, keys),
+        lambda url, keys: asyncio.to_thread(store_keys, url, keys),
         report,
     )
-    requests.seek_key = followed.seek
-    await followed.run()
+    requests.refresh_issuer_keys = refresher.refresh_on_demand
+    await refresher.run()

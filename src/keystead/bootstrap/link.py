@@ -7,68 +7,72 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.configured import LOOK, operator_identity, tcp_address
-from keystead.bootstrap.runtime.trust_anchors import pinned_domain
-from keystead.bootstrap.serving import Log, run, until_stopped
-from keystead.bootstrap.watched import watched
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.service_config import (
+    CONFIGURATION_POLL_INTERVAL_SECONDS,
+    load_operator_identity,
+    parse_tcp_address,
+)
+from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core import metrics
 from keystead.core.ports import Listener
 from keystead.core.protocols import links
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import ForbiddenError, OperatorError
-from keystead.host import other_hosts
-from keystead.host.configuration import dump, load
-from keystead.host.listener import bind
-from keystead.host.role_configuration import LinkConfiguration
+from keystead.host.config import other_hosts
+from keystead.host.config.schema import LinkConfiguration
+from keystead.host.config.toml_io import dump, load
+from keystead.host.listener import bind_listener
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import Documents, DomainDirectory
+from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
 from keystead.primitives.openssh import OperatorKey
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.link.documents import DomainDocuments
+from keystead.services.link.documents import DocumentSynchronizer
 from keystead.services.link.hosts import KnownHosts
 from keystead.services.link.peers import PeerAddress, Peers
-from keystead.services.link.readiness import Readiness
+from keystead.services.link.readiness import ReadinessTracker
 from keystead.services.link.server import LinkServer
-from keystead.services.link.trust import Trust
-from keystead.transport.unix import BoundSocket, UnixNetwork, socket_path
+from keystead.services.link.trust import LinkAuthenticator
+from keystead.transport.unix import BoundSocket, UnixNetwork, parse_socket_path
 
-_KEEPER: Final = "keeper"
+_KEEPER_SOCKET_NAME: Final = "keeper"
 
 
 def serve(config: Path) -> int:
     """Run the link process until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
-    configuration = other_hosts.load_role(config, LinkConfiguration)
+    configuration = other_hosts.load_with_other_hosts(config, LinkConfiguration)
     _check_offers(configuration)
-    key = operator_identity(configuration.operator_key).key
-    domain = pinned_domain(configuration.domain_directory, configuration.domain)
-    run(_serve(config, configuration, key, domain))
+    key = load_operator_identity(configuration.operator_key).key
+    domain = load_pinned_domain(configuration.domain_directory, configuration.domain)
+    run_event_loop(_serve(config, configuration, key, domain))
     return 0
 
 
 async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKey, domain: DomainDirectory) -> None:
     clock, randomness = HostClock(), SystemRandomness()
-    log = Log("link", clock)
-    trust = Trust(key, domain.state)
+    log = ServiceLog("link", clock)
+    trust = LinkAuthenticator(key, domain.state)
     disk = HostDisk(Path(configuration.domain_directory), public=True, writer="link")
     hosts = HostList(config, Path(configuration.domain_directory), disk, trust)
-    documents = DomainDocuments(domain, Documents(disk), trust.use, log, hosts.known)
-    peers = Peers(trust, documents, partial(_bound, configuration), randomness, log)
-    listener = bind(configuration.host, configuration.port, "choose another host or port in the configuration")
-    readiness = Readiness(clock)
+    documents = DocumentSynchronizer(domain, DomainDocuments(disk), trust.use, log, hosts.known)
+    peers = Peers(trust, documents, partial(_bind_proxy_socket, configuration), randomness, log)
+    listener = bind_listener(configuration.host, configuration.port, "choose another host or port in the configuration")
+    readiness = ReadinessTracker(clock)
     server = LinkServer(listener, trust, configuration.offers, documents, readiness, log)
     network = UnixNetwork(group_may_connect=configuration.group_may_connect)
-    told: list[Listener] = []
+    readiness_listeners: list[Listener] = []
 
-    async def monitoring_report() -> Report:
-        return Report(
+    async def monitoring_report() -> MonitoringReport:
+        return MonitoringReport(
             "",
             (
-                *(await readiness.report()).samples,
+                *(await readiness.build_report()).samples,
                 *(
                     metrics.HOST_CONNECTED.sample(is_connected, host)
-                    for host, is_connected in peers.connected().items()
+                    for host, is_connected in peers.get_connection_states().items()
                 ),
             ),
         )
@@ -78,25 +82,28 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
         async def apply_configuration(current: LinkConfiguration) -> None:
             _check_offers(current)
             server.offers = current.offers
-            if current.front_ends and not told:
-                told.append(await network.listen(current.front_ends, readiness.accept))
+            if current.front_ends and not readiness_listeners:
+                readiness_listeners.append(await network.listen(current.front_ends, readiness.accept))
             await peers.use(
-                {PeerAddress(peer.name, *tcp_address(peer.address)): peer.services for peer in current.peers}, tasks
+                {PeerAddress(peer.name, *parse_tcp_address(peer.address)): peer.services for peer in current.peers},
+                tasks,
             )
 
         await apply_configuration(configuration)
         log.info("link_started", host=configuration.host, port=listener.getsockname()[1])
-        lasting = list(map(tasks.create_task, (documents.run(), _follow(hosts, apply_configuration, log))))
+        background_tasks = list(
+            map(tasks.create_task, (documents.run(), _watch_configuration(hosts, apply_configuration, log)))
+        )
         group = configuration.group_may_connect
-        async with watched(
+        async with serve_monitoring(
             monitoring_report, clock, configuration.monitoring, configuration.metrics_port, group_may_connect=group
         ):
-            await until_stopped()
-        for task in lasting:
+            await wait_for_stop_signal()
+        for task in background_tasks:
             task.cancel()
         await peers.use({}, tasks)
         await server.close()
-        for readiness_listener in told:
+        for readiness_listener in readiness_listeners:
             await readiness_listener.close()
         trust.close()
 
@@ -104,72 +111,74 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
 class HostList:
     """Maintains the file that lists the domain's other hosts for all services on this host."""
 
-    def __init__(self, config: Path, directory: Path, disk: HostDisk, trust: Trust) -> None:
+    def __init__(self, config: Path, directory: Path, disk: HostDisk, trust: LinkAuthenticator) -> None:
         """Load the current list from the domain ``directory``, which ``disk`` writes to.
 
         ``config`` is this link's configuration file.
         """
         self._config, self._disk, self._trust = config, disk, trust
-        self._listed = other_hosts.listed(directory)
+        self._listed = other_hosts.read_hosts_from_link(directory)
         self.known = KnownHosts({})
         with suppress(ValueError):  # the file was written by something else, and is invalid
-            self.known = KnownHosts(_addresses(self._listed or []))
+            self.known = KnownHosts(_index_addresses_by_name(self._listed or []))
 
-    def look(self) -> LinkConfiguration:
+    def reload(self) -> LinkConfiguration:
         """Update the host list file if the hosts have changed, and return the configuration including those hosts."""
         configuration = load(self._config, LinkConfiguration)
         if configuration.hosts and Path(configuration.hosts).exists():
-            self._list(configuration, load(Path(configuration.hosts), other_hosts.OtherHosts))
-        return other_hosts.load_role(self._config, LinkConfiguration)
+            self._update_list_file(configuration, load(Path(configuration.hosts), other_hosts.OtherHosts))
+        return other_hosts.load_with_other_hosts(self._config, LinkConfiguration)
 
-    def _list(self, configuration: LinkConfiguration, named: other_hosts.OtherHosts) -> None:
+    def _update_list_file(self, configuration: LinkConfiguration, configured: other_hosts.OtherHosts) -> None:
         modules = tuple(sorted(service for service in configuration.offers if service.startswith("module-")))
         self.known.own = links.HostAddress(configuration.address, modules) if configuration.address else None
-        self.known.name(_addresses(named.hosts))
+        self.known.apply_configured(_index_addresses_by_name(configured.hosts))
         hosts = [
-            other_hosts.OtherHost(name, one.address, list(one.modules))
-            for name, one in self.known.others(self._trust.lists).items()
+            other_hosts.OtherHost(name, host.address, list(host.modules))
+            for name, host in self.known.select_listed_hosts(self._trust.is_listed).items()
         ]
         if hosts != self._listed:
-            self._disk.write(other_hosts.LISTED, dump(other_hosts.ListedHosts(hosts)).encode())
+            self._disk.write(other_hosts.LINK_HOSTS_FILE, dump(other_hosts.ListedHosts(hosts)).encode())
             self._listed = hosts
 
 
-def _addresses(hosts: Iterable[other_hosts.OtherHost]) -> dict[str, links.HostAddress]:
-    return {one.name: links.HostAddress(one.address, tuple(one.modules)) for one in hosts}
+def _index_addresses_by_name(hosts: Iterable[other_hosts.OtherHost]) -> dict[str, links.HostAddress]:
+    return {host.name: links.HostAddress(host.address, tuple(host.modules)) for host in hosts}
 
 
-async def _follow(hosts: HostList, use: Callable[[LinkConfiguration], Awaitable[None]], log: Log) -> None:
+async def _watch_configuration(
+    hosts: HostList, apply: Callable[[LinkConfiguration], Awaitable[None]], log: ServiceLog
+) -> None:
     """Reload and apply the configuration at every poll interval, until cancelled."""
     while True:
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(CONFIGURATION_POLL_INTERVAL_SECONDS)
         try:
-            await use(hosts.look())
+            await apply(hosts.reload())
         except (OperatorError, OSError, ValueError) as error:
             reason = error.problem if isinstance(error, OperatorError) else str(error)
-            log.rarely("error", "configuration_not_followed", reason=reason)
+            log.log_throttled("error", "configuration_not_followed", reason=reason)
 
 
 def _check_offers(configuration: LinkConfiguration) -> None:
     """Raise ForbiddenError if the link would expose an escrow socket for root secrets to other hosts."""
     for service, address in configuration.offers.items():
-        path = socket_path(address)
-        if _KEEPER in {path.name, path.suffix.removeprefix(".")}:
+        path = parse_socket_path(address)
+        if _KEEPER_SOCKET_NAME in {path.name, path.suffix.removeprefix(".")}:
             raise ForbiddenError(
                 f"{service} is a socket at which a module stores root secrets, which must never leave their host",
                 "remove it from offers",
             )
 
 
-def _bound(configuration: LinkConfiguration, host: str, service: str) -> BoundSocket:
+def _bind_proxy_socket(configuration: LinkConfiguration, host: str, service: str) -> BoundSocket:
     """Return the local socket for another host's service, in a directory that its clients can enter."""
     address = configuration.sockets.replace("HOST", host).replace("ROLE", service)
-    folder = socket_path(address).parent
+    directory = parse_socket_path(address).parent
     try:
-        folder.mkdir(parents=True, exist_ok=True)
-        folder.chmod(0o710 if configuration.group_may_connect else 0o700)
+        directory.mkdir(parents=True, exist_ok=True)
+        directory.chmod(0o710 if configuration.group_may_connect else 0o700)
     except OSError as error:
         raise OperatorError(
-            f"cannot use the directory {folder}: {error.strerror}", "check sockets in the configuration"
+            f"cannot use the directory {directory}: {error.strerror}", "check sockets in the configuration"
         ) from None
     return BoundSocket(address, group_may_connect=configuration.group_may_connect)

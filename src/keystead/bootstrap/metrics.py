@@ -2,41 +2,42 @@
 
 from pathlib import Path
 
-from keystead.bootstrap.serving import run, until_stopped
-from keystead.bootstrap.watched import watched
-from keystead.core.protocols.monitoring import Report
-from keystead.host.configuration import load
-from keystead.host.role_configuration import MetricsConfiguration
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host.config.schema import MetricsConfiguration
+from keystead.host.config.toml_io import load
 from keystead.host.system import HostClock
-from keystead.primitives.process import harden_process
-from keystead.transport import monitoring, prometheus, unix
+from keystead.primitives.process_hardening import harden_process
+from keystead.transport import monitoring, unix
+from keystead.transport.http import prometheus
 
 
 def serve(config: Path) -> int:
     """Serve metrics until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
-    run(_serve(config, load(config, MetricsConfiguration)))
+    run_event_loop(_serve(config, load(config, MetricsConfiguration)))
     return 0
 
 
 async def _serve(config: Path, configuration: MetricsConfiguration) -> None:
     async def read_reports() -> prometheus.Reports:
-        roles = load(config, MetricsConfiguration).processes  # reloaded, because modules are added and removed
+        services = load(config, MetricsConfiguration).processes  # reloaded, because modules are added and removed
         processes = {
-            unix.numbered(name, number): address
-            for name, first in roles.items()
-            for number, address in enumerate(unix.all_numbered(first), start=1)
+            unix.make_worker_address(name, number): address
+            for name, first in services.items()
+            for number, address in enumerate(unix.list_worker_addresses(first), start=1)
         }
         return await monitoring.read_reports(unix.UnixNetwork(), processes)
 
-    async def monitoring_report() -> Report:
-        return Report("", ())
+    async def monitoring_report() -> MonitoringReport:
+        return MonitoringReport("", ())
 
-    stop = prometheus.serve(configuration.port, read_reports, configuration.host)
+    stop = prometheus.serve_metrics(configuration.port, read_reports, configuration.host)
     try:
-        async with watched(
+        async with serve_monitoring(
             monitoring_report, HostClock(), configuration.monitoring, group_may_connect=configuration.group_may_connect
         ):
-            await until_stopped()
+            await wait_for_stop_signal()
     finally:
         stop()

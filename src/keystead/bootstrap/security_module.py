@@ -18,96 +18,96 @@ from typing import Final
 
 from msgspec.structs import asdict
 
-from keystead.bootstrap.archived import offered
-from keystead.bootstrap.runtime.socket_discovery import sockets_like
-from keystead.bootstrap.runtime.trust_anchors import PartnerDomains, trusted_key, watch_partner_domains
-from keystead.bootstrap.serving import run, until_stopped
-from keystead.bootstrap.watched import watched
-from keystead.core.operations.recipients import Attestation, NoTrustedRoots
+from keystead.bootstrap.runtime.audit_export import serve_audit_trail
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.socket_discovery import find_sockets
+from keystead.bootstrap.runtime.trust_anchors import PartnerDomains, load_trusted_key, watch_partner_domains
+from keystead.core.operations.recipients import NoTrustedRoots, RecipientVerifier
 from keystead.core.ports import Clock, Disk, Randomness
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.text import decode_text, to_utf8
 from keystead.errors import DeviceUnavailable, FormatError, OperatorError, UsageError
-from keystead.host.configuration import load
-from keystead.host.role_configuration import AUDIT, SLOT_NAME, SLOT_NAME_SIZE, ModuleConfiguration
+from keystead.host.config.schema import AUDIT_DIRECTORY, SLOT_NAME_BYTES, SLOT_NAME_FILE, ModuleConfiguration
+from keystead.host.config.toml_io import load
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import DomainId
-from keystead.primitives import process, self_test
+from keystead.primitives import process_hardening, self_test
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module import monitoring, server
+from keystead.services.security_module.audit_export import AuditExportConnection
 from keystead.services.security_module.device import Device
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.module import Host, SecurityModule, TrustAnchors
-from keystead.services.security_module.offered_trail import TrailConnection
+from keystead.services.security_module.module import HostServices, SecurityModule, TrustAnchors
 from keystead.services.security_module.state import memory_slot, module_file, store
 from keystead.services.security_module.state.device_slot import DeviceRootSlot
 from keystead.services.security_module.state.escrow import EscrowClients, EscrowConnection, RootSecretEscrow
 from keystead.services.security_module.state.root_slot import FileRootSlot, RootSlot
-from keystead.services.security_module.vault.rsa_keys import AWAITED_PRIORITY, BackgroundWorker, RsaKeys
-from keystead.transport.device_client import DeviceClient
+from keystead.services.security_module.vault.rsa_keys import URGENT_NICENESS, BackgroundWorker, RsaKeyPool
+from keystead.transport.clients.device_client import DeviceClient
 from keystead.transport.unix import SCHEME, UnixNetwork
 
-SIGNED_AFTER: Final = 10.0
-DEVICE_PAUSE: Final = 0.5
-_DOMAIN_ID = 32
+AUDIT_SIGNING_INTERVAL_SECONDS: Final = 10.0
+DEVICE_RETRY_INTERVAL_SECONDS: Final = 0.5
+_DOMAIN_ID_BYTES = 32
 
 
 def serve(config: Path) -> int:
     """Run the security module until a signal stops it; raises OperatorError."""
-    serve_with(load(config, ModuleConfiguration), SystemRandomness())
+    serve_with_randomness(load(config, ModuleConfiguration), SystemRandomness())
     return 0
 
 
-def serve_with(configuration: ModuleConfiguration, randomness: Randomness) -> None:
+def serve_with_randomness(configuration: ModuleConfiguration, randomness: Randomness) -> None:
     """Run a module with this source of randomness until a signal stops it; raises OperatorError."""
     clock = HostClock()
     with open(sys.stderr.fileno(), "wb", buffering=0, closefd=False) as sink:  # noqa: TID251  # the log
         event_log = EventLog(sink, clock)
-        self_test.run()
-        attested = attestation(configuration.attestation_roots, randomness)
-        hardening = process.harden_process(strict=configuration.strict, confined=True)
+        self_test.run_self_tests()
+        attestation_verifier = load_attestation_verifier(configuration.attestation_roots, randomness)
+        hardening = process_hardening.harden_process(strict=configuration.strict, confined=True)
         disk = HostDisk(Path(configuration.directory))
         # Lock the directory before reading it: two processes of one module could make contradictory promises.
         disk.hold()
-        run(_serve(configuration, attested, disk, clock, randomness, event_log, hardening))
+        run_event_loop(_serve(configuration, attestation_verifier, disk, clock, randomness, event_log, hardening))
 
 
 async def _serve(
     configuration: ModuleConfiguration,
-    attested: Attestation,
+    attestation_verifier: RecipientVerifier,
     disk: Disk,
     clock: Clock,
     randomness: Randomness,
     event_log: EventLog,
-    hardening: process.Hardening,
+    hardening: process_hardening.HardeningStatus,
 ) -> None:
-    pin = partial(_pinned, Path(configuration.pin))
+    pin = partial(_read_pinned_domain_id, Path(configuration.pin))
     partners = PartnerDomains(Path(configuration.partners))
     trust_anchors = TrustAnchors(
-        attestation=attested,
-        key_stores=tuple([trusted_key(Path(file), "key_stores") for file in configuration.key_stores]),
+        attestation=attestation_verifier,
+        key_stores=tuple([load_trusted_key(Path(file), "key_stores") for file in configuration.key_stores]),
         partners=partners,
     )
     module: SecurityModule | None = None
 
-    async def monitoring_report() -> Report:
+    async def monitoring_report() -> MonitoringReport:
         if module is None:
-            return Report("the module waits for its root secret", ())
-        return monitoring.report(module)
+            return MonitoringReport("the module waits for its root secret", ())
+        return monitoring.build_report(module)
 
     group = configuration.group_may_connect
     async with (
-        watched(monitoring_report, clock, configuration.monitoring, group_may_connect=group),
-        root_slot(configuration, disk, randomness, event_log) as slot,
+        serve_monitoring(monitoring_report, clock, configuration.monitoring, group_may_connect=group),
+        open_root_slot(configuration, disk, randomness, event_log) as slot,
     ):
         state_store = store.open_state_store(slot, disk, randomness)
-        log = HostLog(Path(configuration.directory) / AUDIT)
-        host = Host(clock, randomness, log, _halt)
-        rsa_keys = RsaKeys(BackgroundWorker(), BackgroundWorker(AWAITED_PRIORITY))
+        log = HostLog(Path(configuration.directory) / AUDIT_DIRECTORY)
+        host = HostServices(clock, randomness, log, _halt)
+        rsa_keys = RsaKeyPool(BackgroundWorker(), BackgroundWorker(URGENT_NICENESS))
         module = SecurityModule(state_store, pin, host, event_log, rsa_keys, trust_anchors)
         module.resume()
         started = partial(
-            event_log.event,
+            event_log.log,
             "module started",
             name=configuration.name,
             module=module.identity.id.hex(),
@@ -122,51 +122,54 @@ async def _serve(
             module.close()
             with suppress(OSError):  # the next start tolerates a file whose unused end was not truncated
                 log.close()
-            event_log.event("module stopped", name=configuration.name)
+            event_log.log("module stopped", name=configuration.name)
 
 
 async def _listen(
-    module: SecurityModule, configuration: ModuleConfiguration, partners: PartnerDomains, started: Callable[[], None]
+    module: SecurityModule,
+    configuration: ModuleConfiguration,
+    partners: PartnerDomains,
+    log_started: Callable[[], None],
 ) -> None:
     network = UnixNetwork(group_may_connect=configuration.group_may_connect)
     listener = await network.listen(configuration.listen, lambda: server.ModuleHandler(module))
     event_log = module.event_log
-    async with offered(
+    async with serve_audit_trail(
         module.trail,
         configuration,
         network,
         module.clock,
-        lambda refusal: event_log.rarely("archiver refused", kind=type(refusal).__name__, reason=str(refusal)),
-        lambda part: event_log.event("archived part removed", part=part),
-        partial(TrailConnection, module),
+        lambda refusal: event_log.log_throttled("archiver refused", kind=type(refusal).__name__, reason=str(refusal)),
+        lambda part: event_log.log("archived part removed", part=part),
+        partial(AuditExportConnection, module),
     ):
         # Logged after the signal handlers are installed: a reader of the log may stop the module at once.
-        asyncio.get_running_loop().call_soon(started)
-        following = asyncio.create_task(watch_partner_domains(partners, _log_problems(event_log)))
-        signing = asyncio.create_task(_sign(module))
-        trying = asyncio.create_task(_try_device(module))
-        await until_stopped()
+        asyncio.get_running_loop().call_soon(log_started)
+        partner_watcher = asyncio.create_task(watch_partner_domains(partners, _make_partner_reporter(event_log)))
+        signing = asyncio.create_task(_sign_audit_trail_periodically(module))
+        device_prober = asyncio.create_task(_probe_device_periodically(module))
+        await wait_for_stop_signal()
         signing.cancel()
-        trying.cancel()
-        following.cancel()
+        device_prober.cancel()
+        partner_watcher.cancel()
     await listener.close()
 
 
-async def _sign(module: SecurityModule) -> None:
+async def _sign_audit_trail_periodically(module: SecurityModule) -> None:
     while True:
-        await asyncio.sleep(SIGNED_AFTER)
+        await asyncio.sleep(AUDIT_SIGNING_INTERVAL_SECONDS)
         module.sign_trail()
 
 
-async def _try_device(module: SecurityModule) -> None:
+async def _probe_device_periodically(module: SecurityModule) -> None:
     """Put the module back in service once a lost device responds again. Runs until cancelled."""
     while True:
-        await asyncio.sleep(DEVICE_PAUSE)
-        module.try_device()
+        await asyncio.sleep(DEVICE_RETRY_INTERVAL_SECONDS)
+        module.probe_device()
 
 
-def _log_problems(event_log: EventLog) -> Callable[[str], None]:
-    return lambda reason: event_log.rarely("partners not followed", reason=reason)
+def _make_partner_reporter(event_log: EventLog) -> Callable[[str], None]:
+    return lambda reason: event_log.log_throttled("partners not followed", reason=reason)
 
 
 def _halt() -> None:
@@ -174,7 +177,7 @@ def _halt() -> None:
     signal.raise_signal(signal.SIGTERM)
 
 
-def attestation(files: Sequence[str], randomness: Randomness) -> Attestation:
+def load_attestation_verifier(files: Sequence[str], randomness: Randomness) -> RecipientVerifier:
     """Return a verifier of attestation documents that trusts these root certificates; raises OperatorError."""
     if not files:
         return NoTrustedRoots()
@@ -198,17 +201,17 @@ def attestation(files: Sequence[str], randomness: Randomness) -> Attestation:
         ) from None
 
 
-def _pinned(path: Path) -> DomainId | None:
+def _read_pinned_domain_id(path: Path) -> DomainId | None:
     """Read the id of the domain that the module may join; None if there is none. The file may change at any time."""
     try:
         pinned = bytes.fromhex(decode_text(path.read_bytes()))
     except (FileNotFoundError, ValueError, FormatError):
         return None
-    return DomainId(pinned) if len(pinned) == _DOMAIN_ID else None
+    return DomainId(pinned) if len(pinned) == _DOMAIN_ID_BYTES else None
 
 
 @asynccontextmanager
-async def root_slot(
+async def open_root_slot(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
 ) -> AsyncIterator[RootSlot]:
     """Open the module's root slot, and run the escrow for other modules meanwhile; raises OperatorError.
@@ -223,57 +226,57 @@ async def root_slot(
         listener = await UnixNetwork().listen(configuration.keeper, partial(EscrowConnection, escrow))
     try:
         if configuration.root_slot == "file":
-            yield _file_slot(disk, randomness)
+            yield _open_file_slot(disk, randomness)
         elif configuration.root_slot == "pkcs11":
-            async with _device_slot(configuration, event_log) as slot:
+            async with _open_device_slot(configuration, event_log) as slot:
                 yield slot
         else:
-            async with _memory_slot(configuration, disk, randomness, event_log) as slot:
+            async with _open_memory_slot(configuration, disk, randomness, event_log) as slot:
                 yield slot
     finally:
         if listener is not None:
             await listener.close()
 
 
-def _file_slot(disk: Disk, randomness: Randomness) -> RootSlot:
-    if disk.read(SLOT_NAME) is not None:
+def _open_file_slot(disk: Disk, randomness: Randomness) -> RootSlot:
+    if disk.read(SLOT_NAME_FILE) is not None:
         raise OperatorError("the module's root secret is kept in memory alone", 'set root_slot = "memory" again')
     return FileRootSlot(disk, randomness)
 
 
 @asynccontextmanager
-async def _device_slot(configuration: ModuleConfiguration, event_log: EventLog) -> AsyncIterator[RootSlot]:
+async def _open_device_slot(configuration: ModuleConfiguration, event_log: EventLog) -> AsyncIterator[RootSlot]:
     if not configuration.device:
         raise UsageError("there is no device for the module's root secret", "name its device service in device")
     client = DeviceClient(configuration.device)
     device = Device(client)
     try:
         while True:
-            slot = _answering(device, event_log)
+            slot = _try_device_slot(device, event_log)
             if slot is not None:
                 break
-            await asyncio.sleep(DEVICE_PAUSE)
+            await asyncio.sleep(DEVICE_RETRY_INTERVAL_SECONDS)
         yield slot
     finally:
         client.close()
 
 
-def _answering(device: Device, event_log: EventLog) -> RootSlot | None:
+def _try_device_slot(device: Device, event_log: EventLog) -> RootSlot | None:
     """Return the root slot in a device, or None if the device does not respond."""
     try:
         slot = DeviceRootSlot(device)
-        slot.secrets()
+        slot.load_secrets()
     except DeviceUnavailable as refusal:
-        event_log.rarely("device awaited", reason=str(refusal))
+        event_log.log_throttled("device awaited", reason=str(refusal))
         return None
     return slot
 
 
 @asynccontextmanager
-async def _memory_slot(
+async def _open_memory_slot(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
 ) -> AsyncIterator[RootSlot]:
-    if FileRootSlot(disk, randomness).secrets():
+    if FileRootSlot(disk, randomness).load_secrets():
         raise OperatorError(
             "the module's root secret is in a file, so copies of the disk contain it",
             "add another module with its root slot in memory, and remove this one",
@@ -283,34 +286,37 @@ async def _memory_slot(
             "no other module would store the module's root secret", "name the sockets of other modules in keepers"
         )
     slot = memory_slot.MemoryRootSlot(
-        _name(disk, randomness), module_file.stored_generation(disk), partial(module_file.opens, disk), randomness
+        _load_or_create_slot_name(disk, randomness),
+        module_file.read_generation(disk),
+        partial(module_file.can_open, disk),
+        randomness,
     )
-    escrows = partial(_others, configuration.keepers, configuration.keeper)
+    escrows = partial(_find_other_escrows, configuration.keepers, configuration.keeper)
     # ``own_user_only`` stops another local user (T9) from collecting root secrets by posing as an escrow.
     clients = EscrowClients(slot, UnixNetwork(own_user_only=True), escrows, randomness, event_log)
     running = asyncio.create_task(clients.run())
     try:
-        event_log.event("root secret awaited", keepers=configuration.keepers)
-        await clients.until_ready()
+        event_log.log("root secret awaited", keepers=configuration.keepers)
+        await clients.wait_until_ready()
         yield slot
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
 
 
-def _name(disk: Disk, randomness: Randomness) -> bytes:
+def _load_or_create_slot_name(disk: Disk, randomness: Randomness) -> bytes:
     """Return the random name that identifies the slot in escrow; the first start creates it."""
-    name = disk.read(SLOT_NAME)
+    name = disk.read(SLOT_NAME_FILE)
     if name is None:
-        name = randomness.token(SLOT_NAME_SIZE)
-        disk.write(SLOT_NAME, name)
+        name = randomness.token(SLOT_NAME_BYTES)
+        disk.write(SLOT_NAME_FILE, name)
     return name
 
 
-def _others(pattern: str, own: str | None) -> frozenset[str]:
+def _find_other_escrows(pattern: str, own: str | None) -> frozenset[str]:
     """Return the addresses of the other modules' escrows. The module's own would lose the secret when it stops."""
     found = set()
-    for address in sockets_like(pattern):
+    for address in find_sockets(pattern):
         with suppress(FileNotFoundError):
             if own is None or not Path(address.removeprefix(SCHEME)).samefile(own.removeprefix(SCHEME)):
                 found.add(address)

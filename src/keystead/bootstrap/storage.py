@@ -13,42 +13,43 @@ from typing import Final, TypeAlias
 from aiohttp.http_exceptions import HttpProcessingError
 from aiohttp.web import Server
 
-from keystead.bootstrap import configured
-from keystead.bootstrap.served_region import ServedRegion, require_repository, serve_region
-from keystead.bootstrap.serving import Log, run, until_stopped
-from keystead.bootstrap.watched import watched
+from keystead.bootstrap.runtime import service_config
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
+from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.runtime.served_region import ServedRegion, build_served_region, require_repository
 from keystead.core import metrics
 from keystead.core.ports import Clock
 from keystead.core.protocols.authentication import StorageBatch
-from keystead.core.protocols.monitoring import Report
-from keystead.host import other_hosts, request_quotas, role_configuration, system
-from keystead.host.listener import check_exposure, open_listener, served_certificate
-from keystead.host.object_store import read_signer, room
-from keystead.key_requests.admission import Admission
-from keystead.persistence.domain_directory import follow
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host import system
+from keystead.host.config import other_hosts, request_quotas, schema
+from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
+from keystead.host.object_store import get_free_capacity, read_signer
+from keystead.key_requests.admission import AdmissionController
+from keystead.persistence.domain_directory import poll_for_new_tokens
 from keystead.persistence.schema import SqlLevelRepository
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.storage.application import Application
-from keystead.services.storage.module_keys import ModuleKeys
-from keystead.services.storage.new_keys import WrittenByOthers
+from keystead.services.storage.application import StorageApplication
+from keystead.services.storage.bucket_records import BucketRecordStore
+from keystead.services.storage.key_writer import WaitingKeyWriter
+from keystead.services.storage.module_key_service import ModuleKeyService
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.recent import RecentObjects
-from keystead.services.storage.records import BucketRecords
-from keystead.services.storage.renewal import RecordRenewal, Renew
+from keystead.services.storage.record_renewal import RecordRenewal, RenewRecords
 from keystead.services.storage.sweep import Sweeper
+from keystead.services.storage.ttl_cache import TtlCache
 from keystead.transport import unix
-from keystead.transport.authentication_client import AuthenticationClient
-from keystead.transport.record_renewal_client import renew_records
+from keystead.transport.clients.authentication_client import AuthenticationClient
+from keystead.transport.clients.record_renewal_client import renew_records
 
 _BackgroundTask: TypeAlias = Coroutine[object, object, None]
-_LONGEST_LINE: Final = 32_768
+_MAX_LINE_BYTES: Final = 32_768
 """Limit for a request line or header. It is high because presigned URLs contain session tokens."""
-_LAST_REQUESTS: Final = 30.0
+_SHUTDOWN_TIMEOUT_SECONDS: Final = 30.0
 """How long requests in flight may continue when the service stops."""
 
 
-class _Failures(Handler):
+class _InternalErrorHandler(Handler):
     """Logs only the type of an internal error, and no client errors, for which aiohttp would log the request data."""
 
     def __init__(self, report: Callable[[str, str], None]) -> None:
@@ -62,21 +63,21 @@ class _Failures(Handler):
             self._report("", type(error).__name__)
 
 
-def _failures(report: Callable[[str, str], None]) -> Logger:
+def _create_server_logger(report: Callable[[str, str], None]) -> Logger:
     logger = Logger("storage")  # noqa: LOG001 - private to this server, with no parent that would log more
-    logger.addHandler(_Failures(report))
+    logger.addHandler(_InternalErrorHandler(report))
     return logger
 
 
 def serve(config: Path) -> int:
     """Run a storage service until a signal stops it, then finish the requests in flight; raises OperatorError."""
     harden_process(strict=False)
-    configuration = other_hosts.load_role(config, role_configuration.StorageConfiguration)
-    certificate = served_certificate(configuration.tls_cert, configuration.tls_key)
-    check_exposure(configuration.host, tls=certificate is not None)
-    identity = configured.operator_identity(configuration.operator_key)
+    configuration = other_hosts.load_with_other_hosts(config, schema.StorageConfiguration)
+    certificate = load_certificate(configuration.tls_cert, configuration.tls_key)
+    require_tls_unless_loopback(configuration.host, tls=certificate is not None)
+    identity = service_config.load_operator_identity(configuration.operator_key)
     clock, randomness, network = system.HostClock(), SystemRandomness(), unix.UnixNetwork()
-    log = Log("storage", clock)
+    log = ServiceLog("storage", clock)
     store = _create_store_client(configuration, clock)
     authentication = AuthenticationClient(
         network,
@@ -86,11 +87,13 @@ def serve(config: Path) -> int:
         configuration.remote_authentication,
         StorageBatch,
     )
-    domains = configured.pinned_domains(configuration.regions)
+    domains = service_config.load_pinned_domains(configuration.regions)
     for region in configuration.regions:
         asyncio.run(require_repository(region.repository))
-    regions = [serve_region(region, domains, identity, network, clock, randomness) for region in configuration.regions]
-    application = Application(
+    regions = [
+        build_served_region(region, domains, identity, network, clock, randomness) for region in configuration.regions
+    ]
+    application = StorageApplication(
         store,
         authentication,
         _create_key_service(configuration, regions, clock, randomness),
@@ -98,7 +101,7 @@ def serve(config: Path) -> int:
         randomness,
         configuration.domain_name,
         partial(_read_format_level, [SqlLevelRepository(region.database) for region in regions]),
-        log.request_failed,
+        log.log_internal_error,
     )
     renew = partial(renew_records, network, configuration.authentication, identity)
     background_tasks = [
@@ -106,10 +109,13 @@ def serve(config: Path) -> int:
         *_create_connection_tasks(config, regions, authentication, log),
     ]
     if certificate is not None:
-        log_renewal, log_failure = partial(log.info, "certificate_renewed"), log.reporter("certificate_not_followed")
-        background_tasks.append(configured.follow_certificate(certificate, log_renewal, log_failure))
+        log_renewal, log_failure = (
+            partial(log.info, "certificate_renewed"),
+            log.create_reporter("certificate_not_followed"),
+        )
+        background_tasks.append(service_config.watch_certificate(certificate, log_renewal, log_failure))
     with open_listener(configuration.listener, configuration.host, configuration.port) as listener:
-        monitoring = watched(
+        monitoring = serve_monitoring(
             partial(_build_monitoring_report, application, regions, authentication),
             clock,
             configuration.monitoring,
@@ -118,28 +124,30 @@ def serve(config: Path) -> int:
         )
         tls = None if certificate is None else certificate.context
         create_server = partial(_create_http_server, application, log)
-        run(_serve(create_server, store, background_tasks, regions, monitoring, listener, tls))
+        run_event_loop(_serve_until_stopped(create_server, store, background_tasks, regions, monitoring, listener, tls))
     return 0
 
 
-def _create_store_client(configuration: role_configuration.StorageConfiguration, clock: Clock) -> ObjectStore:
+def _create_store_client(configuration: schema.StorageConfiguration, clock: Clock) -> ObjectStore:
     signer = read_signer(Path(configuration.object_store_credentials), configuration.object_store_region)
     directory = configuration.object_store_folder
-    return ObjectStore(configuration.object_store, signer, clock, partial(room, Path(directory)) if directory else None)
+    return ObjectStore(
+        configuration.object_store, signer, clock, partial(get_free_capacity, Path(directory)) if directory else None
+    )
 
 
 def _create_key_service(
-    configuration: role_configuration.StorageConfiguration,
+    configuration: schema.StorageConfiguration,
     regions: Sequence[ServedRegion],
     clock: Clock,
     randomness: SystemRandomness,
-) -> ModuleKeys:
-    admission = Admission(clock, request_quotas.rates(configuration.request_quotas, 1))
+) -> ModuleKeyService:
+    admission = AdmissionController(clock, request_quotas.compute_rates(configuration.request_quotas, 1))
     executions = {
-        served.region: served.execution(admission, randomness, writer=WrittenByOthers(served.reader))
+        served.region: served.build_execution(admission, randomness, writer=WaitingKeyWriter(served.reader))
         for served in regions
     }
-    return ModuleKeys(admission, executions)
+    return ModuleKeyService(admission, executions)
 
 
 async def _read_format_level(repositories: Sequence[SqlLevelRepository]) -> int:
@@ -147,78 +155,83 @@ async def _read_format_level(repositories: Sequence[SqlLevelRepository]) -> int:
     return min([await repository.level() for repository in repositories])
 
 
-def _create_http_server(application: Application, log: Log) -> Server:
+def _create_http_server(application: StorageApplication, log: ServiceLog) -> Server:
     return Server(
         application,
-        max_line_size=_LONGEST_LINE,
-        max_field_size=_LONGEST_LINE,
+        max_line_size=_MAX_LINE_BYTES,
+        max_field_size=_MAX_LINE_BYTES,
         access_log=None,
         auto_decompress=False,
-        logger=_failures(log.request_failed),
+        logger=_create_server_logger(log.log_internal_error),
     )
 
 
-def _create_maintenance_tasks(store: ObjectStore, renew: Renew, clock: Clock, log: Log) -> list[_BackgroundTask]:
+def _create_maintenance_tasks(
+    store: ObjectStore, renew: RenewRecords, clock: Clock, log: ServiceLog
+) -> list[_BackgroundTask]:
     """Return the tasks that reseal bucket records and sweep the system bucket."""
-    renewal = RecordRenewal(store, BucketRecords(store, RecentObjects(store, clock)), renew)
+    renewal = RecordRenewal(store, BucketRecordStore(store, TtlCache(store, clock)), renew)
     return [
-        renewal.run(log.reporter("bucket_records_not_renewed")),
-        Sweeper(store, clock).run(log.reporter("sweep_failed")),
+        renewal.run(log.create_reporter("bucket_records_not_renewed")),
+        Sweeper(store, clock).run(log.create_reporter("sweep_failed")),
     ]
 
 
 def _create_connection_tasks(
-    config: Path, regions: Sequence[ServedRegion], authentication: AuthenticationClient, log: Log
+    config: Path, regions: Sequence[ServedRegion], authentication: AuthenticationClient, log: ServiceLog
 ) -> list[_BackgroundTask]:
     """Return the tasks that maintain the connections to other services, and reload their addresses."""
-    update_modules = configured.use_in_each_region({served.region: served.pool for served in regions})
+    update_modules = service_config.make_address_updater({served.region: served.pool for served in regions})
 
-    def apply_configuration(reloaded: role_configuration.StorageConfiguration) -> None:
+    def apply_configuration(reloaded: schema.StorageConfiguration) -> None:
         update_modules(reloaded)
         authentication.use(reloaded.authentication, reloaded.remote_authentication)
 
-    log_failure = log.reporter("configuration_not_followed")
+    log_failure = log.create_reporter("configuration_not_followed")
     return [
         *(region.pool.run() for region in regions),
-        *(region.follow_standbys(log) for region in regions),
+        *(region.watch_standbys(log) for region in regions),
         authentication.run(),
-        *(follow(region.domain, log.reporter("domain_directory_not_followed")) for region in regions),
-        configured.follow_modules(config, role_configuration.StorageConfiguration, apply_configuration, log_failure),
+        *(
+            poll_for_new_tokens(region.domain, log.create_reporter("domain_directory_not_followed"))
+            for region in regions
+        ),
+        service_config.watch_module_addresses(config, schema.StorageConfiguration, apply_configuration, log_failure),
     ]
 
 
 async def _build_monitoring_report(
-    application: Application, regions: Sequence[ServedRegion], authentication: AuthenticationClient
-) -> Report:
-    reachable = [await region.pool.answers() for region in regions]
+    application: StorageApplication, regions: Sequence[ServedRegion], authentication: AuthenticationClient
+) -> MonitoringReport:
+    reachable = [await region.pool.has_responsive_module() for region in regions]
     problem = "" if all(reachable) else "no module of a region answers"
     samples = [
-        *(metrics.REQUESTS.sample(count, *labels) for labels, count in application.served.items()),
+        *(metrics.REQUESTS.sample(count, *labels) for labels, count in application.request_counts.items()),
         *authentication.samples(),
     ]
-    return Report(problem, tuple(samples))
+    return MonitoringReport(problem, tuple(samples))
 
 
-async def _serve(
+async def _serve_until_stopped(
     make_server: Callable[[], Server],
     store: ObjectStore,
-    lasting: Iterable[_BackgroundTask],
-    served: Iterable[ServedRegion],
-    reporting: AbstractAsyncContextManager[None],
+    background_tasks: Iterable[_BackgroundTask],
+    regions: Iterable[ServedRegion],
+    monitoring: AbstractAsyncContextManager[None],
     listener: socket,
-    context: SSLContext | None,
+    tls: SSLContext | None,
 ) -> None:
     await store.start()
     server = make_server()
-    async with reporting, asyncio.TaskGroup() as tasks:
-        running = [tasks.create_task(one) for one in lasting]
-        serving = await asyncio.get_running_loop().create_server(server, sock=listener, ssl=context, backlog=1024)
-        await until_stopped()
+    async with monitoring, asyncio.TaskGroup() as tasks:
+        running = [tasks.create_task(coroutine) for coroutine in background_tasks]
+        serving = await asyncio.get_running_loop().create_server(server, sock=listener, ssl=tls, backlog=1024)
+        await wait_for_stop_signal()
         serving.close()
         server.pre_shutdown()  # closes idle connections, which would otherwise stay until the timeout
-        await server.shutdown(_LAST_REQUESTS)
+        await server.shutdown(_SHUTDOWN_TIMEOUT_SECONDS)
         for task in running:
             task.cancel()
     await store.close()
-    for region in served:
+    for region in regions:
         await region.database.close()

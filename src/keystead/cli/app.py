@@ -10,7 +10,7 @@ import typer
 from typer.core import TyperGroup
 
 from keystead import __version__
-from keystead.bootstrap import RoleName
+from keystead.bootstrap import ServiceName
 from keystead.cli import (
     audit,
     backup,
@@ -29,10 +29,10 @@ from keystead.cli import (
     shred,
     upgrade,
 )
-from keystead.cli.options import AsJson, Data
+from keystead.cli.options import DataOption, JsonOption
 from keystead.errors import OperatorError
-from keystead.host.data_directory import DEFAULT_DATA
-from keystead.host.terminal import EXIT_STATUSES, Exit, print_message, show
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.host.terminal import EXIT_STATUSES, ExitStatus, print_lines, print_message
 
 app = typer.Typer(
     name="keystead",
@@ -44,13 +44,13 @@ app = typer.Typer(
 
 
 @app.callback(invoke_without_command=True)
-def options(
+def handle_global_options(
     *,
     version: Annotated[bool, typer.Option("--version", help="Print the version and exit.", is_eager=True)] = False,
 ) -> None:
     """Handle the options that work without a command."""
     if version:
-        show(f"keystead {__version__}")
+        print_lines(f"keystead {__version__}")
         raise typer.Exit
 
 
@@ -61,9 +61,9 @@ host.app.add_typer(host_service.app)
 
 
 @app.command()
-def env(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def env(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Print the environment variables for AWS clients. Usage: eval "$(keystead env)"."""
-    from keystead.admin.up import show_environment
+    from keystead.admin.provision.up import show_environment
 
     raise typer.Exit(show_environment(data, as_json=as_json))
 
@@ -82,7 +82,7 @@ def console(
         int,
         typer.Option(min=0, max=65_535, help="Local port to listen on. Default: any free port.", show_default=False),
     ] = 0,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Serve a local web console for keys, audit events and the domain, using your own AWS credentials."""
     from keystead.admin.web_console.command import serve_console
@@ -96,7 +96,7 @@ def client_model(
     directory: Annotated[
         Path, typer.Option(metavar="DIRECTORY", help="Directory from which boto3 and the AWS CLI load service models.")
     ] = Path("~/.aws/models"),
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Add Keystead's extra operations, such as aws keystead encrypt-batch, to boto3 and the AWS CLI."""
     from keystead.admin.client_model import write_model
@@ -105,9 +105,9 @@ def client_model(
 
 
 @app.command()
-def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show the modules, the domain version and the number of keys. Exits with 0 if keys can be used."""
-    from keystead.admin.status import show_status
+    from keystead.admin.status.host_status import show_status
 
     raise typer.Exit(show_status(data, as_json=as_json))
 
@@ -121,10 +121,10 @@ def health(
         bool,
         typer.Option("--newest-domain", help="Link only: also check that its modules have the newest domain version."),
     ] = False,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Check one service. Exits with 0 if it is healthy, 6 if it is not ready, and 4 if it does not respond."""
-    from keystead.admin.health import show_health
+    from keystead.admin.status.health import show_health
 
     raise typer.Exit(show_health(config, live=live, newest_domain=newest_domain, as_json=as_json))
 
@@ -133,10 +133,10 @@ def health(
 def identify(
     address: Annotated[str, typer.Argument(help="Address of the module, such as unix:run/module-1.sock.")],
     *,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Print a security module's fingerprint, so that you can compare it with the one in the module's log."""
-    from keystead.admin.module import show_fingerprint
+    from keystead.admin.domain.modules import show_fingerprint
 
     raise typer.Exit(show_fingerprint(address, as_json=as_json))
 
@@ -147,17 +147,17 @@ app.command()(audit.usage)
 
 @app.command()
 def serve(
-    role: Annotated[RoleName, typer.Argument(help="The service to run.")],
+    role: Annotated[ServiceName, typer.Argument(help="The service to run.")],
     *,
     config: Annotated[Path, typer.Option(help="The service's configuration file (TOML).")],
 ) -> None:
     """Run one service in the foreground, as a service manager such as systemd does."""
-    from keystead.bootstrap.serving import serve_role
+    from keystead.bootstrap.runtime.process import run_service
 
-    raise typer.Exit(serve_role(role, config))
+    raise typer.Exit(run_service(role, config))
 
 
-GROUPS: Final = (
+COMMAND_GROUPS: Final = (
     repository,
     domain,
     host,
@@ -176,38 +176,38 @@ GROUPS: Final = (
 """The modules that define command groups, in the order in which ``--help`` lists them."""
 
 
-def command_line(first: str | None = None) -> TyperGroup:
+def build_cli(first_argument: str | None = None) -> TyperGroup:
     """Build the command tree.
 
     Building a group takes time, so if the first argument names a command or group, the other groups are left out.
     """
     commands = cast("TyperGroup", typer.main.get_command(app))
-    if first not in commands.commands:
-        named = [group for group in GROUPS if group.app.info.name == first]
-        for group in named or GROUPS:
+    if first_argument not in commands.commands:
+        matching_groups = [group for group in COMMAND_GROUPS if group.app.info.name == first_argument]
+        for group in matching_groups or COMMAND_GROUPS:
             commands.add_command(typer.main.get_group(group.app))
     return commands
 
 
-def run(arguments: list[str]) -> int:
+def run_cli(arguments: list[str]) -> int:
     """Run a command, print its error if it fails, and return its exit status."""
     try:
-        command_line(*arguments[:1])(arguments)
+        build_cli(*arguments[:1])(arguments)
     except OperatorError as error:
         print_message(error.problem, error.next_step)
         return EXIT_STATUSES[type(error)]
-    except SystemExit as ended:
-        return ended.code if isinstance(ended.code, int) else int(ended.code is not None)
+    except SystemExit as system_exit:
+        return system_exit.code if isinstance(system_exit.code, int) else int(system_exit.code is not None)
     except OSError as error:
         print_message(
             f"{error.strerror or type(error).__name__}{'' if error.filename is None else f': {error.filename}'}",
             "run the command as the owner of that file, or check the disk",
         )
-        return Exit.NOT_FOUND if isinstance(error, PermissionError) else Exit.FAILED
+        return ExitStatus.NOT_FOUND if isinstance(error, PermissionError) else ExitStatus.FAILED
     except UnicodeEncodeError as error:  # the string may be secret, so it is not printed
         print_message(
             f"a file name or the output cannot be encoded in {error.encoding}",
             "use UTF-8 names for files and directories, and set a locale such as C.UTF-8",
         )
-        return Exit.FAILED
+        return ExitStatus.FAILED
     return 0

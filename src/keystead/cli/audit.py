@@ -5,15 +5,15 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import AsJson, Data, DirectoryOption, DomainOption
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption, JsonOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
-Trails = Annotated[
+TrailsOption = Annotated[
     list[Path] | None,
     typer.Option("--trail", metavar="DIRECTORY", help="Directory with a copy of one audit trail. Can be repeated."),
 ]
 
-Archive = Annotated[
+ArchiveOption = Annotated[
     str,
     typer.Option(
         "--archive",
@@ -22,18 +22,18 @@ Archive = Annotated[
     ),
 ]
 
-Key = Annotated[str, typer.Option(help="Only requests for this key (ID or ARN).")]
-Principal = Annotated[
+KeyFilterOption = Annotated[str, typer.Option(help="Only requests for this key (ID or ARN).")]
+PrincipalFilterOption = Annotated[
     str,
     typer.Option(
         help="Only this principal: an ARN; user/NAME, role/NAME or root in any account; or a login's ISSUER|SUBJECT."
     ),
 ]
-Operation = Annotated[str, typer.Option(help="Only this operation, such as Decrypt or CreateUser.")]
-Since = Annotated[
+OperationFilterOption = Annotated[str, typer.Option(help="Only this operation, such as Decrypt or CreateUser.")]
+SinceOption = Annotated[
     str, typer.Option(metavar="TIME", help="Start time: 2026-01-31T12:00 (UTC), or 2h for two hours ago.")
 ]
-Until = Annotated[str, typer.Option(metavar="TIME", help="End time, in the same format.")]
+UntilOption = Annotated[str, typer.Option(metavar="TIME", help="End time, in the same format.")]
 
 app = typer.Typer(
     name="audit",
@@ -45,24 +45,24 @@ app = typer.Typer(
 @app.command()
 def show(  # noqa: PLR0913, options of a command
     *,
-    key: Key = "",
-    principal: Principal = "",
-    operation: Operation = "",
+    key: KeyFilterOption = "",
+    principal: PrincipalFilterOption = "",
+    operation: OperationFilterOption = "",
     request: Annotated[
         str, typer.Option(metavar="ID", help="Only the request with this ID, as returned to the client.")
     ] = "",
-    since: Since = "",
-    until: Until = "",
+    since: SinceOption = "",
+    until: UntilOption = "",
     failed: Annotated[bool, typer.Option("--failed", help="Only requests that failed.")] = False,
-    trail: Trails = None,
-    archive: Archive = "",
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    trail: TrailsOption = None,
+    archive: ArchiveOption = "",
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Show who did what with which key, user or role, and the result. With --json, print AWS CloudTrail events."""
-    from keystead.admin.audit import UseFilter, show_uses
+    from keystead.admin.audit.trails import AuditFilterOptions, show_audit_records
 
-    uses = UseFilter(
+    filter_options = AuditFilterOptions(
         key=key,
         principal=principal,
         operation=operation,
@@ -71,7 +71,7 @@ def show(  # noqa: PLR0913, options of a command
         until=until,
         failed=failed,
     )
-    raise typer.Exit(show_uses(data, tuple(trail or ()), archive, uses, as_json=as_json))
+    raise typer.Exit(show_audit_records(data, tuple(trail or ()), archive, filter_options, as_json=as_json))
 
 
 @app.command()
@@ -83,15 +83,15 @@ def verify(
             metavar="HEAD", help="A head digest from an earlier run that a trail must still contain. Can be repeated."
         ),
     ] = None,
-    trail: Trails = None,
-    archive: Archive = "",
-    data: Data = DEFAULT_DATA,
-    domain_directory: DirectoryOption = None,
-    domain: DomainOption = None,
-    as_json: AsJson = False,
+    trail: TrailsOption = None,
+    archive: ArchiveOption = "",
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    domain_directory: DomainDirectoryOption = None,
+    domain: DomainIdOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Verify that no audit record was changed, removed or inserted. Exits with 1 if one was."""
-    from keystead.admin.audit import verify_trails
+    from keystead.admin.audit.trails import verify_trails
     from keystead.admin.domain.documents import DomainSource
 
     source = DomainSource(data=data, directory=domain_directory, domain=domain)
@@ -100,22 +100,22 @@ def verify(
 
 def usage(  # noqa: PLR0913, options of a command
     *,
-    key: Key = "",
-    principal: Principal = "",
-    operation: Operation = "",
-    since: Since = "",
-    until: Until = "",
-    trail: Trails = None,
-    archive: Archive = "",
-    data: Data = DEFAULT_DATA,
+    key: KeyFilterOption = "",
+    principal: PrincipalFilterOption = "",
+    operation: OperationFilterOption = "",
+    since: SinceOption = "",
+    until: UntilOption = "",
+    trail: TrailsOption = None,
+    archive: ArchiveOption = "",
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_csv: Annotated[bool, typer.Option("--csv", help="Print comma-separated values.")] = False,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Count requests by hour, account, key, operation, and the service that acted for the caller."""
-    from keystead.admin.audit import UseFilter
-    from keystead.admin.usage import show_usage
+    from keystead.admin.audit.trails import AuditFilterOptions
+    from keystead.admin.audit.usage import show_usage
 
-    uses = UseFilter(
+    filter_options = AuditFilterOptions(
         key=key, principal=principal, operation=operation, request="", since=since, until=until, failed=False
     )
-    raise typer.Exit(show_usage(data, tuple(trail or ()), archive, uses, as_csv=as_csv, as_json=as_json))
+    raise typer.Exit(show_usage(data, tuple(trail or ()), archive, filter_options, as_csv=as_csv, as_json=as_json))

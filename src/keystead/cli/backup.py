@@ -5,12 +5,12 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import AsJson, Data, NewData
+from keystead.cli.options import DataOption, JsonOption, NewDataOption
 from keystead.errors import UsageError
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
-Archive = Annotated[Path, typer.Argument(help="The backup file.")]
-S3Settings = Annotated[
+BackupFileArgument = Annotated[Path, typer.Argument(help="The backup file.")]
+S3SettingsOption = Annotated[
     Path | None,
     typer.Option(metavar="FILE", help="TOML file with the access key, region and endpoint for a target in S3."),
 ]
@@ -22,7 +22,7 @@ app = typer.Typer(name="backup", help="Back up the whole installation while it i
 def backup(
     context: typer.Context,
     *,
-    data: Data = DEFAULT_DATA,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
     to: Annotated[
         Path | None, typer.Option(help="The file to write, or a directory in which to create a timestamped file.")
     ] = None,
@@ -33,7 +33,7 @@ def backup(
     with_root_slots: Annotated[
         bool, typer.Option("--with-root-slots", help="Include the modules' root secrets, unencrypted.")
     ] = False,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Create a backup, unless a subcommand is given."""
     if context.invoked_subcommand is not None:
@@ -46,7 +46,7 @@ def backup(
 
 
 @app.command()
-def verify(archive: Archive, *, as_json: AsJson = False) -> None:
+def verify(archive: BackupFileArgument, *, as_json: JsonOption = False) -> None:
     """Verify a backup's checksums, domain documents and database."""
     from keystead.admin.backup.commands import verify_backup
 
@@ -56,13 +56,13 @@ def verify(archive: Archive, *, as_json: AsJson = False) -> None:
 @app.command()
 def continuous(
     *,
-    data: Data = DEFAULT_DATA,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
     to: Annotated[
         str | None, typer.Option(metavar="DIRECTORY-OR-URL", help="The target: a directory, or s3://BUCKET/PREFIX.")
     ] = None,
-    s3_settings: S3Settings = None,
+    s3_settings: S3SettingsOption = None,
     off: Annotated[bool, typer.Option("--off", help="Stop the continuous backup. The target is not changed.")] = False,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Enable continuous backup, which copies every change to a target within seconds. It persists across restarts."""
     if off == (to is not None) or (off and s3_settings is not None):
@@ -75,9 +75,9 @@ def continuous(
 
 
 def restore(
-    archive: Archive,
+    archive: BackupFileArgument,
     *,
-    data: NewData = DEFAULT_DATA,
+    data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     against: Annotated[
         Path | None, typer.Option(help="Compare with the data directory being replaced, and show what would be lost.")
     ] = None,
@@ -85,7 +85,7 @@ def restore(
         str | None,
         typer.Option(metavar="DIRECTORY-OR-URL", help="Also apply later changes from this continuous backup target."),
     ] = None,
-    s3_settings: S3Settings = None,
+    s3_settings: S3SettingsOption = None,
     until: Annotated[
         str | None,
         typer.Option(
@@ -95,7 +95,7 @@ def restore(
         ),
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be lost, and change nothing.")] = False,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Restore a backup to a data directory, which must be new or empty."""
     if changes_from is not None:

@@ -6,8 +6,8 @@ from typing import Annotated
 import typer
 
 from keystead.cli import domain_request
-from keystead.cli.options import AsJson, Data, DirectoryOption, DomainOption
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption, JsonOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 app = typer.Typer(name="domain", help="Inspect and change the cryptographic domain.", no_args_is_help=True)
 app.add_typer(domain_request.app)
@@ -16,10 +16,10 @@ app.add_typer(domain_request.app)
 @app.command()
 def show(
     *,
-    data: Data = DEFAULT_DATA,
-    domain_directory: DirectoryOption = None,
-    domain: DomainOption = None,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    domain_directory: DomainDirectoryOption = None,
+    domain: DomainIdOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Verify the newest domain token, and show its members, operators, rules, domain keys and key holders."""
     from keystead.admin.domain.documents import DomainSource
@@ -30,7 +30,7 @@ def show(
 
 
 @app.command()
-def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show each module's domain version. Exits with 6 while a change is pending or a member is unavailable."""
     from keystead.admin.domain.overview import show_installation
 
@@ -40,10 +40,10 @@ def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
 @app.command()
 def history(
     *,
-    data: Data = DEFAULT_DATA,
-    domain_directory: DirectoryOption = None,
-    domain: DomainOption = None,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    domain_directory: DomainDirectoryOption = None,
+    domain: DomainIdOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """List every domain version with its change, its signers, and the module that created its token."""
     from keystead.admin.domain.documents import DomainSource
@@ -62,7 +62,7 @@ def install(
         list[Path] | None, typer.Argument(help="Signature files. Omit them for an approved request.")
     ] = None,
     *,
-    data: Data = DEFAULT_DATA,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
     key: Annotated[
         Path | None,
         typer.Option(
@@ -73,9 +73,9 @@ def install(
     module: Annotated[
         str | None, typer.Option(help="Address of the module that creates the token. Default: the first to respond.")
     ] = None,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Install a change that a quorum has signed. A module creates the token, and the coordinator distributes it."""
-    from keystead.admin.domain.installation import install_signed
+    from keystead.admin.domain.installation import install_request_file
 
-    raise typer.Exit(install_signed(data, approved, signatures or [], key, module, as_json=as_json))
+    raise typer.Exit(install_request_file(data, approved, signatures or [], key, module, as_json=as_json))

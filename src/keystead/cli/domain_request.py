@@ -6,29 +6,38 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from keystead.cli.options import WEEK, AsJson, Data, DirectoryOption, DomainOption, Expires, Output, SignWith
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import (
+    DEFAULT_REQUEST_LIFETIME,
+    DataOption,
+    DomainDirectoryOption,
+    DomainIdOption,
+    ExpiresOption,
+    JsonOption,
+    OutputOption,
+    SignWithOption,
+)
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 if TYPE_CHECKING:
-    from keystead.admin.domain.requests import MakeChange
+    from keystead.admin.domain.requests import ChangeBuilder
 
-KeyArgument = Annotated[str, typer.Argument(help="ID of the domain key, or a unique prefix of it.")]
+DomainKeyArgument = Annotated[str, typer.Argument(help="ID of the domain key, or a unique prefix of it.")]
 AttributesArgument = Annotated[
     list[str] | None, typer.Argument(help="Attributes such as place=frankfurt. Omit them to remove all attributes.")
 ]
-ModuleAddress = Annotated[
+ModuleAddressArgument = Annotated[
     str,
     typer.Argument(
         help="Address of the module, such as unix:run/module-3.sock, or file:PATH for an offline module's response."
     ),
 ]
-LoseKeys = Annotated[
+LoseKeysOption = Annotated[
     bool,
     typer.Option("--lose-keys", help="Accept the loss of customer keys that are in no other hardware security module."),
 ]
 
 
-class Demanding(StrEnum):
+class AttributeTarget(StrEnum):
     """The kinds of party for which a domain can require attributes."""
 
     MODULES = "modules"
@@ -39,15 +48,15 @@ app = typer.Typer(name="request", help="Create a request to change the domain.",
 
 
 @app.callback()
-def options(  # noqa: PLR0913, options of a command
+def store_common_options(  # noqa: PLR0913, options of a command
     context: typer.Context,
     *,
-    data: Data = DEFAULT_DATA,
-    domain_directory: DirectoryOption = None,
-    domain: DomainOption = None,
-    output: Output = None,
-    expires: Expires = WEEK,
-    sign_with: SignWith = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    domain_directory: DomainDirectoryOption = None,
+    domain: DomainIdOption = None,
+    output: OutputOption = None,
+    expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
+    sign_with: SignWithOption = None,
     fingerprint: Annotated[
         list[str] | None,
         typer.Option(
@@ -55,7 +64,7 @@ def options(  # noqa: PLR0913, options of a command
             "A mismatch is rejected. Can be repeated."
         ),
     ] = None,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Store the options that come before the subcommand."""
     from keystead.admin.domain.documents import DomainSource
@@ -67,12 +76,12 @@ def options(  # noqa: PLR0913, options of a command
     )
 
 
-def _request(context: typer.Context, make_change: "MakeChange") -> None:
+def _request_change(context: typer.Context, make_change: "ChangeBuilder") -> None:
     """Request a change, using the options that came before the subcommand."""
     from keystead.admin.domain.requests import request_change
 
-    source, chosen = context.obj
-    raise typer.Exit(request_change(source, make_change, chosen))
+    source, request_options = context.obj
+    raise typer.Exit(request_change(source, make_change, request_options))
 
 
 @app.command("add-domain-key")
@@ -80,44 +89,44 @@ def add_domain_key(context: typer.Context) -> None:
     """Add a domain key, which is used for all new encryption from then on."""
     from keystead.core.domain.change_request import AddDomainKey
 
-    _request(context, lambda *_: AddDomainKey())
+    _request_change(context, lambda *_: AddDomainKey())
 
 
 @app.command("retire-domain-key")
-def retire_domain_key(context: typer.Context, key: KeyArgument) -> None:
+def retire_domain_key(context: typer.Context, key: DomainKeyArgument) -> None:
     """Stop decrypting with a domain key without destroying it. To undo this, use reinstate-domain-key."""
-    from keystead.admin.domain.changes import domain_key
+    from keystead.admin.domain.changes import find_domain_key
     from keystead.core.domain.change_request import RetireDomainKey
 
-    _request(context, lambda state, _: RetireDomainKey(domain_key(state, key)))
+    _request_change(context, lambda state, _: RetireDomainKey(find_domain_key(state, key)))
 
 
 @app.command("reinstate-domain-key")
-def reinstate_domain_key(context: typer.Context, key: KeyArgument) -> None:
+def reinstate_domain_key(context: typer.Context, key: DomainKeyArgument) -> None:
     """Allow a retired domain key to decrypt again."""
-    from keystead.admin.domain.changes import domain_key
+    from keystead.admin.domain.changes import find_domain_key
     from keystead.core.domain.change_request import ReinstateDomainKey
 
-    _request(context, lambda state, _: ReinstateDomainKey(domain_key(state, key)))
+    _request_change(context, lambda state, _: ReinstateDomainKey(find_domain_key(state, key)))
 
 
 @app.command("add-module")
 def add_module(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="Name of the module in the domain.")],
-    address: ModuleAddress,
+    address: ModuleAddressArgument,
     *,
     offline: Annotated[
         bool, typer.Option("--offline", help="Add the module as a recovery member, which stays offline.")
     ] = False,
 ) -> None:
     """Add a security module. Compare its fingerprint with the one in the log on the module's host."""
-    from keystead.admin.domain.requests import request_member
+    from keystead.admin.domain.requests import request_member_addition
     from keystead.core.domain.state import MemberRole
 
-    source, chosen = context.obj
+    source, request_options = context.obj
     role = MemberRole.RECOVERY if offline else MemberRole.ACTIVE
-    raise typer.Exit(request_member(source, name, address, role, chosen))
+    raise typer.Exit(request_member_addition(source, name, address, role, request_options))
 
 
 @app.command("add-host")
@@ -126,9 +135,9 @@ def add_host(
     application: Annotated[Path, typer.Argument(help="The application file that keystead join wrote on the new host.")],
 ) -> None:
     """Add a host's security module and service operators. Compare the fingerprint with the one the host printed."""
-    from keystead.admin.hosts import read_application
+    from keystead.admin.provision.join_hosts import read_application
 
-    _request(context, lambda *_: read_application(application)[1])
+    _request_change(context, lambda *_: read_application(application)[1])
 
 
 @app.command("remove-host")
@@ -149,13 +158,13 @@ def remove_host(
             "Give its name or an ID prefix. Can be repeated.",
         ),
     ] = None,
-    lose_keys: LoseKeys = False,
+    lose_keys: LoseKeysOption = False,
 ) -> None:
     """Remove hosts, including their security modules and service operators."""
     from keystead.admin.domain.requests import request_host_removal
 
-    source, chosen = context.obj
-    raise typer.Exit(request_host_removal(source, name, also or [], chosen, lost=lost, loses_keys=lose_keys))
+    source, request_options = context.obj
+    raise typer.Exit(request_host_removal(source, name, also or [], request_options, lost=lost, loses_keys=lose_keys))
 
 
 @app.command("remove-module")
@@ -166,12 +175,12 @@ def remove_module(
     lost: Annotated[
         bool, typer.Option("--lost", help="Declare the module destroyed: it will never install another change.")
     ] = False,
-    lose_keys: LoseKeys = False,
+    lose_keys: LoseKeysOption = False,
 ) -> None:
     """Remove a security module."""
-    from keystead.admin.domain.changes import removal_change
+    from keystead.admin.domain.changes import build_member_removal
 
-    _request(context, lambda state, _: removal_change(state, name, lost=lost, loses_keys=lose_keys))
+    _request_change(context, lambda state, _: build_member_removal(state, name, lost=lost, loses_keys=lose_keys))
 
 
 @app.command("add-operator")
@@ -185,9 +194,9 @@ def add_operator(
     ] = None,
 ) -> None:
     """Add an operator, or change an existing operator's name or permissions."""
-    from keystead.admin.domain.changes import operator_change
+    from keystead.admin.domain.changes import build_operator_change
 
-    _request(context, lambda *_: operator_change(name, public_key, permission or []))
+    _request_change(context, lambda *_: build_operator_change(name, public_key, permission or []))
 
 
 @app.command("remove-operator")
@@ -197,9 +206,9 @@ def remove_operator(
 ) -> None:
     """Remove an operator permanently."""
     from keystead.core.domain.change_request import RemoveOperator
-    from keystead.core.domain.rule_text import find_operator
+    from keystead.core.domain.rule_syntax import find_operator
 
-    _request(context, lambda state, _: RemoveOperator(find_operator(name, state.operators).id))
+    _request_change(context, lambda state, _: RemoveOperator(find_operator(name, state.operators).id))
 
 
 @app.command("change-rules")
@@ -214,9 +223,9 @@ def change_rules(
     ] = None,
 ) -> None:
     """Replace all quorum rules. The constitutional rule applies to every kind of change without its own rule."""
-    from keystead.admin.domain.changes import rules_change
+    from keystead.admin.domain.changes import build_rules_change
 
-    _request(context, lambda state, _: rules_change(state, constitutional, rule or []))
+    _request_change(context, lambda state, _: build_rules_change(state, constitutional, rule or []))
 
 
 @app.command("change-parameters")
@@ -225,12 +234,12 @@ def change_parameters(
     retirement: Annotated[str, typer.Option(help="Minimum time between retiring and dropping a domain key.")],
 ) -> None:
     """Replace the domain's parameters."""
-    from keystead.admin.console import duration
+    from keystead.admin.output.formatting import parse_duration
     from keystead.core.domain.change_request import ChangeParameters
     from keystead.core.domain.state import Parameters
 
-    change = ChangeParameters(Parameters(retirement=duration(retirement)))
-    _request(context, lambda *_: change)
+    change = ChangeParameters(Parameters(retirement_ms=parse_duration(retirement)))
+    _request_change(context, lambda *_: change)
 
 
 @app.command("set-attributes")
@@ -242,57 +251,59 @@ def set_attributes(
     attributes: AttributesArgument = None,
 ) -> None:
     """Replace the attributes of a module or operator."""
-    from keystead.admin.domain.changes import attributes_change
+    from keystead.admin.domain.changes import build_attributes_change
 
-    _request(context, lambda state, _: attributes_change(state, name, attributes or []))
+    _request_change(context, lambda state, _: build_attributes_change(state, name, attributes or []))
 
 
 @app.command("demand-attributes")
 def demand_attributes(
     context: typer.Context,
     of: Annotated[
-        Demanding,
+        AttributeTarget,
         typer.Argument(help="Who must have the attributes: modules, or operators with the govern permission."),
     ],
     attributes: AttributesArgument = None,
 ) -> None:
     """Set the attributes that are required to join the domain, replacing the current requirement."""
-    from keystead.admin.domain.changes import demands_change
+    from keystead.admin.domain.changes import build_required_attributes_change
 
-    _request(context, lambda state, _: demands_change(state, of.value, attributes or []))
+    _request_change(context, lambda state, _: build_required_attributes_change(state, of.value, attributes or []))
 
 
 @app.command("drop-domain-key")
 def drop_domain_key(
     context: typer.Context,
-    key: KeyArgument,
+    key: DomainKeyArgument,
     park: Annotated[
         list[str] | None,
         typer.Option(help="Remove this unresponsive module from the domain as part of the drop. Can be repeated."),
     ] = None,
     *,
-    lose_keys: LoseKeys = False,
+    lose_keys: LoseKeysOption = False,
 ) -> None:
     """Destroy a retired domain key on every member. Each remaining member renews its sealing key."""
-    from keystead.admin.domain.changes import drop_change
+    from keystead.admin.domain.changes import build_domain_key_drop
 
-    _request(context, lambda state, peers: drop_change(state, peers, key, park or [], loses_keys=lose_keys))
+    _request_change(
+        context, lambda state, peers: build_domain_key_drop(state, peers, key, park or [], loses_keys=lose_keys)
+    )
 
 
 @app.command("renew-holder")
-def renew_holder(context: typer.Context, address: ModuleAddress) -> None:
+def renew_holder(context: typer.Context, address: ModuleAddressArgument) -> None:
     """Renew the sealing key of one member, such as the recovery member."""
     from keystead.core.domain.change_request import RenewHolder
 
-    _request(context, lambda _, peers: RenewHolder(peers.offer(address)))
+    _request_change(context, lambda _, peers: RenewHolder(peers.fetch_offer(address)))
 
 
 @app.command("record-destruction")
-def record_destruction(context: typer.Context, address: ModuleAddress) -> None:
+def record_destruction(context: typer.Context, address: ModuleAddressArgument) -> None:
     """Tell a removed module to destroy its sealing key, and record its signed confirmation."""
     from keystead.core.domain.change_request import RecordDestruction
 
-    _request(context, lambda _, peers: RecordDestruction(peers.attestation(address)))
+    _request_change(context, lambda _, peers: RecordDestruction(peers.request_destruction(address)))
 
 
 @app.command("abandon")
@@ -310,9 +321,9 @@ def abandon(
     ] = None,
 ) -> None:
     """Abandon a change whose installation has started but that no module has installed yet."""
-    from keystead.admin.domain.changes import abandon_change
+    from keystead.admin.domain.changes import build_abandonment
 
-    _request(context, lambda state, peers: abandon_change(state, peers, token, lost or []))
+    _request_change(context, lambda state, peers: build_abandonment(state, peers, token, lost or []))
 
 
 @app.command("discard-damaged")
@@ -321,9 +332,9 @@ def discard_damaged(
     keys: Annotated[list[str], typer.Argument(help="IDs or ARNs of the customer keys with damaged records.")],
 ) -> None:
     """Discard the damaged parts of customer keys, which block rotation. The request shows what will be lost."""
-    from keystead.admin.domain.changes import discard_change
+    from keystead.admin.domain.changes import build_damage_discard
 
-    _request(context, lambda _, peers: discard_change(peers, keys))
+    _request_change(context, lambda _, peers: build_damage_discard(peers, keys))
 
 
 @app.command("recover")
@@ -338,6 +349,6 @@ def recover(
     ] = None,
 ) -> None:
     """Continue with only the listed members, when too many are lost to install a normal change."""
-    from keystead.admin.domain.changes import recover_change
+    from keystead.admin.domain.changes import build_recovery_change
 
-    _request(context, lambda state, peers: recover_change(state, peers, keep, add or [], offline or []))
+    _request_change(context, lambda state, peers: build_recovery_change(state, peers, keep, add or [], offline or []))

@@ -8,26 +8,28 @@ from typing import Annotated, Final
 
 import typer
 
-from keystead.cli.options import AsJson, Devices, Fingerprint, NewData
-from keystead.core.operations.quotas import MOST_KEYS
-from keystead.host.cores import ALL, FIRST_MODULES
-from keystead.host.data_directory import DEFAULT_DATA
-from keystead.host.production import IDENTITY_PORT, STORAGE_PORT, Layout
-from keystead.host.role_configuration import AUDIT_KEEP
+from keystead.cli.options import DevicesOption, FingerprintOption, JsonOption, NewDataOption
+from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
+from keystead.host.config.production import IDENTITY_PORT, STORAGE_PORT, Layout
+from keystead.host.config.schema import DEFAULT_AUDIT_RETENTION_DAYS
+from keystead.host.cores import ALL_CORES, MIN_INITIAL_MODULES
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 DEFAULT_PORT: Final = 7600
 
-Root = Annotated[
+RootOption = Annotated[
     Path,
     typer.Option(metavar="DIRECTORY", resolve_path=True, help="Root directory of the host, such as that of an image."),
 ]
 LayoutOption = Annotated[
     Layout, typer.Option(help="What runs the services. This determines which users own the files.")
 ]
-Strict = Annotated[
+StrictOption = Annotated[
     bool, typer.Option(help="Whether modules refuse to start on a host that cannot protect their memory.")
 ]
-Listen = Annotated[str, typer.Option("--host", help="The address to listen on. Any address but loopback requires TLS.")]
+ListenAddressOption = Annotated[
+    str, typer.Option("--host", help="The address to listen on. Any address but loopback requires TLS.")
+]
 Port = Annotated[int, typer.Option(min=1, max=65535, help="The port to listen on.")]
 TlsCert = Annotated[Path | None, typer.Option(help="Certificate chain, PEM.")]
 TlsKey = Annotated[
@@ -51,7 +53,7 @@ AuditArchives = Annotated[
     ),
 ]
 AuditKeep = Annotated[int, typer.Option(min=0, metavar="DAYS", help="Days to keep archived audit files on this disk.")]
-Cores = Annotated[
+CoresOption = Annotated[
     int | None,
     typer.Option(
         min=1,
@@ -80,7 +82,7 @@ ObjectStoreCredentials = Annotated[
         help="File with two lines: the access key ID and the secret access key for the object store.",
     ),
 ]
-WithIdentity = Annotated[
+IdentityOption = Annotated[
     bool,
     typer.Option("--identity", help="Run the identity service, the endpoint of AWS STS and AWS IAM, on port 7690."),
 ]
@@ -97,7 +99,9 @@ IdentityNames = Annotated[
         show_default="any name",
     ),
 ]
-Events = Annotated[bool, typer.Option("--events", help="Let accounts look up who used their keys (LookupEvents).")]
+EventsOption = Annotated[
+    bool, typer.Option("--events", help="Let accounts look up who used their keys (LookupEvents).")
+]
 IssuerHosts = Annotated[
     list[str] | None,
     typer.Option(
@@ -108,12 +112,12 @@ IssuerHosts = Annotated[
         show_default="keys come from files",
     ),
 ]
-Start = Annotated[bool, typer.Option("--start", help="Start the units, now and whenever the host boots.")]
-ADDRESS: Final = typer.Option(
+StartOption = Annotated[bool, typer.Option("--start", help="Start the units, now and whenever the host boots.")]
+LINK_ADDRESS_OPTION: Final = typer.Option(
     metavar="HOST:PORT", help="Address at which other hosts reach this host's link, which listens on port 7601."
 )
-Address = Annotated[str, ADDRESS]
-OwnAddress = Annotated[str | None, ADDRESS]
+LinkAddress = Annotated[str, LINK_ADDRESS_OPTION]
+OptionalLinkAddress = Annotated[str | None, LINK_ADDRESS_OPTION]
 
 app = typer.Typer(name="host", help="Add hosts to the domain, and change this host.", no_args_is_help=True)
 
@@ -122,12 +126,12 @@ app = typer.Typer(name="host", help="Add hosts to the domain, and change this ho
 def invite(
     invitation: Annotated[Path, typer.Argument(help="The file to write.")],
     *,
-    address: OwnAddress = None,
-    root: Root = Path("/"),
-    as_json: AsJson = False,
+    address: OptionalLinkAddress = None,
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
 ) -> None:
     """Write an invitation file for keystead join on a new host. It contains no secrets."""
-    from keystead.admin.hosts import invite
+    from keystead.admin.provision.join_hosts import invite
 
     raise typer.Exit(invite(root, address, invitation, as_json=as_json))
 
@@ -136,12 +140,12 @@ def invite(
 def accept(
     application: Annotated[Path, typer.Argument(help="The application of the new host.")],
     *,
-    root: Root = Path("/"),
-    fingerprint: Fingerprint = None,
-    as_json: AsJson = False,
+    root: RootOption = Path("/"),
+    fingerprint: FingerprintOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Let this host use the services of a new host, once a quorum has approved it."""
-    from keystead.admin.hosts import accept
+    from keystead.admin.provision.join_hosts import accept
 
     raise typer.Exit(accept(root, application, fingerprint, as_json=as_json))
 
@@ -150,11 +154,11 @@ def accept(
 def password(
     file: Annotated[Path, typer.Argument(help="File with the new password of the database.")],
     *,
-    root: Root = Path("/"),
-    as_json: AsJson = False,
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
 ) -> None:
     """Update the database password of this host's services, after checking that the database accepts it."""
-    from keystead.admin.database_password import replace_password
+    from keystead.admin.provision.database_password import replace_password
 
     raise typer.Exit(replace_password(root, file, as_json=as_json))
 
@@ -165,19 +169,19 @@ def cores(
         int | None, typer.Argument(min=1, help="Number of cores.", show_default="all that the host allows")
     ] = None,
     *,
-    root: Root = Path("/"),
-    as_json: AsJson = False,
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
 ) -> None:
     """Set the number of cores for front ends and authentication services. Takes effect when they restart."""
-    from keystead.admin.host_cores import use_cores
+    from keystead.admin.provision.host_cores import set_cores
 
-    raise typer.Exit(use_cores(root, number or ALL, as_json=as_json))
+    raise typer.Exit(set_cores(root, number or ALL_CORES, as_json=as_json))
 
 
 def up(  # noqa: PLR0913, options of a command
     *,
-    data: NewData = DEFAULT_DATA,
-    host: Listen = "127.0.0.1",
+    data: NewDataOption = DEFAULT_DATA_DIRECTORY,
+    host: ListenAddressOption = "127.0.0.1",
     port: Annotated[
         int, typer.Option(min=0, max=65535, help="The port to listen on; 0 picks a free port.")
     ] = DEFAULT_PORT,
@@ -227,10 +231,10 @@ def up(  # noqa: PLR0913, options of a command
     ] = None,
     most_keys: Annotated[
         int, typer.Option(min=1, metavar="NUMBER", help="Maximum number of keys in an account, in any state.")
-    ] = MOST_KEYS,
+    ] = MAX_KEYS_PER_ACCOUNT,
     audit_archive: AuditArchives = None,
-    audit_keep: AuditKeep = AUDIT_KEEP,
-    events: Events = False,
+    audit_keep: AuditKeep = DEFAULT_AUDIT_RETENTION_DAYS,
+    events: EventsOption = False,
     metrics_port: Annotated[
         int | None,
         typer.Option(
@@ -265,13 +269,13 @@ def up(  # noqa: PLR0913, options of a command
     ] = IDENTITY_PORT,
     identity_name: IdentityNames = None,
     issuer_host: IssuerHosts = None,
-    device: Devices = None,
-    cores: Cores = None,
+    device: DevicesOption = None,
+    cores: CoresOption = None,
 ) -> None:
     """Run all of Keystead on this host, with as many processes as its cores can use."""
-    from keystead.admin.up import UpOptions, run_service
+    from keystead.admin.provision.up import UpOptions, run_all_services
 
-    chosen = UpOptions(
+    options = UpOptions(
         data=data,
         host=host,
         port=port,
@@ -294,9 +298,9 @@ def up(  # noqa: PLR0913, options of a command
         identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
         devices=tuple(device or ()),
-        cores=cores or ALL,
+        cores=cores or ALL_CORES,
     )
-    raise typer.Exit(run_service(chosen))
+    raise typer.Exit(run_all_services(options))
 
 
 def init(  # noqa: PLR0913, options of a command
@@ -316,7 +320,7 @@ def init(  # noqa: PLR0913, options of a command
         ),
     ] = None,
     layout: LayoutOption = Layout.SYSTEMD,
-    root: Root = Path("/"),
+    root: RootOption = Path("/"),
     region: Annotated[str | None, typer.Option(help="Region of the keys.", show_default="us-east-1")] = None,
     account_id: Annotated[
         str | None, typer.Option(help="ID of the first account.", show_default="000000000000")
@@ -325,25 +329,25 @@ def init(  # noqa: PLR0913, options of a command
         str,
         typer.Option(help="Name of this host in the domain, if others are to join it.", show_default="no other hosts"),
     ] = "",
-    address: OwnAddress = None,
+    address: OptionalLinkAddress = None,
     modules: Annotated[
         int | None,
         typer.Option(min=2, max=64, help="Number of security modules.", show_default="one per two cores, at least 2"),
     ] = None,
-    device: Devices = None,
-    cores: Cores = None,
-    strict: Strict = True,
-    host: Listen = "127.0.0.1",
+    device: DevicesOption = None,
+    cores: CoresOption = None,
+    strict: StrictOption = True,
+    host: ListenAddressOption = "127.0.0.1",
     port: Port = DEFAULT_PORT,
     tls_cert: TlsCert = None,
     tls_key: TlsKey = None,
     tls_name: TlsName = None,
     audit_archive: AuditArchives = None,
-    audit_keep: AuditKeep = AUDIT_KEEP,
-    events: Events = False,
+    audit_keep: AuditKeep = DEFAULT_AUDIT_RETENTION_DAYS,
+    events: EventsOption = False,
     object_store: ObjectStoreUrl = None,
     object_store_credentials: ObjectStoreCredentials = None,
-    identity: WithIdentity = False,
+    identity: IdentityOption = False,
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
     identity_name: IdentityNames = None,
@@ -372,27 +376,28 @@ def init(  # noqa: PLR0913, options of a command
             show_default="print it",
         ),
     ] = None,
-    start: Start = False,
-    as_json: AsJson = False,
+    start: StartOption = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Set up the first production host, on which each service runs as its own user."""
-    from keystead.admin import production_storage
-    from keystead.admin.host_options import HostOptions
-    from keystead.admin.init import initialize
-    from keystead.admin.own_database import chosen_database
-    from keystead.admin.runners import RUNNERS
+    from keystead.admin.provision import storage_setup
+    from keystead.admin.provision.database_setup import select_database_url
+    from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
+    from keystead.admin.provision.host_options import HostOptions
+    from keystead.admin.provision.init import initialize_host
 
-    chosen = HostOptions(
+    options = HostOptions(
         layout=layout,
         root=root,
         region=region,
         account_id=account_id,
         name=name,
         address=address or "",
-        modules=modules or RUNNERS[layout].number_of_modules(len(device or ()), cores or ALL, FIRST_MODULES),
-        cores=cores or ALL,
+        modules=modules
+        or DEPLOYMENT_TARGETS[layout].choose_module_count(len(device or ()), cores or ALL_CORES, MIN_INITIAL_MODULES),
+        cores=cores or ALL_CORES,
         strict=strict,
-        database=chosen_database(database, is_own=own_database),
+        database=select_database_url(database, is_own=own_database),
         database_password=database_password_file,
         host=host,
         port=port,
@@ -403,7 +408,7 @@ def init(  # noqa: PLR0913, options of a command
         audit_archives=tuple(audit_archive or ()),
         audit_keep=audit_keep,
         events=events,
-        object_store=production_storage.chosen(object_store, object_store_credentials),
+        object_store=storage_setup.parse_object_store_options(object_store, object_store_credentials),
         identity=identity,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,
@@ -412,33 +417,33 @@ def init(  # noqa: PLR0913, options of a command
         quorum=quorum or len(operator_key) // 2 + 1,
         start=start,
     )
-    raise typer.Exit(initialize(chosen, operator_key, credentials, as_json=as_json))
+    raise typer.Exit(initialize_host(options, operator_key, credentials, as_json=as_json))
 
 
 def join(  # noqa: PLR0913, options of a command
     invitation: Annotated[Path, typer.Argument(help="The file that keystead host invite wrote.")],
     *,
     name: Annotated[str, typer.Option(help="Name of this host in the domain.")],
-    address: Address,
+    address: LinkAddress,
     layout: LayoutOption = Layout.SYSTEMD,
-    root: Root = Path("/"),
+    root: RootOption = Path("/"),
     modules: Annotated[
         int | None, typer.Option(min=1, max=64, help="Number of security modules.", show_default="one per two cores")
     ] = None,
-    device: Devices = None,
-    cores: Cores = None,
-    strict: Strict = True,
-    host: Listen = "127.0.0.1",
+    device: DevicesOption = None,
+    cores: CoresOption = None,
+    strict: StrictOption = True,
+    host: ListenAddressOption = "127.0.0.1",
     port: Port = DEFAULT_PORT,
     tls_cert: TlsCert = None,
     tls_key: TlsKey = None,
     tls_name: TlsName = None,
     audit_archive: AuditArchives = None,
-    audit_keep: AuditKeep = AUDIT_KEEP,
-    events: Events = False,
+    audit_keep: AuditKeep = DEFAULT_AUDIT_RETENTION_DAYS,
+    events: EventsOption = False,
     object_store: ObjectStoreUrl = None,
     object_store_credentials: ObjectStoreCredentials = None,
-    identity: WithIdentity = False,
+    identity: IdentityOption = False,
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
     identity_name: IdentityNames = None,
@@ -452,26 +457,27 @@ def join(  # noqa: PLR0913, options of a command
         ),
     ] = None,
     database_password_file: PasswordFile = None,
-    fingerprint: Fingerprint = None,
-    start: Start = False,
-    as_json: AsJson = False,
+    fingerprint: FingerprintOption = None,
+    start: StartOption = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Set up an additional host, and write its application to join the domain."""
-    from keystead.admin import production_storage
-    from keystead.admin.host_options import HostOptions
-    from keystead.admin.hosts import join, read_invitation
-    from keystead.admin.runners import RUNNERS
+    from keystead.admin.provision import storage_setup
+    from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
+    from keystead.admin.provision.host_options import HostOptions
+    from keystead.admin.provision.join_hosts import join, read_invitation
 
     invited = read_invitation(invitation, fingerprint)
-    chosen = HostOptions(
+    options = HostOptions(
         layout=layout,
         root=root,
         region=invited.region,
         account_id=invited.account_id,
         name=name,
         address=address,
-        modules=modules or RUNNERS[layout].number_of_modules(len(device or ()), cores or ALL, least=1),
-        cores=cores or ALL,
+        modules=modules
+        or DEPLOYMENT_TARGETS[layout].choose_module_count(len(device or ()), cores or ALL_CORES, minimum=1),
+        cores=cores or ALL_CORES,
         strict=strict,
         database=database or invited.repository,
         database_password=database_password_file,
@@ -484,7 +490,7 @@ def join(  # noqa: PLR0913, options of a command
         audit_archives=tuple(audit_archive or ()),
         audit_keep=audit_keep,
         events=events,
-        object_store=production_storage.chosen(object_store, object_store_credentials),
+        object_store=storage_setup.parse_object_store_options(object_store, object_store_credentials),
         identity=identity,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,
@@ -492,4 +498,4 @@ def join(  # noqa: PLR0913, options of a command
         issuer_hosts=tuple(issuer_host or ()),
         start=start,
     )
-    raise typer.Exit(join(chosen, invited, as_json=as_json))
+    raise typer.Exit(join(options, invited, as_json=as_json))

@@ -5,10 +5,10 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.host import AuditKeep, IdentityTlsCert, IdentityTlsKey, Root
-from keystead.cli.options import WEEK, AsJson, Expires, Output, SignWith
-from keystead.host import roles
-from keystead.host.role_configuration import AUDIT_KEEP
+from keystead.cli.host import AuditKeep, IdentityTlsCert, IdentityTlsKey, RootOption
+from keystead.cli.options import DEFAULT_REQUEST_LIFETIME, ExpiresOption, JsonOption, OutputOption, SignWithOption
+from keystead.host import service_names
+from keystead.host.config.schema import DEFAULT_AUDIT_RETENTION_DAYS
 
 app = typer.Typer(name="add-service", help="Set up and start another service on this host.", no_args_is_help=True)
 
@@ -25,20 +25,20 @@ def storage(
             help="File with two lines: the access key ID and the secret access key for that store.",
         ),
     ],
-    output: Output = None,
-    expires: Expires = WEEK,
-    sign_with: SignWith = None,
-    root: Root = Path("/"),
-    as_json: AsJson = False,
+    output: OutputOption = None,
+    expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
+    sign_with: SignWithOption = None,
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
 ) -> None:
     """Add the storage service, and write a change request for a quorum to approve."""
     from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.host_services import ServiceOptions, add_service
-    from keystead.admin.production_storage import ObjectStoreAccess
+    from keystead.admin.provision.add_service import ServiceOptions, add_service
+    from keystead.admin.provision.storage_setup import ObjectStoreAccess
 
     store = ObjectStoreAccess(object_store, object_store_credentials)
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
-    service = ServiceOptions(role=roles.STORAGE, root=root, object_store=store)
+    service = ServiceOptions(service_name=service_names.STORAGE, root=root, object_store=store)
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 
@@ -47,29 +47,32 @@ def identity(
     *,
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
-    output: Output = None,
-    expires: Expires = WEEK,
-    sign_with: SignWith = None,
-    root: Root = Path("/"),
-    as_json: AsJson = False,
+    output: OutputOption = None,
+    expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
+    sign_with: SignWithOption = None,
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
 ) -> None:
     """Add the identity service (AWS STS and AWS IAM), and write a change request for a quorum to approve."""
     from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.host_services import ServiceOptions, add_service
+    from keystead.admin.provision.add_service import ServiceOptions, add_service
 
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
     service = ServiceOptions(
-        role=roles.IDENTITY, root=root, identity_tls_cert=identity_tls_cert, identity_tls_key=identity_tls_key
+        service_name=service_names.IDENTITY,
+        root=root,
+        identity_tls_cert=identity_tls_cert,
+        identity_tls_key=identity_tls_key,
     )
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 
 @app.command()
-def events(*, root: Root = Path("/"), as_json: AsJson = False) -> None:
+def events(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
     """Add the event reader, so that accounts can look up who used their keys. Restarts the modules one at a time."""
-    from keystead.admin.host_services import ServiceOptions, add_service
+    from keystead.admin.provision.add_service import ServiceOptions, add_service
 
-    raise typer.Exit(add_service(ServiceOptions(role=roles.EVENTS, root=root), None, as_json=as_json))
+    raise typer.Exit(add_service(ServiceOptions(service_name=service_names.EVENTS, root=root), None, as_json=as_json))
 
 
 @app.command()
@@ -79,13 +82,13 @@ def fetcher(
         list[str],
         typer.Option(metavar="HOST", help="Allow fetching identity provider keys from this host. Can be repeated."),
     ],
-    root: Root = Path("/"),
-    as_json: AsJson = False,
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
 ) -> None:
     """Add the fetcher, which downloads identity providers' public keys. Restarts the authentication service."""
-    from keystead.admin.host_services import ServiceOptions, add_service
+    from keystead.admin.provision.add_service import ServiceOptions, add_service
 
-    service = ServiceOptions(role=roles.FETCHER, root=root, issuer_hosts=tuple(issuer_host))
+    service = ServiceOptions(service_name=service_names.FETCHER, root=root, issuer_hosts=tuple(issuer_host))
     raise typer.Exit(add_service(service, None, as_json=as_json))
 
 
@@ -99,20 +102,24 @@ def audit(
             help="Copy the audit trails to this directory, s3://BUCKET/PREFIX or syslog+tls://HOST. Can be repeated.",
         ),
     ],
-    audit_keep: AuditKeep = AUDIT_KEEP,
-    root: Root = Path("/"),
-    as_json: AsJson = False,
+    audit_keep: AuditKeep = DEFAULT_AUDIT_RETENTION_DAYS,
+    root: RootOption = Path("/"),
+    as_json: JsonOption = False,
 ) -> None:
     """Add the audit trail archiver. Restarts the authentication service, and the modules one at a time."""
-    from keystead.admin.host_services import ServiceOptions, add_service
+    from keystead.admin.provision.add_service import ServiceOptions, add_service
 
-    service = ServiceOptions(role=roles.AUDIT, root=root, audit_archives=tuple(audit_archive), audit_keep=audit_keep)
+    service = ServiceOptions(
+        service_name=service_names.AUDIT, root=root, audit_archives=tuple(audit_archive), audit_keep=audit_keep
+    )
     raise typer.Exit(add_service(service, None, as_json=as_json))
 
 
 @app.command()
-def keystores(*, root: Root = Path("/"), as_json: AsJson = False) -> None:
+def keystores(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
     """Add the key store service for /etc/keystead/key-stores.toml. Restarts the services that use it, one by one."""
-    from keystead.admin.host_services import ServiceOptions, add_service
+    from keystead.admin.provision.add_service import ServiceOptions, add_service
 
-    raise typer.Exit(add_service(ServiceOptions(role=roles.KEY_STORES, root=root), None, as_json=as_json))
+    raise typer.Exit(
+        add_service(ServiceOptions(service_name=service_names.KEY_STORES, root=root), None, as_json=as_json)
+    )

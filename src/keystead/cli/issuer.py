@@ -5,10 +5,10 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import AsJson, Data
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import DataOption, JsonOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
-Name = Annotated[
+IssuerNameArgument = Annotated[
     str, typer.Argument(help="Name of the issuer in trust policies: its URL without https://, or a custom name.")
 ]
 
@@ -19,7 +19,7 @@ app = typer.Typer(
 
 @app.command()
 def put(
-    name: Name,
+    name: IssuerNameArgument,
     *,
     keys: Annotated[
         Path | None,
@@ -46,11 +46,11 @@ def put(
     subject_claim: Annotated[
         str, typer.Option(metavar="CLAIM", help="Claim that identifies the token's subject.")
     ] = "sub",
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Register or replace an issuer, for example to update its keys, and print its ARN for trust policies."""
-    from keystead.admin.issuers import IssuerOptions, put_issuer
+    from keystead.admin.iam.issuers import IssuerOptions, put_issuer
 
     options = IssuerOptions(
         keys=keys,
@@ -63,16 +63,16 @@ def put(
 
 
 @app.command()
-def remove(name: Name, *, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def remove(name: IssuerNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Remove an issuer, and revoke all sessions that were obtained with its tokens."""
-    from keystead.admin.issuers import remove_issuer
+    from keystead.admin.iam.issuers import remove_issuer
 
     raise typer.Exit(remove_issuer(data, name, as_json=as_json))
 
 
 @app.command("list")
-def list_(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def list_(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """List all issuers."""
-    from keystead.admin.issuers import list_issuers
+    from keystead.admin.iam.issuers import list_issuers
 
     raise typer.Exit(list_issuers(data, as_json=as_json))

@@ -4,8 +4,8 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import AsJson, Data
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import DataOption, JsonOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 
 def login(  # noqa: PLR0913, options of a command
@@ -25,19 +25,19 @@ def login(  # noqa: PLR0913, options of a command
         str,
         typer.Option(envvar="KEYSTEAD_CLIENT_SECRET", show_envvar=True, help="OAuth client secret, if there is one."),
     ] = "",
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Sign in with your identity provider and print role credentials. Use --json for AWS credential_process."""
     from keystead.admin.login.command import LoginOptions
     from keystead.admin.login.command import login as sign_in
-    from keystead.admin.login.provider import Client
+    from keystead.admin.login.provider import OidcClient
 
     options = LoginOptions(
         role=role,
-        client=Client(issuer, client_id, scope, client_secret),
+        client=OidcClient(issuer, client_id, scope, client_secret),
         url=url,
-        name=name,
-        seconds=duration,
+        session_name=name,
+        duration_seconds=duration,
         on_device=device,
         port=port,
     )
@@ -49,10 +49,10 @@ def signer(
     register: Annotated[
         str, typer.Option(metavar="NAME", help="Also register the key on this host, for user/NAME, root or an ARN.")
     ] = "",
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Create an access key whose secret stays on this machine, for KMS keys that require their owner's signature."""
-    from keystead.admin.signer import make_signer
+    from keystead.admin.iam.signer import create_signer
 
-    raise typer.Exit(make_signer(register, data, as_json=as_json))
+    raise typer.Exit(create_signer(register, data, as_json=as_json))

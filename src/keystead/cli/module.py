@@ -6,8 +6,15 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import WEEK, AsJson, Data, Expires, Output, SignWith
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import (
+    DEFAULT_REQUEST_LIFETIME,
+    DataOption,
+    ExpiresOption,
+    JsonOption,
+    OutputOption,
+    SignWithOption,
+)
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 
 class RootSlotKind(StrEnum):
@@ -25,7 +32,7 @@ app = typer.Typer(
 @app.command()
 def add(
     *,
-    data: Data = DEFAULT_DATA,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
     root_slot: Annotated[
         RootSlotKind | None,
         typer.Option(
@@ -41,14 +48,14 @@ def add(
     fingerprint: Annotated[
         str | None, typer.Option(help="The fingerprint from the module's log. If omitted, you are asked to confirm it.")
     ] = None,
-    output: Output = None,
-    expires: Expires = WEEK,
-    sign_with: SignWith = None,
-    as_json: AsJson = False,
+    output: OutputOption = None,
+    expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
+    sign_with: SignWithOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Start another module, and add it to the domain."""
+    from keystead.admin.domain.modules import add_module
     from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.module import add_module
 
     options = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
     slot = None if root_slot is None else root_slot.value
@@ -59,15 +66,15 @@ def add(
 def remove(
     name: Annotated[str, typer.Argument(help="Name of the module, such as module-3.")],
     *,
-    data: Data = DEFAULT_DATA,
-    output: Output = None,
-    expires: Expires = WEEK,
-    sign_with: SignWith = None,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    output: OutputOption = None,
+    expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
+    sign_with: SignWithOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Remove a module from the domain, then stop it."""
+    from keystead.admin.domain.modules import remove_module
     from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.module import remove_module
 
     options = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
     raise typer.Exit(remove_module(data, name, options))

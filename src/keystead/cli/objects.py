@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import AsJson
+from keystead.cli.options import JsonOption
 
 app = typer.Typer(
     name="objects", help="Rewrap or decrypt stored objects, and check an object store.", no_args_is_help=True
@@ -25,10 +25,10 @@ def rewrap(
         typer.Option(metavar="FILE", help="Save progress to this file, so that running the command again resumes."),
     ] = None,
     rate: Annotated[float | None, typer.Option(min=0.1, help="Maximum number of objects per second.")] = None,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Re-encrypt the data keys of objects and their versions, after their KMS key was rotated or replaced."""
-    from keystead.admin.rewrapping_objects import rewrap_objects
+    from keystead.admin.objects.rewrap import rewrap_objects
 
     raise typer.Exit(rewrap_objects(bucket, prefix, key_id, progress, rate, as_json=as_json))
 
@@ -47,16 +47,18 @@ def decrypt(
     ],
     region: Annotated[str, typer.Option(help="Signing region for requests to the store.")] = "us-east-1",
     version_id: Annotated[str, typer.Option(help="Version of the object. Default: the newest.")] = "",
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Download and decrypt an object without the storage service. You need permission to decrypt with its KMS key."""
     from keystead.host.object_store import read_signer, require_packages
 
     require_packages()
-    from keystead.admin.decrypting_objects import decrypt_object, object_name
+    from keystead.admin.objects.decrypt import decrypt_object, parse_object_url
 
     signer = read_signer(credentials, region)
-    raise typer.Exit(decrypt_object(object_name(source, version_id), target, object_store, signer, as_json=as_json))
+    raise typer.Exit(
+        decrypt_object(parse_object_url(source, version_id), target, object_store, signer, as_json=as_json)
+    )
 
 
 @app.command("check-store")
@@ -68,12 +70,12 @@ def check_store(
         typer.Option(metavar="FILE", help="File with the store's access key ID and secret access key, one per line."),
     ],
     region: Annotated[str, typer.Option(help="Signing region for requests to the store.")] = "us-east-1",
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Test the object store features that the storage service needs, in temporary buckets. Report what is safe."""
     from keystead.host.object_store import read_signer, require_packages
 
     require_packages()
-    from keystead.admin.store_check.command import check_store
+    from keystead.admin.objects.store_check.command import check_store
 
     raise typer.Exit(check_store(object_store, read_signer(credentials, region), as_json=as_json))

@@ -6,41 +6,41 @@ from typing import Annotated, Final
 
 import typer
 
-from keystead.host.data_directory import INSTALLATION
-from keystead.host.production import STATE
+from keystead.host.config.production import STATE_DIRECTORY
+from keystead.host.data_directory import INSTALLATION_FILE
 
-WEEK: Final = "7d"
+DEFAULT_REQUEST_LIFETIME: Final = "7d"
 
 
-def _of_this_host(context: typer.Context, data: Path) -> Path:
+def _resolve_data_directory(context: typer.Context, data: Path) -> Path:
     """Fall back to the production data directory if none was specified and the default one does not exist."""
     source = context.get_parameter_source("data")
-    is_chosen = source is None or source.name != "DEFAULT"
+    is_explicit = source is None or source.name != "DEFAULT"
     # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.
-    is_here = os.path.exists(data)  # noqa: PTH110
-    return data if is_chosen or is_here or not (STATE / INSTALLATION).exists() else STATE
+    exists = os.path.exists(data)  # noqa: PTH110
+    return data if is_explicit or exists or not (STATE_DIRECTORY / INSTALLATION_FILE).exists() else STATE_DIRECTORY
 
 
-Data = Annotated[
+DataOption = Annotated[
     Path,
     typer.Option(
         "--data",
         envvar="KEYSTEAD_DATA",
-        callback=_of_this_host,
+        callback=_resolve_data_directory,
         help="The data directory.",
     ),
 ]
-NewData = Annotated[Path, typer.Option("--data", envvar="KEYSTEAD_DATA", help="The data directory.")]
-DirectoryOption = Annotated[
+NewDataOption = Annotated[Path, typer.Option("--data", envvar="KEYSTEAD_DATA", help="The data directory.")]
+DomainDirectoryOption = Annotated[
     Path | None,
     typer.Option("--domain-directory", help="Use this copy of the domain's public documents instead of --data."),
 ]
-DomainOption = Annotated[
+DomainIdOption = Annotated[
     str | None,
     typer.Option("--domain", help="Domain ID in hexadecimal. Required with --domain-directory."),
 ]
-AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]
-Devices = Annotated[
+JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
+DevicesOption = Annotated[
     list[Path] | None,
     typer.Option(
         "--device",
@@ -49,13 +49,13 @@ Devices = Annotated[
         show_default="keys are stored in files",
     ),
 ]
-Fingerprint = Annotated[
+FingerprintOption = Annotated[
     str | None,
     typer.Option(help="Expected fingerprint, as printed where the file was created. A mismatch is rejected."),
 ]
-Output = Annotated[Path | None, typer.Option("--output", "-o", help="The file to write the request to.")]
-Expires = Annotated[str, typer.Option(help="How long the request is valid, such as 12h or 7d.")]
-SignWith = Annotated[
+OutputOption = Annotated[Path | None, typer.Option("--output", "-o", help="The file to write the request to.")]
+ExpiresOption = Annotated[str, typer.Option(help="How long the request is valid, such as 12h or 7d.")]
+SignWithOption = Annotated[
     list[Path] | None,
     typer.Option(
         "--sign-with", help="Sign with this operator's key file, and install the change immediately. Can be repeated."

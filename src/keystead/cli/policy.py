@@ -5,15 +5,15 @@ from typing import Annotated, Final
 
 import typer
 
-from keystead.cli.options import AsJson
+from keystead.cli.options import JsonOption
 
-DEFAULT_KEY: Final = "arn:aws:kms:us-east-1:000000000000:key/00000000-0000-4000-8000-000000000000"
+PLACEHOLDER_KEY_ARN: Final = "arn:aws:kms:us-east-1:000000000000:key/00000000-0000-4000-8000-000000000000"
 
 app = typer.Typer(name="policy", help="Evaluate policies and grants.", no_args_is_help=True)
 
 
 @app.callback()
-def _group() -> None:
+def _keep_as_group() -> None:
     """Make Typer treat the only command as a subcommand."""
 
 
@@ -26,7 +26,7 @@ def explain(  # noqa: PLR0913, options of a command
     action: Annotated[str, typer.Option(help="The action, such as kms:Decrypt.")],
     key: Annotated[
         str, typer.Option(help="ARN of the key.", show_default="a key in account 000000000000")
-    ] = DEFAULT_KEY,
+    ] = PLACEHOLDER_KEY_ARN,
     role: Annotated[str | None, typer.Option(help="ARN of the role, if the caller is a role session.")] = None,
     data: Annotated[
         Path | None,
@@ -49,10 +49,10 @@ def explain(  # noqa: PLR0913, options of a command
     encryption_context: Annotated[
         list[str] | None, typer.Option(help="An entry of the encryption context, NAME=VALUE. Can be repeated.")
     ] = None,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Explain why a request would be allowed or denied. Exits with 0 if it is allowed, and 3 if it is denied."""
-    from keystead.admin.policy import ExplainOptions, explain_request
+    from keystead.admin.iam.explain_policy import ExplainOptions, explain_request
 
     source = context.get_parameter_source("data")
     options = ExplainOptions(

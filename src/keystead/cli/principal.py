@@ -7,13 +7,13 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli import issuer
-from keystead.cli.options import AsJson, Data
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import DataOption, JsonOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
-HOUR: Final = 3_600
+DEFAULT_SESSION_SECONDS: Final = 3_600
 
 
-class Purpose(StrEnum):
+class KeyPurpose(StrEnum):
     """What a replaceable key encrypts. Duplicated from ``core.identities.sealing_keys``, which is slow to import."""
 
     REGISTER = "register"
@@ -33,17 +33,17 @@ class RemovableField(StrEnum):
     TRUST = "trust"
 
 
-Name = Annotated[
+PrincipalNameArgument = Annotated[
     str, typer.Argument(help="user/NAME, role/NAME or root in the installation's account, or an ARN in any account.")
 ]
-Policies = Annotated[
+PoliciesOption = Annotated[
     list[Path] | None,
     typer.Option(
         "--policy",
         help="File with an identity policy (JSON). For root, it applies to the whole account. Can be repeated.",
     ),
 ]
-Tags = Annotated[list[str] | None, typer.Option("--tag", metavar="KEY=VALUE", help="A tag. Can be repeated.")]
+TagsOption = Annotated[list[str] | None, typer.Option("--tag", metavar="KEY=VALUE", help="A tag. Can be repeated.")]
 
 app = typer.Typer(name="principal", help="Manage accounts, users, roles and their credentials.", no_args_is_help=True)
 app.add_typer(issuer.app)
@@ -51,11 +51,11 @@ app.add_typer(issuer.app)
 
 @app.command()
 def put(  # noqa: PLR0913, options of a command
-    name: Name,
+    name: PrincipalNameArgument,
     *,
-    policy: Policies = None,
+    policy: PoliciesOption = None,
     boundary: Annotated[Path | None, typer.Option(help="File with a permissions boundary (JSON).")] = None,
-    tag: Tags = None,
+    tag: TagsOption = None,
     default_key: Annotated[
         str,
         typer.Option(
@@ -71,19 +71,19 @@ def put(  # noqa: PLR0913, options of a command
     ] = None,
     longest: Annotated[
         int, typer.Option(metavar="SECONDS", help="Maximum session duration for callers who assume the role.")
-    ] = HOUR,
+    ] = DEFAULT_SESSION_SECONDS,
     yes: Annotated[
         bool, typer.Option("--yes", help="Remove omitted settings without asking for confirmation.")
     ] = False,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Create a user, role or root user, or replace all of its settings except its access keys.
 
     Prints the settings that will be removed and, on a terminal, asks first. To change individual settings, use update.
     """
-    from keystead.admin.principal import Attachments
-    from keystead.admin.principal_update import put_principal
+    from keystead.admin.iam.principals import Attachments
+    from keystead.admin.iam.update_principal import put_principal
 
     attachments = Attachments(
         policies=tuple(policy or ()),
@@ -91,14 +91,14 @@ def put(  # noqa: PLR0913, options of a command
         tags=tuple(tag or ()),
         default_key=default_key,
         trust=trust,
-        longest=longest,
+        max_session_seconds=longest,
     )
     raise typer.Exit(put_principal(data, name, attachments, as_json=as_json, confirmed=yes))
 
 
 @app.command()
 def update(  # noqa: PLR0913, options of a command
-    name: Name,
+    name: PrincipalNameArgument,
     *,
     policy: Annotated[
         list[Path] | None, typer.Option(help="File with a policy that replaces all inline policies. Can be repeated.")
@@ -124,11 +124,11 @@ def update(  # noqa: PLR0913, options of a command
         list[RemovableField] | None,
         typer.Option(help="A setting to remove before the other options apply. Can be repeated."),
     ] = None,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Change the specified settings of a user, role or root user, and keep all others."""
-    from keystead.admin.principal_update import PrincipalUpdate, update_principal
+    from keystead.admin.iam.update_principal import PrincipalUpdate, update_principal
 
     options = PrincipalUpdate(
         policies=tuple(policy or ()),
@@ -138,7 +138,7 @@ def update(  # noqa: PLR0913, options of a command
         removed_tags=tuple(remove_tag or ()),
         default_key=default_key,
         trust=trust,
-        longest=longest,
+        max_session_seconds=longest,
         removed_fields=tuple(remove or ()),
     )
     raise typer.Exit(update_principal(data, name, options, as_json=as_json))
@@ -146,7 +146,7 @@ def update(  # noqa: PLR0913, options of a command
 
 @app.command()
 def key(
-    name: Name,
+    name: PrincipalNameArgument,
     *,
     public: Annotated[
         str,
@@ -154,33 +154,35 @@ def key(
             metavar="TEXT", help="Instead, register the public key that its owner created with keystead signer."
         ),
     ] = "",
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Create an access key for a user or root user, and print it as export lines. The secret is shown only once."""
-    from keystead.admin.principal import add_public_half, make_access_key
+    from keystead.admin.iam.principals import add_signer_key, create_access_key
 
     if public:
-        raise typer.Exit(add_public_half(data, name, public, as_json=as_json))
-    raise typer.Exit(make_access_key(data, name, as_json=as_json))
+        raise typer.Exit(add_signer_key(data, name, public, as_json=as_json))
+    raise typer.Exit(create_access_key(data, name, as_json=as_json))
 
 
 @app.command()
 def session(
-    name: Name,
+    name: PrincipalNameArgument,
     *,
     session_name: Annotated[str, typer.Option("--name", help="Name of the session, for roles.")] = "",
-    duration: Annotated[int, typer.Option(metavar="SECONDS", help="Lifetime of the session.")] = HOUR,
+    duration: Annotated[
+        int, typer.Option(metavar="SECONDS", help="Lifetime of the session.")
+    ] = DEFAULT_SESSION_SECONDS,
     second_factor: Annotated[
         bool, typer.Option("--mfa", help="Declare that the user has just passed multi-factor authentication.")
     ] = False,
-    policy: Policies = None,
-    tag: Tags = None,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    policy: PoliciesOption = None,
+    tag: TagsOption = None,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Create a session and print its temporary credentials. Use --json for AWS credential_process."""
-    from keystead.admin.principal import Attachments, SessionOptions, open_session
+    from keystead.admin.iam.principals import Attachments, SessionOptions, create_session
 
     options = SessionOptions(
         name=session_name,
@@ -188,7 +190,7 @@ def session(
         second_factor=second_factor,
         attachments=Attachments(policies=tuple(policy or ()), tags=tuple(tag or ())),
     )
-    raise typer.Exit(open_session(data, name, options, as_json=as_json))
+    raise typer.Exit(create_session(data, name, options, as_json=as_json))
 
 
 @app.command()
@@ -208,11 +210,11 @@ def end_sessions(
             metavar="TIME", help="Only sessions created before this time, such as 2027-01-31T12:00Z. Default: now."
         ),
     ] = "",
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Revoke sessions on all hosts, including any sessions that were obtained with them."""
-    from keystead.admin.ending_sessions import end_sessions as end
+    from keystead.admin.iam.revoke_sessions import revoke_sessions as end
 
     raise typer.Exit(end(data, name, before, as_json=as_json))
 
@@ -221,38 +223,40 @@ def end_sessions(
 def revoke(
     access_key_id: Annotated[str, typer.Argument(help="The ID of a long-term access key.")],
     *,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Delete an access key."""
-    from keystead.admin.principal import revoke_access_key
+    from keystead.admin.iam.principals import revoke_access_key
 
     raise typer.Exit(revoke_access_key(data, access_key_id, as_json=as_json))
 
 
 @app.command()
-def remove(name: Name, *, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def remove(
+    name: PrincipalNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
+) -> None:
     """Remove a user, a role or an account's root user, with all access keys and sessions."""
-    from keystead.admin.principal import remove_principal
+    from keystead.admin.iam.principals import remove_principal
 
     raise typer.Exit(remove_principal(data, name, as_json=as_json))
 
 
 @app.command("list")
-def list_(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def list_(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """List all principals with their access keys, tags and policies."""
-    from keystead.admin.principal import list_principals
+    from keystead.admin.iam.principals import list_principals
 
     raise typer.Exit(list_principals(data, as_json=as_json))
 
 
 @app.command()
-def check(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def check(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """List the parts of policies that no request can ever match. Exits with 6 if there are any.
 
     Also lists statements that versions before 0.4 evaluated differently. These do not affect the exit status.
     """
-    from keystead.admin.principal import check_principals
+    from keystead.admin.iam.principals import check_principals
 
     raise typer.Exit(check_principals(data, as_json=as_json))
 
@@ -261,17 +265,17 @@ def check(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
 def replace_keys(
     *,
     only: Annotated[
-        list[Purpose] | None,
+        list[KeyPurpose] | None,
         typer.Option(help="Replace only the key for this purpose. Can be repeated. Default: all keys."),
     ] = None,
     end_sessions: Annotated[
         bool, typer.Option("--end-sessions", help="Also revoke all sessions, because the old keys may be compromised.")
     ] = False,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Replace the keys that encrypt principals, sessions, key stores and bucket records, on all hosts."""
-    from keystead.admin.register_keys import replace_keys
+    from keystead.admin.iam.sealing_keys import replace_keys
 
     raise typer.Exit(replace_keys(data, only or (), end_sessions=end_sessions, as_json=as_json))
 
@@ -280,10 +284,10 @@ def replace_keys(
 def reinstate(
     source: Annotated[Path, typer.Argument(help="Data directory with older principals, such as a restored backup.")],
     *,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Roll principals back to an older copy, on all hosts. Access keys revoked since then become valid again."""
-    from keystead.admin.register_keys import reinstate_register
+    from keystead.admin.iam.sealing_keys import reinstate_identities
 
-    raise typer.Exit(reinstate_register(data, source, as_json=as_json))
+    raise typer.Exit(reinstate_identities(data, source, as_json=as_json))

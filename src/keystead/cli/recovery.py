@@ -5,14 +5,22 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import WEEK, AsJson, Data, DirectoryOption, DomainOption, Expires, Output
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import (
+    DEFAULT_REQUEST_LIFETIME,
+    DataOption,
+    DomainDirectoryOption,
+    DomainIdOption,
+    ExpiresOption,
+    JsonOption,
+    OutputOption,
+)
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 MediumArgument = Annotated[Path, typer.Argument(help="The recovery member's directory, for example on a USB drive.")]
-PassphraseFile = Annotated[
+PassphraseFileOption = Annotated[
     Path | None, typer.Option(help="File with the member's passphrase. If omitted, you are prompted for it.")
 ]
-StatementFile = Annotated[Path, typer.Option("--output", "-o", help="File to write the member's response to.")]
+ResponseFileOption = Annotated[Path, typer.Option("--output", "-o", help="File to write the member's response to.")]
 
 app = typer.Typer(
     name="recovery",
@@ -25,70 +33,70 @@ app = typer.Typer(
 def make(
     medium: MediumArgument,
     *,
-    data: Data = DEFAULT_DATA,
-    domain_directory: DirectoryOption = None,
-    domain: DomainOption = None,
-    passphrase_file: PassphraseFile = None,
-    output: StatementFile = Path("recovery.identity"),
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    domain_directory: DomainDirectoryOption = None,
+    domain: DomainIdOption = None,
+    passphrase_file: PassphraseFileOption = None,
+    output: ResponseFileOption = Path("recovery.identity"),
+    as_json: JsonOption = False,
 ) -> None:
     """Create a passphrase-protected recovery member, and write its public identity to a file."""
     from keystead.admin.domain.documents import DomainSource
-    from keystead.admin.recovery.commands import Medium, make_member
+    from keystead.admin.recovery.commands import RecoveryMedium, create_recovery_member
 
     source = DomainSource(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(make_member(Medium(medium, passphrase_file), source, output, as_json=as_json))
+    raise typer.Exit(create_recovery_member(RecoveryMedium(medium, passphrase_file), source, output, as_json=as_json))
 
 
 @app.command()
 def offer(
     medium: MediumArgument,
     *,
-    data: Data = DEFAULT_DATA,
-    domain_directory: DirectoryOption = None,
-    domain: DomainOption = None,
-    passphrase_file: PassphraseFile = None,
-    output: StatementFile = Path("recovery.offer"),
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    domain_directory: DomainDirectoryOption = None,
+    domain: DomainIdOption = None,
+    passphrase_file: PassphraseFileOption = None,
+    output: ResponseFileOption = Path("recovery.offer"),
+    as_json: JsonOption = False,
 ) -> None:
     """Write the member's next public sealing key, to renew the member after a domain key was dropped."""
     from keystead.admin.domain.documents import DomainSource
-    from keystead.admin.recovery.commands import Medium, write_offer
+    from keystead.admin.recovery.commands import RecoveryMedium, write_offer
 
     source = DomainSource(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(write_offer(Medium(medium, passphrase_file), source, output, as_json=as_json))
+    raise typer.Exit(write_offer(RecoveryMedium(medium, passphrase_file), source, output, as_json=as_json))
 
 
 @app.command()
 def attest(
     medium: MediumArgument,
     *,
-    data: Data = DEFAULT_DATA,
-    domain_directory: DirectoryOption = None,
-    domain: DomainOption = None,
-    passphrase_file: PassphraseFile = None,
-    output: StatementFile = Path("recovery.destruction"),
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    domain_directory: DomainDirectoryOption = None,
+    domain: DomainIdOption = None,
+    passphrase_file: PassphraseFileOption = None,
+    output: ResponseFileOption = Path("recovery.destruction"),
+    as_json: JsonOption = False,
 ) -> None:
     """Destroy the member's old sealing keys, or all of them if it was removed, and write a signed confirmation."""
     from keystead.admin.domain.documents import DomainSource
-    from keystead.admin.recovery.commands import Medium, write_attestation
+    from keystead.admin.recovery.commands import RecoveryMedium, write_attestation
 
     source = DomainSource(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(write_attestation(Medium(medium, passphrase_file), source, output, as_json=as_json))
+    raise typer.Exit(write_attestation(RecoveryMedium(medium, passphrase_file), source, output, as_json=as_json))
 
 
 @app.command()
 def begin(
     *,
-    data: Data = DEFAULT_DATA,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
     member: Annotated[
         str | None,
         typer.Option(help="The recovery member, if the domain has several.", show_default="the only one"),
     ] = None,
-    output: Output = None,
-    expires: Expires = WEEK,
-    as_json: AsJson = False,
+    output: OutputOption = None,
+    expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
+    as_json: JsonOption = False,
 ) -> None:
     """Create new security modules in a restored data directory, and write the request that adds them."""
     from keystead.admin.domain.requests import RequestOptions
@@ -103,11 +111,11 @@ def finish(
     approved: Annotated[Path, typer.Argument(help="The approved request from keystead operator gather.")],
     medium: MediumArgument,
     *,
-    data: Data = DEFAULT_DATA,
-    passphrase_file: PassphraseFile = None,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    passphrase_file: PassphraseFileOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Transfer the domain keys from the recovery member to the new modules. Then start them with keystead up."""
-    from keystead.admin.recovery.commands import Medium, finish_recovery
+    from keystead.admin.recovery.commands import RecoveryMedium, finish_recovery
 
-    raise typer.Exit(finish_recovery(data, approved, Medium(medium, passphrase_file), as_json=as_json))
+    raise typer.Exit(finish_recovery(data, approved, RecoveryMedium(medium, passphrase_file), as_json=as_json))

@@ -5,8 +5,8 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import AsJson, Data
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import DataOption, JsonOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 app = typer.Typer(
     name="repository", help="Move the key database, or recover changes that it has lost.", no_args_is_help=True
@@ -17,19 +17,19 @@ app = typer.Typer(
 def move(
     url: Annotated[str, typer.Argument(help="An empty PostgreSQL database: postgresql://USER@HOST/DATABASE.")],
     *,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Move all keys from the SQLite file to a PostgreSQL database. The service must be stopped."""
-    from keystead.admin.repository import move_repository
+    from keystead.admin.repository.move import move_repository
 
     raise typer.Exit(move_repository(url, data, as_json=as_json))
 
 
 @app.command()
-def losses(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def losses(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show the committed changes that the database has lost, and the affected keys."""
-    from keystead.admin.lost_changes import show_losses
+    from keystead.admin.repository.lost_changes import show_losses
 
     raise typer.Exit(show_losses(data, as_json=as_json))
 
@@ -41,11 +41,11 @@ def recover(
         Path | None,
         typer.Option("--from", metavar="FILE", help="Also use this journal copy, such as one from a removed host."),
     ] = None,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Restore lost changes to the database from the hosts' copies of the change journal."""
-    from keystead.admin.lost_changes import recover as recover_changes
+    from keystead.admin.repository.lost_changes import recover_lost_changes as recover_changes
 
     raise typer.Exit(recover_changes(data, copy, as_json=as_json))
 
@@ -54,10 +54,10 @@ def recover(
 def accept_loss(
     *,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Accept that the lost changes are gone, and resume service without them."""
-    from keystead.admin.lost_changes import accept_loss as accept
+    from keystead.admin.repository.lost_changes import accept_loss as accept
 
     raise typer.Exit(accept(data, yes=yes, as_json=as_json))

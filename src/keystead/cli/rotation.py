@@ -6,14 +6,14 @@ from typing import Annotated, Final
 
 import typer
 
-from keystead.cli.options import AsJson, Data
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import DataOption, JsonOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
-Key = Annotated[
+OperatorKeyOption = Annotated[
     Path | None,
     typer.Option(help="The operator's key file. Default: the first operator's key in the data directory."),
 ]
-ORDERS: Final = (
+SIMPLE_COMMANDS: Final = (
     ("begin", "Add a domain key, and rewrap everything under it while keys stay in use."),
     ("pause", "Stop rewrapping until the rotation is resumed."),
     ("resume", "Continue after a pause."),
@@ -28,12 +28,12 @@ app = typer.Typer(name="rotation", help="Rotate domain keys without downtime.", 
 @app.command()
 def status(
     *,
-    data: Data = DEFAULT_DATA,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
     follow: Annotated[bool, typer.Option("--follow", help="Show progress until rewrapping is finished.")] = False,
 ) -> None:
     """Show the stage, progress, rate and remaining time. Exits with 6 while the rotation is paused or blocked."""
-    from keystead.admin.rotation import show_rotation
+    from keystead.admin.domain.rotation import show_rotation
 
     raise typer.Exit(show_rotation(data, as_json=as_json, follow=follow))
 
@@ -42,24 +42,26 @@ def status(
 def throttle(
     limit: Annotated[int, typer.Argument(min=0, help="Keys per second; 0 for no limit.")],
     *,
-    data: Data = DEFAULT_DATA,
-    key: Key = None,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    key: OperatorKeyOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Limit how many keys are rewrapped per second."""
-    from keystead.admin.rotation import control_rotation
+    from keystead.admin.domain.rotation import control_rotation
 
     raise typer.Exit(control_rotation(data, "throttle", key, limit, as_json=as_json))
 
 
-def _order(name: str) -> Callable[..., None]:
-    def command(*, data: Data = DEFAULT_DATA, key: Key = None, as_json: AsJson = False) -> None:
-        from keystead.admin.rotation import control_rotation
+def _build_command(name: str) -> Callable[..., None]:
+    def command(
+        *, data: DataOption = DEFAULT_DATA_DIRECTORY, key: OperatorKeyOption = None, as_json: JsonOption = False
+    ) -> None:
+        from keystead.admin.domain.rotation import control_rotation
 
         raise typer.Exit(control_rotation(data, name, key, 0, as_json=as_json))
 
     return command
 
 
-for _name, _help in ORDERS:
-    app.command(_name, help=_help)(_order(_name))
+for _name, _help in SIMPLE_COMMANDS:
+    app.command(_name, help=_help)(_build_command(_name))

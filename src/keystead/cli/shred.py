@@ -5,8 +5,8 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import AsJson, Data, DirectoryOption, DomainOption
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption, JsonOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 app = typer.Typer(name="shred", help="Create and verify receipts for shredded keys.", no_args_is_help=True)
 
@@ -15,33 +15,33 @@ app = typer.Typer(name="shred", help="Create and verify receipts for shredded ke
 def receipt(
     key_id: Annotated[str, typer.Argument(help="ID of the shredded key.")],
     *,
-    data: Data = DEFAULT_DATA,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
     key: Annotated[
         Path | None, typer.Option(help="Key file of an operator with the govern or carry permission.")
     ] = None,
     output: Annotated[
         Path | None, typer.Option("--output", "-o", help="File for the receipt. Default: KEY_ID.receipt.")
     ] = None,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Create a receipt signed by every active member. The key's domain key must have been dropped."""
-    from keystead.admin.shred import gather_receipt
+    from keystead.admin.domain.shred_receipts import create_receipt
 
-    raise typer.Exit(gather_receipt(data, key_id, key, output, as_json=as_json))
+    raise typer.Exit(create_receipt(data, key_id, key, output, as_json=as_json))
 
 
 @app.command()
 def verify(
     receipt: Annotated[Path, typer.Argument(help="A receipt file from keystead shred receipt.")],
     *,
-    data: Data = DEFAULT_DATA,
-    domain_directory: DirectoryOption = None,
-    domain: DomainOption = None,
-    as_json: AsJson = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    domain_directory: DomainDirectoryOption = None,
+    domain: DomainIdOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Verify a receipt against the domain's public documents. Keystead does not need to be running."""
     from keystead.admin.domain.documents import DomainSource
-    from keystead.admin.shred import verify_receipt
+    from keystead.admin.domain.shred_receipts import verify_receipt
 
     source = DomainSource(data=data, directory=domain_directory, domain=domain)
     raise typer.Exit(verify_receipt(source, receipt, as_json=as_json))

@@ -4,16 +4,16 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import AsJson, Data
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.cli.options import DataOption, JsonOption
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 app = typer.Typer(name="upgrade", help="Upgrade without downtime, or roll an upgrade back.", no_args_is_help=True)
 
 
 @app.command()
-def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show which older version you can still roll back to. Exits with 6 until the upgrade is finished."""
-    from keystead.admin.upgrade import show_upgrade
+    from keystead.admin.provision.format_upgrade import show_upgrade
 
     raise typer.Exit(show_upgrade(data, as_json=as_json))
 
@@ -22,10 +22,10 @@ def status(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
 def host(
     *,
     back: Annotated[bool, typer.Option("--back", help="Roll back to the previous version.")] = False,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Switch this host's systemd units to this version, one service at a time, while keys stay usable."""
-    from keystead.admin.host_upgrade import upgrade_host
+    from keystead.admin.provision.host_upgrade import upgrade_host
 
     raise typer.Exit(upgrade_host(back=back, as_json=as_json))
 
@@ -33,19 +33,19 @@ def host(
 @app.command()
 def finish(
     *,
-    data: Data = DEFAULT_DATA,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
-    as_json: AsJson = False,
+    as_json: JsonOption = False,
 ) -> None:
     """Enable new data formats, which older versions cannot read. You cannot roll back afterwards."""
-    from keystead.admin.upgrade import finish_upgrade
+    from keystead.admin.provision.format_upgrade import finish_upgrade
 
     raise typer.Exit(finish_upgrade(data, yes=yes, as_json=as_json))
 
 
 @app.command()
-def undo(*, data: Data = DEFAULT_DATA, as_json: AsJson = False) -> None:
+def undo(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Remove this version's additions to the database. Run it before or after starting the older version again."""
-    from keystead.admin.upgrade import undo_upgrade
+    from keystead.admin.provision.format_upgrade import undo_upgrade
 
     raise typer.Exit(undo_upgrade(data, as_json=as_json))

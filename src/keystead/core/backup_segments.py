@@ -8,7 +8,7 @@ from keystead.core.encoding import StrictCodec
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import FormatError
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE, OVERHEAD, derive, seal, unseal
+from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, derive, seal, unseal
 
 STREAM_KEY_BYTES: Final = 32
 MAX_SEGMENT_BYTES: Final = 128 * 1024 * 1024
@@ -16,7 +16,7 @@ JOURNAL_START: Final = Checkpoint(0, 0, b"")
 """The checkpoint that the first entry of a journal follows."""
 _STREAM_ID_BYTES: Final = 16
 _FORMAT: Final = b"\x01"
-_HEADER_BYTES: Final = len(_FORMAT) + NONCE
+_HEADER_BYTES: Final = len(_FORMAT) + NONCE_BYTES
 
 
 class SegmentLink(msgspec.Struct, frozen=True, array_like=True):
@@ -83,7 +83,7 @@ def seal_segment(stream_key: bytes, number: int, segment: Segment, nonce: bytes)
 
 def open_segment(stream_key: bytes, number: int, stored: bytes) -> Segment:
     """Return the segment that was stored under this number; raises FormatError, SealError."""
-    if stored[: len(_FORMAT)] != _FORMAT or not _HEADER_BYTES + OVERHEAD <= len(stored) <= MAX_SEGMENT_BYTES:
+    if stored[: len(_FORMAT)] != _FORMAT or not _HEADER_BYTES + OVERHEAD_BYTES <= len(stored) <= MAX_SEGMENT_BYTES:
         raise FormatError("not a segment of a continuous backup")
     nonce, ciphertext = stored[len(_FORMAT) : _HEADER_BYTES], stored[_HEADER_BYTES:]
     content = unseal(stream_key, Label.BACKUP_SEGMENT, nonce, ciphertext, _build_associated_data(number))

@@ -10,14 +10,14 @@ from typing import Final
 
 import msgspec
 
-FULL: Final = 0.9
+SATURATED_DEMAND: Final = 0.9
 """A process whose CPU demand exceeds this cannot take more work."""
-SPARE: Final = 0.6
+SPARE_CAPACITY_DEMAND: Final = 0.6
 """A process whose CPU demand is below this can take over work from a saturated one."""
-_PER_CONNECTION: Final = 0.001
+_DELAY_PER_CONNECTION_SECONDS: Final = 0.001
 """Accept delay for each connection by which a process exceeds the least busy one."""
-_LONGEST: Final = 0.005
-_FULL: Final = 0.01
+_MAX_ACCEPT_DELAY_SECONDS: Final = 0.005
+_OVERLOADED_ACCEPT_DELAY_SECONDS: Final = 0.01
 
 
 class Load(msgspec.Struct, frozen=True):
@@ -29,32 +29,36 @@ class Load(msgspec.Struct, frozen=True):
     can_serve: bool
 
 
-def hesitation(own: Load, others: Sequence[Load]) -> float | None:
+def compute_accept_delay(own: Load, others: Sequence[Load]) -> float | None:
     """Return the seconds to wait before accepting a new connection; None to leave it to other processes."""
-    able = [one for one in others if one.can_serve]
-    if not able:
+    serving = [load for load in others if load.can_serve]
+    if not serving:
         return 0.0
     if not own.can_serve:
         return None
-    if _is_overloaded(own, able):
-        return _FULL
+    if _is_overloaded(own, serving):
+        return _OVERLOADED_ACCEPT_DELAY_SECONDS
     # A saturated process takes no more connections, unless all are saturated.
-    rivals = [one for one in able if own.demand > FULL or one.demand <= FULL]
-    least = min((one.connections for one in rivals), default=own.connections)
-    return min(max(0, own.connections - least) * _PER_CONNECTION, _LONGEST)
+    rivals = [load for load in serving if own.demand > SATURATED_DEMAND or load.demand <= SATURATED_DEMAND]
+    least = min((load.connections for load in rivals), default=own.connections)
+    return min(max(0, own.connections - least) * _DELAY_PER_CONNECTION_SECONDS, _MAX_ACCEPT_DELAY_SECONDS)
 
 
-def surplus(own: Load, others: Sequence[Load]) -> int:
+def count_surplus_connections(own: Load, others: Sequence[Load]) -> int:
     """Return how many connections to close, so that their clients reconnect to another process."""
-    able = [one for one in others if one.can_serve]
-    if able and not own.can_serve:
+    serving = [load for load in others if load.can_serve]
+    if serving and not own.can_serve:
         return own.connections
-    if not _is_overloaded(own, able):
+    if not _is_overloaded(own, serving):
         return 0
     # When a process has just started, all the others shed connections at once, so each sheds only its share.
-    least = min(one.demand for one in able)
+    least = min(load.demand for load in serving)
     return max(1, round(own.connections * (own.demand - least) / (len(others) + 1)))
 
 
-def _is_overloaded(own: Load, able: Sequence[Load]) -> bool:
-    return own.connections > 1 and own.demand > FULL and any(one.demand < SPARE for one in able)
+def _is_overloaded(own: Load, serving: Sequence[Load]) -> bool:
+    return (
+        own.connections > 1
+        and own.demand > SATURATED_DEMAND
+        and any(load.demand < SPARE_CAPACITY_DEMAND for load in serving)
+    )

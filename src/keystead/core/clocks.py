@@ -14,18 +14,18 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.protocols.proof import SKEW
-from keystead.core.protocols.sigv4.verification import WINDOW
+from keystead.core.protocols.proof import MAX_CLOCK_SKEW_MS
+from keystead.core.protocols.sigv4.verification import MAX_REQUEST_TIME_SKEW_MS
 
-WRONG_FROM: Final = WINDOW
+MAX_USABLE_OFFSET_MS: Final = MAX_REQUEST_TIME_SKEW_MS
 """A host whose clock is off by more than this rejects clients' signatures."""
-TOLERATED: Final = SKEW
+MAX_HOST_SKEW_MS: Final = MAX_CLOCK_SKEW_MS
 """Allowed difference between the clocks of two hosts. Modules tolerate the same skew in proofs."""
-FEWEST_WITNESSES: Final = 2
+MIN_WITNESS_HOSTS: Final = 2
 """A single witness could be on the same machine as the database."""
 
 
-class Offset(msgspec.Struct, frozen=True):
+class ClockOffset(msgspec.Struct, frozen=True):
     """Lower and upper bounds on how many milliseconds another clock is ahead of this host's."""
 
     least: int
@@ -36,50 +36,50 @@ class Offset(msgspec.Struct, frozen=True):
         """The possible offset that is closest to zero, so that a slow response never looks like a wrong clock."""
         return max(self.least, min(self.most, 0))
 
-    def agrees_with(self, other: "Offset") -> bool:
+    def agrees_with(self, other: "ClockOffset") -> bool:
         """Whether the two clocks are certain to differ by no more than request signatures tolerate."""
-        return max(self.most - other.least, other.most - self.least) <= WRONG_FROM
+        return max(self.most - other.least, other.most - self.least) <= MAX_USABLE_OFFSET_MS
 
 
-class HostAnswer(msgspec.Struct, frozen=True):
+class HostClockReport(msgspec.Struct, frozen=True):
     """Another host's response to a clock query."""
 
-    offset: Offset
+    offset: ClockOffset
     is_ready: bool
     """Whether the host can serve requests."""
     certificate_expires: float | None = None
     """Seconds since the Unix epoch; None if the host does not use TLS or is not ready."""
 
 
-def offset(asked: int, waited: int, answer: int) -> Offset:
+def estimate_offset(sent_at: int, round_trip_ms: int, remote_time: int) -> ClockOffset:
     """Return the offset of a remote clock that was queried at local time ``sent_at``.
 
     The response contained ``remote_time`` and arrived after ``round_trip_ms``.
     """
-    return Offset(answer - asked - waited, answer - asked)
+    return ClockOffset(remote_time - sent_at - round_trip_ms, remote_time - sent_at)
 
 
-def should_leave(hosts: Sequence[HostAnswer | None], database: Offset | None) -> bool:
+def should_stop_serving(hosts: Sequence[HostClockReport | None], database: ClockOffset | None) -> bool:
     """Return whether this host should leave requests to other hosts until its clock is corrected.
 
     ``hosts`` has an item for every other host of the domain, which is None if that host did not respond.
     """
-    if database is None or abs(database.nearest) <= WRONG_FROM:
+    if database is None or abs(database.nearest) <= MAX_USABLE_OFFSET_MS:
         return False
     witnesses = [
         host
         for host in hosts
-        if host is not None and abs(host.offset.nearest) > WRONG_FROM and host.offset.agrees_with(database)
+        if host is not None and abs(host.offset.nearest) > MAX_USABLE_OFFSET_MS and host.offset.agrees_with(database)
     ]
-    is_majority = len(witnesses) >= FEWEST_WITNESSES and 2 * len(witnesses) > len(hosts)
+    is_majority = len(witnesses) >= MIN_WITNESS_HOSTS and 2 * len(witnesses) > len(hosts)
     return is_majority and any(host.is_ready for host in witnesses)
 
 
-def outliers(hosts: Mapping[str, HostAnswer | None]) -> frozenset[str]:
+def find_skewed_hosts(hosts: Mapping[str, HostClockReport | None]) -> frozenset[str]:
     """Return the names of the hosts whose clocks differ so much that they would reject this host's proofs.
 
     The result is empty if all responding hosts differ from this one, because then its own clock may be wrong.
     """
     answered = {name: host for name, host in hosts.items() if host is not None}
-    differing = frozenset(name for name, host in answered.items() if abs(host.offset.nearest) > TOLERATED)
+    differing = frozenset(name for name, host in answered.items() if abs(host.offset.nearest) > MAX_HOST_SKEW_MS)
     return differing if len(differing) < len(answered) else frozenset()

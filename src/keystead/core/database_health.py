@@ -17,7 +17,7 @@ MIN_FREE_DISK_BYTES: Final = 128 << 20
 """With less, a disk counts as full: PostgreSQL extends its log by 16 MiB at a time, and etcd by 64 MB."""
 
 
-class Software(msgspec.Struct, frozen=True):
+class PatroniInfo(msgspec.Struct, frozen=True):
     """The version of a server's Patroni."""
 
     version: Annotated[str, msgspec.Meta(pattern=r"\A[0-9][0-9A-Za-z.+-]{0,31}\Z")]
@@ -47,7 +47,7 @@ class Tags(msgspec.Struct, frozen=True):
 class ServerStatus(msgspec.Struct, frozen=True):
     """The response of a host's Patroni to ``GET /patroni``."""
 
-    patroni: Software
+    patroni: PatroniInfo
     state: str | None = None
     role: str | None = None
     timeline: int | None = None

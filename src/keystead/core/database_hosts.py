@@ -10,7 +10,7 @@ from typing import Final, Literal
 import msgspec
 
 from keystead.core.domain.state import DomainState, Permission
-from keystead.core.protocols.introductions import Introduction, verified
+from keystead.core.protocols.introductions import Introduction, verify_introduction
 from keystead.errors import NotPermitted
 from keystead.identifiers import OperatorId
 
@@ -22,7 +22,7 @@ LOCAL_ETCD_PORT: Final = 7605
 """The port on which etcd listens for clients, on the loopback address."""
 
 
-class Host(msgspec.Struct, frozen=True):
+class AcceptedHost(msgspec.Struct, frozen=True):
     """Another host whose introduction was accepted. The introduction is never replaced."""
 
     introduction: Introduction
@@ -30,10 +30,10 @@ class Host(msgspec.Struct, frozen=True):
 
     def has_left(self, state: DomainState) -> bool:
         """Return whether a quorum has removed the host. Replacing the key of one of its services is not a removal."""
-        return state.operator(self.link) is None and state.operator(self.introduction.signer) is None
+        return state.find_operator(self.link) is None and state.find_operator(self.introduction.signer) is None
 
 
-class Member(msgspec.Struct, frozen=True):
+class EtcdMember(msgspec.Struct, frozen=True):
     """A member of etcd."""
 
     id: int
@@ -43,12 +43,12 @@ class Member(msgspec.Struct, frozen=True):
     is_learner: bool
     """Whether the member does not vote yet."""
 
-    def is_of(self, host: Introduction) -> bool:
+    def belongs_to(self, host: Introduction) -> bool:
         """Return whether this is a host's member, and not that of another host with the same address."""
-        return self.url == member_url(host) and self.name in {"", member_name(host)}
+        return self.url == format_member_url(host) and self.name in {"", format_member_name(host)}
 
 
-class Step(msgspec.Struct, frozen=True):
+class MembershipChange(msgspec.Struct, frozen=True):
     """One change of etcd's membership."""
 
     action: Literal["remove", "promote", "add"]
@@ -56,50 +56,63 @@ class Step(msgspec.Struct, frozen=True):
     member: int = 0
 
 
-def member_name(host: Introduction) -> str:
+def format_member_name(host: Introduction) -> str:
     """Return the name of a host in etcd."""
     return f"{host.name}-{host.signer.hex()[:8]}"
 
 
-def member_url(host: Introduction) -> str:
+def format_member_url(host: Introduction) -> str:
     """Return the URL at which other etcd members reach a host's member."""
     return f"https://{host.address}:{ETCD_PORT}"
 
 
-def accepted(encoded: bytes, name: str, state: DomainState, known: Collection[Introduction]) -> Host:
+def accept_introduction(encoded: bytes, name: str, state: DomainState, known: Collection[Introduction]) -> AcceptedHost:
     """Verify an introduction that came from the host ``name``, and return that host; raises a Refusal."""
-    new = verified(encoded, name, state)
+    introduction = verify_introduction(encoded, name, state)
     link = next(
-        (operator for operator in state.operators_with(Permission.LINK).values() if operator.name == name), None
+        (operator for operator in state.get_operators_with(Permission.LINK).values() if operator.name == name), None
     )
     if link is None:
         raise NotPermitted(f"the domain has no host {name}")
     for other in known:
-        if new.name == other.name or new.address == other.address or new.signer == other.signer:
+        if (
+            introduction.name == other.name
+            or introduction.address == other.address
+            or introduction.signer == other.signer
+        ):
             raise NotPermitted(f"{name} has the name, the address or the coordinator of {other.name}")
-    return Host(new, link.id)
+    return AcceptedHost(introduction, link.id)
 
 
-def next_step(
-    members: Sequence[Member], hosts: Collection[Host], state: DomainState, answering: Collection[str]
-) -> Step | None:
+def plan_membership_change(
+    members: Sequence[EtcdMember], hosts: Collection[AcceptedHost], state: DomainState, responding: Collection[str]
+) -> MembershipChange | None:
     """Return the next change of etcd's membership, if one is needed.
 
     ``responding`` names the hosts that have just responded.
     """
-    of_hosts = [(host, next((one for one in members if one.is_of(host.introduction)), None)) for host in hosts]
-    for host, member in of_hosts:
+    host_members = [
+        (host, next((candidate for candidate in members if candidate.belongs_to(host.introduction)), None))
+        for host in hosts
+    ]
+    for host, member in host_members:
         if member is not None and host.has_left(state):
-            return Step("remove", host.introduction, member.id)
-    for host, member in of_hosts:
+            return MembershipChange("remove", host.introduction, member.id)
+    for host, member in host_members:
         if member is not None and member.is_learner:  # etcd has one at a time, and refuses until it has caught up
-            return Step("promote", host.introduction, member.id)
-    for host, member in of_hosts:
-        if member is None and host.introduction.name in answering and not host.has_left(state):
-            return Step("add", host.introduction)
+            return MembershipChange("promote", host.introduction, member.id)
+    for host, member in host_members:
+        if member is None and host.introduction.name in responding and not host.has_left(state):
+            return MembershipChange("add", host.introduction)
     return None
 
 
-def trusted(members: Sequence[Member], hosts: Collection[Host], state: DomainState) -> list[Host]:
+def list_trusted_hosts(
+    members: Sequence[EtcdMember], hosts: Collection[AcceptedHost], state: DomainState
+) -> list[AcceptedHost]:
     """Return the hosts that stay trusted. A removed host stays until etcd has dropped it, which may need its vote."""
-    return [host for host in hosts if not host.has_left(state) or any(one.is_of(host.introduction) for one in members)]
+    return [
+        host
+        for host in hosts
+        if not host.has_left(state) or any(member.belongs_to(host.introduction) for member in members)
+    ]

@@ -27,10 +27,10 @@ OperatorIdField = Annotated[OperatorId, Meta(min_length=16, max_length=16)]
 DomainIdField = Annotated[DomainId, Meta(min_length=32, max_length=32)]
 Milliseconds = Annotated[int, Meta(ge=0, lt=2**53)]
 """Milliseconds since the Unix epoch."""
-MAX_READS: Final = 100_000
+MAX_CBOR_READS: Final = 100_000
 """Limit on the reads to decode one document. An item takes one to three; 10,000 sealing keys reach the limit."""
 Document = TypeVar("Document", bound=msgspec.Struct)
-LIMIT: Final = 4 * 1024 * 1024
+MAX_DOCUMENT_BYTES: Final = 4 * 1024 * 1024
 
 
 class StrictCodec(Generic[T]):
@@ -58,7 +58,7 @@ class StrictCodec(Generic[T]):
         return value
 
 
-def shortened(kind: type[msgspec.Struct], least: int) -> Callable[[Any], bytes]:
+def build_trimming_encoder(kind: type[msgspec.Struct], min_fields: int) -> Callable[[Any], bytes]:
     """Return an encoder that omits trailing fields with default values, but always writes the first ``min_fields``.
 
     Values that use no newer field therefore stay readable by earlier versions.
@@ -68,14 +68,14 @@ def shortened(kind: type[msgspec.Struct], least: int) -> Callable[[Any], bytes]:
     def write(value: msgspec.Struct) -> bytes:
         fields = msgspec.structs.astuple(value)
         size = len(fields)
-        while size > least and fields[size - 1] == defaults[size - 1]:
+        while size > min_fields and fields[size - 1] == defaults[size - 1]:
             size -= 1
         return _encoder.encode(fields[:size])
 
     return write
 
 
-def _refuse_tag(*_: object) -> NoReturn:
+def _reject_tag(*_: object) -> NoReturn:
     raise ValueError("no tags")
 
 
@@ -83,7 +83,7 @@ class _NoTags(Mapping[int, Callable[..., NoReturn]]):
     """Rejects all CBOR tags. With shared values (tags 28 and 29), 300 bytes could expand to 2^40 rules."""
 
     def __getitem__(self, tag: int) -> Callable[..., NoReturn]:
-        return _refuse_tag
+        return _reject_tag
 
     def __iter__(self) -> Iterator[int]:
         return iter(())
@@ -95,12 +95,12 @@ class _NoTags(Mapping[int, Callable[..., NoReturn]]):
 _NO_TAGS: Final = _NoTags()
 
 
-class _Counted(BytesIO):
+class _ReadLimitedStream(BytesIO):
     """A stream that limits the number of reads, because 4 MB of tiny lists would take seconds and 350 MB to decode."""
 
     def __init__(self, encoded: bytes) -> None:
         super().__init__(encoded)
-        self._left = MAX_READS
+        self._remaining_reads = MAX_CBOR_READS
 
     def seekable(self) -> bool:
         """Return False, so that the decoder does not read ahead."""
@@ -108,19 +108,19 @@ class _Counted(BytesIO):
 
     def read(self, size: int | None = -1) -> bytes:
         """Return the next bytes; raises ValueError at the limit."""
-        self._left -= 1
-        if self._left < 0:
+        self._remaining_reads -= 1
+        if self._remaining_reads < 0:
             raise ValueError("too many CBOR items")
         return super().read(size)
 
 
-def load_cbor(encoded: bytes, what: str, *, any_keys: bool = False) -> Any:  # noqa: ANN401, the caller converts it
+def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> Any:  # noqa: ANN401, the caller converts it
     """Decode a CBOR value; raises FormatError, which contains ``description`` but none of the data.
 
     Map keys must be strings or bytes unless ``any_keys`` is set. With other keys an attacker can force hash collisions
     that make 4 MB take minutes, so callers that set it must limit the length.
     """
-    source = BytesIO(encoded) if len(encoded) <= MAX_READS else _Counted(encoded)  # five times slower
+    source = BytesIO(encoded) if len(encoded) <= MAX_CBOR_READS else _ReadLimitedStream(encoded)  # five times slower
     try:
         value = cbor2.load(
             source,
@@ -130,10 +130,10 @@ def load_cbor(encoded: bytes, what: str, *, any_keys: bool = False) -> Any:  # n
             strict_hashable_types=not any_keys,
         )
     except (cbor2.CBORError, ValueError, TypeError, RecursionError, OverflowError):
-        raise FormatError(f"not {what}") from None
+        raise FormatError(f"not {description}") from None
     # Trailing bytes could smuggle data that another parser would interpret.
     if source.tell() != len(encoded):
-        raise FormatError(f"more than {what}")
+        raise FormatError(f"more than {description}")
     return value
 
 
@@ -158,7 +158,7 @@ class DocumentCodec(Generic[Document]):
     def decode(self, encoded: bytes) -> Document:
         """Decode a document; raises FormatError unless the bytes are its canonical encoding."""
         # Bounds the memory and time that unauthenticated input can consume.
-        if len(encoded) > LIMIT:
+        if len(encoded) > MAX_DOCUMENT_BYTES:
             raise FormatError(f"too long to be a {self._purpose}")
         loaded = load_cbor(encoded, f"a {self._purpose}")
         try:

@@ -89,7 +89,7 @@ class Failpoint(msgspec.Struct, frozen=True):
 FAILPOINTS: Final = {str(point): point for step in Step for side in Side for point in (Failpoint(side, step),)}
 """All failpoints by name."""
 
-_armed: Callable[[Failpoint], None] | None = None
+_hook: Callable[[Failpoint], None] | None = None
 
 
 @contextmanager
@@ -98,17 +98,17 @@ def durable(step: Step) -> Iterator[None]:
 
     If the block raises, the second failpoint is skipped.
     """
-    _reach(step, Side.BEFORE)
+    _trigger_failpoint(step, Side.BEFORE)
     yield
-    _reach(step, Side.AFTER)
+    _trigger_failpoint(step, Side.AFTER)
 
 
-def arm(reached: Callable[[Failpoint], None] | None) -> None:
+def set_failpoint_hook(hook: Callable[[Failpoint], None] | None) -> None:
     """Call ``hook`` at every failpoint from now on; None disables failpoints."""
-    global _armed  # noqa: PLW0603 - global to the process, see above
-    _armed = reached
+    global _hook  # noqa: PLW0603 - global to the process, see above
+    _hook = hook
 
 
-def _reach(step: Step, side: Side) -> None:
-    if _armed is not None:
-        _armed(Failpoint(side, step))
+def _trigger_failpoint(step: Step, side: Side) -> None:
+    if _hook is not None:
+        _hook(Failpoint(side, step))

@@ -8,49 +8,49 @@ from typing import Final
 
 from keystead.errors import NeedsHigherLevel, NotReady
 
-OLDEST: Final = 1
+OLDEST_LEVEL: Final = 1
 """The formats of version 0.1.0, which predates format levels."""
-NEWEST: Final = 4
+NEWEST_LEVEL: Final = 4
 """The newest level that this version reads."""
-VERSIONS: Final = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0"}
+VERSION_BY_LEVEL: Final = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0"}
 """The Keystead version that introduced each format level."""
 _FIRST_REVISIONS: Final = {2: "0007", 3: "0009", 4: "0010"}
 """The first database schema revision of each format level above the oldest."""
 
 
-def level_of_revision(revision: str) -> int:
+def get_revision_level(revision: str) -> int:
     """Return the format level of a database whose oldest usable revision is this one."""
-    return max((level for level, first in _FIRST_REVISIONS.items() if first <= revision), default=OLDEST)
+    return max((level for level, first in _FIRST_REVISIONS.items() if first <= revision), default=OLDEST_LEVEL)
 
 
-def first_revision(level: int) -> str:
+def get_first_revision(level: int) -> str:
     """Return the first schema revision of a format level above the oldest."""
     return _FIRST_REVISIONS[level]
 
 
-def last_revision(level: int) -> str | None:
+def get_last_revision(level: int) -> str | None:
     """Return the last schema revision of a format level; None for the newest level, which may get more."""
     following = _FIRST_REVISIONS.get(level + 1)
     return None if following is None else f"{int(following) - 1:04}"
 
 
-FRESH: Final = 12
+NONCE_RANDOM_BYTES: Final = 12
 """The rest of a connection's nonce reports the newest format level that the client reads."""
-_MARK: Final = b"ksl"
+_LEVEL_MARKER: Final = b"ksl"
 
 
-def nonce_with_level(fresh: bytes) -> bytes:
+def build_nonce_with_level(random_bytes: bytes) -> bytes:
     """Return the client's nonce for a connection, given NONCE_RANDOM_BYTES random bytes.
 
     As in TLS 1.3 (RFC 8446, section 4.1.3), the end of the nonce carries a signal that older peers ignore: version
     0.1.0 accepts any 16 bytes, and sends random ones.
     """
-    return fresh + _MARK + bytes((NEWEST,))
+    return random_bytes + _LEVEL_MARKER + bytes((NEWEST_LEVEL,))
 
 
-def level_in_nonce(nonce: bytes) -> int:
+def parse_level_from_nonce(nonce: bytes) -> int:
     """Return the newest level that the client of a connection reads."""
-    return nonce[-1] if nonce[FRESH:-1] == _MARK else OLDEST
+    return nonce[-1] if nonce[NONCE_RANDOM_BYTES:-1] == _LEVEL_MARKER else OLDEST_LEVEL
 
 
 class PermittedLevel:
@@ -63,13 +63,13 @@ class PermittedLevel:
     def __init__(self) -> None:
         self._level: int | None = None
 
-    def use(self, level: int) -> None:
+    def raise_to(self, level: int) -> None:
         """Permit the formats up to this level."""
-        self._level = max(level, self._level or OLDEST)
+        self._level = max(level, self._level or OLDEST_LEVEL)
 
     def allows(self, level: int) -> bool:
         """Whether the level is permitted. Until a coordinator has reported a level, only the oldest one is."""
-        return level <= (self._level or OLDEST)
+        return level <= (self._level or OLDEST_LEVEL)
 
     def require(self, level: int) -> None:
         """Raise NeedsHigherLevel unless the level is permitted, or NotReady if no coordinator has reported one yet."""

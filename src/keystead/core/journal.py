@@ -17,7 +17,7 @@ from keystead.errors import FormatError
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
 
-FORMAT_LEVEL: Final = 4
+MIN_FORMAT_LEVEL: Final = 4
 """Below this level, processes of an earlier version may write changes without recording them."""
 MAX_BATCH_BYTES: Final = 1024 * 1024
 """Size limit for an entry, and for other batches. A single larger item forms a batch of its own."""

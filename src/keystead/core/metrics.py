@@ -11,9 +11,9 @@ from typing import Final, Literal, TypeAlias
 
 import msgspec
 
-Kind: TypeAlias = Literal["counter", "gauge", "histogram", "summary"]
+MetricType: TypeAlias = Literal["counter", "gauge", "histogram", "summary"]
 
-BOUNDS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
+BUCKET_BOUNDS_SECONDS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 """Upper bounds of a histogram's buckets. One more bucket counts all longer durations."""
 
 
@@ -28,7 +28,7 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     """Number of durations in each bucket of a histogram, or their total number in a summary."""
 
 
-ReadSamples: TypeAlias = Callable[[], Iterable[Sample]]
+SampleSource: TypeAlias = Callable[[], Iterable[Sample]]
 """Returns the current samples of one component of the process."""
 
 
@@ -37,7 +37,7 @@ class Metric(msgspec.Struct, frozen=True):
 
     process: str
     """The services that export the metric."""
-    kind: Kind
+    kind: MetricType
     name: str
     meaning: str
     labels: tuple[str, ...]
@@ -51,90 +51,98 @@ METRICS: Final[dict[str, Metric]] = {}
 """Every metric by its name, in the order of the reference page."""
 
 
-def _metric(process: str, kind: Kind, name: str, meaning: str, *labels: str) -> Metric:
+def _define_metric(process: str, kind: MetricType, name: str, meaning: str, *labels: str) -> Metric:
     metric = METRICS[name] = Metric(process, kind, name, meaning, labels)
     return metric
 
 
-_every = partial(_metric, "every process")
-_front_end = partial(_metric, "front end")
+_define_common_metric = partial(_define_metric, "every process")
+_define_front_end_metric = partial(_define_metric, "front end")
 
-UP: Final = _metric("each process, at the exporter", "gauge", "keystead_up", "1 if the process responds, else 0")
-READY: Final = _every("gauge", "keystead_ready", "1 while the process is ready to serve, else 0")
-CPU: Final = _every("counter", "process_cpu_seconds_total", "CPU time used")
-MEMORY: Final = _every("gauge", "process_resident_memory_bytes", "Resident memory")
-FILES: Final = _every("gauge", "process_open_fds", "Open file descriptors")
-STARTED: Final = _every("gauge", "process_start_time_seconds", "Process start time, as Unix time")
+PROCESS_UP: Final = _define_metric(
+    "each process, at the exporter", "gauge", "keystead_up", "1 if the process responds, else 0"
+)
+PROCESS_READY: Final = _define_common_metric("gauge", "keystead_ready", "1 while the process is ready to serve, else 0")
+CPU_SECONDS: Final = _define_common_metric("counter", "process_cpu_seconds_total", "CPU time used")
+RESIDENT_MEMORY_BYTES: Final = _define_common_metric("gauge", "process_resident_memory_bytes", "Resident memory")
+OPEN_FILE_DESCRIPTORS: Final = _define_common_metric("gauge", "process_open_fds", "Open file descriptors")
+PROCESS_START_TIME: Final = _define_common_metric(
+    "gauge", "process_start_time_seconds", "Process start time, as Unix time"
+)
 
-REQUESTS: Final = _front_end(
+REQUESTS: Final = _define_front_end_metric(
     "counter",
     "keystead_requests_total",
     "Requests by operation and outcome: success, client_error, throttled or server_error",
     "operation",
     "outcome",
 )
-REQUEST_ERRORS: Final = _front_end(
+REQUEST_ERRORS: Final = _define_front_end_metric(
     "counter", "keystead_request_errors_total", "Failed requests by the error code returned to the client", "error"
 )
-REQUEST_DURATION: Final = _front_end(
+REQUEST_DURATION: Final = _define_front_end_metric(
     "histogram",
     "keystead_request_duration_seconds",
     "Time from the last byte of a request to its response",
     "operation",
 )
-CONNECTIONS: Final = _front_end("gauge", "keystead_http_connections", "Open client connections")
-REJECTIONS: Final = _front_end(
+CONNECTIONS: Final = _define_front_end_metric("gauge", "keystead_http_connections", "Open client connections")
+HTTP_REJECTIONS: Final = _define_front_end_metric(
     "counter", "keystead_http_rejections_total", "Invalid HTTP requests, each of which closes its connection", "reason"
 )
-_TO = ("peer", "region")
-QUEUE: Final = _front_end(
-    "gauge", "keystead_queue_items", "Requests queued for security modules or the authentication service", *_TO
+_PEER_LABELS = ("peer", "region")
+QUEUE_LENGTH: Final = _define_front_end_metric(
+    "gauge", "keystead_queue_items", "Requests queued for security modules or the authentication service", *_PEER_LABELS
 )
-QUEUE_WAIT: Final = _front_end(
-    "summary", "keystead_queue_wait_seconds", "Time that the first request of a batch waited to be sent", *_TO
+QUEUE_WAIT: Final = _define_front_end_metric(
+    "summary", "keystead_queue_wait_seconds", "Time that the first request of a batch waited to be sent", *_PEER_LABELS
 )
-BATCH_DURATION: Final = _front_end(
-    "summary", "keystead_batch_duration_seconds", "Time from sending a batch of requests to its response", *_TO
+BATCH_DURATION: Final = _define_front_end_metric(
+    "summary", "keystead_batch_duration_seconds", "Time from sending a batch of requests to its response", *_PEER_LABELS
 )
-BATCH_ITEMS: Final = _front_end("counter", "keystead_batch_items_total", "Requests in completed batches", *_TO)
-CERTIFICATE_EXPIRES: Final = _front_end(
+BATCH_ITEMS: Final = _define_front_end_metric(
+    "counter", "keystead_batch_items_total", "Requests in completed batches", *_PEER_LABELS
+)
+CERTIFICATE_EXPIRES: Final = _define_front_end_metric(
     "gauge",
     "keystead_certificate_expiration_timestamp_seconds",
     "Earliest expiry in the TLS certificate chain, as Unix time",
 )
-HOST_CLOCK_OFFSET: Final = _front_end(
+HOST_CLOCK_OFFSET: Final = _define_front_end_metric(
     "gauge",
     "keystead_host_clock_offset_seconds",
     "Minimum time by which another host's clock is ahead of this host's",
     "host",
 )
-HOST_READY: Final = _front_end("gauge", "keystead_host_ready", "1 if another host reports that it is ready", "host")
-HOST_CERTIFICATE_EXPIRES: Final = _front_end(
+HOST_READY: Final = _define_front_end_metric(
+    "gauge", "keystead_host_ready", "1 if another host reports that it is ready", "host"
+)
+HOST_CERTIFICATE_EXPIRES: Final = _define_front_end_metric(
     "gauge",
     "keystead_host_certificate_expiration_timestamp_seconds",
     "Expiry of another host's TLS certificate, as Unix time",
     "host",
 )
-DATABASE_CLOCK_OFFSET: Final = _front_end(
+DATABASE_CLOCK_OFFSET: Final = _define_front_end_metric(
     "gauge",
     "keystead_database_clock_offset_seconds",
     "Minimum time by which the database's clock is ahead of this host's",
 )
-STANDBY_IN_USE: Final = _front_end(
+STANDBY_IN_USE: Final = _define_front_end_metric(
     "gauge", "keystead_database_standby_in_use", "1 while keys are read from a standby, because no primary responds"
 )
-_database = partial(_metric, "front end, coordinator")
-DATABASE_DURATION: Final = _database(
+_define_database_metric = partial(_define_metric, "front end, coordinator")
+DATABASE_DURATION: Final = _define_database_metric(
     "histogram",
     "keystead_database_duration_seconds",
     "Duration of database calls by type: fetch (quick queries), scan (long queries) or write",
     "region",
     "call",
 )
-DATABASE_FAILURES: Final = _database(
+DATABASE_FAILURES: Final = _define_database_metric(
     "counter", "keystead_database_failures_total", "Database calls that failed or timed out", "region", "call"
 )
-MODULES: Final = _metric(
+MODULES_CONNECTED: Final = _define_metric(
     "front end, authentication service",
     "gauge",
     "keystead_modules_connected",
@@ -142,25 +150,27 @@ MODULES: Final = _metric(
     "region",
 )
 
-_coordinator = partial(_metric, "coordinator")
+_define_coordinator_metric = partial(_define_metric, "coordinator")
 
-LEADS: Final = _coordinator("gauge", "keystead_coordinator_leads", "1 while this coordinator is the leader")
-DOMAIN_VERSION: Final = _coordinator(
+COORDINATOR_IS_LEADER: Final = _define_coordinator_metric(
+    "gauge", "keystead_coordinator_leads", "1 while this coordinator is the leader"
+)
+DOMAIN_VERSION: Final = _define_coordinator_metric(
     "gauge", "keystead_domain_version", "Domain version that every member has installed"
 )
-INSTALLATION_VERSION: Final = _coordinator(
+INSTALLATION_VERSION: Final = _define_coordinator_metric(
     "gauge", "keystead_installation_version", "Domain version that is being installed, or 0"
 )
-INSTALLATION_DELAYED: Final = _coordinator(
+INSTALLATION_DELAYED: Final = _define_coordinator_metric(
     "gauge", "keystead_installation_delayed", "1 while an installation is delayed"
 )
-MEMBER_WAITED_FOR: Final = _coordinator(
+MEMBER_WAITED_FOR: Final = _define_coordinator_metric(
     "gauge", "keystead_member_waited_for", "1 while an installation waits for this member", "member"
 )
-MEMBER_REACHABLE: Final = _coordinator(
+MEMBER_REACHABLE: Final = _define_coordinator_metric(
     "gauge", "keystead_member_reachable", "1 while the coordinator can reach this member", "member"
 )
-RECORDS_ALTERED: Final = _coordinator(
+RECORDS_ALTERED: Final = _define_coordinator_metric(
     "gauge",
     "keystead_records_altered",
     "Requests that this member has rejected since it started because a key record was tampered with",
@@ -168,53 +178,55 @@ RECORDS_ALTERED: Final = _coordinator(
 )
 
 
-DOMAIN_KEYS: Final = _coordinator(
+DOMAIN_KEYS: Final = _define_coordinator_metric(
     "gauge", "keystead_domain_keys", "Number of domain keys by status: active or retired", "standing"
 )
-BACKUP_TAKEN: Final = _coordinator(
+LAST_BACKUP_TIME: Final = _define_coordinator_metric(
     "gauge", "keystead_backup_timestamp_seconds", "Time of the last backup, as Unix time; 0 if there is none"
 )
-BACKUP_RESTORABLE: Final = _coordinator(
+BACKUP_RESTORABLE: Final = _define_coordinator_metric(
     "gauge", "keystead_backup_restorable", "1 if there is a backup, and no domain key that it needs was dropped"
 )
-LOST_CHANGES: Final = _metric(
+LOST_CHANGES: Final = _define_metric(
     "coordinator",
     "gauge",
     "keystead_lost_changes",
     "Committed changes of keys that the database lacks, until an operator recovers them or accepts the loss",
 )
-JOURNAL_FAILING: Final = _metric(
+JOURNAL_FAILING: Final = _define_metric(
     "coordinator",
     "gauge",
     "keystead_journal_copy_failing",
     "1 while this host cannot update its copy of the change journal, and so may not detect lost changes",
 )
-_continuous_backup = partial(_metric, "coordinator, with a continuous backup", "gauge")
-CONTINUOUS_BACKUP_LAG: Final = _continuous_backup(
+_define_backup_metric = partial(_define_metric, "coordinator, with a continuous backup", "gauge")
+CONTINUOUS_BACKUP_LAG: Final = _define_backup_metric(
     "keystead_continuous_backup_lag_seconds", "Time since the backup target last had every change"
 )
-CONTINUOUS_BACKUP_FAILING: Final = _continuous_backup(
+CONTINUOUS_BACKUP_FAILING: Final = _define_backup_metric(
     "keystead_continuous_backup_failing", "1 if the last attempt to update the backup target failed"
 )
-CONTINUOUS_BACKUP_NEEDS_FULL: Final = _continuous_backup(
+CONTINUOUS_BACKUP_NEEDS_FULL: Final = _define_backup_metric(
     "keystead_continuous_backup_needs_full_backup",
     "1 while this host's last full backup plus the backup target cannot restore the current state",
 )
-CONTINUOUS_BACKUP_HOST_ROLLED_BACK: Final = _continuous_backup(
+CONTINUOUS_BACKUP_HOST_ROLLED_BACK: Final = _define_backup_metric(
     "keystead_continuous_backup_host_rolled_back",
     "1 if the backup target had newer users or domain documents than this host; reset by the next full backup",
 )
-ROTATION_OPEN: Final = _coordinator("gauge", "keystead_rotation_open", "1 while a domain key rotation is in progress")
-ROTATION_STUCK: Final = _coordinator(
+ROTATION_OPEN: Final = _define_coordinator_metric(
+    "gauge", "keystead_rotation_open", "1 while a domain key rotation is in progress"
+)
+ROTATION_STUCK: Final = _define_coordinator_metric(
     "gauge",
     "keystead_rotation_stuck",
     "1 while a domain key rotation is blocked, for example because a quorum has to sign",
 )
-ROTATION_KEYS_LEFT: Final = _coordinator(
+ROTATION_KEYS_LEFT: Final = _define_coordinator_metric(
     "gauge", "keystead_rotation_remaining_keys", "Keys that a rotation still has to rewrap"
 )
 
-VERDICTS: Final = _metric(
+AUTHENTICATION_VERDICTS: Final = _define_metric(
     "authentication service",
     "counter",
     "keystead_authentication_verdicts_total",
@@ -222,36 +234,36 @@ VERDICTS: Final = _metric(
     "verdict",
 )
 
-REGISTER_KEYS: Final = _metric(
+IDENTITY_STORE_HAS_OWN_KEYS: Final = _define_metric(
     "authentication service",
     "gauge",
     "keystead_register_has_own_keys",
     "1 if users, sessions and buckets are encrypted under rotatable keys; 0 if under the single key of version 0.2",
 )
-REGISTER_WENT_BACK: Final = _metric(
+IDENTITY_STORE_ROLLBACKS: Final = _define_metric(
     "authentication service",
     "counter",
     "keystead_register_went_back_total",
     "Number of times that the shared database had an older identity store than this host",
 )
-REGISTER_LACKS_KEY: Final = _metric(
+IDENTITY_STORE_LACKS_KEY: Final = _define_metric(
     "authentication service",
     "gauge",
     "keystead_register_lacks_key",
     "1 while the shared database has a newer identity store whose key no other host provides",
 )
-IDENTITY_NAMES: Final = _metric(
+IDENTITY_NAMES: Final = _define_metric(
     "identity service",
     "gauge",
     "keystead_identity_names",
     "Number of public host names for which signed requests are accepted; 0 if any name is accepted",
 )
 
-_key_stores = partial(_metric, "key store service")
-KEY_STORE_DURATION: Final = _key_stores(
+_define_key_store_metric = partial(_define_metric, "key store service")
+KEY_STORE_DURATION: Final = _define_key_store_metric(
     "histogram", "keystead_key_store_duration_seconds", "Duration of modules' requests to custom key stores", "task"
 )
-KEY_STORE_ERRORS: Final = _key_stores(
+KEY_STORE_ERRORS: Final = _define_key_store_metric(
     "counter",
     "keystead_key_store_errors_total",
     "Failed key store requests by the error code returned",
@@ -259,30 +271,36 @@ KEY_STORE_ERRORS: Final = _key_stores(
     "error",
 )
 
-_module = partial(_metric, "security module")
-MODULE_REQUESTS: Final = _module(
+_define_module_metric = partial(_define_metric, "security module")
+MODULE_REQUESTS: Final = _define_module_metric(
     "counter", "keystead_module_requests_total", "Authenticated requests, including retries", "operation"
 )
-MODULE_REFUSALS: Final = _module(
+MODULE_REFUSALS: Final = _define_module_metric(
     "counter",
     "keystead_module_refusals_total",
     "Requests rejected as forged, tampered with or expired, by error type",
     "kind",
 )
-MODULE_CACHE: Final = _module(
+MODULE_CACHE: Final = _define_module_metric(
     "gauge", "keystead_module_cache_bytes", "Memory for decrypted metadata records and compiled policies", "cache"
 )
-SECRET_MEMORY: Final = _module("gauge", "keystead_secret_memory_bytes", "Protected memory for plaintext keys")
-_with_trail = partial(_metric, "security module, authentication service")
-TRAIL_SIZE: Final = _with_trail("gauge", "keystead_audit_trail_bytes", "Size of the audit trail on this disk")
-TRAIL_FREE: Final = _with_trail("gauge", "keystead_audit_trail_free_bytes", "Free space on the disk of the audit trail")
-TRAIL_SIGNED: Final = _module(
+SECRET_MEMORY: Final = _define_module_metric(
+    "gauge", "keystead_secret_memory_bytes", "Protected memory for plaintext keys"
+)
+_define_audit_trail_metric = partial(_define_metric, "security module, authentication service")
+AUDIT_TRAIL_BYTES: Final = _define_audit_trail_metric(
+    "gauge", "keystead_audit_trail_bytes", "Size of the audit trail on this disk"
+)
+AUDIT_TRAIL_FREE_BYTES: Final = _define_audit_trail_metric(
+    "gauge", "keystead_audit_trail_free_bytes", "Free space on the disk of the audit trail"
+)
+AUDIT_TRAIL_SIGNATURE_TIME: Final = _define_module_metric(
     "gauge",
     "keystead_audit_trail_signature_timestamp_seconds",
     "When the audit trail was last signed up to its end, as Unix time",
 )
 
-TRAIL_MISSING: Final = _metric(
+AUDIT_TRAIL_MISSING_PARTS: Final = _define_metric(
     "archiver",
     "gauge",
     "keystead_audit_trail_missing_parts",
@@ -290,14 +308,14 @@ TRAIL_MISSING: Final = _metric(
     "destination",
 )
 
-EVENTS_BEHIND: Final = _metric(
+EVENT_INDEX_LAG: Final = _define_metric(
     "event reader",
     "gauge",
     "keystead_events_behind_seconds",
     "Time since the event index was last up to date, for the module that lags most",
 )
 
-DATABASE_SERVER: Final = _metric(
+DATABASE_SERVER: Final = _define_metric(
     "database agent",
     "gauge",
     "keystead_database_server",
@@ -305,25 +323,25 @@ DATABASE_SERVER: Final = _metric(
     "host",
     "standing",
 )
-_database_agent = partial(_metric, "database agent", "gauge")
-DATABASE_PATRONI_SAFE: Final = _database_agent(
+_define_database_agent_metric = partial(_define_metric, "database agent", "gauge")
+DATABASE_PATRONI_SAFE: Final = _define_database_agent_metric(
     "keystead_database_patroni_safe", "0 if a host's Patroni can lose keys in a failover, else 1", "host", "version"
 )
-DATABASE_DISK_FREE: Final = _database_agent(
+DATABASE_DISK_FREE: Final = _define_database_agent_metric(
     "keystead_database_disk_free_bytes", "Free disk space of each host's database server", "host"
 )
-DATABASE_FORMER_COPIES: Final = _database_agent(
+DATABASE_FORMER_COPIES: Final = _define_database_agent_metric(
     "keystead_database_former_copies", "Old data directories that each host's database server has set aside", "host"
 )
 
-_link = partial(_metric, "link")
-HOST_CONNECTED: Final = _link(
+_define_link_metric = partial(_define_metric, "link")
+HOST_CONNECTED: Final = _define_link_metric(
     "gauge", "keystead_host_connected", "1 while this host is connected to the other host", "host"
 )
-HOST_TIME: Final = _link("gauge", "keystead_host_time_seconds", "This host's clock, as Unix time")
+HOST_TIME: Final = _define_link_metric("gauge", "keystead_host_time_seconds", "This host's clock, as Unix time")
 
 
-class Batches:
+class BatchStatistics:
     """Counts the batches of requests sent to another process. Owned by one event loop."""
 
     __slots__ = ("answered", "duration", "items", "sent", "wait")
@@ -338,7 +356,7 @@ class Batches:
         self.sent += 1
         self.wait += wait
 
-    def count_answered(self, items: int, duration: float) -> None:
+    def count_completed(self, items: int, duration: float) -> None:
         """Count a batch whose response has arrived."""
         self.answered += 1
         self.items += items
@@ -346,25 +364,25 @@ class Batches:
 
     def samples(self, waiting: int, *labels: str) -> Iterator[Sample]:
         """Return all samples; ``waiting`` is the length of the queue."""
-        yield QUEUE.sample(waiting, *labels)
+        yield QUEUE_LENGTH.sample(waiting, *labels)
         yield Sample(QUEUE_WAIT.name, labels, self.wait, (self.sent,))
         yield Sample(BATCH_DURATION.name, labels, self.duration, (self.answered,))
         yield BATCH_ITEMS.sample(self.items, *labels)
 
 
-class Durations:
+class DurationHistogram:
     """Counts durations in buckets. Owned by one event loop."""
 
     __slots__ = ("counts", "total")
 
     def __init__(self) -> None:
         """Start with empty buckets."""
-        self.counts = [0] * (len(BOUNDS) + 1)
+        self.counts = [0] * (len(BUCKET_BOUNDS_SECONDS) + 1)
         self.total = 0.0
 
     def add(self, seconds: float) -> None:
         """Count a duration."""
-        self.counts[bisect_left(BOUNDS, seconds)] += 1
+        self.counts[bisect_left(BUCKET_BOUNDS_SECONDS, seconds)] += 1
         self.total += seconds
 
     def samples(self, metric: Metric, *labels: str) -> Iterator[Sample]:

@@ -19,7 +19,7 @@ class Clock(Protocol):
     def monotonic(self) -> float:
         """Return seconds since an arbitrary moment. Never goes back."""
 
-    def processor(self) -> float:
+    def cpu_time(self) -> float:
         """Return the CPU time that this thread has used, in seconds."""
 
 
@@ -72,7 +72,7 @@ class LogUsage(NamedTuple):
 class LockedDisk(Disk, Protocol):
     """A disk that one process at a time may change."""
 
-    def hold(self, *, patient: bool = False) -> None:
+    def hold(self, *, wait: bool = False) -> None:
         """Lock the disk. If another process holds the lock, wait if ``wait`` is set, or else raise OperatorError."""
 
     def release(self) -> None:
@@ -95,7 +95,7 @@ class AppendOnlyLog(Protocol):
         NotWrittenDown if the disk is full or broken.
         """
 
-    def go_on(self, number: int, end: int) -> None:
+    def resume_at(self, number: int, end: int) -> None:
         """Append to the newest file at offset ``end`` from now on, even if another process created the file.
 
         Only for processes that share a lock on the files.

@@ -3,34 +3,41 @@
 import re
 from typing import Final
 
-_UNIT: Final = 4
+_HEX_DIGITS_PER_CODE_UNIT: Final = 4
 """For UTF-16, as in JSON escapes."""
-_FORMULA: Final = re.compile(r"""(^|[,;"'])(?=[=+@\-\uFF0B\uFF0D\uFF1D\uFF20])""")
+_FORMULA_START_PATTERN: Final = re.compile(r"""(^|[,;"'])(?=[=+@\-\uFF0B\uFF0D\uFF1D\uFF20])""")
 """Matches where a spreadsheet would start a formula: at the start of a cell, or after a possible delimiter.
 
 The last four characters are the full-width forms of the formula signs.
 """
 
 
-def printable(text: str) -> str:
+def escape_unprintable(text: str) -> str:
     r"""Escape all unprintable characters as in JSON, for example ESC as ``\u001b``.
 
     That includes line breaks, terminal control characters, and invisible characters that change the text direction. A
     line of JSON keeps its meaning, because it has these characters only inside strings.
     """
-    return text if text.isprintable() else "".join(one if one.isprintable() else _escaped(one) for one in text)
+    return (
+        text
+        if text.isprintable()
+        else "".join(character if character.isprintable() else _escape_character(character) for character in text)
+    )
 
 
-def printable_json(line: bytes) -> bytes:
+def escape_unprintable_json(line: bytes) -> bytes:
     """Escape the unprintable characters in a line of JSON, without changing its meaning."""
-    return printable(line.decode()).encode()
+    return escape_unprintable(line.decode()).encode()
 
 
-def without_formulas(text: str) -> str:
+def escape_formulas(text: str) -> str:
     """Insert an apostrophe before anything that a spreadsheet would evaluate, as OWASP recommends."""
-    return _FORMULA.sub(r"\1'", text)
+    return _FORMULA_START_PATTERN.sub(r"\1'", text)
 
 
-def _escaped(character: str) -> str:
+def _escape_character(character: str) -> str:
     digits = character.encode("utf-16-be", "surrogatepass").hex()
-    return "".join(rf"\u{digits[start : start + _UNIT]}" for start in range(0, len(digits), _UNIT))
+    return "".join(
+        rf"\u{digits[start : start + _HEX_DIGITS_PER_CODE_UNIT]}"
+        for start in range(0, len(digits), _HEX_DIGITS_PER_CODE_UNIT)
+    )

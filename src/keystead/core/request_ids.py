@@ -10,37 +10,40 @@ from uuid import UUID, uuid5
 
 from keystead.core.ports import Randomness
 
-SIZE: Final = 16
-_AT_ONCE: Final = 256
-_FREE: Final = int("ffffffffffff0fff3fffffffffffffff" * _AT_ONCE, 16)
-_FIXED: Final = int("00000000000040008000000000000000" * _AT_ONCE, 16)
-_GROUPS: Final = Struct("8s4s4s4s12s")
+REQUEST_ID_BYTES: Final = 16
+_IDS_PER_BATCH: Final = 256
+_RANDOM_BITS_MASK: Final = int("ffffffffffff0fff3fffffffffffffff" * _IDS_PER_BATCH, 16)
+_VERSION_AND_VARIANT_BITS: Final = int("00000000000040008000000000000000" * _IDS_PER_BATCH, 16)
+_UUID_GROUPS: Final = Struct("8s4s4s4s12s")
 """Splits hexadecimal digits into the hyphen-separated groups of a UUID."""
-_EVENT: Final = "event"
+_EVENT_UUID_NAME: Final = "event"
 
 
-class RequestIds:
+class RequestIdGenerator:
     """Generates request ids in batches."""
 
     def __init__(self, randomness: Randomness) -> None:
         """Take the source of randomness."""
         self._randomness = randomness
-        self._made: list[bytes] = []
+        self._unused_ids: list[bytes] = []
 
-    def make(self) -> bytes:
+    def generate(self) -> bytes:
         """Return a new id."""
-        if not self._made:
-            drawn = int.from_bytes(self._randomness.token(SIZE * _AT_ONCE), "big") & _FREE | _FIXED
-            ids = drawn.to_bytes(SIZE * _AT_ONCE, "big")
-            self._made = [ids[start : start + SIZE] for start in range(0, len(ids), SIZE)]
-        return self._made.pop()
+        if not self._unused_ids:
+            drawn = (
+                int.from_bytes(self._randomness.token(REQUEST_ID_BYTES * _IDS_PER_BATCH), "big") & _RANDOM_BITS_MASK
+                | _VERSION_AND_VARIANT_BITS
+            )
+            ids = drawn.to_bytes(REQUEST_ID_BYTES * _IDS_PER_BATCH, "big")
+            self._unused_ids = [ids[start : start + REQUEST_ID_BYTES] for start in range(0, len(ids), REQUEST_ID_BYTES)]
+        return self._unused_ids.pop()
 
 
 def format_request_id(request_id: bytes) -> bytes:
     """Return the id as a UUID in text form."""
-    return b"-".join(_GROUPS.unpack(hexlify(request_id)))
+    return b"-".join(_UUID_GROUPS.unpack(hexlify(request_id)))
 
 
-def event_id(request_id: bytes) -> str:
+def derive_event_id(request_id: bytes) -> str:
     """Return the CloudTrail event id of a request, a name-based UUID (RFC 9562, section 5.5)."""
-    return str(uuid5(UUID(bytes=request_id), _EVENT))
+    return str(uuid5(UUID(bytes=request_id), _EVENT_UUID_NAME))

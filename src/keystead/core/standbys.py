@@ -12,13 +12,13 @@ from typing import Final
 
 import msgspec
 
-SILENCE: Final = 1.0
+SERVER_TIMEOUT_SECONDS: Final = 1.0
 """A server that has not responded for this long counts as lost."""
-_MARKS: Final = 256
+_MAX_PRIMARY_MARKS: Final = 256
 """Number of primary positions to store. A standby that lags behind all of them would be useless."""
 
 
-class Position(msgspec.Struct, frozen=True):
+class WalPosition(msgspec.Struct, frozen=True):
     """A server's position in the write-ahead log."""
 
     is_primary: bool
@@ -27,65 +27,69 @@ class Position(msgspec.Struct, frozen=True):
     timeline: int | None
     """The timeline that a primary writes or a standby streams; None if it streams none or does not report it."""
 
-    def includes(self, other: "Position") -> bool:
+    def includes(self, other: "WalPosition") -> bool:
         """Whether this position includes all changes of the other. After a failover, offsets alone prove nothing."""
         return self.timeline is not None and self.timeline == other.timeline and self.offset >= other.offset
 
 
-class _Mark(msgspec.Struct, frozen=True):
+class _PrimaryMark(msgspec.Struct, frozen=True):
     """A server at this position has every change that was acknowledged before this time."""
 
     time: float
-    position: Position
+    position: WalPosition
 
 
-class _Server(msgspec.Struct, frozen=True):
+class _ServerState(msgspec.Struct, frozen=True):
     answered: float
-    position: Position
-    complete: _Mark | None
+    position: WalPosition
+    complete: _PrimaryMark | None
     """The newest primary mark that the server is known to have reached."""
 
 
-class Servers:
+class ServerTracker:
     """Tracks the WAL positions that the servers of one database have reported, by server name."""
 
-    def __init__(self, longest: float) -> None:
+    def __init__(self, max_lag_seconds: float) -> None:
         """A standby may be read while it has every change that is older than ``max_lag_seconds``."""
-        self._longest = longest
-        self._marks: deque[_Mark] = deque(maxlen=_MARKS)
-        self._servers: dict[str, _Server] = {}
+        self._max_lag_seconds = max_lag_seconds
+        self._marks: deque[_PrimaryMark] = deque(maxlen=_MAX_PRIMARY_MARKS)
+        self._servers: dict[str, _ServerState] = {}
 
-    def note(self, name: str, position: Position, asked: float, answered: float) -> None:
+    def record_position(self, name: str, position: WalPosition, queried_at: float, responded_at: float) -> None:
         """Record the position that a server reported."""
         if position.is_primary:
-            self._marks.append(_Mark(asked, position))
+            self._marks.append(_PrimaryMark(queried_at, position))
         before = self._servers[name].complete if name in self._servers else None
         reached = next((mark for mark in reversed(self._marks) if position.includes(mark.position)), before)
         if reached is not None and position.offset < reached.position.offset:  # it was rewound or recreated
             reached = None
-        self._servers[name] = _Server(answered, position, reached)
+        self._servers[name] = _ServerState(responded_at, position, reached)
 
-    def keep(self, names: Collection[str]) -> None:
+    def retain_only(self, names: Collection[str]) -> None:
         """Stop tracking all servers except the named ones."""
-        self._servers = {name: one for name, one in self._servers.items() if name in names}
+        self._servers = {name: server for name, server in self._servers.items() if name in names}
 
-    def primaries(self, now: float) -> list[str]:
+    def list_primaries(self, now: float) -> list[str]:
         """Return the servers that report being primary, newest first: a former primary may not know it was replaced."""
         timelines = {
-            name: one.position.timeline for name, one in self._answering(now).items() if one.position.is_primary
+            name: server.position.timeline
+            for name, server in self._select_responsive(now).items()
+            if server.position.is_primary
         }
         return sorted(timelines, key=lambda name: -(timelines[name] or 0))
 
-    def readable(self, now: float) -> list[str]:
+    def list_readable_standbys(self, now: float) -> list[str]:
         """Return the standbys that may be read, most advanced first; none while there is a primary."""
-        if self.primaries(now):
+        if self.list_primaries(now):
             return []
         offsets = {
-            name: one.position.offset
-            for name, one in self._answering(now).items()
-            if one.complete is not None and now - one.complete.time < self._longest
+            name: server.position.offset
+            for name, server in self._select_responsive(now).items()
+            if server.complete is not None and now - server.complete.time < self._max_lag_seconds
         }
         return sorted(offsets, key=lambda name: -offsets[name])
 
-    def _answering(self, now: float) -> dict[str, _Server]:
-        return {name: one for name, one in self._servers.items() if now - one.answered < SILENCE}
+    def _select_responsive(self, now: float) -> dict[str, _ServerState]:
+        return {
+            name: server for name, server in self._servers.items() if now - server.answered < SERVER_TIMEOUT_SECONDS
+        }

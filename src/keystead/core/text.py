@@ -9,16 +9,22 @@ from typing import Final
 
 from keystead.errors import FormatError
 
-_MARKS: Final = ((codecs.BOM_UTF8, "utf-8"), (codecs.BOM_UTF16_LE, "utf-16-le"), (codecs.BOM_UTF16_BE, "utf-16-be"))
-_UNUSUAL: Final = re.compile(r"[^\t\n\r -~]")
-_LOOKALIKES: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Zs", "Zl", "Zp", "Pd", "Pi", "Pf"})
+_BYTE_ORDER_MARKS: Final = (
+    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF16_LE, "utf-16-le"),
+    (codecs.BOM_UTF16_BE, "utf-16-be"),
+)
+_NON_ASCII_OR_CONTROL_PATTERN: Final = re.compile(r"[^\t\n\r -~]")
+_LOOKALIKE_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Zs", "Zl", "Zp", "Pd", "Pi", "Pf"})
 """Unicode categories of characters that are invisible or resemble ASCII characters: control and format characters,
 spaces, dashes and typographic quotes."""
 
 
 def decode_text(content: bytes) -> str:
     """Decode the content of a text file; raises FormatError."""
-    mark, encoding = next((entry for entry in _MARKS if content.startswith(entry[0])), (b"", _unmarked(content)))
+    mark, encoding = next(
+        (entry for entry in _BYTE_ORDER_MARKS if content.startswith(entry[0])), (b"", _guess_encoding(content))
+    )
     octets = content.removeprefix(mark)
     try:
         return octets.decode(encoding)
@@ -41,27 +47,27 @@ def describe_position(text: str, index: int) -> str:
     """Return the line and column of a character, and the character's name if it is not ASCII."""
     where = f"line {text.count(chr(10), 0, index) + 1}, column {index - text.rfind(chr(10), 0, index)}"
     found = text[index : index + 1]
-    return where if found.isascii() else f"{where} ({character_name(found)})"
+    return where if found.isascii() else f"{where} ({get_character_name(found)})"
 
 
 def find_lookalike(text: str) -> str:
     """Return the position of the first invisible or misleading character; empty if there is none."""
     import unicodedata  # noqa: PLC0415  # as below
 
-    for found in _UNUSUAL.finditer(text):
-        if unicodedata.category(found[0]) in _LOOKALIKES:
+    for found in _NON_ASCII_OR_CONTROL_PATTERN.finditer(text):
+        if unicodedata.category(found[0]) in _LOOKALIKE_CATEGORIES:
             return describe_position(text, found.start())
     return ""
 
 
-def character_name(character: str) -> str:
+def get_character_name(character: str) -> str:
     """Return the Unicode name of a character."""
     import unicodedata  # noqa: PLC0415  # takes a megabyte, and is only needed for errors
 
     return unicodedata.name(character, f"U+{ord(character):04X}")
 
 
-def _unmarked(content: bytes) -> str:
+def _guess_encoding(content: bytes) -> str:
     """Guess the encoding of a text without a byte-order mark. All our formats start with an ASCII character."""
     if content[1:2] == b"\0":
         return "utf-16-le"

@@ -11,68 +11,68 @@ from math import ceil
 from pathlib import Path, PurePath
 from typing import Final
 
-ALL: Final = 0
+ALL_CORES: Final = 0
 """The value of the ``cores`` setting that means all cores that the process may use."""
-FIRST_MODULES: Final = 2
+MIN_INITIAL_MODULES: Final = 2
 """A new domain has at least two security modules, because a single one cannot restart without downtime."""
-_MOST_MODULES: Final = 16
+_MAX_DEFAULT_MODULES: Final = 16
 """Each member slows down changes of the domain, and each module uses 33 MiB."""
 _CORES_PER_FRONT_END: Final = 2
 """A front end uses half of a request's CPU time, and slightly more with TLS."""
 _CORES_PER_AUTHENTICATION_SERVICE: Final = 6
 
 
-def front_ends(cores: int) -> int:
+def count_front_ends(cores: int) -> int:
     """Return the number of front ends needed for this many cores."""
     return max(1, cores // _CORES_PER_FRONT_END)
 
 
-def authentication_services(cores: int) -> int:
+def count_authentication_services(cores: int) -> int:
     """Return the number of authentication services needed for this many cores."""
     return max(1, ceil(cores / _CORES_PER_AUTHENTICATION_SERVICE))
 
 
-def modules(cores: int, least: int = FIRST_MODULES) -> int:
+def count_modules(cores: int, minimum: int = MIN_INITIAL_MODULES) -> int:
     """Return the number of security modules for a new host with this many cores: one per front end."""
-    return min(max(least, front_ends(cores)), _MOST_MODULES)
+    return min(max(minimum, count_front_ends(cores)), _MAX_DEFAULT_MODULES)
 
 
-def chosen(cores: int) -> int:
+def resolve_setting(cores: int) -> int:
     """Return the number of cores that a ``cores`` setting means."""
-    return usable() if cores == ALL else cores
+    return count_usable() if cores == ALL_CORES else cores
 
 
-def usable(root: Path = Path("/")) -> int:
+def count_usable(root: Path = Path("/")) -> int:
     """Return the number of cores that this process may use, given its affinity and its cgroup quotas."""
-    return max(1, int(min([len(os.sched_getaffinity(0)), *_quotas(root)])))
+    return max(1, int(min([len(os.sched_getaffinity(0)), *_read_cpu_quotas(root)])))
 
 
-def _quotas(root: Path) -> Iterator[float]:
+def _read_cpu_quotas(root: Path) -> Iterator[float]:
     """Yield each CPU quota that limits this process, in cores. Quotas of parent groups apply too."""
     with suppress(OSError, ValueError):  # a host without control groups, or of another kind
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
             if controllers == "":
-                yield from _in_each(root / "sys/fs/cgroup", path, _quota)
+                yield from _read_group_and_parents(root / "sys/fs/cgroup", path, _read_v2_quota)
             elif "cpu" in controllers.split(","):
-                yield from _in_each(root / "sys/fs/cgroup/cpu", path, _quota_of_version_1)
+                yield from _read_group_and_parents(root / "sys/fs/cgroup/cpu", path, _read_v1_quota)
 
 
-def _in_each(mounted: Path, path: str, read: Callable[[Path], float]) -> Iterator[float]:
+def _read_group_and_parents(mounted: Path, path: str, read: Callable[[Path], float]) -> Iterator[float]:
     """Yield the quotas of a control group and its parents, as far as this process can see them."""
     group = PurePath(path).relative_to("/")
-    for one in (group, *group.parents):
+    for ancestor in (group, *group.parents):
         with suppress(OSError, ValueError):  # it has no quota; in a container, outer groups are not there
-            yield read(mounted / one)
+            yield read(mounted / ancestor)
 
 
-def _quota(group: Path) -> float:
+def _read_v2_quota(group: Path) -> float:
     """Return the quota of a cgroup v2 group; raises ValueError if it is ``max``."""
     quota, period = (group / "cpu.max").read_text().split()
     return int(quota) / int(period)
 
 
-def _quota_of_version_1(group: Path) -> float:
+def _read_v1_quota(group: Path) -> float:
     """Return the quota of a cgroup v1 group; raises ValueError if it has none."""
     quota, period = (int((group / f"cpu.cfs_{name}_us").read_text()) for name in ("quota", "period"))
     if quota < 0:

@@ -13,47 +13,47 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.format_level import NEWEST
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.errors import ForbiddenError, OperatorError, UsageError
-from keystead.host import own_database
-from keystead.host.configuration import dump, load
-from keystead.host.folders import require_own
-from keystead.host.system import HostDisk, sync_names
+from keystead.host import builtin_database
+from keystead.host.config.toml_io import dump, load
+from keystead.host.safe_paths import require_own_directory
+from keystead.host.system import HostDisk, fsync_directory
 from keystead.identifiers import PARTITION, is_account_id, is_region
 
-DEFAULT_DATA: Final = Path("keystead-data")
+DEFAULT_DATA_DIRECTORY: Final = Path("keystead-data")
 DEFAULT_ACCOUNT: Final = "000000000000"
 DEFAULT_REGION: Final = "us-east-1"
 
-RUN: Final = Path("run")
-LOGS: Final = Path("logs")
-DOMAIN: Final = Path("domain")
-REPOSITORY: Final = Path("repository.sqlite")
-CREDENTIALS: Final = Path("credentials")
-REGIONS: Final = Path("regions")
+RUN_DIRECTORY: Final = Path("run")
+LOG_DIRECTORY: Final = Path("logs")
+DOMAIN_DIRECTORY: Final = Path("domain")
+SQLITE_FILE: Final = Path("repository.sqlite")
+CREDENTIALS_FILE: Final = Path("credentials")
+REGIONS_DIRECTORY: Final = Path("regions")
 """Holds a data directory for each additional region. Services that all regions share live only in the first."""
-OBJECT_STORE: Final = Path("object-store")
+OBJECT_STORE_DIRECTORY: Final = Path("object-store")
 """Directory of the embedded object store, in the first region's directory."""
-OBJECT_STORE_KEY: Final = OBJECT_STORE / "access-key"
+OBJECT_STORE_KEY_FILE: Final = OBJECT_STORE_DIRECTORY / "access-key"
 """File with two lines: the object store's access key ID and its secret."""
-OBJECT_STORE_READ_ONLY_KEY: Final = OBJECT_STORE / "read-only-access-key"
+OBJECT_STORE_READ_ONLY_KEY_FILE: Final = OBJECT_STORE_DIRECTORY / "read-only-access-key"
 """File in the same format with a read-only access key, for ``keystead objects decrypt``."""
-INSTALLATION: Final = Path("installation.toml")
-_LOCK: Final = "lock"
-_MODE: Final = 0o700
-_UNDER_WAY: Final = f"{INSTALLATION}.new"
+INSTALLATION_FILE: Final = Path("installation.toml")
+_LOCK_FILE: Final = "lock"
+_DIRECTORY_MODE: Final = 0o700
+_IN_PROGRESS_FILE: Final = f"{INSTALLATION_FILE}.new"
 """Exists during the first start, which finally renames it to ``INSTALLATION_FILE``."""
-_MADE_AT_FIRST_START: Final = frozenset(
+_CREATED_BY_FIRST_START: Final = frozenset(
     {
-        str(RUN),
-        str(LOGS),
-        str(DOMAIN),
-        str(REPOSITORY),
-        f"{REPOSITORY}-wal",
-        f"{REPOSITORY}-shm",
-        str(CREDENTIALS),
-        str(REGIONS),
-        _UNDER_WAY,
+        str(RUN_DIRECTORY),
+        str(LOG_DIRECTORY),
+        str(DOMAIN_DIRECTORY),
+        str(SQLITE_FILE),
+        f"{SQLITE_FILE}-wal",
+        f"{SQLITE_FILE}-shm",
+        str(CREDENTIALS_FILE),
+        str(REGIONS_DIRECTORY),
+        _IN_PROGRESS_FILE,
         "modules.toml",
         "application.json",
         "coordinator",
@@ -69,7 +69,7 @@ _MADE_AT_FIRST_START: Final = frozenset(
         "operator",
     }
 )
-_MODULE: Final = re.compile(r"(module|device)-[0-9]+")
+_NUMBERED_SERVICE_PATTERN: Final = re.compile(r"(module|device)-[0-9]+")
 
 
 class Installation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -89,7 +89,7 @@ class Installation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """
 
 
-class Place(msgspec.Struct, frozen=True):
+class RegionDirectory(msgspec.Struct, frozen=True):
     """A region and its directory. The first region uses the data directory itself."""
 
     region: str
@@ -102,27 +102,30 @@ class Place(msgspec.Struct, frozen=True):
         return self.directory == Path()
 
 
-def service_directory(data: Path) -> Path:
+def find_top_directory(data: Path) -> Path:
     """Return the directory to run ``keystead up`` on, given that directory or an additional region's."""
     regions = data.absolute().parent
-    return regions.parent if regions.name == str(REGIONS) else data
+    return regions.parent if regions.name == str(REGIONS_DIRECTORY) else data
 
 
-def repository_of(data: Path) -> str:
+def locate_repository(data: Path) -> str:
     """Return the repository of a data directory: the path of a SQLite file, or a PostgreSQL URL."""
-    installation = DataDirectory(data).installation()
+    installation = DataDirectory(data).read_installation()
     if installation is None or installation.repository is None:
-        return str(data / REPOSITORY)
+        return str(data / SQLITE_FILE)
     # The URL is the authentication service's, whose user in the built-in cluster cannot read the key tables.
     coordinator = (data / "coordinator").absolute()
-    if own_database.is_own(installation.repository) and os.access(coordinator, os.R_OK):
-        return own_database.with_certificate(coordinator)
+    if builtin_database.is_builtin_url(installation.repository) and os.access(coordinator, os.R_OK):
+        return builtin_database.build_client_url(coordinator)
     return installation.repository
 
 
-def places(regions: Sequence[str]) -> tuple[Place, ...]:
+def list_region_directories(regions: Sequence[str]) -> tuple[RegionDirectory, ...]:
     """Return the directory of each region. The first one must be the region of the first start."""
-    return tuple(Place(region, REGIONS / region if number else Path()) for number, region in enumerate(regions))
+    return tuple(
+        RegionDirectory(region, REGIONS_DIRECTORY / region if number else Path())
+        for number, region in enumerate(regions)
+    )
 
 
 class DataDirectory(msgspec.Struct, frozen=True):
@@ -136,16 +139,16 @@ class DataDirectory(msgspec.Struct, frozen=True):
         Raises ForbiddenError if it belongs to another user or has foreign contents, and UsageError if its path is not
         UTF-8.
         """
-        if not _is_text(self.path):  # the path is passed to the supervisor as JSON
+        if not _is_utf8(self.path):  # the path is passed to the supervisor as JSON
             raise UsageError(
                 f"the path {os.fsencode(self.path)!r} is not UTF-8", "choose another directory with --data"
             )
         try:
-            self.path.mkdir(mode=_MODE, parents=True, exist_ok=True)
-            require_own(self.path)
-            if not (self.path / INSTALLATION).exists():
-                self._remainder()
-            self.path.chmod(_MODE)
+            self.path.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
+            require_own_directory(self.path)
+            if not (self.path / INSTALLATION_FILE).exists():
+                self._list_leftovers()
+            self.path.chmod(_DIRECTORY_MODE)
         except OSError as error:
             raise OperatorError(
                 f"cannot use {self.path}: {error.strerror}", "choose another directory with --data"
@@ -156,7 +159,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
 
         Raises ForbiddenError if another process holds the lock.
         """
-        descriptor = os.open(self.path / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        descriptor = os.open(self.path / _LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -167,90 +170,90 @@ class DataDirectory(msgspec.Struct, frozen=True):
             ) from None
         return descriptor
 
-    def installation(self) -> Installation | None:
+    def read_installation(self) -> Installation | None:
         """Return the installation record; None if the first start is not complete.
 
         Raises ForbiddenError if a newer version has used the directory.
         """
-        path = self.path / INSTALLATION
-        found = load(path, Installation) if path.exists() else None
-        if found is not None and found.format_level > NEWEST:
+        path = self.path / INSTALLATION_FILE
+        record = load(path, Installation) if path.exists() else None
+        if record is not None and record.format_level > NEWEST_LEVEL:
             raise ForbiddenError(f"a newer version of keystead has used {self.path}", "install that version")
-        return found
+        return record
 
-    def further_regions(self) -> tuple[str, ...]:
+    def list_additional_regions(self) -> tuple[str, ...]:
         """Return the additional regions whose first start is complete, sorted by name."""
-        found = (DataDirectory(path) for path in sorted((self.path / REGIONS).glob("*")))
-        return tuple(entry.path.name for entry in found if entry.installation() is not None)
+        directories = (DataDirectory(path) for path in sorted((self.path / REGIONS_DIRECTORY).glob("*")))
+        return tuple(entry.path.name for entry in directories if entry.read_installation() is not None)
 
     def check_new_regions(self, regions: Iterable[str]) -> None:
         """Raise UsageError for a new region whose name AWS SDKs would rewrite.
 
         They remove ``fips-`` from the name, so no signature would be valid.
         """
-        decided = self.installation()
-        known = {*self.further_regions(), *([] if decided is None else [decided.region])}
+        record = self.read_installation()
+        known = {*self.list_additional_regions(), *([] if record is None else [record.region])}
         for region in regions:
             if region not in known and "fips-" in region:
                 raise UsageError(f"AWS SDKs rewrite the region {region!r}", "give a name without fips with --region")
 
-    def begin(self) -> None:
+    def begin_first_start(self) -> None:
         """Durably record that a first start is in progress, and remove the leftovers of an interrupted one.
 
         Raises ForbiddenError if the directory has foreign contents.
         """
         import shutil  # noqa: PLC0415 - loads three compression libraries, which no other start needs
 
-        remainder = self._remainder()
-        self._write_unfinished("")
-        sync_names(self.path)
-        for name in sorted(remainder - {_UNDER_WAY}):
+        remainder = self._list_leftovers()
+        self._write_in_progress_file("")
+        fsync_directory(self.path)
+        for name in sorted(remainder - {_IN_PROGRESS_FILE}):
             path = self.path / name
             if path.is_dir():
                 shutil.rmtree(path)
             else:
                 path.unlink()
 
-    def complete(self, installation: Installation) -> None:
+    def complete_first_start(self, installation: Installation) -> None:
         """Record durably that the first start is complete."""
-        self._write_unfinished(dump(installation))
-        (self.path / _UNDER_WAY).rename(self.path / INSTALLATION)
-        sync_names(self.path)
+        self._write_in_progress_file(dump(installation))
+        (self.path / _IN_PROGRESS_FILE).rename(self.path / INSTALLATION_FILE)
+        fsync_directory(self.path)
 
     def replace_installation(self, installation: Installation) -> None:
         """Durably replace the installation record."""
-        HostDisk(self.path).write(str(INSTALLATION), dump(installation).encode())
+        HostDisk(self.path).write(str(INSTALLATION_FILE), dump(installation).encode())
 
-    def _remainder(self) -> set[str]:
+    def _list_leftovers(self) -> set[str]:
         """Return the names of the files that an interrupted first start left behind.
 
         Nobody had credentials yet, so deleting them cannot lose a key. Raises ForbiddenError if the directory has other
         contents, such as keys without an installation record.
         """
-        found = {entry.name for entry in self.path.iterdir()} - {_LOCK}
-        ours = {entry for entry in found if _UNDER_WAY in found and _is_made_at_first_start(entry)}
-        if self.further_regions():  # it was restored, and has keys
-            ours -= {str(REGIONS)}
-        strangers = sorted(found - ours)
-        if strangers:
+        names = {entry.name for entry in self.path.iterdir()} - {_LOCK_FILE}
+        ours = {entry for entry in names if _IN_PROGRESS_FILE in names and _is_created_by_first_start(entry)}
+        if self.list_additional_regions():  # it was restored, and has keys
+            ours -= {str(REGIONS_DIRECTORY)}
+        foreign = sorted(names - ours)
+        if foreign:
             raise ForbiddenError(
-                f"{self.path} is not empty and has no {INSTALLATION}: it holds {', '.join(strangers[:5])}",
-                f"choose an empty directory with --data, or restore {INSTALLATION} from a backup",
+                f"{self.path} is not empty and has no {INSTALLATION_FILE}: it holds {', '.join(foreign[:5])}",
+                f"choose an empty directory with --data, or restore {INSTALLATION_FILE} from a backup",
             )
-        return found
+        return names
 
-    def _write_unfinished(self, content: str) -> None:
-        with (self.path / _UNDER_WAY).open("w") as file:
+    def _write_in_progress_file(self, content: str) -> None:
+        with (self.path / _IN_PROGRESS_FILE).open("w") as file:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
 
 
-def _is_made_at_first_start(name: str) -> bool:
-    return name in _MADE_AT_FIRST_START or _MODULE.fullmatch(name) is not None
+def _is_created_by_first_start(name: str) -> bool:
+    return name in _CREATED_BY_FIRST_START or _NUMBERED_SERVICE_PATTERN.fullmatch(name) is not None
 
 
-def _is_text(path: Path) -> bool:
+def _is_utf8(path: Path) -> bool:
     try:
         str(path).encode()
     except UnicodeEncodeError:
@@ -258,7 +261,7 @@ def _is_text(path: Path) -> bool:
     return True
 
 
-def check_choices(account_id: str, regions: Sequence[str]) -> None:
+def check_account_and_regions(account_id: str, regions: Sequence[str]) -> None:
     """Raise UsageError unless the account ID and the region names are well-formed."""
     if not is_account_id(account_id):
         raise UsageError(f"{account_id!r} is not an account id", "give twelve digits with --account-id")

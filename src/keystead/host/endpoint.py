@@ -12,23 +12,23 @@ import msgspec
 
 from keystead.core.text import to_utf8
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError
-from keystead.host.data_directory import CREDENTIALS, RUN
-from keystead.host.folders import as_owner
-from keystead.host.roles import AUTHENTICATION, IDENTITY, operator_key_file
+from keystead.host.data_directory import CREDENTIALS_FILE, RUN_DIRECTORY
+from keystead.host.safe_paths import format_runuser_prefix
+from keystead.host.service_names import AUTHENTICATION, IDENTITY, locate_operator_key
 from keystead.host.system import HostDisk
 
 T = TypeVar("T", bound=msgspec.Struct)
 
-_ENDPOINT: Final = "endpoint.json"
-ISOLATION: Final = "one user (development)"
+_ENDPOINT_FILE: Final = "endpoint.json"
+SINGLE_USER_ISOLATION: Final = "one user (development)"
 """The isolation between services under ``keystead up``. This string is stored, and appears in JSON output."""
-SEPARATED: Final = "one user for each role"
+PER_SERVICE_ISOLATION: Final = "one user for each role"
 """The isolation between services under systemd or in containers. Also stored, and in JSON output."""
-LISTED: Final = "listed"
+LISTED_COMPONENT: Final = "listed"
 """The component of the identity service's health check that says whether the domain lists its operator."""
-PATIENCE: Final = 8.0
+RESPONSE_TIMEOUT_SECONDS: Final = 8.0
 """Longer than the five seconds for which a front end tries to reach its database before reporting failure."""
-PAUSE: Final = 0.02
+POLL_INTERVAL_SECONDS: Final = 0.02
 
 
 class Endpoint(msgspec.Struct, frozen=True):
@@ -38,7 +38,7 @@ class Endpoint(msgspec.Struct, frozen=True):
     region: str
     host: str = ""
     """The listen address, which can be used to reach the services from this host."""
-    isolation: str = ISOLATION
+    isolation: str = SINGLE_USER_ISOLATION
     storage: str = ""
     """URL of the storage service; empty if there is none."""
     identity: str = ""
@@ -54,17 +54,17 @@ class RootCredentials(msgspec.Struct, frozen=True):
 
 def write_endpoint(data: Path, endpoint: Endpoint) -> None:
     """Record the host's endpoints in its data directory."""
-    HostDisk(data / RUN).write(_ENDPOINT, msgspec.json.encode(endpoint))
+    HostDisk(data / RUN_DIRECTORY).write(_ENDPOINT_FILE, msgspec.json.encode(endpoint))
 
 
-def has_own_roles(data: Path) -> bool:
+def is_production_directory(data: Path) -> bool:
     """Return whether systemd or a container runtime runs the services of a data directory."""
-    return (data / RUN / _ENDPOINT).exists() and read_endpoint(data).isolation == SEPARATED
+    return (data / RUN_DIRECTORY / _ENDPOINT_FILE).exists() and read_endpoint(data).isolation == PER_SERVICE_ISOLATION
 
 
-def require_own_roles(data: Path) -> None:
+def reject_production_directory(data: Path) -> None:
     """Raise ForbiddenError if a data directory belongs to a production host instead of ``keystead up``."""
-    if has_own_roles(data):
+    if is_production_directory(data):
         raise ForbiddenError(
             f"the services of {data} run as separate users", "use the service manager, as docs/how-to/systemd.md says"
         )
@@ -72,12 +72,12 @@ def require_own_roles(data: Path) -> None:
 
 def write_credentials(data: Path, credentials: RootCredentials) -> None:
     """Store the root user's access key, readable only by this user."""
-    HostDisk(data).write(str(CREDENTIALS), msgspec.json.encode(credentials))
+    HostDisk(data).write(str(CREDENTIALS_FILE), msgspec.json.encode(credentials))
 
 
 def read_endpoint(data: Path) -> Endpoint:
     """Return the host's endpoints; raises NotFoundError if Keystead was never started in this directory."""
-    return _decoded(data / RUN / _ENDPOINT, data, Endpoint)
+    return _read_json_file(data / RUN_DIRECTORY / _ENDPOINT_FILE, data, Endpoint)
 
 
 def read_credentials(data: Path) -> RootCredentials | None:
@@ -85,48 +85,55 @@ def read_credentials(data: Path) -> RootCredentials | None:
 
     That is the case if the data comes from a production host, where only the identity store has the key.
     """
-    return _decoded(data / CREDENTIALS, data, RootCredentials) if (data / CREDENTIALS).exists() else None
+    return (
+        _read_json_file(data / CREDENTIALS_FILE, data, RootCredentials) if (data / CREDENTIALS_FILE).exists() else None
+    )
 
 
-def keeps_credentials(data: Path) -> bool:
+def should_store_credentials(data: Path) -> bool:
     """Return whether the root user's access key belongs in this directory, which is only so for ``keystead up``."""
-    return (data / CREDENTIALS).exists() or is_of_up(data)
+    return (data / CREDENTIALS_FILE).exists() or is_up_directory(data)
 
 
-def list_identity(data: Path) -> str:
+def suggest_adding_identity_operator(data: Path) -> str:
     """Return instructions for adding this host's identity service to the domain."""
-    key = data / f"{operator_key_file(IDENTITY)}.pub"
+    key = data / f"{locate_operator_key(IDENTITY)}.pub"
     return (
         f"have a quorum add its key: keystead domain request --data {shlex.quote(str(data))} add-operator {IDENTITY} "
         f"{shlex.quote(str(key))} --permission identify; see docs/how-to/identity-service.md"
     )
 
 
-def is_of_up(data: Path) -> bool:
+def is_up_directory(data: Path) -> bool:
     """Return whether a data directory is run by ``keystead up`` rather than by a service manager.
 
     Under a service manager, the services' users cannot read the endpoint file.
     """
-    return os.access(data / RUN / _ENDPOINT, os.R_OK) and read_endpoint(data).isolation == ISOLATION
+    return (
+        os.access(data / RUN_DIRECTORY / _ENDPOINT_FILE, os.R_OK)
+        and read_endpoint(data).isolation == SINGLE_USER_ISOLATION
+    )
 
 
-def another_access_key(data: Path) -> str:
+def suggest_new_access_key(data: Path) -> str:
     """Return instructions for a directory that does not store the root user's access key."""
-    return f"use the one that you have, or make another: {principal_command('key root', data)}"
+    return f"use the one that you have, or make another: {format_principal_command('key root', data)}"
 
 
-def principal_command(arguments: str, data: Path) -> str:
+def format_principal_command(arguments: str, data: Path) -> str:
     """Return a ``keystead principal`` command line that runs as the authentication service's user."""
-    return f"{as_owner(data / AUTHENTICATION)}keystead principal {arguments} --data {shlex.quote(str(data))}"
+    return (
+        f"{format_runuser_prefix(data / AUTHENTICATION)}keystead principal {arguments} --data {shlex.quote(str(data))}"
+    )
 
 
-def variables(data: Path) -> dict[str, str]:
+def build_client_environment(data: Path) -> dict[str, str]:
     """Return the environment variables that point AWS clients at this host; raises OperatorError.
 
     The root user's access key is omitted if the directory does not store it.
     """
     endpoint, credentials = read_endpoint(data), read_credentials(data)
-    found = {
+    environment = {
         "AWS_ENDPOINT_URL_KMS": endpoint.url,
         "AWS_ENDPOINT_URL_KEYSTEAD": endpoint.url,
         "AWS_ENDPOINT_URL_STS": endpoint.identity or endpoint.url,  # AWS STS would reject these credentials
@@ -135,23 +142,23 @@ def variables(data: Path) -> dict[str, str]:
         "AWS_SIGV4A_SIGNING_REGION_SET": endpoint.region,  # boto3 would sign for all regions
     }
     if endpoint.identity:
-        found["AWS_ENDPOINT_URL_IAM"] = endpoint.identity
+        environment["AWS_ENDPOINT_URL_IAM"] = endpoint.identity
     if endpoint.storage:
-        found["AWS_ENDPOINT_URL_S3"] = endpoint.storage
+        environment["AWS_ENDPOINT_URL_S3"] = endpoint.storage
     if credentials is not None:
-        found["AWS_ACCESS_KEY_ID"] = credentials.access_key_id
-        found["AWS_SECRET_ACCESS_KEY"] = credentials.secret_access_key
-    return found
+        environment["AWS_ACCESS_KEY_ID"] = credentials.access_key_id
+        environment["AWS_SECRET_ACCESS_KEY"] = credentials.secret_access_key
+    return environment
 
 
-def export_lines(environment: Mapping[str, str]) -> list[str]:
+def format_export_commands(environment: Mapping[str, str]) -> list[str]:
     """Return shell commands that set these variables."""
     # A session token or profile from another account would break these credentials.
     others = ["unset AWS_SESSION_TOKEN AWS_PROFILE"] if "AWS_ACCESS_KEY_ID" in environment else []
     return [*others, *(f"export {name}={shlex.quote(value)}" for name, value in environment.items())]
 
 
-def _decoded(path: Path, data: Path, kind: type[T]) -> T:
+def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(to_utf8(path.read_bytes()), type=kind)
     except msgspec.DecodeError as error:
@@ -164,42 +171,44 @@ def _decoded(path: Path, data: Path, kind: type[T]) -> T:
         ) from None
 
 
-async def until_healthy(host: str, port: int, *, tls: bool) -> None:
+async def wait_until_healthy(host: str, port: int, *, tls: bool) -> None:
     """Wait until ``GET /healthz`` returns 200."""
-    while not await healthy(host, port, tls=tls):  # noqa: ASYNC110  # another process: there is no event to wait for
-        await asyncio.sleep(PAUSE)
+    while not await is_healthy(host, port, tls=tls):  # noqa: ASYNC110  # another process: there is no event to wait for
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
 
-async def until_identified(host: str, port: int, *, tls: bool) -> bool:
+async def wait_for_identity_service(host: str, port: int, *, tls: bool) -> bool:
     """Return True once the identity service is healthy, or False once it reports that the domain does not list it."""
     while True:
-        parts = await working_parts(host, port, tls=tls)
-        if parts and (all(parts.values()) or not parts[LISTED]):
-            return parts[LISTED]
-        await asyncio.sleep(PAUSE)
+        components = await fetch_component_health(host, port, tls=tls)
+        if components and (all(components.values()) or not components[LISTED_COMPONENT]):
+            return components[LISTED_COMPONENT]
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
 
-async def healthy(host: str, port: int, *, tls: bool) -> bool:
+async def is_healthy(host: str, port: int, *, tls: bool) -> bool:
     """Return whether ``GET /healthz`` returns 200."""
-    return (await response(host, port, "/healthz", _unverified() if tls else None)).startswith(b"HTTP/1.1 200 ")
+    return (
+        await fetch_raw_response(host, port, "/healthz", _create_unverified_tls_context() if tls else None)
+    ).startswith(b"HTTP/1.1 200 ")
 
 
-async def working_parts(host: str, port: int, *, tls: bool) -> Mapping[str, bool]:
+async def fetch_component_health(host: str, port: int, *, tls: bool) -> Mapping[str, bool]:
     """Return the health of each component from ``GET /healthz``; empty without a valid response.
 
     Front ends of version 0.1.0, which are restarted late in an upgrade, support only this path.
     """
-    answer = await response(host, port, "/healthz", _unverified() if tls else None)
+    raw_response = await fetch_raw_response(host, port, "/healthz", _create_unverified_tls_context() if tls else None)
     try:
-        return msgspec.json.decode(answer.partition(b"\r\n\r\n")[2], type=dict[str, bool])
+        return msgspec.json.decode(raw_response.partition(b"\r\n\r\n")[2], type=dict[str, bool])
     except msgspec.DecodeError:
         return {}
 
 
-async def response(host: str, port: int, path: str, context: ssl.SSLContext | None) -> bytes:
+async def fetch_raw_response(host: str, port: int, path: str, context: ssl.SSLContext | None) -> bytes:
     """Return the whole HTTP response to a GET request, or no bytes after an error or a timeout."""
     try:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
             reader, writer = await asyncio.open_connection(host, port, ssl=context)
             try:
                 writer.write(f"GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
@@ -210,7 +219,7 @@ async def response(host: str, port: int, path: str, context: ssl.SSLContext | No
         return b""
 
 
-def _unverified() -> ssl.SSLContext:
+def _create_unverified_tls_context() -> ssl.SSLContext:
     # The certificate is for the public host name, not for loopback. Nothing secret is sent: this only asks whether the
     # process behind our own socket is ready.
     context = ssl.create_default_context()

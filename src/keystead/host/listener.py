@@ -15,11 +15,11 @@ from typing import Final, NoReturn
 
 from keystead.errors import ForbiddenError, OperatorError
 
-_PAUSE: Final = 0.1
-_SEE: Final = "see docs/how-to/tls.md"
+_BIND_RETRY_DELAY_SECONDS: Final = 0.1
+_DOCUMENTATION_HINT: Final = "see docs/how-to/tls.md"
 
 
-def check_exposure(host: str, *, tls: bool) -> None:
+def require_tls_unless_loopback(host: str, *, tls: bool) -> None:
     """Raise ForbiddenError if plain HTTP could be reached from another host."""
     if tls:
         return
@@ -39,8 +39,8 @@ def format_url(host: str, port: int, certificate: Path | None) -> str:
     return f"{'http' if certificate is None else 'https'}://{f'[{host}]' if ':' in host else host}:{port}"
 
 
-def bind(
-    host: str, port: int, next_step: str = "choose another address with --host and --port", patience: float = 0.0
+def bind_listener(
+    host: str, port: int, next_step: str = "choose another address with --host and --port", timeout_seconds: float = 0.0
 ) -> socket.socket:
     """Return a listening socket, waiting up to ``timeout_seconds`` for a port that is in use.
 
@@ -50,24 +50,24 @@ def bind(
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    limit = time.monotonic() + patience
+    deadline = time.monotonic() + timeout_seconds
     while True:
         try:
             listener.bind((host, port))
             listener.listen(2048)
         except OSError as error:
-            if error.errno == errno.EADDRINUSE and time.monotonic() < limit:
-                time.sleep(_PAUSE)
+            if error.errno == errno.EADDRINUSE and time.monotonic() < deadline:
+                time.sleep(_BIND_RETRY_DELAY_SECONDS)
                 continue
             listener.close()
-            raise OperatorError(_problem(error, host, port), next_step) from None
+            raise OperatorError(_describe_bind_error(error, host, port), next_step) from None
         return listener
 
 
 def open_listener(inherited: int | None, host: str, port: int) -> socket.socket:
     """Return a service's listening socket, which may be an inherited descriptor. Raises like ``bind_listener``."""
     if inherited is None:
-        return bind(host, port)
+        return bind_listener(host, port)
     try:
         return socket.socket(fileno=inherited)
     except OSError as error:
@@ -77,7 +77,7 @@ def open_listener(inherited: int | None, host: str, port: int) -> socket.socket:
         ) from None
 
 
-def _problem(error: OSError, host: str, port: int) -> str:
+def _describe_bind_error(error: OSError, host: str, port: int) -> str:
     if error.errno == errno.EADDRINUSE:
         return f"port {port} on {host} is taken"
     if error.errno == errno.EACCES:
@@ -85,85 +85,88 @@ def _problem(error: OSError, host: str, port: int) -> str:
     return f"cannot listen on {host} port {port}: {error.strerror or error}"
 
 
-class Certificate:
+class ReloadableCertificate:
     """A TLS certificate and its key that can be reloaded at runtime. It belongs to one event loop."""
 
     def __init__(self, certificate: str, key: str) -> None:
         """Load both files; raises OperatorError."""
         self._files = (certificate, key)
-        self._served = _state(self._files)
-        self.context = _loaded(*self._files)
+        self._file_versions = _read_file_versions(self._files)
+        self.context = _load_tls_context(*self._files)
         """Given to the server once; each new connection still gets the newest certificate."""
         self._chain = Path(certificate).read_bytes()
-        self._newest = self.context
-        self.context.sni_callback = self._choose
+        self._newest_context = self.context
+        self.context.sni_callback = self._select_context
 
     def refresh(self) -> bool:
         """Reload the files if they have changed, and return whether they had.
 
         Raises OperatorError if they are unusable; the previous certificate then stays in use.
         """
-        found = _state(self._files)
-        if found == self._served:
+        versions = _read_file_versions(self._files)
+        if versions == self._file_versions:
             return False
-        self._newest = _loaded(*self._files)
+        self._newest_context = _load_tls_context(*self._files)
         self._chain = Path(self._files[0]).read_bytes()
-        self._served = found
+        self._file_versions = versions
         return True
 
-    def expires(self) -> float:
+    def read_expiry_time(self) -> float:
         """Return when the first certificate of the chain expires, in seconds since the Unix epoch."""
-        from keystead.primitives.certificates import expires  # noqa: PLC0415 - not needed to serve
+        from keystead.primitives.certificates import read_expiry  # noqa: PLC0415 - not needed to serve
 
-        return expires(self._chain)
+        return read_expiry(self._chain)
 
-    def _choose(self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _: ssl.SSLContext) -> None:
+    def _select_context(self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _: ssl.SSLContext) -> None:
         """Give a new connection the newest certificate. Called whether or not the client sends a server name."""
-        connection.context = self._newest
+        connection.context = self._newest_context
 
 
-def served_certificate(certificate: str | None, key: str | None) -> Certificate | None:
+def load_certificate(certificate: str | None, key: str | None) -> ReloadableCertificate | None:
     """Return a service's certificate, or None for plain HTTP; raises OperatorError."""
     if certificate is None and key is None:
         return None
     if certificate is None or key is None:
         raise OperatorError("TLS needs a certificate and its key", "give both tls_cert and tls_key")
-    return Certificate(certificate, key)
+    return ReloadableCertificate(certificate, key)
 
 
-def _state(files: Sequence[str]) -> list[tuple[int, int, int]]:
+def _read_file_versions(files: Sequence[str]) -> list[tuple[int, int, int]]:
     """Return a value that changes when the files are replaced or modified, or when links point elsewhere."""
     try:
-        found = [Path(file).stat() for file in files]
+        statuses = [Path(file).stat() for file in files]
     except OSError as error:
-        raise _unusable(files, f"{error.filename}: {error.strerror}") from None
-    return [(status.st_ino, status.st_size, status.st_mtime_ns) for status in found]
+        raise _build_certificate_error(files, f"{error.filename}: {error.strerror}") from None
+    return [(status.st_ino, status.st_size, status.st_mtime_ns) for status in statuses]
 
 
-def _loaded(certificate: str, key: str) -> ssl.SSLContext:
+def _load_tls_context(certificate: str, key: str) -> ssl.SSLContext:
     """Return a server's TLS context, for TLS 1.2 or newer."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
 
-    def has_passphrase() -> NoReturn:  # otherwise OpenSSL prompts on the terminal
+    def reject_passphrase() -> NoReturn:  # otherwise OpenSSL prompts on the terminal
         raise OperatorError(
-            f"the key {key} has a passphrase", f"save it without a passphrase: openssl pkey -in {key} -out FILE; {_SEE}"
+            f"the key {key} has a passphrase",
+            f"save it without a passphrase: openssl pkey -in {key} -out FILE; {_DOCUMENTATION_HINT}",
         )
 
     try:
         for file in (certificate, key):
             Path(file).read_bytes()  # OpenSSL's error does not name the file
-        context.load_cert_chain(certificate, key, has_passphrase)
+        context.load_cert_chain(certificate, key, reject_passphrase)
     except ssl.SSLError as error:
         mismatch = error.reason == "KEY_VALUES_MISMATCH"
         why = "the key belongs to another certificate" if mismatch else "they are not both PEM"
-        raise _unusable((certificate, key), why) from None
+        raise _build_certificate_error((certificate, key), why) from None
     except OSError as error:
-        raise _unusable((certificate, key), f"{error.filename}: {error.strerror}") from None
+        raise _build_certificate_error((certificate, key), f"{error.filename}: {error.strerror}") from None
     return context
 
 
-def _unusable(files: Sequence[str], why: str) -> OperatorError:
+def _build_certificate_error(files: Sequence[str], why: str) -> OperatorError:
     certificate, key = files
-    return OperatorError(f"cannot use the certificate {certificate} with the key {key}: {why}", f"check both; {_SEE}")
+    return OperatorError(
+        f"cannot use the certificate {certificate} with the key {key}: {why}", f"check both; {_DOCUMENTATION_HINT}"
+    )

@@ -8,12 +8,12 @@ import sys
 from pathlib import Path
 
 
-def installation(extra: str, *packages: str) -> str:
+def format_install_command(extra: str, *packages: str) -> str:
     """Return the command that installs the packages of an extra into the environment of this process."""
-    environment, named = Path(sys.prefix), " ".join(packages)
+    environment, package_names = Path(sys.prefix), " ".join(packages)
     lock = environment.parent / "requirements" / f"{extra}.lock"
     if lock.is_file():  # a checkout of the source
         return f"{shlex.quote(sys.executable)} -P -m pip install --require-hashes -r {shlex.quote(str(lock))}"
     if (environment / "pipx_metadata.json").is_file():
-        return f"pipx inject keystead {named}"
-    return f"{shlex.quote(sys.executable)} -P -m pip install {named}"
+        return f"pipx inject keystead {package_names}"
+    return f"{shlex.quote(sys.executable)} -P -m pip install {package_names}"

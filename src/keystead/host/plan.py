@@ -5,14 +5,14 @@ from pathlib import Path
 
 import msgspec
 
-from keystead.host.configuring import Settings
-from keystead.host.data_directory import Place, places
+from keystead.host.config.schema import HardwareSecurityModule
+from keystead.host.config.service_table import HostSettings
+from keystead.host.data_directory import RegionDirectory, list_region_directories
 from keystead.host.listener import format_url
-from keystead.host.role_configuration import HardwareSecurityModule
 from keystead.host.weed import WeedBuild
 
 
-class Role(msgspec.Struct, frozen=True, kw_only=True):
+class ProcessSpec(msgspec.Struct, frozen=True, kw_only=True):
     """How the supervisor starts and stops one process."""
 
     name: str
@@ -23,7 +23,7 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
     """
     log: Path
     """File to which the process's standard output and standard error are appended."""
-    inherited: tuple[int, ...] = ()
+    inherited_descriptors: tuple[int, ...] = ()
     directory: Path = Path()
     """The process's working directory."""
     socket: Path | None = None
@@ -32,13 +32,13 @@ class Role(msgspec.Struct, frozen=True, kw_only=True):
     """Name of a group in which one process is enough, such as a region's modules; None if this one is essential."""
     environment: Mapping[str, str] | None = None
     """The whole environment of a program other than Keystead; None for a Keystead service, which inherits it."""
-    grace: float = 5.0
+    stop_timeout_seconds: float = 5.0
     """Time between SIGTERM and SIGKILL."""
-    remains: tuple[Path, ...] = ()
+    leftover_files: tuple[Path, ...] = ()
     """Files outside the data directory that the process leaves behind when it is killed."""
 
 
-class Storage(msgspec.Struct, frozen=True):
+class StoragePlan(msgspec.Struct, frozen=True):
     """The ports of the storage service and of its embedded object store."""
 
     port: int
@@ -60,7 +60,7 @@ class IdentityEndpoint(msgspec.Struct, frozen=True):
     """File descriptor of its listening socket, inherited."""
 
 
-class Plan(Settings, frozen=True, kw_only=True):
+class StartupPlan(HostSettings, frozen=True, kw_only=True):
     """All settings of one start, passed to the supervisor as a single argument."""
 
     data: str
@@ -85,7 +85,7 @@ class Plan(Settings, frozen=True, kw_only=True):
     """Names of further hosts whose links the domain lists from the start."""
     metrics_port: int | None = None
     """Port of the metrics exporter; None if there is none."""
-    storage: Storage | None = None
+    storage: StoragePlan | None = None
     """None if there is no storage service."""
     lists_storage: bool = False
     """Whether the domain lists a storage service with its own key from the start."""
@@ -115,15 +115,15 @@ class Plan(Settings, frozen=True, kw_only=True):
         return "" if self.identity is None else format_url(self.known_as, self.identity.port, self.tls_cert)
 
     @property
-    def places(self) -> tuple[Place, ...]:
+    def region_directories(self) -> tuple[RegionDirectory, ...]:
         """The directory of each region."""
-        return places(self.regions)
+        return list_region_directories(self.regions)
 
-    def written(self) -> str:
+    def to_argument(self) -> str:
         """Serialize the plan as a command-line argument."""
         return msgspec.json.encode(self, enc_hook=str).decode()  # paths
 
     @classmethod
-    def read(cls, argument: str) -> "Plan":
+    def from_argument(cls, argument: str) -> "StartupPlan":
         """Parse a plan from a command-line argument."""
         return msgspec.json.decode(argument, type=cls, dec_hook=lambda kind, value: kind(value))

@@ -19,29 +19,29 @@ from typing import Final
 _FS_IOC_GETFLAGS: Final = 0x80086601
 _FS_IOC_SETFLAGS: Final = 0x40086602
 _FS_SYNC_FL: Final = 0x8
-_FLAGS: Final = struct.Struct("i4x")
+_FLAGS_STRUCT: Final = struct.Struct("i4x")
 _UNSUPPORTED_ERRORS: Final = (errno.ENOTTY, errno.EOPNOTSUPP, errno.EINVAL)
 
 
-def make_synchronous(folder: Path) -> None:
+def make_synchronous(directory: Path) -> None:
     """Set the attribute on a directory and everything in it, if the file system supports it; raises OSError.
 
     Files lack it if an older version wrote them, or if they were copied here.
     """
-    for parent, _, names in os.walk(folder):
+    for parent, _, names in os.walk(directory):
         for path in (Path(parent), *(Path(parent, name) for name in names)):
             with _open_descriptor(path) as descriptor:
                 _set_attribute(descriptor)
-    with _open_descriptor(folder.parent) as descriptor:
+    with _open_descriptor(directory.parent) as descriptor:
         os.fsync(descriptor)  # the directory itself may be new
 
 
-def is_synchronous(folder: Path) -> bool:
+def is_synchronous(directory: Path) -> bool:
     """Whether writes to a new file in the directory wait for the disk; raises OSError."""
-    if os.statvfs(folder).f_flag & os.ST_SYNCHRONOUS:
+    if os.statvfs(directory).f_flag & os.ST_SYNCHRONOUS:
         return True
     # Some file systems accept the attribute on a directory without passing it on, so only a new file can tell.
-    with TemporaryFile(dir=folder) as probe:
+    with TemporaryFile(dir=directory) as probe:
         return bool(_read_flags(probe.fileno()) & _FS_SYNC_FL)
 
 
@@ -49,14 +49,14 @@ def _set_attribute(descriptor: int) -> None:
     flags = _read_flags(descriptor)
     if not flags & _FS_SYNC_FL:
         with _ignore_unsupported():
-            ioctl(descriptor, _FS_IOC_SETFLAGS, _FLAGS.pack(flags | _FS_SYNC_FL))
+            ioctl(descriptor, _FS_IOC_SETFLAGS, _FLAGS_STRUCT.pack(flags | _FS_SYNC_FL))
             os.fsync(descriptor)  # what was written without the attribute may still be only in memory
 
 
 def _read_flags(descriptor: int) -> int:
     flags: int = 0
     with _ignore_unsupported():
-        (flags,) = _FLAGS.unpack(ioctl(descriptor, _FS_IOC_GETFLAGS, bytes(_FLAGS.size)))
+        (flags,) = _FLAGS_STRUCT.unpack(ioctl(descriptor, _FS_IOC_GETFLAGS, bytes(_FLAGS_STRUCT.size)))
     return flags
 
 

@@ -11,17 +11,17 @@ from typing import Final
 from keystead.core.failpoints import Step, durable
 from keystead.core.ports import FileUnchanged, LogUsage
 from keystead.errors import NotWrittenDown, OperatorError
-from keystead.host.folders import WRITE_NEW, read_shared, require_trusted_link
+from keystead.host.safe_paths import WRITE_NEW_FLAGS, read_shared_file, require_trusted_link
 
-_SCHEDULED: Final = Path("/proc/self/schedstat")
+_SCHEDSTAT_FILE: Final = Path("/proc/self/schedstat")
 _FILE_MODE: Final = 0o600
 _PUBLIC_MODE: Final = 0o644
 _DIRECTORY_MODE: Final = 0o700
-_ROOM: Final = 1024 * 1024
+_PREALLOCATION_BYTES: Final = 1024 * 1024
 """A log file is extended by this much ahead of its data."""
 
 
-def sync_names(directory: Path) -> None:
+def fsync_directory(directory: Path) -> None:
     """Make the entries of a directory durable."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -41,18 +41,18 @@ class HostClock:
         """Return seconds on a clock that never goes back."""
         return time.monotonic()
 
-    def processor(self) -> float:
+    def cpu_time(self) -> float:
         """Return the CPU time of this thread in seconds. Slower to read than the other clocks."""
         return time.thread_time()
 
 
-def demanded() -> float:
+def read_cpu_demand_seconds() -> float:
     """Return how long the main thread has run on a CPU, or waited for one, in total.
 
     This shows whether it has more work than it can handle, even under a CPU quota (proc(5), ``schedstat``).
     """
     try:
-        used, waited, _ = _SCHEDULED.read_text().split()
+        used, waited, _ = _SCHEDSTAT_FILE.read_text().split()
     except OSError:  # a kernel without these numbers
         return time.process_time()
     return (int(used) + int(waited)) / 1e9
@@ -71,62 +71,62 @@ class HostDisk:
         If several processes write the same files without the lock, each needs its own ``writer`` name.
         """
         self._directory = directory
-        self._unfinished = f".{writer}.new" if writer else ".new"
+        self._temporary_suffix = f".{writer}.new" if writer else ".new"
         self._mode = _PUBLIC_MODE if public else _FILE_MODE
 
-    def hold(self, *, patient: bool = False) -> None:
+    def hold(self, *, wait: bool = False) -> None:
         """Lock the directory until ``release`` or the end of this process.
 
         If another process holds the lock, raises OperatorError, or waits if ``patient``. Lock the directory before
         reading files that you will replace.
         """
-        self._make()
+        self._create_directory()
         opened = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            fcntl.flock(opened, fcntl.LOCK_EX if patient else fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(opened, fcntl.LOCK_EX if wait else fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             os.close(opened)
             raise OperatorError(
                 f"the directory {self._directory} is in use",
                 "stop the process that uses it, or choose another directory",
-                may_pass=True,
+                is_transient=True,
             ) from None
-        self._held = opened  # set only on success: this object may already hold the lock
+        self._lock_descriptor = opened  # set only on success: this object may already hold the lock
 
     def release(self) -> None:
         """Release the lock."""
-        os.close(self._held)
+        os.close(self._lock_descriptor)
 
     def read(self, name: str) -> bytes | None:
         """Return the content of a file; None if it does not exist."""
         try:
-            return read_shared(self._directory / name)
+            return read_shared_file(self._directory / name)
         except FileNotFoundError:
             return None
 
     def write(self, name: str, content: bytes) -> None:
         """Replace a file atomically and durably; raises FileUnchanged if the former content stays."""
-        temporary = self._directory / f"{name}{self._unfinished}"
+        temporary = self._directory / f"{name}{self._temporary_suffix}"
         try:
-            self._make()
-            self._fill(temporary, content)
+            self._create_directory()
+            self._write_temporary_file(temporary, content)
         except OSError as error:
             with suppress(OSError):
                 temporary.unlink()  # frees space on a full disk
             raise FileUnchanged(*error.args) from error
         with durable(Step.FILE_REPLACEMENT):
             temporary.rename(self._directory / name)
-            sync_names(self._directory)
+            fsync_directory(self._directory)
 
-    def _make(self) -> None:
+    def _create_directory(self) -> None:
         if not self._directory.exists():
             self._directory.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
-            sync_names(self._directory.parent)
+            fsync_directory(self._directory.parent)
 
-    def _fill(self, path: Path, content: bytes) -> None:
+    def _write_temporary_file(self, path: Path, content: bytes) -> None:
         with suppress(FileNotFoundError):
             path.unlink()  # left by a killed process, or placed by another user
-        with os.fdopen(os.open(path, WRITE_NEW, _FILE_MODE), "wb") as file:
+        with os.fdopen(os.open(path, WRITE_NEW_FLAGS, _FILE_MODE), "wb") as file:
             os.fchmod(file.fileno(), self._mode)
             file.write(content)
             file.flush()
@@ -141,7 +141,7 @@ class HostDisk:
             os.fsync(file.fileno())
         with durable(Step.FILE_REMOVAL):
             path.unlink(missing_ok=True)
-            sync_names(self._directory)
+            fsync_directory(self._directory)
 
 
 class HostLog:
@@ -153,35 +153,37 @@ class HostLog:
     def __init__(self, directory: Path) -> None:
         """Use this directory, and list its files; the first file creates it."""
         self._directory = directory
-        self._list()
+        self._scan_files()
         self._file = -1
         self._number = 0
         """Number of the open file."""
         self._end = 0
         """Bytes of data in the file."""
-        self._room = 0
+        self._allocated = 0
         """Bytes allocated to the open file."""
 
-    def _list(self) -> None:
-        self._sizes = _log_files(self._directory)
+    def _scan_files(self) -> None:
+        self._sizes = _list_log_files(self._directory)
         """Size of each file by its number, ascending. Cached, because there may be too many files to list each time."""
         self._total = sum(self._sizes.values())
 
     def newest(self) -> int:
         """Return the number of the newest file; 0 if there is none."""
         newest = next(reversed(self._sizes), 0)
-        if newest and not self._path(newest).exists():  # another process has removed it, and perhaps begun others
-            self._list()
+        if (
+            newest and not self._locate_file(newest).exists()
+        ):  # another process has removed it, and perhaps begun others
+            self._scan_files()
             newest = next(reversed(self._sizes), 0)
-        while self._path(newest + 1).exists():  # another process has begun it
+        while self._locate_file(newest + 1).exists():  # another process has begun it
             for number in filter(None, (newest, newest + 1)):
-                self._resize(number, self._path(number).stat().st_size)
+                self._record_size(number, self._locate_file(number).stat().st_size)
             newest += 1
         return newest
 
     def read(self, number: int, start: int = 0, size: int = -1) -> bytes:
         """Return the content of a file, which may end with zeros, or up to ``size`` bytes from ``start``."""
-        with self._path(number).open("rb") as file:
+        with self._locate_file(number).open("rb") as file:
             file.seek(start)
             return file.read(size)
 
@@ -191,15 +193,15 @@ class HostLog:
         The new file is durable on return, and the former one ends with its last successful ``append``. Raises
         NotWrittenDown if the disk is full or fails.
         """
-        with _disk_errors():
+        with _translate_disk_errors():
             self.close()
             # Allocated now: otherwise a nearly full disk would collect a series of short files.
-            HostDisk(self._directory).write(self._path(number).name, content + bytes(_ROOM))
-            self._file = os.open(self._path(number), os.O_WRONLY | os.O_CLOEXEC)
+            HostDisk(self._directory).write(self._locate_file(number).name, content + bytes(_PREALLOCATION_BYTES))
+            self._file = os.open(self._locate_file(number), os.O_WRONLY | os.O_CLOEXEC)
         self._number = number
         self._end = len(content)
-        self._room = self._end + _ROOM
-        self._resize(number, self._room)
+        self._allocated = self._end + _PREALLOCATION_BYTES
+        self._record_size(number, self._allocated)
 
     def append(self, content: bytes) -> None:
         """Append to the current file, durably.
@@ -208,31 +210,31 @@ class HostLog:
         be ``begin``.
         """
         end = self._end + len(content)
-        with _disk_errors():
-            if end > self._room:
-                self._write(bytes(end - self._room + _ROOM), self._room)
-                self._room = end + _ROOM
-                self._resize(self._number, self._room)
-            self._write(content, self._end)
+        with _translate_disk_errors():
+            if end > self._allocated:
+                self._write_at(bytes(end - self._allocated + _PREALLOCATION_BYTES), self._allocated)
+                self._allocated = end + _PREALLOCATION_BYTES
+                self._record_size(self._number, self._allocated)
+            self._write_at(content, self._end)
         self._end = end
 
-    def go_on(self, number: int, end: int) -> None:
+    def resume_at(self, number: int, end: int) -> None:
         """Continue appending to the newest file at offset ``end``, whichever process created it."""
-        with _disk_errors():
+        with _translate_disk_errors():
             if number != self._number or self._file < 0:
-                self.leave()
-                self._file, self._number = os.open(self._path(number), os.O_WRONLY | os.O_CLOEXEC), number
-            self._end, self._room = end, os.fstat(self._file).st_size
+                self.close_without_truncating()
+                self._file, self._number = os.open(self._locate_file(number), os.O_WRONLY | os.O_CLOEXEC), number
+            self._end, self._allocated = end, os.fstat(self._file).st_size
 
     def close(self) -> None:
         """Close the file, truncating its preallocated space and any remains of a failed ``append``."""
         if self._file >= 0:
             os.ftruncate(self._file, self._end)
             os.fsync(self._file)
-            self._resize(self._number, self._end)
-            self.leave()
+            self._record_size(self._number, self._end)
+            self.close_without_truncating()
 
-    def leave(self) -> None:
+    def close_without_truncating(self) -> None:
         """Close the file unchanged, because other processes may continue to append to it."""
         if self._file >= 0:
             os.close(self._file)
@@ -240,51 +242,51 @@ class HostLog:
 
     def remove(self, number: int) -> None:
         """Delete a file durably, but never the newest; raises NotWrittenDown if the disk fails."""
-        with _disk_errors():
-            self._path(number).unlink(missing_ok=True)
-            sync_names(self._directory)
-        self._forget(number)
+        with _translate_disk_errors():
+            self._locate_file(number).unlink(missing_ok=True)
+            fsync_directory(self._directory)
+        self._forget_file(number)
 
     def usage(self) -> LogUsage:
         """Return the oldest file, and the disk space that is used and free. Files may have been deleted meanwhile."""
         changed = 0
-        while (oldest := next(iter(self._sizes), 0)) and not (changed := self._changed(oldest)):
-            self._forget(oldest)
+        while (oldest := next(iter(self._sizes), 0)) and not (changed := self._read_modification_time(oldest)):
+            self._forget_file(oldest)
         disk = os.statvfs(self._directory if oldest else self._directory.parent)
         return LogUsage(oldest, changed, self._total, disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
 
-    def _changed(self, number: int) -> int:
+    def _read_modification_time(self, number: int) -> int:
         """Return when a file was last written, in milliseconds since the Unix epoch; 0 if it does not exist."""
         try:
-            return self._path(number).stat().st_mtime_ns // 1_000_000
+            return self._locate_file(number).stat().st_mtime_ns // 1_000_000
         except FileNotFoundError:
             return 0
 
-    def _resize(self, number: int, size: int) -> None:
+    def _record_size(self, number: int, size: int) -> None:
         self._total += size - self._sizes.get(number, 0)
         self._sizes[number] = size
 
-    def _forget(self, number: int) -> None:
+    def _forget_file(self, number: int) -> None:
         self._total -= self._sizes.pop(number, 0)
 
-    def _write(self, content: bytes, place: int) -> None:
+    def _write_at(self, content: bytes, offset: int) -> None:
         rest = memoryview(content)
         while rest:
-            written = os.pwritev(self._file, (rest,), place, os.RWF_DSYNC)
-            rest, place = rest[written:], place + written
+            written = os.pwritev(self._file, (rest,), offset, os.RWF_DSYNC)
+            rest, offset = rest[written:], offset + written
 
-    def _path(self, number: int) -> Path:
+    def _locate_file(self, number: int) -> Path:
         return self._directory / f"{number}.log"
 
 
-def _log_files(directory: Path) -> dict[int, int]:
+def _list_log_files(directory: Path) -> dict[int, int]:
     """Return the size of each numbered file by its number, ascending."""
-    found = {int(file.stem): file.stat().st_size for file in directory.glob("*.log") if file.stem.isdecimal()}
-    return dict(sorted(found.items()))
+    sizes = {int(file.stem): file.stat().st_size for file in directory.glob("*.log") if file.stem.isdecimal()}
+    return dict(sorted(sizes.items()))
 
 
 @contextmanager
-def _disk_errors() -> Iterator[None]:
+def _translate_disk_errors() -> Iterator[None]:
     """Convert OSError to NotWrittenDown."""
     try:
         yield

@@ -21,48 +21,48 @@ from typing import Final
 import msgspec
 
 from keystead import errors
-from keystead.core.printable import printable
+from keystead.core.printable import escape_unprintable
 
-_OUTPUT: Final = 1
-_ERRORS: Final = 2
+_STDOUT_DESCRIPTOR: Final = 1
+_STDERR_DESCRIPTOR: Final = 2
 _TERMINAL: Final = Path("/dev/tty")
-_MOST: Final = 4096
+_MAX_PIPE_MESSAGE_BYTES: Final = 4096
 """A pipe accepts at least this many bytes atomically (pipe(7))."""
 
 
-def print_message(line: str, *further: str) -> None:
+def print_message(line: str, *details: str) -> None:
     """Write a message to standard error."""
-    sys.stderr.write(_message(line, *further))
+    sys.stderr.write(_format_message(line, *details))
     sys.stderr.flush()
 
 
-def tell_person(line: str, *further: str) -> bool:
+def print_to_terminal(line: str, *details: str) -> bool:
     """Write a message to the terminal, even if standard error is redirected; return whether a user can see it.
 
     AWS clients hide the output of a ``credential_process`` unless it fails.
     """
     with suppress(OSError), _TERMINAL.open("w") as terminal:
-        terminal.write(_message(line, *further))
+        terminal.write(_format_message(line, *details))
         return True
-    print_message(line, *further)
+    print_message(line, *details)
     return sys.stderr.isatty()
 
 
-def show(*lines: str) -> None:
+def print_lines(*lines: str) -> None:
     """Write lines to standard output, and flush it."""
-    sys.stdout.write(_text(lines))
+    sys.stdout.write(_format_lines(lines))
     sys.stdout.flush()
 
 
-def show_json(report: object) -> None:
+def print_json(report: object) -> None:
     """Write JSON to standard output."""
-    show(*msgspec.json.format(msgspec.json.encode(report)).decode().split("\n"))
+    print_lines(*msgspec.json.format(msgspec.json.encode(report)).decode().split("\n"))
 
 
-def stream(lines: Iterable[str]) -> bool:
+def stream_lines(lines: Iterable[str]) -> bool:
     """Write lines to standard output as they come; return False if its reader closed it."""
     try:
-        sys.stdout.writelines(_text((line,)) for line in lines)
+        sys.stdout.writelines(_format_lines((line,)) for line in lines)
         sys.stdout.flush()
     except BrokenPipeError:
         # Standard output is replaced, or Python would fail to flush it at exit.
@@ -80,19 +80,19 @@ def confirm(question: str) -> bool | None:
     """Ask the user to type yes; return None if standard input is not a terminal."""
     if not sys.stdin.isatty():
         return None
-    sys.stderr.write(f"{printable(question)} Type yes: ")
+    sys.stderr.write(f"{escape_unprintable(question)} Type yes: ")
     sys.stderr.flush()
     return sys.stdin.readline().strip() == "yes"
 
 
-def try_print_message(line: str, *further: str) -> None:
+def try_print_message(line: str, *details: str) -> None:
     """Write a message to standard error if it accepts one; never fails or blocks."""
-    _try_to_write(_ERRORS, _message(line, *further))
+    _try_to_write(_STDERR_DESCRIPTOR, _format_message(line, *details))
 
 
-def try_show(*lines: str) -> None:
+def try_print_lines(*lines: str) -> None:
     """Write lines to standard output if it accepts any; never fails or blocks."""
-    _try_to_write(_OUTPUT, _text(lines))
+    _try_to_write(_STDOUT_DESCRIPTOR, _format_lines(lines))
 
 
 def open_standard_files() -> None:
@@ -100,17 +100,17 @@ def open_standard_files() -> None:
 
     Otherwise the next file that is opened would get their descriptors, and with them all messages.
     """
-    while (descriptor := os.open(os.devnull, os.O_RDWR)) <= _ERRORS:
+    while (descriptor := os.open(os.devnull, os.O_RDWR)) <= _STDERR_DESCRIPTOR:
         os.set_inheritable(descriptor, True)  # noqa: FBT003  # positional only
     os.close(descriptor)
 
 
-def _message(line: str, *further: str) -> str:
-    return _text((f"keystead: {line}", *(f"  {one}" for one in further)))
+def _format_message(line: str, *details: str) -> str:
+    return _format_lines((f"keystead: {line}", *(f"  {detail}" for detail in details)))
 
 
-def _text(lines: Iterable[str]) -> str:
-    return "".join(f"{printable(line)}\n" for line in lines)
+def _format_lines(lines: Iterable[str]) -> str:
+    return "".join(f"{escape_unprintable(line)}\n" for line in lines)
 
 
 def _try_to_write(descriptor: int, text: str) -> None:
@@ -120,18 +120,18 @@ def _try_to_write(descriptor: int, text: str) -> None:
             os.write(descriptor, text.encode(errors="backslashreplace"))
 
 
-def error_kind(cause: errors.PeerUnavailable | errors.Refusal) -> type[errors.OperatorError]:
+def choose_error_type(cause: errors.PeerUnavailable | errors.Refusal) -> type[errors.OperatorError]:
     """Return the OperatorError subclass for an unreachable peer or a rejected request."""
     return errors.UnreachableError if isinstance(cause, errors.PeerUnavailable) else errors.ForbiddenError
 
 
-class _Refusal(msgspec.Struct, frozen=True, array_like=True):
+class _StartupErrorMessage(msgspec.Struct, frozen=True, array_like=True):
     problem: str
     next_step: str
     may_pass: bool
 
 
-def unusable_file(error: OSError) -> errors.OperatorError:
+def convert_os_error(error: OSError) -> errors.OperatorError:
     """Return the OperatorError for a file that cannot be used."""
     problem = f"cannot use {error.filename}: {error.strerror}" if error.filename else str(error)
     return errors.OperatorError(
@@ -139,24 +139,24 @@ def unusable_file(error: OSError) -> errors.OperatorError:
     )
 
 
-def report_refusal(descriptor: int, error: errors.OperatorError) -> None:
+def report_startup_error(descriptor: int, error: errors.OperatorError) -> None:
     """Write why this process cannot start to the supervisor's pipe, if the supervisor is still reading."""
-    content = msgspec.json.encode(_Refusal(error.problem, error.next_step, error.may_pass))
+    content = msgspec.json.encode(_StartupErrorMessage(error.problem, error.next_step, error.is_transient))
     with suppress(OSError):
         os.write(descriptor, content)
 
 
-def read_refusal(descriptor: int) -> errors.OperatorError | None:
+def read_startup_error(descriptor: int) -> errors.OperatorError | None:
     """Return why a service could not start; None if it reported no reason. Never blocks."""
     os.set_blocking(descriptor, False)
     try:
-        content = msgspec.json.decode(os.read(descriptor, _MOST), type=_Refusal)
+        content = msgspec.json.decode(os.read(descriptor, _MAX_PIPE_MESSAGE_BYTES), type=_StartupErrorMessage)
     except (BlockingIOError, msgspec.DecodeError):
         return None
-    return errors.OperatorError(content.problem, content.next_step, may_pass=content.may_pass)
+    return errors.OperatorError(content.problem, content.next_step, is_transient=content.may_pass)
 
 
-class Exit(IntEnum):
+class ExitStatus(IntEnum):
     """Exit statuses. A number never changes its meaning."""
 
     DONE = 0
@@ -168,25 +168,25 @@ class Exit(IntEnum):
     WAITING = 6
 
 
-MEANINGS: Final[Mapping[Exit, str]] = MappingProxyType(
+EXIT_STATUS_DESCRIPTIONS: Final[Mapping[ExitStatus, str]] = MappingProxyType(
     {
-        Exit.DONE: "success",
-        Exit.FAILED: "any failure without a status of its own, such as a service that cannot start",
-        Exit.USAGE: "the command line is wrong; nothing was done",
-        Exit.REFUSED: "a rule forbids it, or the evaluated request is denied; nothing was changed",
-        Exit.UNREACHABLE: "a module, the coordinator, the service or an agent does not respond",
-        Exit.NOT_FOUND: "something that you named does not exist, or cannot be read",
-        Exit.WAITING: "not finished yet: something or somebody else must act first",
+        ExitStatus.DONE: "success",
+        ExitStatus.FAILED: "any failure without a status of its own, such as a service that cannot start",
+        ExitStatus.USAGE: "the command line is wrong; nothing was done",
+        ExitStatus.REFUSED: "a rule forbids it, or the evaluated request is denied; nothing was changed",
+        ExitStatus.UNREACHABLE: "a module, the coordinator, the service or an agent does not respond",
+        ExitStatus.NOT_FOUND: "something that you named does not exist, or cannot be read",
+        ExitStatus.WAITING: "not finished yet: something or somebody else must act first",
     }
 )
 
-EXIT_STATUSES: Final[Mapping[type[errors.OperatorError], Exit]] = MappingProxyType(
+EXIT_STATUSES: Final[Mapping[type[errors.OperatorError], ExitStatus]] = MappingProxyType(
     {
-        errors.OperatorError: Exit.FAILED,
-        errors.UsageError: Exit.USAGE,
-        errors.ForbiddenError: Exit.REFUSED,
-        errors.UnreachableError: Exit.UNREACHABLE,
-        errors.NotFoundError: Exit.NOT_FOUND,
+        errors.OperatorError: ExitStatus.FAILED,
+        errors.UsageError: ExitStatus.USAGE,
+        errors.ForbiddenError: ExitStatus.REFUSED,
+        errors.UnreachableError: ExitStatus.UNREACHABLE,
+        errors.NotFoundError: ExitStatus.NOT_FOUND,
     }
 )
 """Exit status of each kind of error."""

@@ -4,27 +4,30 @@ from collections.abc import Mapping
 from importlib.util import find_spec
 from typing import Final
 
-from keystead.host.optional_packages import installation
+from keystead.host.optional_packages import format_install_command
 
-_ENDPOINTS: Final = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+_ENDPOINT_VARIABLES: Final = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 _PACKAGES: Final = ("opentelemetry-sdk", "opentelemetry-exporter-otlp-proto-http")
 
 
-def are_wanted(environment: Mapping[str, str]) -> bool:
+def is_tracing_enabled(environment: Mapping[str, str]) -> bool:
     """Return whether a trace endpoint is set, or OTLP is selected, whose default endpoint is on this host."""
     exporter = environment.get("OTEL_TRACES_EXPORTER", "")
     is_disabled = environment.get("OTEL_SDK_DISABLED", "").lower() == "true" or exporter == "none"
-    return not is_disabled and (exporter == "otlp" or any(environment.get(name) for name in _ENDPOINTS))
+    return not is_disabled and (exporter == "otlp" or any(environment.get(name) for name in _ENDPOINT_VARIABLES))
 
 
-def missing_packages(environment: Mapping[str, str]) -> str:
+def check_packages(environment: Mapping[str, str]) -> str:
     """Return a warning if tracing is enabled but its packages are missing; otherwise an empty string."""
-    return not_installed() if are_wanted(environment) and not _is_installed() else ""
+    return describe_missing_packages() if is_tracing_enabled(environment) and not _is_installed() else ""
 
 
-def not_installed() -> str:
+def describe_missing_packages() -> str:
     """Return a message that traces are not sent, with the command that installs the packages."""
-    return f"no traces are sent, because OpenTelemetry is not installed: run {installation('traces', *_PACKAGES)}"
+    return (
+        "no traces are sent, because OpenTelemetry is not installed: "
+        f"run {format_install_command('traces', *_PACKAGES)}"
+    )
 
 
 def _is_installed() -> bool:

@@ -10,7 +10,7 @@ import msgspec
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
 
 TESTED_VERSION: Final = (4, 48)
-OLDEST_VERSION: Final = (4, 18)
+MIN_VERSION: Final = (4, 18)
 """Older versions lack the options that restrict who can reach the object store."""
 _VERSION_LINE: Final = re.compile(r"^version (30GB|8000GB) (\d{1,4})\.(\d{1,4})\b", re.MULTILINE)
 _OPTION_LINE: Final = re.compile(r"^\s+(-[\w.]+)", re.MULTILINE)
@@ -49,23 +49,23 @@ class _VolumeInfo(msgspec.Struct, rename="camel"):
 
 def inspect_build(path: Path) -> WeedBuild:
     """Query a program for its version and options; raises OperatorError unless it is a usable SeaweedFS."""
-    found = _VERSION_LINE.search(_run(path, "version"))
+    found = _VERSION_LINE.search(_run_weed(path, "version"))
     if found is None:
         raise UsageError(f"{path} does not report a version of SeaweedFS", "give --weed the path of the program weed")
     version = (int(found[2]), int(found[3]))
-    if version < OLDEST_VERSION:
+    if version < MIN_VERSION:
         raise UsageError(
             f"{path} is SeaweedFS {_format_version(version)}, which is too old",
             f"use version {_format_version(TESTED_VERSION)} or newer",
         )
-    known = _RECENT_OPTIONS if version >= TESTED_VERSION else _OPTION_LINE.findall(_run(path, "server", "-h"))
+    known = _RECENT_OPTIONS if version >= TESTED_VERSION else _OPTION_LINE.findall(_run_weed(path, "server", "-h"))
     offset_bytes = _LARGE_DISK_OFFSET_BYTES if found[1] == "8000GB" else _DEFAULT_OFFSET_BYTES
     return WeedBuild(str(path), version, offset_bytes, tuple([name for name in _RECENT_OPTIONS if name not in known]))
 
 
-def check_volumes(build: WeedBuild, folder: Path) -> None:
+def check_volumes(build: WeedBuild, directory: Path) -> None:
     """Raise ForbiddenError if the volumes in a directory were written by a build with another index format."""
-    for file in folder.glob("*.vif"):
+    for file in directory.glob("*.vif"):
         try:
             offset_bytes = msgspec.json.decode(file.read_bytes(), type=_VolumeInfo).bytes_offset
         except (OSError, msgspec.DecodeError):
@@ -77,12 +77,12 @@ def check_volumes(build: WeedBuild, folder: Path) -> None:
                 else 'a build without large_disk: "weed version" shows 30GB'
             )
             raise ForbiddenError(
-                f"{build.path} cannot read the objects in {folder}, which a build with another index format wrote",
+                f"{build.path} cannot read the objects in {directory}, which a build with another index format wrote",
                 f"use {needed}",
             )
 
 
-def _run(path: Path, *arguments: str) -> str:
+def _run_weed(path: Path, *arguments: str) -> str:
     try:
         result = subprocess.run(  # noqa: S603 - the operator chose this program
             [path, *arguments],

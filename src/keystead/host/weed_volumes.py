@@ -12,47 +12,50 @@ from typing import IO, Final
 
 _FORMAT_VERSION: Final = b"\x03"
 """The first byte of the volumes whose layout is known here."""
-_HEADER: Final = struct.Struct(">4xQi")
+_RECORD_HEADER: Final = struct.Struct(">4xQi")
 """A cookie, the record's ID, and the size of its content."""
 _TRAILER_BYTES: Final = 12
 """Checksum and timestamp."""
 _ALIGNMENT_BYTES: Final = 8
-_INDEX_ENTRIES: Final = {4: struct.Struct(">QI0si"), 5: struct.Struct(">QI1si")}
+_INDEX_ENTRY_FORMATS: Final = {4: struct.Struct(">QI0si"), 5: struct.Struct(">QI1si")}
 """By the build's offset size: id, offset, the offset's highest byte if it has five, and size (negative if deleted)."""
 _COMPACTION_SUFFIXES: Final = (".cpc", ".cpd", ".cpx")
 
 
-def trim_interrupted_writes(folder: Path, offset_bytes: int) -> None:
+def trim_interrupted_writes(directory: Path, offset_bytes: int) -> None:
     """Trim all volumes in a directory, which no program may be using; raises OSError."""
-    for volume in folder.glob("*.dat"):
+    for volume in directory.glob("*.dat"):
         index = volume.with_suffix(".idx")
         if index.exists() and not any(volume.with_suffix(suffix).exists() for suffix in _COMPACTION_SUFFIXES):
             with volume.open("r+b") as data, index.open("rb") as entries:
-                _trim_volume(data, entries, _INDEX_ENTRIES[offset_bytes])
+                _trim_volume(data, entries, _INDEX_ENTRY_FORMATS[offset_bytes])
 
 
 def _trim_volume(data: IO[bytes], index: IO[bytes], entry: struct.Struct) -> None:
     data_bytes, index_bytes = os.fstat(data.fileno()).st_size, os.fstat(index.fileno()).st_size
     if not index_bytes or index_bytes % entry.size or data.read(1) != _FORMAT_VERSION:
         return
-    offset, _, size = _locate(*entry.unpack(os.pread(index.fileno(), entry.size, index_bytes - entry.size)))
+    offset, _, size = _locate_record(*entry.unpack(os.pread(index.fileno(), entry.size, index_bytes - entry.size)))
     if offset + _count_record_bytes(size) == data_bytes:  # the usual case, without reading the whole index
         return
     # Compaction sorts the index by id, so its last entry need not be that of the last record.
-    offset, record_id, size = max(_locate(*fields) for fields in entry.iter_unpack(index.read()))
+    offset, record_id, size = max(_locate_record(*fields) for fields in entry.iter_unpack(index.read()))
     end = offset + _count_record_bytes(size)
-    if end >= data_bytes or _HEADER.unpack(os.pread(data.fileno(), _HEADER.size, offset)) != (record_id, size):
+    if end >= data_bytes or _RECORD_HEADER.unpack(os.pread(data.fileno(), _RECORD_HEADER.size, offset)) != (
+        record_id,
+        size,
+    ):
         return
-    header = os.pread(data.fileno(), _HEADER.size, end)
-    if len(header) < _HEADER.size or end + _count_record_bytes(_HEADER.unpack(header)[1]) >= data_bytes:
+    header = os.pread(data.fileno(), _RECORD_HEADER.size, end)
+    if len(header) < _RECORD_HEADER.size or end + _count_record_bytes(_RECORD_HEADER.unpack(header)[1]) >= data_bytes:
         data.truncate(end)
 
 
-def _locate(record_id: int, low_offset: int, high_offset: bytes, size: int) -> tuple[int, int, int]:
+def _locate_record(record_id: int, low_offset: int, high_offset: bytes, size: int) -> tuple[int, int, int]:
     """Return the position, the id and the stored size of the record that an index entry describes."""
     return (int.from_bytes(high_offset) << 32 | low_offset) * _ALIGNMENT_BYTES, record_id, max(size, 0)
 
 
 def _count_record_bytes(size: int) -> int:
-    unpadded = _HEADER.size + size + _TRAILER_BYTES
+    unpadded = _RECORD_HEADER.size + size + _TRAILER_BYTES
     return unpadded + _ALIGNMENT_BYTES - unpadded % _ALIGNMENT_BYTES  # an aligned record is padded too

@@ -6,17 +6,17 @@ import msgspec
 
 from keystead.core.keys.record import Change
 from keystead.core.operations.operation import Operation
-from keystead.core.operations.quotas import CREATE_KEY, spend, throttled
-from keystead.core.operations.table import QUOTAS
+from keystead.core.operations.quotas import CREATE_KEY_QUOTA, build_throttling_error, spend_quota
+from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.ports import Clock
 from keystead.core.protocols.authentication import AuthenticatedRequest
-from keystead.core.protocols.aws_json.decoding import decode
+from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.model import Shape
-from keystead.core.protocols.proof import read_claims
-from keystead.key_requests.ports import Counted, RequestCounts
+from keystead.core.protocols.proof import read_unverified_claims
+from keystead.key_requests.ports import QuotaKey, RequestCounts
 
 
-class Admitted(msgspec.Struct, frozen=True, gc=False):
+class AdmittedRequest(msgspec.Struct, frozen=True, gc=False):
     """An authenticated, valid request that is within its account's quotas."""
 
     operation: Operation
@@ -32,53 +32,55 @@ class Admitted(msgspec.Struct, frozen=True, gc=False):
     """For a cross-region request, the message from the other region's modules; empty until they have responded."""
 
 
-class OwnCounts(RequestCounts):
+class LocalRequestCounts(RequestCounts):
     """Request counts of a single process that shares its quotas with no other process."""
 
     def __init__(self) -> None:
         """Start with no requests counted."""
-        self._due: dict[Counted, float] = {}
+        self._quota_states: dict[QuotaKey, float] = {}
 
-    def spend(self, counted: Counted, now: float, rate: float) -> bool:
+    def try_consume(self, quota_key: QuotaKey, now: float, rate: float) -> bool:
         """Count a request, or return False without counting it if that would exceed ``rate``."""
-        due = spend(self._due.get(counted, 0.0), now, rate)
+        due = spend_quota(self._quota_states.get(quota_key, 0.0), now, rate)
         if due is None:
             return False
-        self._due[counted] = due
+        self._quota_states[quota_key] = due
         return True
 
 
-class Admission:
+class AdmissionController:
     """Enforces the request quotas of each account and region. Owned by one event loop."""
 
-    def __init__(self, clock: Clock, rates: Mapping[str, float] = QUOTAS, counts: RequestCounts | None = None) -> None:
+    def __init__(
+        self, clock: Clock, rates: Mapping[str, float] = REQUEST_QUOTAS, counts: RequestCounts | None = None
+    ) -> None:
         """``rates`` maps each quota to requests per second. Pass ``counts`` to share quotas with other processes."""
         self._clock = clock
         self._rates = rates
-        self._counts = OwnCounts() if counts is None else counts
+        self._counts = LocalRequestCounts() if counts is None else counts
 
     def admit(
         self, operation: Operation, body: bytes, authenticated: AuthenticatedRequest, digest: bytes = b""
-    ) -> Admitted:
+    ) -> AdmittedRequest:
         """Decode a request and count it against its quota, even if it fails later.
 
         Raises:
             ServiceError: the body is invalid, or the quota is exceeded (ThrottlingException). Neither case is counted.
         """
-        request = decode(operation.name, body)
+        request = decode_request(operation.name, body)
         if operation.takes_default_key:
-            request = operation.with_default_key(request, read_claims(authenticated.proof))
-        if not self._is_within(authenticated, operation.counts_against(request), operation.size(request)):
-            raise throttled()
-        return Admitted(operation, body, request, authenticated, digest)
+            request = operation.apply_default_key(request, read_unverified_claims(authenticated.proof))
+        if not self._consume_quota(authenticated, operation.get_quota_name(request), operation.size(request)):
+            raise build_throttling_error()
+        return AdmittedRequest(operation, body, request, authenticated, digest)
 
-    def admits_change(self, admitted: Admitted, change: Change) -> bool:
+    def admit_change(self, admitted: AdmittedRequest, change: Change) -> bool:
         """Return whether the quotas allow this change now. Any request that creates a key counts as a CreateKey."""
-        is_counted = admitted.operation.counts_against(admitted.request) == CREATE_KEY
-        makes_key = any(not key.replaces for key in change.keys)
-        return is_counted or not makes_key or self._is_within(admitted.authenticated, CREATE_KEY)
+        is_counted = admitted.operation.get_quota_name(admitted.request) == CREATE_KEY_QUOTA
+        creates_key = any(not key.replaces for key in change.keys)
+        return is_counted or not creates_key or self._consume_quota(admitted.authenticated, CREATE_KEY_QUOTA)
 
-    def _is_within(self, authenticated: AuthenticatedRequest, quota: str, size: int = 1) -> bool:
+    def _consume_quota(self, authenticated: AuthenticatedRequest, quota: str, size: int = 1) -> bool:
         """Count a request as ``size`` requests, or return False without counting it if that exceeds the quota."""
-        counted = (authenticated.account, authenticated.region, quota)
-        return self._counts.spend(counted, self._clock.monotonic(), self._rates[quota] / size)
+        quota_key = (authenticated.account, authenticated.region, quota)
+        return self._counts.try_consume(quota_key, self._clock.monotonic(), self._rates[quota] / size)

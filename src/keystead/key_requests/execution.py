@@ -11,45 +11,45 @@ from msgspec import structs
 from keystead import errors
 from keystead.core.keys.record import Change
 from keystead.core.keys.repository import KeyWriter
-from keystead.core.operations.access.aliases import already_exists
+from keystead.core.operations.access.aliases import build_alias_exists_error
 from keystead.core.operations.operation import Operation
-from keystead.core.operations.quotas import throttled
+from keystead.core.operations.quotas import build_throttling_error
 from keystead.core.ports import Randomness
-from keystead.core.protocols.aws_json.rendering import INTERNAL_ERROR, status_of
+from keystead.core.protocols.aws_json.rendering import INTERNAL_ERROR_STATUS, get_error_status
 from keystead.core.protocols.module_session import work
-from keystead.core.protocols.module_session.work import NOT_READY, UNFINISHED, Item, Outcome, continued
+from keystead.core.protocols.module_session.work import NOT_READY_CODE, UNFINISHED_CODE, Outcome, WorkItem, resume_batch
 from keystead.identifiers import AccountId
-from keystead.key_requests.admission import Admission, Admitted
-from keystead.key_requests.location import Located, RecordLocator
-from keystead.key_requests.ports import KeyStoreService, Modules
+from keystead.key_requests.admission import AdmissionController, AdmittedRequest
+from keystead.key_requests.location import LocatedRequest, RecordLocator
+from keystead.key_requests.ports import KeyStoreService, SecurityModules
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.transport.replies import in_task
+from keystead.transport.replies import ensure_task
 
-MAX_ATTEMPTS: Final = 8
+MAX_WRITE_ATTEMPTS: Final = 8
 """Attempts to make a change that keeps conflicting with concurrent changes to the same key."""
-NOT_READY_DELAYS: Final = (0.05, 0.1, 0.2, *(0.4,) * 49)
+NOT_READY_RETRY_DELAYS_SECONDS: Final = (0.05, 0.1, 0.2, *(0.4,) * 49)
 """Delays between retries while a module prepares something, such as an RSA key.
 
 After 20 seconds in total, the request is throttled. Its proof stays valid for longer than that.
 """
-MAX_WAITING: Final = 16
+MAX_WAITING_REQUESTS_PER_ACCOUNT: Final = 16
 """Requests that may wait for a module to become ready; further ones are throttled."""
-LAST_USE_WITHIN: Final = 1.0
+LAST_USE_WRITE_TIMEOUT_SECONDS: Final = 1.0
 """How long a request waits for the key's last-use time to be written, if the database has standbys.
 
 The write can hang because the primary is down, or is waiting for a standby that is down.
 """
 REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "RevokeGrant"})
 """Operations that only remove access, and are therefore allowed even after the database has lost changes."""
-_STEP: Final = 0.004
+_CONFLICT_DELAY_STEP_SECONDS: Final = 0.004
 """Each conflicting attempt adds this much to the maximum delay before the next one."""
-_BYTE: Final = 256
+_BYTE_VALUE_COUNT: Final = 256
 
 
-class KeyStoreRequests:
+class KeyStoreRelay:
     """Relays requests from modules to custom key stores, which modules cannot reach themselves. Stateless."""
 
-    def __init__(self, modules: Modules, key_stores: KeyStoreService) -> None:
+    def __init__(self, modules: SecurityModules, key_stores: KeyStoreService) -> None:
         """Submit items to ``modules``, and send the resulting key store requests to ``key_stores``."""
         self._modules = modules
         self._key_stores = key_stores
@@ -58,22 +58,22 @@ class KeyStoreRequests:
         """Returns an item's first outcome. If that contains a key store request, pass it to ``complete``."""
         self.announce = modules.announce
 
-    async def complete(self, item: Item, voucher: bytes, outcome: Outcome) -> Outcome:
+    async def complete(self, item: WorkItem, voucher: bytes, outcome: Outcome) -> Outcome:
         """Send each key store request, resubmit the item with the response, and return the final outcome.
 
         Raises PeerUnavailable.
         """
-        await in_task()
+        await ensure_task()
         while outcome.key_store_request:
-            if len(item.answers) == work.MAX_KEY_STORE_REQUESTS:
+            if len(item.key_store_responses) == work.MAX_KEY_STORE_REQUESTS:
                 raise errors.PeerUnavailable("a module made too many key store requests for one item")
-            answer = await self._key_stores.send_request(outcome.key_store_request)
-            item = structs.replace(item, answers=(*item.answers, answer))
+            response = await self._key_stores.send_request(outcome.key_store_request)
+            item = structs.replace(item, key_store_responses=(*item.key_store_responses, response))
             outcome = await self._modules.submit(item, voucher)
         return outcome
 
 
-class Executed(msgspec.Struct, frozen=True, gc=False):
+class ExecutedRequest(msgspec.Struct, frozen=True, gc=False):
     """A request that a module has executed or rejected."""
 
     outcome: Outcome
@@ -86,10 +86,10 @@ class _BatchResults(msgspec.Struct, rename="pascal", omit_defaults=True, kw_only
     items: list[msgspec.Raw]
 
 
-_batch_results: Final = msgspec.json.Decoder(_BatchResults)
+_batch_results_decoder: Final = msgspec.json.Decoder(_BatchResults)
 
 
-class Execution:
+class RequestExecutor:
     """Executes requests in one region. Owned by one event loop.
 
     A requested change is durable before the client gets its response. A key's last-use time
@@ -101,11 +101,11 @@ class Execution:
         self,
         records: RecordLocator,
         cache: RecordsCache,
-        modules: KeyStoreRequests,
+        modules: KeyStoreRelay,
         writer: KeyWriter,
-        admission: Admission,
+        admission: AdmissionController,
         randomness: Randomness,
-        written: Callable[[Change], Awaitable[None]] | None = None,
+        on_written: Callable[[Change], Awaitable[None]] | None = None,
         waiting: Counter[AccountId] | None = None,
     ) -> None:
         """``on_written``, if given, is awaited after each change and before the client gets its response.
@@ -118,19 +118,19 @@ class Execution:
         self._writer = writer
         self._admission = admission
         self._randomness = randomness
-        self._written = written
+        self._on_written = on_written
         self._waiting: Counter[AccountId] = Counter() if waiting is None else waiting
-        self._overdue: set[asyncio.Task[None]] = set()
+        self._overdue_writes: set[asyncio.Task[None]] = set()
         """Last-use writes that timed out and are still running. No new one starts until they finish."""
 
-    def wrapped(self, wrap: Callable[[Any], Any]) -> "Execution":
+    def wrap_dependencies(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
         """Return a copy with ``wrap`` applied to the locator, modules and writer. Both share the waiting counts."""
         records, modules, writer = map(wrap, (self._records, self._modules, self._writer))
-        return Execution(
-            records, self._cache, modules, writer, self._admission, self._randomness, self._written, self._waiting
+        return RequestExecutor(
+            records, self._cache, modules, writer, self._admission, self._randomness, self._on_written, self._waiting
         )
 
-    async def execute(self, admitted: Admitted, done: int = 0) -> Executed:
+    async def execute(self, admitted: AdmittedRequest, done: int = 0) -> ExecutedRequest:
         """Return the outcome of a request once its changes are durable.
 
         For a batch operation, return the whole batch, or only its next part if ``done`` items are already done.
@@ -149,14 +149,14 @@ class Execution:
         voucher = admitted.authenticated.voucher
         # Changes bypass the cache, because a change computed from a stale record could not be written.
         located = None if admitted.operation.has_extra_stages else self._records.locate_cached(admitted)
-        for attempt in range(MAX_ATTEMPTS):
+        for attempt in range(MAX_WRITE_ATTEMPTS):
             if located is None:
-                await in_task()
+                await ensure_task()
                 located = await self._records.locate(admitted)
-            item = _remaining(located, done)
+            item = _build_remaining_item(located, done)
             outcome = await self._modules.submit(item, voucher, admitted.digest)
-            if outcome.code == NOT_READY:
-                await in_task()
+            if outcome.code == NOT_READY_CODE:
+                await ensure_task()
                 located, outcome = await self._retry_until_ready(admitted, done)
             if outcome.key_store_request:
                 outcome = await self._modules.complete(located.item, voucher, outcome)
@@ -165,8 +165,8 @@ class Execution:
             else:
                 is_done = await self._write(admitted, outcome.change)
             if is_done:
-                is_first = outcome.code == UNFINISHED and not done
-                return await self._finish_batch(admitted, outcome) if is_first else Executed(outcome)
+                is_first = outcome.code == UNFINISHED_CODE and not done
+                return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
             if outcome.change is not None:
                 await self._back_off(attempt)
             located = None
@@ -174,72 +174,74 @@ class Execution:
             "ThrottlingException", "Too many concurrent requests are changing this key or creating keys."
         )
 
-    async def _finish_batch(self, admitted: Admitted, outcome: Outcome) -> Executed:
+    async def _finish_batch(self, admitted: AdmittedRequest, outcome: Outcome) -> ExecutedRequest:
         """Execute the remaining parts of a batch, and return the combined results or the error that ended it."""
         parts = []
         done = 0
-        while outcome.code == UNFINISHED:
-            parts.append(_batch_results.decode(outcome.body))
+        while outcome.code == UNFINISHED_CODE:
+            parts.append(_batch_results_decoder.decode(outcome.body))
             done += len(parts[-1].items)
             outcome = (await self.execute(admitted, done)).outcome
         if outcome.code:
-            return Executed(outcome)
-        parts.append(_batch_results.decode(outcome.body))
+            return ExecutedRequest(outcome)
+        parts.append(_batch_results_decoder.decode(outcome.body))
         key_id = next((part.key_id for part in parts if part.key_id is not None), None)
         whole = _BatchResults(key_id=key_id, items=[item for part in parts for item in part.items])
-        return Executed(structs.replace(outcome, body=msgspec.json.encode(whole)))
+        return ExecutedRequest(structs.replace(outcome, body=msgspec.json.encode(whole)))
 
-    async def _retry_until_ready(self, admitted: Admitted, done: int) -> tuple[Located, Outcome]:
+    async def _retry_until_ready(self, admitted: AdmittedRequest, done: int) -> tuple[LocatedRequest, Outcome]:
         """Retry until a module has prepared what the request needs, such as an RSA key."""
         account = admitted.authenticated.account
-        if self._waiting[account] >= MAX_WAITING:
-            raise throttled()
+        if self._waiting[account] >= MAX_WAITING_REQUESTS_PER_ACCOUNT:
+            raise build_throttling_error()
         self._waiting[account] += 1
         try:
-            for pause in NOT_READY_DELAYS:
-                await asyncio.sleep(pause)
+            for delay in NOT_READY_RETRY_DELAYS_SECONDS:
+                await asyncio.sleep(delay)
                 located = await self._records.locate(admitted)
-                outcome = await self._modules.submit(_remaining(located, done), admitted.authenticated.voucher)
-                if outcome.code != NOT_READY:
+                outcome = await self._modules.submit(
+                    _build_remaining_item(located, done), admitted.authenticated.voucher
+                )
+                if outcome.code != NOT_READY_CODE:
                     return located, outcome
-            raise throttled()
+            raise build_throttling_error()
         finally:
             self._waiting[account] -= 1
             if not self._waiting[account]:
                 del self._waiting[account]
 
-    async def _write(self, admitted: Admitted, change: Change) -> bool:
+    async def _write(self, admitted: AdmittedRequest, change: Change) -> bool:
         """Write a change, and return False if the request must be retried. A failed last-use write is ignored."""
-        await in_task()
+        await ensure_task()
         if admitted.operation.mutates:
             # If over the quota, retry: by then another request may have created the key.
-            is_admitted = self._admission.admits_change(admitted, change)
+            is_admitted = self._admission.admit_change(admitted, change)
             return is_admitted and await self._write_change(change, admitted.operation)
         if self._cache.standbys is None:
             await self._write_last_use(change)
-        elif not self._cache.standbys.are_read() and not self._overdue:
-            await self._write_last_use_in_time(change)
+        elif not self._cache.standbys.are_in_use() and not self._overdue_writes:
+            await self._write_last_use_with_timeout(change)
         return True
 
-    async def _write_last_use_in_time(self, use: Change) -> None:
+    async def _write_last_use_with_timeout(self, change: Change) -> None:
         """Write a last-use time, but stop waiting for it after ``LAST_USE_WRITE_TIMEOUT_SECONDS``.
 
         The write is not cancelled, because more writes would then pile up.
         """
-        writing = asyncio.create_task(self._write_last_use(use))
-        if (await asyncio.wait((writing,), timeout=LAST_USE_WITHIN))[1]:
-            self._overdue.add(writing)
-            writing.add_done_callback(self._overdue.discard)
+        writing = asyncio.create_task(self._write_last_use(change))
+        if (await asyncio.wait((writing,), timeout=LAST_USE_WRITE_TIMEOUT_SECONDS))[1]:
+            self._overdue_writes.add(writing)
+            writing.add_done_callback(self._overdue_writes.discard)
 
-    async def _write_last_use(self, use: Change) -> None:
+    async def _write_last_use(self, change: Change) -> None:
         """Write a key's last-use time. If that fails, the key's next use is written instead."""
         try:
-            await self._writer.apply(use)
-            self._modules.announce([key.head for key in use.keys])
+            await self._writer.apply(change)
+            self._modules.announce([key.head for key in change.keys])
         except errors.RepositoryError:
             pass
         finally:
-            self._cache.invalidate(use)
+            self._cache.invalidate(change)
 
     async def _write_change(self, change: Change, operation: Operation) -> bool:
         """Write a requested change; return False if it conflicts with a concurrent change."""
@@ -251,7 +253,7 @@ class Execution:
             if operation.creates_named_key:
                 return False
             for alias in change.aliases:
-                raise already_exists(alias) from None
+                raise build_alias_exists_error(alias) from None
             raise
         except errors.QuotaExceeded:
             raise errors.ServiceError(
@@ -260,25 +262,27 @@ class Execution:
         finally:
             self._cache.invalidate(change)
         self._modules.announce([key.head for key in change.keys])
-        if self._written is not None:
-            await self._written(change)
+        if self._on_written is not None:
+            await self._on_written(change)
         return True
 
     async def _back_off(self, attempt: int) -> None:
         """Wait for a random time that grows with each attempt, so that colliding requests do not collide again."""
-        await asyncio.sleep(_STEP * (attempt + 1) * self._randomness.token(1)[0] / _BYTE)
+        await asyncio.sleep(
+            _CONFLICT_DELAY_STEP_SECONDS * (attempt + 1) * self._randomness.token(1)[0] / _BYTE_VALUE_COUNT
+        )
 
 
-def _remaining(located: Located, done: int) -> Item:
+def _build_remaining_item(located: LocatedRequest, done: int) -> WorkItem:
     """Return the request's item, without the first ``done`` entries if it is a batch."""
-    return continued(located.item, done) if done else located.item
+    return resume_batch(located.item, done) if done else located.item
 
 
-def _is_final(outcome: Outcome, located: Located) -> bool:
+def _is_final(outcome: Outcome, located: LocatedRequest) -> bool:
     """Return whether an outcome without a change is final, rather than possibly caused by a stale record."""
-    if outcome.replication_message or outcome.code == UNFINISHED:
+    if outcome.replication_message or outcome.code == UNFINISHED_CODE:
         return True
     if outcome.code in work.RETRIED_CODES:
         return False
     # A module rejects a stale cached record or alias with an internal error, but the stored ones may be valid.
-    return located.fresh or not outcome.code or status_of(outcome.code) < INTERNAL_ERROR
+    return located.is_fresh or not outcome.code or get_error_status(outcome.code) < INTERNAL_ERROR_STATUS

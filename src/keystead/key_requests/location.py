@@ -5,30 +5,38 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.keys.record import KeyRecord, Owner
+from keystead.core.keys.record import KeyOwner, KeyRecord
 from keystead.core.keys.repository import KeyReader
 from keystead.core.operations import lookup as lookups
-from keystead.core.operations.lookup import EachKey, KeyIfAny, Keys, KeysPage, Lookup, SearchedPage, Wanted
-from keystead.core.operations.references import AliasNamed, KeyNamed, Reference
-from keystead.core.protocols.module_session.work import Item
-from keystead.core.protocols.proof import read_claims
+from keystead.core.operations.lookup import (
+    KeyLookup,
+    KeysPage,
+    Lookup,
+    OptionalKey,
+    OptionalKeys,
+    RequiredKeys,
+    SearchPage,
+)
+from keystead.core.operations.references import AliasReference, KeyIdReference, KeyReference
+from keystead.core.protocols.module_session.work import WorkItem
+from keystead.core.protocols.proof import read_unverified_claims
 from keystead.identifiers import KeyId
-from keystead.key_requests.admission import Admitted
+from keystead.key_requests.admission import AdmittedRequest
 from keystead.key_requests.records_cache import RecordsCache
 
-_AT_ONCE: Final = 1_000
+_SEARCH_PAGE_SIZE: Final = 1_000
 """Records that a search reads per query, so that other requests can run in between."""
-_PAGES: Final = 20
+_MAX_SEARCH_PAGES: Final = 20
 """Queries that one search request may make."""
-_LARGEST: Final = 4 * 1024 * 1024
+_MAX_SEARCH_RESULT_BYTES: Final = 4 * 1024 * 1024
 """A search stops once its matching records exceed this size, because they must fit into one frame."""
 
 
-class Located(msgspec.Struct, frozen=True, gc=False):
+class LocatedRequest(msgspec.Struct, frozen=True, gc=False):
     """A request together with the key records that a module needs to execute it."""
 
-    item: Item
-    fresh: bool
+    item: WorkItem
+    is_fresh: bool
     """Whether all records were just read from the repository. Cached records may be stale."""
 
 
@@ -40,22 +48,24 @@ class RecordLocator:
         self._reader = reader
         self._cache = cache
 
-    def locate_cached(self, admitted: Admitted) -> Located | None:
+    def locate_cached(self, admitted: AdmittedRequest) -> LocatedRequest | None:
         """Return the request with cached records, or None on a cache miss; raises ServiceError like ``locate``."""
-        lookup = _lookup(admitted)
-        if not isinstance(lookup, Keys | EachKey) or getattr(admitted.request, "grant_tokens", None):
+        lookup = _plan_lookup(admitted)
+        if not isinstance(lookup, RequiredKeys | OptionalKeys) or getattr(admitted.request, "grant_tokens", None):
             return None  # a grant token refers to a grant that the cached record may lack
         keys = []
-        for wanted in lookup.wanted:
-            reference = wanted.reference
-            key_id = self._cache.cached_alias(reference) if isinstance(reference, AliasNamed) else reference.key_id
-            record = None if key_id is None else self._cache.cached_record(key_id, _owner(reference))
-            if record is None or not wanted.is_met_by(record):
+        for key_lookup in lookup.lookups:
+            reference = key_lookup.reference
+            key_id = (
+                self._cache.get_cached_alias(reference) if isinstance(reference, AliasReference) else reference.key_id
+            )
+            record = None if key_id is None else self._cache.get_cached_record(key_id, _get_owner(reference))
+            if record is None or not key_lookup.is_satisfied_by(record):
                 return None
-            keys.append(wanted.trimmed(record))
-        return _located(admitted, tuple(keys), (), fresh=not keys)
+            keys.append(key_lookup.trim_record(record))
+        return _build_located_request(admitted, tuple(keys), (), fresh=not keys)
 
-    async def locate(self, admitted: Admitted) -> Located:
+    async def locate(self, admitted: AdmittedRequest) -> LocatedRequest:
         """Return the request with records freshly read from the repository.
 
         Raises:
@@ -63,89 +73,101 @@ class RecordLocator:
             RepositoryUnavailable: the repository cannot be read.
             RecordError: the stored record is damaged.
         """
-        lookup = _lookup(admitted)
-        if isinstance(lookup, EachKey):
-            found = await asyncio.gather(*[self._read(admitted, wanted) for wanted in lookup.wanted])
-            return _located(admitted, tuple([record for record in found if record is not None]), (), fresh=True)
-        if not isinstance(lookup, Keys):
-            return _located(admitted, *await self._page(lookup, admitted.authenticated.proof), fresh=True)
+        lookup = _plan_lookup(admitted)
+        if isinstance(lookup, OptionalKeys):
+            found = await asyncio.gather(*[self._read_record(admitted, key_lookup) for key_lookup in lookup.lookups])
+            return _build_located_request(
+                admitted, tuple([record for record in found if record is not None]), (), fresh=True
+            )
+        if not isinstance(lookup, RequiredKeys):
+            return _build_located_request(
+                admitted, *await self._read_page(lookup, admitted.authenticated.proof), fresh=True
+            )
         in_order = lookup.list_own_first(admitted.authenticated.account)
-        records = {index: await self._existing(admitted, index, wanted) for index, wanted in in_order}
-        return _located(admitted, tuple([records[index] for index in sorted(records)]), (), fresh=True)
+        records = {index: await self._require_record(admitted, index, key_lookup) for index, key_lookup in in_order}
+        return _build_located_request(admitted, tuple([records[index] for index in sorted(records)]), (), fresh=True)
 
-    async def _existing(self, admitted: Admitted, place: int, wanted: Wanted) -> KeyRecord:
-        record = await self._read(admitted, wanted)
+    async def _require_record(self, admitted: AdmittedRequest, index: int, key_lookup: KeyLookup) -> KeyRecord:
+        record = await self._read_record(admitted, key_lookup)
         if record is None:
-            claims = read_claims(admitted.authenticated.proof)
-            raise admitted.operation.not_found_error(admitted.request, claims, place, wanted.reference)
+            claims = read_unverified_claims(admitted.authenticated.proof)
+            raise admitted.operation.build_not_found_error(admitted.request, claims, index, key_lookup.reference)
         return record
 
-    async def _read(self, admitted: Admitted, wanted: Wanted) -> KeyRecord | None:
+    async def _read_record(self, admitted: AdmittedRequest, key_lookup: KeyLookup) -> KeyRecord | None:
         # Never read from a standby for a change: a stale record could make the change look already applied, and
         # then no write would detect the conflict.
         may_lag = not admitted.operation.has_extra_stages
-        key_id = await self._key_id(wanted.reference, may_lag=may_lag)
-        owner = _owner(wanted.reference)
-        record = None if key_id is None else await self._cache.record(key_id, owner, may_lag=may_lag)
-        return None if record is None else wanted.trimmed(record)
+        key_id = await self._resolve_key_id(key_lookup.reference, may_lag=may_lag)
+        owner = _get_owner(key_lookup.reference)
+        record = None if key_id is None else await self._cache.read_record(key_id, owner, may_lag=may_lag)
+        return None if record is None else key_lookup.trim_record(record)
 
-    async def _key_id(self, reference: Reference, *, may_lag: bool = False) -> KeyId | None:
-        if isinstance(reference, AliasNamed):
-            return await self._cache.alias(reference, may_lag=may_lag)
+    async def _resolve_key_id(self, reference: KeyReference, *, may_lag: bool = False) -> KeyId | None:
+        if isinstance(reference, AliasReference):
+            return await self._cache.read_alias(reference, may_lag=may_lag)
         return reference.key_id
 
-    async def _page(
-        self, page: KeyIfAny | KeysPage | SearchedPage | lookups.AliasesPage | lookups.RetirablePage, proof: bytes
+    async def _read_page(
+        self,
+        page: OptionalKey | KeysPage | SearchPage | lookups.AliasesPage | lookups.RetirableGrantsPage,
+        proof: bytes,
     ) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:
         """Read a page plus one extra record, so that the module can tell whether another page follows."""
         reader = self._reader
         match page:
-            case KeyIfAny(reference):
-                key_id = await self._key_id(reference)
-                record = None if key_id is None else await reader.record(key_id, _owner(reference))
+            case OptionalKey(reference):
+                key_id = await self._resolve_key_id(reference)
+                record = None if key_id is None else await reader.get_record(key_id, _get_owner(reference))
                 return () if record is None else (KeyRecord(record.head, {}, record.attachments),), ()
             case KeysPage():
-                return tuple(await reader.page_of_keys(page.account, page.region, page.after, page.limit + 1)), ()
-            case lookups.RetirablePage():
-                name = read_claims(proof).existing.get(page.principal, page.principal)
-                found = await reader.page_of_retirable(page.region, name, page.start, page.limit + 1)
+                return tuple(await reader.list_keys(page.account, page.region, page.after, page.limit + 1)), ()
+            case lookups.RetirableGrantsPage():
+                name = read_unverified_claims(proof).existing_principals.get(page.principal, page.principal)
+                found = await reader.list_keys_with_retirable_grants(page.region, name, page.start, page.limit + 1)
                 return tuple(found), ()
-            case SearchedPage():
-                return await search(reader, page)
+            case SearchPage():
+                return await search_keys(reader, page)
             case lookups.AliasesPage():
-                named = await reader.page_of_aliases(page.account, page.region, page.after, page.limit + 1)
+                named = await reader.list_aliases(page.account, page.region, page.after, page.limit + 1)
                 return tuple([record for _, record in named]), tuple([name for name, _ in named])
 
 
-async def search(reader: KeyReader, page: SearchedPage) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:
+async def search_keys(reader: KeyReader, page: SearchPage) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:
     """Return the records that may match, and the last key ID examined unless the search reached the end."""
     found: list[KeyRecord] = []
-    size, place = 0, page.after
-    for _ in range(_PAGES):
-        read = await reader.page_with_labels(page.account, page.region, place, _AT_ONCE)
-        for key_id, record in read:
-            place = key_id
-            if page.may_have(key_id, record):
+    size, last_key_id = 0, page.after
+    for _ in range(_MAX_SEARCH_PAGES):
+        candidates = await reader.list_keys_with_aliases_and_tags(
+            page.account, page.region, last_key_id, _SEARCH_PAGE_SIZE
+        )
+        for key_id, record in candidates:
+            last_key_id = key_id
+            if page.may_match(key_id, record):
                 found.append(record)
                 size += len(record.head) + sum(map(len, record.attachments.values()))
-            if len(found) > page.limit or size > _LARGEST:
-                return tuple(found), (place,)
-        if len(read) < _AT_ONCE:
+            if len(found) > page.limit or size > _MAX_SEARCH_RESULT_BYTES:
+                return tuple(found), (last_key_id,)
+        if len(candidates) < _SEARCH_PAGE_SIZE:
             return tuple(found), ()
-    return tuple(found), (place,)
+    return tuple(found), (last_key_id,)
 
 
-def _owner(reference: Reference) -> Owner | None:
+def _get_owner(reference: KeyReference) -> KeyOwner | None:
     """Return the owner named in a key identifier. To a module, another owner's record would look tampered with."""
-    return (reference.account, reference.region) if isinstance(reference, KeyNamed) else None
+    return (reference.account, reference.region) if isinstance(reference, KeyIdReference) else None
 
 
-def _lookup(admitted: Admitted) -> Lookup:
+def _plan_lookup(admitted: AdmittedRequest) -> Lookup:
     authenticated = admitted.authenticated
     return admitted.operation.lookup(admitted.request, authenticated.account, authenticated.region)
 
 
-def _located(admitted: Admitted, keys: tuple[KeyRecord, ...], names: tuple[str, ...], *, fresh: bool) -> Located:
+def _build_located_request(
+    admitted: AdmittedRequest, keys: tuple[KeyRecord, ...], names: tuple[str, ...], *, fresh: bool
+) -> LocatedRequest:
     proof, body = admitted.authenticated.proof, admitted.body
     size = admitted.operation.size(admitted.request)
-    return Located(Item(proof, body, keys, names, replication_message=admitted.replication_message, size=size), fresh)
+    return LocatedRequest(
+        WorkItem(proof, body, keys, names, replication_message=admitted.replication_message, size=size), fresh
+    )

@@ -4,17 +4,17 @@ from collections.abc import Awaitable, Sequence
 from typing import Protocol, TypeAlias
 
 from keystead.core.keys.repository import KeyReader
-from keystead.core.protocols.module_session.work import Item, Outcome
+from keystead.core.protocols.module_session.work import Outcome, WorkItem
 from keystead.identifiers import AccountId, Region
 
-Counted: TypeAlias = tuple[AccountId, Region, str]
+QuotaKey: TypeAlias = tuple[AccountId, Region, str]
 """The account, region and quota name under which requests are counted."""
 
 
-class Modules(Protocol):
+class SecurityModules(Protocol):
     """The security modules of one region."""
 
-    def submit(self, item: Item, voucher: bytes, digest: bytes = b"") -> Awaitable[Outcome]:
+    def submit(self, item: WorkItem, voucher: bytes, digest: bytes = b"") -> Awaitable[Outcome]:
         """Return a module's outcome for this item; raises PeerUnavailable.
 
         ``digest`` is the SHA-256 of the item's body, if the caller has already computed it.
@@ -31,14 +31,14 @@ class Standbys(Protocol):
     def reader(self) -> KeyReader:
         """A reader that uses the primary if there is one, and otherwise a standby."""
 
-    def are_read(self) -> bool:
+    def are_in_use(self) -> bool:
         """Return whether ``reader`` currently reads from a standby."""
 
 
 class RequestCounts(Protocol):
     """Tracks each account's request rate against its quotas."""
 
-    def spend(self, counted: Counted, now: float, rate: float) -> bool:
+    def try_consume(self, quota_key: QuotaKey, now: float, rate: float) -> bool:
         """Count a request, or return False without counting it if that would exceed ``rate``.
 
         ``now`` is a monotonic time in seconds.

@@ -10,7 +10,7 @@ import asyncpg
 
 from keystead.errors import ForbiddenError
 from keystead.persistence import postgresql, sqlite
-from keystead.persistence.domain_tokens import IS_USED
+from keystead.persistence.domain_tokens import SELECT_IS_IN_USE
 
 TABLES: Final = (
     "domain_keys",
@@ -38,21 +38,21 @@ TABLES: Final = (
 )
 """All tables, each after those that it refers to; the last one has the format level. ``writers`` and ``leases`` only
 matter to running processes."""
-_BATCH: Final = 1_000
-_COLUMNS: Final = "SELECT name FROM pragma_table_info(?)"
-_PRIMARY_KEY: Final = "SELECT name FROM pragma_table_info(?) WHERE pk > 0 ORDER BY pk"
-_FOR_A_NEW_FILE: Final = """
+_BATCH_ROWS: Final = 1_000
+_SELECT_COLUMNS: Final = "SELECT name FROM pragma_table_info(?)"
+_SELECT_PRIMARY_KEY: Final = "SELECT name FROM pragma_table_info(?) WHERE pk > 0 ORDER BY pk"
+_BULK_LOAD_PRAGMAS: Final = """
 PRAGMA journal_mode = DELETE;  -- then the copy needs no log file beside it
 PRAGMA journal_mode = OFF;  -- an interrupted copy starts again with a new file
 PRAGMA synchronous = OFF;
 PRAGMA cache_size = -65536;  -- KiB
 """
-_READ_ALL: Final = "SET LOCAL cursor_tuple_fraction = 1"
+_OPTIMIZE_FOR_FULL_SCAN: Final = "SET LOCAL cursor_tuple_fraction = 1"
 """Otherwise the server would look up every row in an index, in order to return the first ones soon."""
 _CONTINUE_PENDING_IDS: Final = """
 SELECT setval(pg_get_serial_sequence('journal_pending', 'id'), coalesce(max(id), 0) + 1, false) FROM journal_pending
 """
-_FORGET_LEVEL: Final = "DELETE FROM alembic_version"
+_DELETE_SCHEMA_VERSION: Final = "DELETE FROM alembic_version"
 
 
 async def move_to_postgresql(source: Path, url: str) -> int:
@@ -62,14 +62,14 @@ async def move_to_postgresql(source: Path, url: str) -> int:
     OperatorError, RepositoryUnavailable.
     """
     await postgresql.upgrade(url)
-    async with _transaction(url) as target:
-        if await target.fetchval(IS_USED):
+    async with _open_snapshot_transaction(url) as target:
+        if await target.fetchval(SELECT_IS_IN_USE):
             raise ForbiddenError("the database has a repository already", "name an empty database")
-        await target.execute(_FORGET_LEVEL)
-        with sqlite.connected_to_read(source) as reading:
+        await target.execute(_DELETE_SCHEMA_VERSION)
+        with sqlite.open_read_only(source) as reader:
             for table in TABLES:
-                columns = _columns(reading, table)
-                for rows in _batches(reading, table, columns):
+                columns = _list_columns(reader, table)
+                for rows in _read_batches(reader, table, columns):
                     await target.copy_records_to_table(table, records=rows, columns=columns)
         await target.execute(_CONTINUE_PENDING_IDS)
         keys: int = await target.fetchval("SELECT count(*) FROM keys")
@@ -84,50 +84,50 @@ async def copy_to_sqlite(url: str, target: Path) -> None:
     file cannot be written.
     """
     sqlite.upgrade(target)
-    with closing(sqlite3.connect(target)) as writing:
-        writing.executescript(_FOR_A_NEW_FILE)
-        writing.execute(_FORGET_LEVEL)
-        async with _transaction(url) as source:
-            await source.execute(_READ_ALL)
+    with closing(sqlite3.connect(target)) as writer:
+        writer.executescript(_BULK_LOAD_PRAGMAS)
+        writer.execute(_DELETE_SCHEMA_VERSION)
+        async with _open_snapshot_transaction(url) as source:
+            await source.execute(_OPTIMIZE_FOR_FULL_SCAN)
             for table in TABLES:
-                columns = _columns(writing, table)
+                columns = _list_columns(writer, table)
                 insertion = f"INSERT INTO {table} VALUES ({', '.join('?' * len(columns))})"  # noqa: S608 - names of ours
-                order = ", ".join([name for (name,) in writing.execute(_PRIMARY_KEY, (table,))])
-                rows = await source.cursor(f"{_selection(table, columns)} ORDER BY {order}")
-                while batch := await rows.fetch(_BATCH):
-                    _insert(writing, insertion, batch)
-        writing.commit()
+                order = ", ".join([name for (name,) in writer.execute(_SELECT_PRIMARY_KEY, (table,))])
+                rows = await source.cursor(f"{_build_select(table, columns)} ORDER BY {order}")
+                while batch := await rows.fetch(_BATCH_ROWS):
+                    _insert_rows(writer, insertion, batch)
+        writer.commit()
 
 
 @asynccontextmanager
-async def _transaction(url: str) -> AsyncIterator[postgresql.Connection]:
+async def _open_snapshot_transaction(url: str) -> AsyncIterator[postgresql.Connection]:
     """Open a transaction that sees a single snapshot; raises RepositoryUnavailable."""
-    connection = await postgresql.connected(url)
+    connection = await postgresql.connect(url)
     try:
         async with connection.transaction(isolation="repeatable_read"):
             yield connection
     except (asyncpg.PostgresError, asyncpg.InterfaceError) as error:
-        raise postgresql.unavailable(error) from None
+        raise postgresql.to_unavailable_error(error) from None
     finally:
         await connection.close()
 
 
-def _insert(writing: sqlite3.Connection, insertion: str, rows: list[Any]) -> None:
+def _insert_rows(writer: sqlite3.Connection, insertion: str, rows: list[Any]) -> None:
     try:
-        writing.executemany(insertion, map(tuple, rows))
+        writer.executemany(insertion, map(tuple, rows))
     except sqlite3.OperationalError as error:
         raise OSError(str(error)) from None
 
 
-def _columns(connection: sqlite3.Connection, table: str) -> list[str]:
-    return [name for (name,) in connection.execute(_COLUMNS, (table,))]
+def _list_columns(connection: sqlite3.Connection, table: str) -> list[str]:
+    return [name for (name,) in connection.execute(_SELECT_COLUMNS, (table,))]
 
 
-def _selection(table: str, columns: list[str]) -> str:
+def _build_select(table: str, columns: list[str]) -> str:
     return f"SELECT {', '.join(columns)} FROM {table}"  # noqa: S608 - names of ours
 
 
-def _batches(reading: sqlite3.Connection, table: str, columns: list[str]) -> Iterator[list[Any]]:
-    cursor = reading.execute(_selection(table, columns))
-    while rows := cursor.fetchmany(_BATCH):
+def _read_batches(reader: sqlite3.Connection, table: str, columns: list[str]) -> Iterator[list[Any]]:
+    cursor = reader.execute(_build_select(table, columns))
+    while rows := cursor.fetchmany(_BATCH_ROWS):
         yield rows

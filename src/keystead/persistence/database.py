@@ -44,7 +44,7 @@ class Transaction(Protocol):
         """Whether other processes may be waiting until this transaction ends."""
 
 
-Work: TypeAlias = Callable[[Transaction], Coroutine[Any, Any, T]]
+TransactionWork: TypeAlias = Callable[[Transaction], Coroutine[Any, Any, T]]
 """A function that runs in a transaction. If it raises, its changes are rolled back.
 
 It must await nothing but the transaction, and may be retried after a failure.
@@ -64,7 +64,7 @@ class Database(Queries, Protocol):
     async def scan(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Run a potentially slow query like ``fetch``, without blocking the event loop."""
 
-    def write(self, work: Work[T], contended: Hashable = None) -> Awaitable[T]:
+    def write(self, work: TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
         """Run ``work`` in a transaction, and return its result once it is durable; raises the errors of ``work``.
 
         ``contended`` names a row that many concurrent writes change. Those writes share a transaction instead of

@@ -11,54 +11,54 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from keystead.core.domain import genesis
-from keystead.core.domain.promise import require_promises, required_promisers
+from keystead.core.domain.promise import get_required_promisers, require_promises
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import Successor, accept
-from keystead.core.format_level import OLDEST
+from keystead.core.domain.succession import Successor, verify_successor
+from keystead.core.format_level import OLDEST_LEVEL
 from keystead.core.ports import Disk
 from keystead.errors import NoDomain, NotPinned, Refusal
 from keystead.identifiers import DomainId, ModuleId
 
-GENESIS: Final = "genesis"
-INSTALLING: Final = "installing"
+GENESIS_FILE: Final = "genesis"
+INSTALLING_FILE: Final = "installing"
 """Name of the file with the token whose installation began last."""
 
-FORMAT_LEVEL: Final = "format-level"
+FORMAT_LEVEL_FILE: Final = "format-level"
 """Holds the current format level, for processes that do not use the database."""
 
 
-def token_name(version: int) -> str:
+def format_token_name(version: int) -> str:
     """Return the file name of a version's token."""
     return f"token-{version:08d}"
 
 
-def promise_name(version: int, member: ModuleId) -> str:
+def format_promise_name(version: int, member: ModuleId) -> str:
     """Return the file name of a member's promise to install a version's token."""
     return f"promise-{version:08d}-{member.hex()}"
 
 
 def publish_genesis(disk: Disk, encoded: bytes) -> None:
     """Write the genesis, durably."""
-    disk.write(GENESIS, encoded)
+    disk.write(GENESIS_FILE, encoded)
 
 
 def publish_format_level(disk: Disk, level: int) -> None:
     """Durably write the current format level."""
-    _put(disk, FORMAT_LEVEL, b"%d" % level)
+    _write_if_changed(disk, FORMAT_LEVEL_FILE, b"%d" % level)
 
 
-def format_level(disk: Disk) -> int:
+def read_format_level(disk: Disk) -> int:
     """Return the published format level, or the oldest level if none was published."""
-    found = disk.read(FORMAT_LEVEL)
-    return int(found) if found is not None and found.isdigit() else OLDEST
+    found = disk.read(FORMAT_LEVEL_FILE)
+    return int(found) if found is not None and found.isdigit() else OLDEST_LEVEL
 
 
-def _put(disk: Disk, name: str, content: bytes) -> None:
+def _write_if_changed(disk: Disk, name: str, content: bytes) -> None:
     if disk.read(name) != content:
         disk.write(name, content)
 
 
-class Documents:
+class DomainDocuments:
     """The documents that a coordinator publishes. Each change is durable on return."""
 
     def __init__(self, disk: Disk) -> None:
@@ -67,39 +67,39 @@ class Documents:
 
     def begin(self, token: bytes) -> None:
         """Store the token that is being installed, replacing the previous one."""
-        _put(self._disk, INSTALLING, token)
+        _write_if_changed(self._disk, INSTALLING_FILE, token)
 
     def withdraw(self) -> None:
         """Remove the token of an abandoned installation."""
-        self._disk.remove(INSTALLING)
+        self._disk.remove(INSTALLING_FILE)
 
     def publish(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Publish an installed token, after the promises by which it was installed."""
         for member, promise in promises.items():
-            _put(self._disk, promise_name(version, member), promise)
-        _put(self._disk, token_name(version), token)
+            _write_if_changed(self._disk, format_promise_name(version, member), promise)
+        _write_if_changed(self._disk, format_token_name(version), token)
 
     @property
     def begun(self) -> bytes | None:
         """The token whose installation began last, whether or not it has ended; None if there is none."""
-        return self._disk.read(INSTALLING)
+        return self._disk.read(INSTALLING_FILE)
 
     @property
     def format_level(self) -> int:
         """The current format level."""
-        return format_level(self._disk)
+        return read_format_level(self._disk)
 
     def token(self, version: int) -> bytes | None:
         """Return the unverified token of a version, or None."""
-        return self._disk.read(token_name(version))
+        return self._disk.read(format_token_name(version))
 
     def promises(self, version: int, members: Iterable[ModuleId]) -> dict[ModuleId, bytes]:
         """Return the unverified promises for a version, from those of these members that have published one."""
-        found = {member: self._disk.read(promise_name(version, member)) for member in members}
+        found = {member: self._disk.read(format_promise_name(version, member)) for member in members}
         return {member: promise for member, promise in found.items() if promise is not None}
 
 
-LOOK: Final = 1.0
+POLL_INTERVAL_SECONDS: Final = 1.0
 
 
 class DomainDirectory:
@@ -110,7 +110,7 @@ class DomainDirectory:
 
         Raises NoDomain if there is no genesis, NotPinned if it is another domain's, and what ``refresh`` raises.
         """
-        encoded = disk.read(GENESIS)
+        encoded = disk.read(GENESIS_FILE)
         if encoded is None:
             raise NoDomain("there is no genesis in the domain directory")
         self._disk = disk
@@ -149,37 +149,37 @@ class DomainDirectory:
         Raises what ``refresh`` raises.
         """
         state = genesis.verify_genesis(self.genesis)
-        yield from _followers(self._disk, state, state.domain)
+        yield from _verify_successors(self._disk, state, state.domain)
 
     def promises(self, predecessor: DomainState, successor: Successor) -> tuple[bytes, ...]:
         """Return the promises by which a version was installed."""
-        members = sorted(required_promisers(predecessor, successor))
-        return tuple(Documents(self._disk).promises(successor.state.version, members).values())
+        members = sorted(get_required_promisers(predecessor, successor))
+        return tuple(DomainDocuments(self._disk).promises(successor.state.version, members).values())
 
     def refresh(self) -> None:
         """Read and verify new tokens.
 
         Raises what ``succession.accept`` and ``require_promises`` raise, after accepting the tokens before the bad one.
         """
-        for _, successor in _followers(self._disk, self._state, self._hash):
+        for _, successor in _verify_successors(self._disk, self._state, self._hash):
             self._state, self._hash, self.token = successor.state, successor.hash, successor.encoded
 
 
-def _followers(disk: Disk, state: DomainState, token: bytes) -> Iterator[tuple[DomainState, Successor]]:
-    documents = Documents(disk)
+def _verify_successors(disk: Disk, state: DomainState, token: bytes) -> Iterator[tuple[DomainState, Successor]]:
+    documents = DomainDocuments(disk)
     while (encoded := documents.token(state.version + 1)) is not None:
-        successor = accept(state, token, encoded, None)
-        promises = documents.promises(successor.state.version, required_promisers(state, successor))
+        successor = verify_successor(state, token, encoded, None)
+        promises = documents.promises(successor.state.version, get_required_promisers(state, successor))
         require_promises(state, token, successor, promises.values())
         yield state, successor
         state, token = successor.state, successor.hash
 
 
-async def follow(domain: DomainDirectory, complain: Callable[[str], None]) -> None:
+async def poll_for_new_tokens(domain: DomainDirectory, report_error: Callable[[str], None]) -> None:
     """Refresh the state until cancelled; report tokens that cannot be verified."""
     while True:
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
         try:
             domain.refresh()
         except (Refusal, OSError) as error:
-            complain(f"{type(error).__name__}: {error}")
+            report_error(f"{type(error).__name__}: {error}")

@@ -4,17 +4,17 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from keystead.core.domain.installation import InstallationStage
+from keystead.core.domain_description import DomainProgress, RotationBacklog, StoredVersion
 from keystead.core.domain_key_rotation.rotation import Rotation
-from keystead.core.operations.domain_description import DomainProgress, RotationBacklog, StoredVersion
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence import domain_tokens, rotations
 from keystead.persistence.database import Database
 from keystead.persistence.rewrapping import SqlRemainingKeysReader
 
-_NEWEST: Final = """
+_SELECT_NEWEST_TOKENS: Final = """
 SELECT hash, version, token, decided, stage FROM domain_tokens WHERE stage IS NOT NULL ORDER BY version DESC LIMIT ?
 """
-_INSTALLED: Final = """
+_SELECT_INSTALLED_VERSIONS: Final = """
 SELECT member, max(version) FROM domain_installations
 JOIN domain_tokens ON domain_tokens.hash = domain_installations.token GROUP BY member
 """
@@ -26,7 +26,7 @@ class SqlDomainProgress(DomainProgress):
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    async def versions(self, most: int) -> Sequence[StoredVersion]:
+    async def list_versions(self, limit: int) -> Sequence[StoredVersion]:
         """Return the newest accepted tokens, newest first."""
         return [
             StoredVersion(
@@ -34,32 +34,32 @@ class SqlDomainProgress(DomainProgress):
                 token=token,
                 accepted=decided,
                 stage=InstallationStage(stage),
-                promised=await self._members(domain_tokens.PROMISES, token_hash),
-                installed=await self._members(domain_tokens.INSTALLATIONS, token_hash),
+                promised=await self._fetch_members(domain_tokens.SELECT_PROMISES, token_hash),
+                installed=await self._fetch_members(domain_tokens.SELECT_INSTALLATIONS, token_hash),
             )
-            for token_hash, version, token, decided, stage in await self._database.scan(_NEWEST, (most,))
+            for token_hash, version, token, decided, stage in await self._database.scan(_SELECT_NEWEST_TOKENS, (limit,))
         ]
 
-    async def _members(self, statement: str, token_hash: bytes) -> frozenset[ModuleId]:
+    async def _fetch_members(self, statement: str, token_hash: bytes) -> frozenset[ModuleId]:
         return frozenset(ModuleId(member) for member, _ in await self._database.fetch(statement, (token_hash,)))
 
-    async def installed(self) -> Mapping[ModuleId, int]:
+    async def read_installed_versions(self) -> Mapping[ModuleId, int]:
         """Return the newest version that each module is known to have installed."""
-        return {ModuleId(member): version for member, version in await self._database.scan(_INSTALLED)}
+        return {ModuleId(member): version for member, version in await self._database.scan(_SELECT_INSTALLED_VERSIONS)}
 
-    async def rotation(self) -> Rotation | None:
+    async def read_last_rotation(self) -> Rotation | None:
         """Return the last rotation."""
-        return await rotations.newest_rotation(self._database)
+        return await rotations.read_newest_rotation(self._database)
 
-    async def backlog(self, rotation: Rotation) -> RotationBacklog:
+    async def read_backlog(self, rotation: Rotation) -> RotationBacklog:
         """Return the keys, backups and replicas that still depend on the old domain keys of a rotation."""
         keys, stored = SqlRemainingKeysReader(self._database), rotations.SqlRotationRepository(self._database)
         return RotationBacklog(
-            sum([(await keys.count_under(domain_key)).live for domain_key in rotation.old]),
-            await stored.domain_keys_of_backups(rotation.last_rewrap),
-            await stored.replicas_behind(),
+            sum([(await keys.count_keys_under(domain_key)).live for domain_key in rotation.old]),
+            await stored.list_backup_domain_keys(rotation.last_rewrap),
+            await stored.list_lagging_replicas(),
         )
 
-    async def last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
+    async def read_last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
         """Return when the last backup was taken, and the domain keys that it needs if they are known."""
-        return await rotations.last_backup(self._database)
+        return await rotations.read_last_backup(self._database)

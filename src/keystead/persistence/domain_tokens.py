@@ -3,56 +3,62 @@
 from functools import partial
 from typing import Final
 
-from keystead.core.domain.installation import AcceptedToken, Decision, InstallationStage, Submission, TokenRepository
+from keystead.core.domain.installation import (
+    AcceptedToken,
+    InstallationStage,
+    Submission,
+    SubmissionDecision,
+    TokenRepository,
+)
 from keystead.core.failpoints import Step, durable
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainId, ModuleId, OperatorId
 from keystead.persistence.database import ConstraintViolation, Database, Transaction
 
-RECORD: Final = """
+UPSERT_SUBMISSION: Final = """
 INSERT INTO domain_tokens (hash, version, predecessor, token, submitter, decision, decided, stage)
 VALUES (?, ?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (hash) DO UPDATE SET submitter = excluded.submitter, decision = excluded.decision,
     decided = excluded.decided, stage = excluded.stage WHERE domain_tokens.stage IS NULL
 """
-KEEP_PROMISE: Final = """
+INSERT_PROMISE: Final = """
 INSERT INTO domain_promises (token, member, promise) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
-KEEP_INSTALLATION: Final = """
+INSERT_INSTALLATION: Final = """
 INSERT INTO domain_installations (token, member, installed) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
 SET_STAGE: Final = "UPDATE domain_tokens SET stage = ? WHERE hash = ? AND stage <> ?"
 """An installed token stays installed, even if an outdated coordinator writes another stage."""
-KEEP_ABANDONMENT: Final = """
+UPSERT_ABANDONMENT: Final = """
 INSERT INTO domain_abandonments (token, approved) VALUES (?, ?)
 ON CONFLICT (token) DO UPDATE SET approved = excluded.approved
 """
-FORGET_RELEASES: Final = """
+DELETE_STALE_RELEASES: Final = """
 DELETE FROM domain_releases WHERE token = ?
     AND NOT EXISTS (SELECT 1 FROM domain_abandonments WHERE token = ? AND approved = ?)
 """
-KEEP_RELEASE: Final = """
+INSERT_RELEASE: Final = """
 INSERT INTO domain_releases (token, member, release) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
-BURY: Final = "UPDATE domain_tokens SET stage = NULL, decision = ? WHERE hash = ? AND stage IS NOT NULL"
-ACCEPTED: Final = """
+MARK_ABANDONED: Final = "UPDATE domain_tokens SET stage = NULL, decision = ? WHERE hash = ? AND stage IS NOT NULL"
+SELECT_ACCEPTED_TOKENS: Final = """
 SELECT hash, token, submitter, decided, stage FROM domain_tokens WHERE stage IS NOT NULL ORDER BY version
 """
-ABANDONED: Final = """
+SELECT_ABANDONED_TOKENS: Final = """
 SELECT hash, token, submitter, decided, CAST(? AS BIGINT) FROM domain_tokens WHERE decision = ? ORDER BY version
 """
-ABANDONMENT: Final = "SELECT approved FROM domain_abandonments WHERE token = ?"
-RELEASES: Final = "SELECT member, release FROM domain_releases WHERE token = ?"
-PROMISES: Final = "SELECT member, promise FROM domain_promises WHERE token = ?"
-IS_USED: Final = "SELECT EXISTS (SELECT 1 FROM domain_keys) OR EXISTS (SELECT 1 FROM domain_tokens)"
-_HAS_KEYS: Final = "SELECT 1 FROM keys LIMIT 1"
-_FORGET_DOMAIN: Final = (
+SELECT_ABANDONMENT: Final = "SELECT approved FROM domain_abandonments WHERE token = ?"
+SELECT_RELEASES: Final = "SELECT member, release FROM domain_releases WHERE token = ?"
+SELECT_PROMISES: Final = "SELECT member, promise FROM domain_promises WHERE token = ?"
+SELECT_IS_IN_USE: Final = "SELECT EXISTS (SELECT 1 FROM domain_keys) OR EXISTS (SELECT 1 FROM domain_tokens)"
+_SELECT_ANY_KEY: Final = "SELECT 1 FROM keys LIMIT 1"
+_DELETE_DOMAIN_STATEMENTS: Final = (
     "DELETE FROM domain_promises WHERE token IN (SELECT hash FROM domain_tokens WHERE predecessor = ?)",
     "DELETE FROM domain_installations WHERE token IN (SELECT hash FROM domain_tokens WHERE predecessor = ?)",
     "DELETE FROM domain_tokens WHERE predecessor = ?",
 )
-_FORGET_DOMAIN_KEYS: Final = "DELETE FROM domain_keys WHERE NOT EXISTS (SELECT 1 FROM domain_tokens)"
-INSTALLATIONS: Final = "SELECT member, installed FROM domain_installations WHERE token = ?"
+_DELETE_ORPHANED_DOMAIN_KEYS: Final = "DELETE FROM domain_keys WHERE NOT EXISTS (SELECT 1 FROM domain_tokens)"
+SELECT_INSTALLATIONS: Final = "SELECT member, installed FROM domain_installations WHERE token = ?"
 
 
 async def is_unused(database: Database, unfinished: DomainId | None) -> bool:
@@ -62,11 +68,11 @@ async def is_unused(database: Database, unfinished: DomainId | None) -> bool:
     """
 
     async def work(transaction: Transaction) -> bool:
-        if unfinished is not None and not await transaction.fetch(_HAS_KEYS):
-            for statement in _FORGET_DOMAIN:
+        if unfinished is not None and not await transaction.fetch(_SELECT_ANY_KEY):
+            for statement in _DELETE_DOMAIN_STATEMENTS:
                 await transaction.execute(statement, (unfinished,))
-            await transaction.execute(_FORGET_DOMAIN_KEYS)
-        ((is_used,),) = await transaction.fetch(IS_USED)
+            await transaction.execute(_DELETE_ORPHANED_DOMAIN_KEYS)
+        ((is_used,),) = await transaction.fetch(SELECT_IS_IN_USE)
         return not is_used
 
     return await database.write(work)
@@ -78,20 +84,24 @@ class SqlTokenRepository(TokenRepository):
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    async def record(self, submission: Submission) -> None:
+    async def save_submission(self, submission: Submission) -> None:
         """Store a submission with its decision. The database itself prevents a second successor of one token."""
         with durable(Step.DECISION):
-            await self._database.write(partial(_record, submission))
+            await self._database.write(partial(_record_submission, submission))
 
     async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
         """Store a member's promise."""
         with durable(Step.PROMISE):
-            await self._database.write(lambda transaction: transaction.execute(KEEP_PROMISE, (token, member, promise)))
+            await self._database.write(
+                lambda transaction: transaction.execute(INSERT_PROMISE, (token, member, promise))
+            )
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store that a member has installed a token."""
         with durable(Step.INSTALLATION):
-            await self._database.write(lambda transaction: transaction.execute(KEEP_INSTALLATION, (token, member, now)))
+            await self._database.write(
+                lambda transaction: transaction.execute(INSERT_INSTALLATION, (token, member, now))
+            )
 
     async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
         """Store the stage of an installation."""
@@ -101,29 +111,33 @@ class SqlTokenRepository(TokenRepository):
     async def save_abandonment(self, token: bytes, approved: bytes) -> None:
         """Store a quorum's decision to abandon a token."""
         with durable(Step.ABANDONMENT):
-            await self._database.write(partial(_keep_abandonment, token, approved))
+            await self._database.write(partial(_save_abandonment, token, approved))
 
     async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
         """Store a module's release from its promise."""
         with durable(Step.RELEASE):
-            await self._database.write(lambda transaction: transaction.execute(KEEP_RELEASE, (token, member, release)))
+            await self._database.write(
+                lambda transaction: transaction.execute(INSERT_RELEASE, (token, member, release))
+            )
 
     async def mark_abandoned(self, token: bytes) -> None:
         """Mark a token as abandoned."""
         with durable(Step.BURIAL):
-            await self._database.write(lambda transaction: transaction.execute(BURY, (int(Decision.ABANDONED), token)))
+            await self._database.write(
+                lambda transaction: transaction.execute(MARK_ABANDONED, (int(SubmissionDecision.ABANDONED), token))
+            )
 
-    async def abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned(self) -> list[AcceptedToken]:
         """Return the abandoned tokens."""
-        return await self._database.write(_abandoned)
+        return await self._database.write(_read_abandoned_tokens)
 
-    async def accepted(self) -> list[AcceptedToken]:
+    async def list_accepted(self) -> list[AcceptedToken]:
         """Return the accepted tokens in order of version."""
-        return await self._database.write(_accepted)
+        return await self._database.write(_read_accepted_tokens)
 
 
-async def _record(submission: Submission, transaction: Transaction) -> None:
-    stage = int(InstallationStage.ACCEPTED) if submission.decision is Decision.ACCEPTED else None
+async def _record_submission(submission: Submission, transaction: Transaction) -> None:
+    stage = int(InstallationStage.ACCEPTED) if submission.decision is SubmissionDecision.ACCEPTED else None
     position = submission.position
     values = (
         position.hash,
@@ -136,7 +150,7 @@ async def _record(submission: Submission, transaction: Transaction) -> None:
         stage,
     )
     try:
-        await transaction.execute(RECORD, values)
+        await transaction.execute(UPSERT_SUBMISSION, values)
     except ConstraintViolation:
         raise ConflictError("another token was accepted after the same predecessor") from None
 
@@ -145,28 +159,30 @@ async def _set_stage(transaction: Transaction, token: bytes, stage: Installation
     await transaction.execute(SET_STAGE, (int(stage), token, int(InstallationStage.INSTALLED)))
 
 
-async def _keep_abandonment(token: bytes, approved: bytes, transaction: Transaction) -> None:
-    await transaction.execute(FORGET_RELEASES, (token, token, approved))
-    await transaction.execute(KEEP_ABANDONMENT, (token, approved))
+async def _save_abandonment(token: bytes, approved: bytes, transaction: Transaction) -> None:
+    await transaction.execute(DELETE_STALE_RELEASES, (token, token, approved))
+    await transaction.execute(UPSERT_ABANDONMENT, (token, approved))
     await _set_stage(transaction, token, InstallationStage.ABANDONING)
 
 
-async def _accepted(transaction: Transaction) -> list[AcceptedToken]:
-    return [await _stored(transaction, *row) for row in await transaction.fetch(ACCEPTED)]
+async def _read_accepted_tokens(transaction: Transaction) -> list[AcceptedToken]:
+    return [await _read_token(transaction, *row) for row in await transaction.fetch(SELECT_ACCEPTED_TOKENS)]
 
 
-async def _abandoned(transaction: Transaction) -> list[AcceptedToken]:
-    rows = await transaction.fetch(ABANDONED, (int(InstallationStage.ABANDONING), int(Decision.ABANDONED)))
-    return [await _stored(transaction, *row) for row in rows]
+async def _read_abandoned_tokens(transaction: Transaction) -> list[AcceptedToken]:
+    rows = await transaction.fetch(
+        SELECT_ABANDONED_TOKENS, (int(InstallationStage.ABANDONING), int(SubmissionDecision.ABANDONED))
+    )
+    return [await _read_token(transaction, *row) for row in rows]
 
 
-async def _stored(
+async def _read_token(
     transaction: Transaction, token_hash: bytes, token: bytes, submitter: bytes, decided: int, stage: int
 ) -> AcceptedToken:
-    approved = await transaction.fetch(ABANDONMENT, (token_hash,))
+    approved = await transaction.fetch(SELECT_ABANDONMENT, (token_hash,))
     promises, installed, releases = [
         {ModuleId(member): value for member, value in await transaction.fetch(statement, (token_hash,))}
-        for statement in (PROMISES, INSTALLATIONS, RELEASES)
+        for statement in (SELECT_PROMISES, SELECT_INSTALLATIONS, SELECT_RELEASES)
     ]
     return AcceptedToken(
         token=token,

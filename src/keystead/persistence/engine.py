@@ -14,16 +14,16 @@ from keystead.persistence.database import Database, Queries
 if TYPE_CHECKING:
     from keystead.persistence.standbys import PostgresqlStandbys
 
-_SCHEMES: Final = ("postgresql://", "postgres://")
-_TIME: Final = "SELECT CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT)"
+_POSTGRESQL_SCHEMES: Final = ("postgresql://", "postgres://")
+_SELECT_SERVER_TIME_MS: Final = "SELECT CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000 AS BIGINT)"
 
 
 def is_url(repository: str) -> bool:
     """Whether the name of a repository is the URL of a PostgreSQL database. Otherwise it is the path of a file."""
-    return repository.startswith(_SCHEMES)
+    return repository.startswith(_POSTGRESQL_SCHEMES)
 
 
-def display_name(repository: str) -> str:
+def format_display_name(repository: str) -> str:
     """Return a repository's name for messages, without the credentials that a URL may have."""
     if not is_url(repository):
         return repository
@@ -43,21 +43,21 @@ def open_database(repository: str) -> Database:
 
 
 def open_standbys(
-    repository: str, database: Database, primary: Queries, clock: Clock, longest: float
+    repository: str, database: Database, primary: Queries, clock: Clock, max_lag_seconds: float
 ) -> "PostgresqlStandbys | None":
     """Return a reader for the repository's standbys (see ``PostgresqlStandbys``); None if it has only one server."""
-    if not is_url(repository) or longest <= 0:
+    if not is_url(repository) or max_lag_seconds <= 0:
         return None
     from keystead.persistence import postgresql, standbys  # noqa: PLC0415 - as above
 
-    has_several = postgresql.has_changing_servers(repository) or len(postgresql.each_server(repository)) > 1
+    has_several = postgresql.has_server_list_file(repository) or len(postgresql.list_server_urls(repository)) > 1
     if not has_several or not isinstance(database, postgresql.PostgresqlDatabase):
         return None
-    return standbys.PostgresqlStandbys(repository, database, primary, clock, longest)
+    return standbys.PostgresqlStandbys(repository, database, primary, clock, max_lag_seconds)
 
 
 @asynccontextmanager
-async def opened(repository: str) -> AsyncIterator[Database]:
+async def open_and_close(repository: str) -> AsyncIterator[Database]:
     """Open the database of a repository, and close it when the block ends."""
     database = open_database(repository)
     try:
@@ -66,17 +66,17 @@ async def opened(repository: str) -> AsyncIterator[Database]:
         await database.close()
 
 
-async def until_listed(repository: str) -> None:
+async def wait_for_server_list(repository: str) -> None:
     """Wait until a PostgreSQL repository lists at least one server. Returns immediately for SQLite."""
     if is_url(repository):
         from keystead.persistence import postgresql  # noqa: PLC0415 - as above
 
-        await postgresql.until_listed(repository)
+        await postgresql.wait_for_server_list(repository)
 
 
-async def server_time(database: Database) -> int:
+async def fetch_server_time(database: Database) -> int:
     """Return the time of the PostgreSQL server, in milliseconds since the Unix epoch."""
-    ((now,),) = await database.fetch(_TIME)
+    ((now,),) = await database.fetch(_SELECT_SERVER_TIME_MS)
     return int(now)
 
 
@@ -121,5 +121,5 @@ async def require_known_revision(repository: str) -> None:
     else:
         from keystead.persistence import sqlite  # noqa: PLC0415 - as above
 
-        with sqlite.connected_to_read(Path(repository)) as connection:
+        with sqlite.open_read_only(Path(repository)) as connection:
             sqlite.require_known_revision(connection)

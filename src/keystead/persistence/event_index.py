@@ -15,17 +15,17 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.audit.blocks import ACCOUNT_USES, AccountEnd, AccountUses, account_digest
-from keystead.core.audit.lookup import attributes
-from keystead.core.audit.reading import entries_in
+from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, AccountEnd, AccountRecords, compute_account_digest
+from keystead.core.audit.lookup import list_lookup_attributes
+from keystead.core.audit.reading import iter_entries
 from keystead.core.ports import LogUsage
-from keystead.core.request_ids import event_id
+from keystead.core.request_ids import derive_event_id
 from keystead.identifiers import ModuleId
 from keystead.primitives.digest import sha256
 
-_FORM: Final = 1
+_SCHEMA_VERSION: Final = 1
 _SCHEMA: Final = f"""
-    PRAGMA user_version = {_FORM};
+    PRAGMA user_version = {_SCHEMA_VERSION};
     CREATE TABLE trails (
         id INTEGER PRIMARY KEY, module BLOB UNIQUE, part INTEGER, end INTEGER, digest BLOB, since INTEGER, until INTEGER
     );
@@ -38,12 +38,12 @@ _SCHEMA: Final = f"""
         account INTEGER, attribute INTEGER, before INTEGER, PRIMARY KEY (account, attribute, before)
     ) WITHOUT ROWID;
 """
-_DAMAGED: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
-_REMOVED_AT_ONCE: Final = 1_000
+_CORRUPTION_ERRORS: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
+_REMOVAL_BATCH_ROWS: Final = 1_000
 _NO_LIMIT: Final = 2**53 - 1
 
 
-class Position(msgspec.Struct, frozen=True):
+class TrailPosition(msgspec.Struct, frozen=True):
     """The position up to which a module's audit trail has been read."""
 
     part: int
@@ -63,58 +63,59 @@ class EventIndex:
         """Open the index file, or create a new one."""
         self._file = file
         try:
-            self._database = self._opened()
+            self._database = self._open_file()
         except sqlite3.DatabaseError:
-            self._database = self._made()
+            self._database = self._recreate_file()
 
-    def _opened(self) -> sqlite3.Connection:
+    def _open_file(self) -> sqlite3.Connection:
         database = sqlite3.connect(self._file, isolation_level=None)
         database.execute("PRAGMA journal_mode = WAL")
         database.execute("PRAGMA synchronous = NORMAL")
-        if database.execute("PRAGMA user_version").fetchone() != (_FORM,):
+        if database.execute("PRAGMA user_version").fetchone() != (_SCHEMA_VERSION,):
             database.close()
             raise sqlite3.DatabaseError("the event index has another schema version")
         return database
 
-    def _made(self) -> sqlite3.Connection:
+    def _recreate_file(self) -> sqlite3.Connection:
         for path in self._file.parent.glob(f"{self._file.name}*"):
             path.unlink()
         with sqlite3.connect(self._file) as database:
             database.executescript(_SCHEMA)
         database.close()
-        return self._opened()
+        return self._open_file()
 
-    def renew_if_damaged(self, error: sqlite3.Error) -> None:
+    def recreate_if_damaged(self, error: sqlite3.Error) -> None:
         """Recreate the file if this error indicates corruption. Indexing must then start from the beginning."""
-        if error.sqlite_errorname.startswith(_DAMAGED):
+        if error.sqlite_errorname.startswith(_CORRUPTION_ERRORS):
             self._database.close()
-            self._database = self._made()
+            self._database = self._recreate_file()
 
     def close(self) -> None:
         """Close the file."""
         self._database.close()
 
-    def modules(self, account: str) -> set[ModuleId]:
+    def list_modules(self, account: str) -> set[ModuleId]:
         """Return the modules that an account has used."""
         found = self._database.execute(
             "SELECT module FROM trails JOIN accounts ON trails.id = trail WHERE account = ?", (account,)
         )
         return {ModuleId(module) for (module,) in found}
 
-    def position(self, module: ModuleId) -> Position | None:
+    def get_position(self, module: ModuleId) -> TrailPosition | None:
         """Return how far a module's audit trail has been read; None if it has never been read."""
         row = self._database.execute("SELECT part, end, digest FROM trails WHERE module = ?", (module,)).fetchone()
-        return None if row is None else Position(*row)
+        return None if row is None else TrailPosition(*row)
 
-    def known(self, module: ModuleId, account: str) -> tuple[int, int]:
+    def get_time_range(self, module: ModuleId, account: str) -> tuple[int, int]:
         """Return since when an account's events are indexed (0 if all are), and the module's last event time."""
-        _, since, until = self._trail(module)
+        _, since, until = self._get_trail(module)
         first = self._database.execute(
-            "SELECT before FROM uses WHERE account = ? ORDER BY before LIMIT 1", (self._known_account(module, account),)
+            "SELECT before FROM uses WHERE account = ? ORDER BY before LIMIT 1",
+            (self._find_account_id(module, account),),
         ).fetchone()
         return 0 if first == (0,) else since, until
 
-    def begin(self, module: ModuleId, position: Position) -> None:
+    def reset_module(self, module: ModuleId, position: TrailPosition) -> None:
         """Delete a module's indexed events, and restart indexing at this position."""
         with self._database:
             self._database.execute("BEGIN")
@@ -138,7 +139,7 @@ class EventIndex:
         self,
         module: ModuleId,
         added: Iterable[bytes],
-        position: Position,
+        position: TrailPosition,
         *,
         has_earlier: bool = False,
     ) -> None:
@@ -148,35 +149,35 @@ class EventIndex:
         """
         with self._database:
             self._database.execute("BEGIN")
-            trail, since, until = self._trail(module)
+            trail, since, until = self._get_trail(module)
             if has_earlier and not until:
                 since = _NO_LIMIT  # until the first record is indexed
             for encoded in added:
-                uses = ACCOUNT_USES.decode(encoded)
+                uses = ACCOUNT_RECORDS_CODEC.decode(encoded)
                 until = max(until, uses.time)  # a clock may be set back, and times are searched
                 since = min(since, until)
-                account, before = self._account(trail, uses.account), uses.before.uses
+                account, before = self._get_or_create_account_id(trail, uses.account), uses.before.uses
                 self._database.execute(
                     "INSERT INTO uses (account, before, last, time, content) VALUES (?, ?, ?, ?, ?)",
                     (account, before, uses.last, until, encoded),
                 )
                 self._database.executemany(
                     "INSERT INTO attributes VALUES (?, ?, ?)",
-                    [(account, number, before) for number in _attributes(module, uses)],
+                    [(account, number, before) for number in _hash_attributes(module, uses)],
                 )
             self._database.execute(
                 "UPDATE trails SET part = ?, end = ?, digest = ?, since = ?, until = ? WHERE id = ?",
                 (position.part, position.end, position.digest, since, until, trail),
             )
 
-    def _trail(self, module: ModuleId) -> tuple[int, int, int]:
+    def _get_trail(self, module: ModuleId) -> tuple[int, int, int]:
         """Return the row ID of an audit trail, and the start and end times of its indexed events."""
         found = self._database.execute("SELECT id, since, until FROM trails WHERE module = ?", (module,)).fetchone()
         if found is None:
             raise sqlite3.IntegrityError("the event index was recreated")
         return found[0], found[1], found[2]
 
-    def _account(self, trail: int, account: str) -> int:
+    def _get_or_create_account_id(self, trail: int, account: str) -> int:
         found = self._database.execute(
             "SELECT id FROM accounts WHERE trail = ? AND account = ?", (trail, account)
         ).fetchone()
@@ -185,36 +186,36 @@ class EventIndex:
             return int(added.lastrowid or 0)
         return int(found[0])
 
-    def _known_account(self, module: ModuleId, account: str) -> int | None:
+    def _find_account_id(self, module: ModuleId, account: str) -> int | None:
         found = self._database.execute(
             "SELECT accounts.id FROM accounts JOIN trails ON trails.id = trail WHERE module = ? AND account = ?",
             (module, account),
         ).fetchone()
         return None if found is None else int(found[0])
 
-    def ends(self, module: ModuleId) -> dict[str, AccountEnd]:
+    def get_account_ends(self, module: ModuleId) -> dict[str, AccountEnd]:
         """Return the end of each account's hash chain among the module's indexed events."""
         found = self._database.execute(
             "SELECT accounts.account, max(before), last, content FROM uses JOIN accounts ON accounts.id = uses.account "
             "JOIN trails ON trails.id = trail WHERE module = ? GROUP BY accounts.id",
             (module,),
         )
-        return {account: AccountEnd(last, account_digest(content)) for account, _, last, content in found}
+        return {account: AccountEnd(last, compute_account_digest(content)) for account, _, last, content in found}
 
-    def last_use(self, module: ModuleId, account: str) -> int:
+    def get_last_record_number(self, module: ModuleId, account: str) -> int:
         """Return the sequence number of the account's last indexed record; 0 if there is none."""
         found = self._database.execute(
             "SELECT last FROM uses WHERE account = ? ORDER BY before DESC LIMIT 1",
-            (self._known_account(module, account),),
+            (self._find_account_id(module, account),),
         ).fetchone()
         return 0 if found is None else int(found[0])
 
-    def uses_until(self, module: ModuleId, account: str, time: int) -> int:
+    def find_record_number_at(self, module: ModuleId, account: str, time: int) -> int:
         """Return the sequence number of the account's last record up to this time.
 
         If there is no later record, the result may be any higher number.
         """
-        known = self._known_account(module, account)
+        known = self._find_account_id(module, account)
         low, high = 0, _NO_LIMIT
         while low < high:
             middle = (low + high) // 2
@@ -228,20 +229,20 @@ class EventIndex:
                 low = middle + 1
         return low
 
-    def uses(
+    def iter_records(
         self, module: ModuleId, account: str, last: int, attribute: str = "", value: str = ""
     ) -> Iterator[tuple[int, bytes]]:
         """Yield the account's encoded records up to sequence number ``last``, newest first, each with its time.
 
         With an attribute, yields only the groups that may match it.
         """
-        known = self._known_account(module, account)
+        known = self._find_account_id(module, account)
         columns = "SELECT time, content FROM uses"
         if attribute:
             yield from self._database.execute(
                 f"{columns} JOIN attributes USING (account, before) "
                 "WHERE account = ? AND attribute = ? AND before < ? ORDER BY before DESC",
-                (known, _number(attribute, value), last),
+                (known, _hash_attribute(attribute, value), last),
             )
         else:
             yield from self._database.execute(
@@ -266,27 +267,34 @@ class EventIndex:
             "SELECT uses.id, accounts.id, trails.id, module, before, time, content FROM uses "
             "JOIN accounts ON accounts.id = uses.account JOIN trails ON trails.id = trail "
             "ORDER BY uses.id LIMIT ?",
-            (_REMOVED_AT_ONCE,),
+            (_REMOVAL_BATCH_ROWS,),
         ).fetchall()
         with self._database:
             self._database.execute("BEGIN")
             for number, account, trail, module, before, time, content in rows:
                 self._database.executemany(
                     "DELETE FROM attributes WHERE account = ? AND attribute = ? AND before = ?",
-                    [(account, one, before) for one in _attributes(module, ACCOUNT_USES.decode(content))],
+                    [
+                        (account, attribute_hash, before)
+                        for attribute_hash in _hash_attributes(module, ACCOUNT_RECORDS_CODEC.decode(content))
+                    ],
                 )
                 self._database.execute("DELETE FROM uses WHERE id = ?", (number,))
                 self._database.execute("UPDATE trails SET since = max(since, ?) WHERE id = ?", (time + 1, trail))
 
 
-def _attributes(module: ModuleId, uses: AccountUses) -> set[int]:
+def _hash_attributes(module: ModuleId, uses: AccountRecords) -> set[int]:
     # Many requests in a frame differ in nothing but their ids.
-    different = tuple({(use.standing, use.keys): use for use in uses.uses}.values())
-    found = {one for entry in entries_in(module, replace(uses, uses=different)) for one in attributes(entry)}
-    return {_number(*one) for one in found} | {_number("EventId", event_id(use.id)) for use in uses.uses}
+    different = tuple({(use.claims_index, use.keys): use for use in uses.uses}.values())
+    found = {
+        pair for entry in iter_entries(module, replace(uses, uses=different)) for pair in list_lookup_attributes(entry)
+    }
+    return {_hash_attribute(*pair) for pair in found} | {
+        _hash_attribute("EventId", derive_event_id(use.id)) for use in uses.uses
+    }
 
 
 @lru_cache(4096)
-def _number(attribute: str, value: str) -> int:
+def _hash_attribute(attribute: str, value: str) -> int:
     """Return the hash under which an attribute is indexed. Hashes can collide, so readers must compare the values."""
     return int.from_bytes(sha256(f"{attribute}={value}".encode())[:7], "big")

@@ -6,31 +6,31 @@ from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
 from keystead.errors import RepositoryUnavailable
-from keystead.persistence.database import Transaction, Work
+from keystead.persistence.database import Transaction, TransactionWork
 
 T = TypeVar("T")
-_Waiting: TypeAlias = tuple[Work[Any], asyncio.Future[Any]]
+_QueuedWrite: TypeAlias = tuple[TransactionWork[Any], asyncio.Future[Any]]
 
-MOST_TOGETHER: Final = 64
+MAX_WRITES_PER_TRANSACTION: Final = 64
 
 
-class GroupedWrites:
+class WriteGrouper:
     """Runs one transaction at a time per row, with all writes queued for that row. Owned by one event loop."""
 
-    def __init__(self, write: Callable[[Work[Any]], Awaitable[Any]]) -> None:
+    def __init__(self, write: Callable[[TransactionWork[Any]], Awaitable[Any]]) -> None:
         """``write`` runs work in a transaction, as ``Database.write`` does."""
         self._write = write
-        self._waiting: dict[Hashable, list[_Waiting]] = {}
+        self._waiting: dict[Hashable, list[_QueuedWrite]] = {}
         self._running: set[asyncio.Task[None]] = set()
 
-    async def write(self, work: Work[T], row: Hashable) -> T:
+    async def write(self, work: TransactionWork[T], row: Hashable) -> T:
         """Run ``work``, which changes ``row``, and return its result once it is durable, or raise its error."""
         result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         if row in self._waiting:
             self._waiting[row].append((work, result))
         else:
             self._waiting[row] = [(work, result)]
-            running = asyncio.create_task(self._run(row))
+            running = asyncio.create_task(self._drain_queue(row))
             self._running.add(running)
             running.add_done_callback(self._running.discard)
         return await result
@@ -39,10 +39,10 @@ class GroupedWrites:
         """Return when all submitted work has ended."""
         await asyncio.gather(*self._running)
 
-    async def _run(self, row: Hashable) -> None:
+    async def _drain_queue(self, row: Hashable) -> None:
         while waiting := self._waiting[row]:
-            group, self._waiting[row] = waiting[:MOST_TOGETHER], waiting[MOST_TOGETHER:]
-            outcomes = await self._outcomes([work for work, _ in group])
+            group, self._waiting[row] = waiting[:MAX_WRITES_PER_TRANSACTION], waiting[MAX_WRITES_PER_TRANSACTION:]
+            outcomes = await self._run_group([work for work, _ in group])
             for (_, result), outcome in zip(group, outcomes, strict=True):
                 if result.done():  # the caller was cancelled
                     continue
@@ -52,9 +52,9 @@ class GroupedWrites:
                     result.set_result(outcome)
         del self._waiting[row]
 
-    async def _outcomes(self, group: Sequence[Work[Any]]) -> Sequence[Any]:
+    async def _run_group(self, group: Sequence[TransactionWork[Any]]) -> Sequence[Any]:
         """Return the result or error of each write. If one fails, each is retried in a transaction of its own."""
-        together = self._write(partial(_one_by_one, group))
+        together = self._write(partial(_run_sequentially, group))
         outcome: list[Any] | BaseException = (await asyncio.gather(together, return_exceptions=True))[0]
         if isinstance(outcome, list):
             return outcome
@@ -63,5 +63,5 @@ class GroupedWrites:
         return await asyncio.gather(*[self._write(work) for work in group], return_exceptions=True)
 
 
-async def _one_by_one(group: Sequence[Work[Any]], transaction: Transaction) -> list[Any]:
+async def _run_sequentially(group: Sequence[TransactionWork[Any]], transaction: Transaction) -> list[Any]:
     return [await work(transaction) for work in group]

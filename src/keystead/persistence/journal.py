@@ -18,24 +18,28 @@ MAX_BATCH_ROWS: Final = 1000
 _MAX_PRUNED_ENTRIES: Final = 64
 """Entries deleted in one transaction. Each may have a megabyte, and statements have a timeout."""
 
-_NEWEST: Final = "SELECT epoch, position, hash, total_bytes FROM journal ORDER BY position DESC LIMIT 1"
-_OLDEST: Final = "SELECT position, created, total_bytes FROM journal ORDER BY position LIMIT ?"
-_HASH_AT: Final = "SELECT hash FROM journal WHERE position = ?"
-_SIZES_AFTER: Final = "SELECT position, length(content) FROM journal WHERE position > ? ORDER BY position LIMIT ?"
-_SIZES_BEFORE: Final = "SELECT position, length(content) FROM journal WHERE position < ? ORDER BY position DESC LIMIT ?"
-_ENTRIES: Final = """
+_SELECT_NEWEST: Final = "SELECT epoch, position, hash, total_bytes FROM journal ORDER BY position DESC LIMIT 1"
+_SELECT_OLDEST: Final = "SELECT position, created, total_bytes FROM journal ORDER BY position LIMIT ?"
+_SELECT_HASH_AT: Final = "SELECT hash FROM journal WHERE position = ?"
+_SELECT_SIZES_AFTER: Final = (
+    "SELECT position, length(content) FROM journal WHERE position > ? ORDER BY position LIMIT ?"
+)
+_SELECT_SIZES_BEFORE: Final = (
+    "SELECT position, length(content) FROM journal WHERE position < ? ORDER BY position DESC LIMIT ?"
+)
+_SELECT_ENTRIES: Final = """
 SELECT epoch, position, created, previous, content, hash FROM journal WHERE position BETWEEN ? AND ? ORDER BY position
 """
-_APPEND: Final = """
+_INSERT_ENTRY: Final = """
 INSERT INTO journal (epoch, position, created, previous, content, hash, total_bytes) VALUES (?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (position) DO NOTHING
 """
 _DELETE_UP_TO: Final = "DELETE FROM journal WHERE position <= ?"
 _DELETE_AFTER: Final = "DELETE FROM journal WHERE position > ?"
-_PENDING_SIZES: Final = "SELECT id, length(content) FROM journal_pending WHERE id > ? ORDER BY id LIMIT ?"
-_PENDING: Final = "SELECT content FROM journal_pending WHERE id > ? AND id <= ? ORDER BY id"
+_SELECT_PENDING_SIZES: Final = "SELECT id, length(content) FROM journal_pending WHERE id > ? ORDER BY id LIMIT ?"
+_SELECT_PENDING: Final = "SELECT content FROM journal_pending WHERE id > ? AND id <= ? ORDER BY id"
 _DELETE_PENDING: Final = "DELETE FROM journal_pending WHERE id <= ?"
-_END: Final = 2**63 - 1
+_MAX_POSITION: Final = 2**63 - 1
 
 
 class SqlJournal:
@@ -50,7 +54,7 @@ class SqlJournal:
 
     async def read_oldest_position(self) -> int:
         """Return the position of the oldest entry that is still kept; 0 if there is none."""
-        rows = await self._database.fetch(_OLDEST, (1,))
+        rows = await self._database.fetch(_SELECT_OLDEST, (1,))
         return int(rows[0][0]) if rows else 0
 
     async def read_durable(self, after: Checkpoint | None) -> list[JournalEntry] | None:
@@ -63,14 +67,14 @@ class SqlJournal:
         async def read(transaction: Transaction) -> list[JournalEntry] | None:
             if after is not None and not await contains(transaction, after):
                 return None
-            return await _read_entries(transaction, _SIZES_AFTER, 0 if after is None else after.position)
+            return await _read_entries(transaction, _SELECT_SIZES_AFTER, 0 if after is None else after.position)
 
         return await self._database.write(read)
 
     async def read_newest_first(self) -> AsyncIterator[JournalEntry]:
         """Yield all entries, from the newest to the oldest."""
-        before = _END
-        while entries := await _read_entries(self._database, _SIZES_BEFORE, before):
+        before = _MAX_POSITION
+        while entries := await _read_entries(self._database, _SELECT_SIZES_BEFORE, before):
             before = entries[0].position
             for entry in reversed(entries):
                 yield entry
@@ -80,10 +84,10 @@ class SqlJournal:
         # Pending ones come first, so that none is missed that a coordinator moves into the journal meanwhile.
         after = 0
         while last := await _find_last_pending(self._database, after):
-            for (content,) in await self._database.fetch(_PENDING, (after, last)):
+            for (content,) in await self._database.fetch(_SELECT_PENDING, (after, last)):
                 yield content
             after = last
-        while entries := await _read_entries(self._database, _SIZES_AFTER, position):
+        while entries := await _read_entries(self._database, _SELECT_SIZES_AFTER, position):
             position = entries[-1].position
             for entry in entries:
                 for content in entry.changes:
@@ -91,7 +95,7 @@ class SqlJournal:
 
     async def sequence(self, now: int) -> bool:
         """Move a batch of pending changes into a new entry; return whether a backlog is left."""
-        sizes = await self._database.fetch(_PENDING_SIZES, (0, MAX_BATCH_ROWS))
+        sizes = await self._database.fetch(_SELECT_PENDING_SIZES, (0, MAX_BATCH_ROWS))
         if not sizes:
             return False
         count = journal.count_batch(size for _, size in sizes)
@@ -105,7 +109,7 @@ class SqlJournal:
     async def discard_pending(self) -> None:
         """Delete the pending changes."""
         if await _find_last_pending(self._database, 0):
-            await self._database.write(lambda transaction: transaction.execute(_DELETE_PENDING, (_END,)))
+            await self._database.write(lambda transaction: transaction.execute(_DELETE_PENDING, (_MAX_POSITION,)))
 
     async def start_epoch(self, now: int) -> int:
         """Start a new epoch, in which earlier evidence does not count, and return it."""
@@ -130,8 +134,8 @@ class SqlJournal:
     async def prune(self, now: int, max_bytes: int = journal.MAX_RETAINED_BYTES) -> bool:
         """Delete some entries that are too old or exceed the size, never the newest; return whether there were any."""
         last_expired = 0
-        for _, newest_position, _, newest_total in await self._database.fetch(_NEWEST):
-            for position, time, total in await self._database.fetch(_OLDEST, (_MAX_PRUNED_ENTRIES,)):
+        for _, newest_position, _, newest_total in await self._database.fetch(_SELECT_NEWEST):
+            for position, time, total in await self._database.fetch(_SELECT_OLDEST, (_MAX_PRUNED_ENTRIES,)):
                 is_kept = now - time <= journal.RETENTION_MS and newest_total - total <= max_bytes
                 if is_kept or position >= newest_position:
                     break
@@ -143,13 +147,13 @@ class SqlJournal:
 
 async def read_newest(queries: Queries | Transaction) -> Checkpoint | None:
     """Return the checkpoint of the newest entry; None if there is none."""
-    rows = await queries.fetch(_NEWEST)
+    rows = await queries.fetch(_SELECT_NEWEST)
     return Checkpoint(rows[0][0], rows[0][1], rows[0][2]) if rows else None
 
 
 async def contains(queries: Queries | Transaction, checkpoint: Checkpoint) -> bool:
     """Whether the journal has the entry with this checkpoint."""
-    rows = await queries.fetch(_HASH_AT, (checkpoint.position,))
+    rows = await queries.fetch(_SELECT_HASH_AT, (checkpoint.position,))
     return bool(rows) and rows[0][0] == checkpoint.hash
 
 
@@ -159,18 +163,18 @@ async def _read_entries(queries: Queries | Transaction, size_query: str, bound: 
     if not sizes:
         return []
     first, last = sorted((sizes[0][0], sizes[journal.count_batch(size for _, size in sizes) - 1][0]))
-    return [JournalEntry(*row) for row in await queries.fetch(_ENTRIES, (first, last))]
+    return [JournalEntry(*row) for row in await queries.fetch(_SELECT_ENTRIES, (first, last))]
 
 
 async def _find_last_pending(queries: Queries, after: int) -> int:
     """Return the id at which the next batch of pending changes ends; 0 if there is none."""
-    sizes = await queries.fetch(_PENDING_SIZES, (after, MAX_BATCH_ROWS))
+    sizes = await queries.fetch(_SELECT_PENDING_SIZES, (after, MAX_BATCH_ROWS))
     return int(sizes[journal.count_batch(size for _, size in sizes) - 1][0]) if sizes else 0
 
 
 async def _sequence(last: int, now: int, transaction: Transaction) -> None:
     # The order of ids can be replayed: a change that depends on another one drew its id after that one committed.
-    changes = [content for (content,) in await transaction.fetch(_PENDING, (0, last))]
+    changes = [content for (content,) in await transaction.fetch(_SELECT_PENDING, (0, last))]
     if not changes:
         return
     await _append((journal.build_entry(await read_newest(transaction), changes, now),), transaction)
@@ -179,10 +183,10 @@ async def _sequence(last: int, now: int, transaction: Transaction) -> None:
 
 
 async def _append(entries: Sequence[JournalEntry], transaction: Transaction) -> None:
-    newest = await transaction.fetch(_NEWEST)
+    newest = await transaction.fetch(_SELECT_NEWEST)
     total_bytes = newest[0][3] if newest else 0
     for entry in entries:
         total_bytes += len(entry.content)
         values = (entry.epoch, entry.position, entry.time, entry.previous, entry.content, entry.hash, total_bytes)
-        if not await transaction.execute(_APPEND, values):
+        if not await transaction.execute(_INSERT_ENTRY, values):
             raise ConflictError(f"the journal already has an entry at position {entry.position}")

@@ -10,7 +10,7 @@ from keystead.errors import RepositoryUnavailable
 from keystead.persistence import sqlite
 from keystead.persistence.journal import SqlJournal
 
-FOLDER: Final = "journal"
+JOURNAL_DIRECTORY: Final = "journal"
 """Name of the directory for the copy, next to the coordinator's operator key."""
 _MAX_DISK_SHARE: Final = 0.1
 _SUPERSEDED_SUFFIX: Final = ".superseded"
@@ -18,7 +18,7 @@ _SUPERSEDED_SUFFIX: Final = ".superseded"
 
 def build_copy_path(operator_key: Path, domain: str) -> Path:
     """Return the journal file of a domain. A new domain in the same directory must not inherit old evidence."""
-    return operator_key.with_name(FOLDER) / f"{domain[:16]}.sqlite"
+    return operator_key.with_name(JOURNAL_DIRECTORY) / f"{domain[:16]}.sqlite"
 
 
 class JournalCopy:
@@ -64,7 +64,7 @@ class JournalCopy:
         sqlite.upgrade(self.path)
 
     def _move_to(self, target: Path) -> None:
-        sqlite.merge_log(self.path)
+        sqlite.merge_wal(self.path)
         try:
             self.path.replace(target)
         except OSError as error:

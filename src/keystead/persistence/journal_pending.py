@@ -4,11 +4,11 @@ from typing import Final
 
 from keystead.errors import ChangesStopped
 from keystead.persistence.database import Queries, Statement, Transaction
-from keystead.persistence.schema import INSTALLED
+from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 
 FIRST_REVISION: Final = "0011"
-RECORD: Final = "INSERT INTO journal_pending (content) VALUES (?)"
-_RECORD_UNLESS_STOPPED: Final = """
+INSERT_PENDING_CHANGE: Final = "INSERT INTO journal_pending (content) VALUES (?)"
+_INSERT_PENDING_UNLESS_STOPPED: Final = """
 INSERT INTO journal_pending (content) SELECT CAST(? AS BLOB)
 WHERE NOT EXISTS (SELECT 1 FROM lost_changes WHERE recovered = 0)
 """
@@ -32,7 +32,7 @@ class ChangeRecorder:
             self._has_journal = await has_journal(transaction)
         if not self._has_journal:
             return []
-        return [(RECORD if revokes_access else _RECORD_UNLESS_STOPPED, (content,))]
+        return [(INSERT_PENDING_CHANGE if revokes_access else _INSERT_PENDING_UNLESS_STOPPED, (content,))]
 
     async def record(self, content: bytes, transaction: Transaction) -> None:
         """Record a change; raises ChangesStopped."""
@@ -41,7 +41,7 @@ class ChangeRecorder:
 
 async def has_journal(queries: Transaction | Queries) -> bool:
     """Whether the schema has the tables of the journal."""
-    newest: str = (await queries.fetch(INSTALLED))[-1][0]
+    newest: str = (await queries.fetch(SELECT_INSTALLED_REVISIONS))[-1][0]
     return newest >= FIRST_REVISION
 
 

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from keystead.core.journal import CHANGE_CODEC, KeyRemoved, KeysChanged, KeysRewrapped
-from keystead.core.keys.record import UNLIMITED, KeyChange
+from keystead.core.keys.record import UNLIMITED_KEYS, KeyChange
 from keystead.persistence.database import Transaction
-from keystead.persistence.key_writer import ADMIT, SET_VERSION, remove_key, write_change
-from keystead.persistence.rewrapping import replace_heads
+from keystead.persistence.key_writer import ADMIT_DOMAIN_KEY, UPSERT_KEY_TOKEN, remove_key, write_change
+from keystead.persistence.rewrapping import build_metadata_update
 from keystead.primitives.digest import sha256
 
 _UNKNOWN_TIME: Final = 0
@@ -23,7 +23,7 @@ async def replay_change(content: bytes, transaction: Transaction) -> None:
     match CHANGE_CODEC.decode(content):
         case KeysChanged(change):
             await _admit_domain_keys(change.keys, transaction)
-            await write_change(change, UNLIMITED, [], transaction)
+            await write_change(change, UNLIMITED_KEYS, [], transaction)
         case KeysRewrapped(keys):
             await _admit_domain_keys(keys, transaction)
             for key in keys:
@@ -36,12 +36,12 @@ async def _admit_domain_keys(keys: Sequence[KeyChange], transaction: Transaction
     """Add the domain keys that the database lost together with the change."""
     domain_keys = {key.head_domain_key for key in keys} | {token.domain_key for key in keys for token in key.tokens}
     for domain_key in sorted(domain_keys):
-        await transaction.execute(ADMIT, (domain_key, _UNKNOWN_TIME))
+        await transaction.execute(ADMIT_DOMAIN_KEY, (domain_key, _UNKNOWN_TIME))
 
 
 async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:
     """Replace a key's records unless it has changed since. Then a rotation rewraps it again, and nothing is lost."""
     values = (key.head, sha256(key.head), key.head_domain_key, key.key_id, key.account, key.region, key.replaces)
-    if await transaction.execute(replace_heads(1), values):
+    if await transaction.execute(build_metadata_update(1), values):
         for token in key.tokens:
-            await transaction.execute(SET_VERSION, (key.key_id, token.version, token.domain_key, token.token))
+            await transaction.execute(UPSERT_KEY_TOKEN, (key.key_id, token.version, token.domain_key, token.token))

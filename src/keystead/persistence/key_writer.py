@@ -5,15 +5,15 @@ from typing import Final
 
 from keystead.core.failpoints import Step, durable
 from keystead.core.journal import CHANGE_CODEC, KeyRemoved, KeysChanged
-from keystead.core.keys.record import GRANTS, UNLIMITED, AliasChange, Change, KeyChange, Owner
+from keystead.core.keys.record import GRANTS_ATTACHMENT, UNLIMITED_KEYS, AliasChange, Change, KeyChange, KeyOwner
 from keystead.core.keys.repository import DomainKeyFence, KeyWriter
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import DomainKeyId, KeyId
-from keystead.persistence.database import ConstraintViolation, Database, Statement, Transaction, Work
+from keystead.persistence.database import ConstraintViolation, Database, Statement, Transaction, TransactionWork
 from keystead.persistence.journal_pending import ChangeRecorder, execute_recording, require_recorded
 from keystead.primitives.digest import sha256
 
-WRITABLE: Final = "SELECT writable FROM domain_keys WHERE id = ?"
+SELECT_IS_WRITABLE: Final = "SELECT writable FROM domain_keys WHERE id = ?"
 ADD_KEY: Final = """
 INSERT INTO keys (key_id, account, region, head, head_hash, head_domain_key, unsettled) VALUES (?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (key_id) DO NOTHING
@@ -22,16 +22,16 @@ REPLACE_HEAD: Final = """
 UPDATE keys SET head = ?, head_hash = ?, head_domain_key = ?, unsettled = ?
 WHERE key_id = ? AND account = ? AND region = ? AND head_hash = ?
 """
-COUNT_NEW: Final = """
+INCREMENT_KEY_COUNT: Final = """
 INSERT INTO living_keys (account, region, amount) VALUES (?, ?, 1)
 ON CONFLICT (account, region) DO UPDATE SET amount = living_keys.amount + 1 WHERE living_keys.amount < ?
 """
-COUNT_ENDED: Final = "UPDATE living_keys SET amount = amount - 1 WHERE account = ? AND region = ?"
-SET_VERSION: Final = """
+DECREMENT_KEY_COUNT: Final = "UPDATE living_keys SET amount = amount - 1 WHERE account = ? AND region = ?"
+UPSERT_KEY_TOKEN: Final = """
 INSERT INTO key_tokens (key_id, version, domain_key, token) VALUES (?, ?, ?, ?)
 ON CONFLICT (key_id, version) DO UPDATE SET domain_key = excluded.domain_key, token = excluded.token
-"""
-REMOVE_VERSION: Final = "DELETE FROM key_tokens WHERE key_id = ? AND version = ?"
+"""  # noqa: S105 - not a secret
+DELETE_KEY_TOKEN: Final = "DELETE FROM key_tokens WHERE key_id = ? AND version = ?"  # noqa: S105 - not a secret
 SET_ATTACHMENT: Final = """
 INSERT INTO key_attachments (key_id, kind, content) VALUES (?, ?, ?)
 ON CONFLICT (key_id, kind) DO UPDATE SET content = excluded.content
@@ -41,28 +41,28 @@ INSERT INTO aliases (account, region, name, key_id) VALUES (?, ?, ?, ?) ON CONFL
 """
 MOVE_ALIAS: Final = "UPDATE aliases SET key_id = ? WHERE account = ? AND region = ? AND name = ? AND key_id = ?"
 REMOVE_ALIAS: Final = "DELETE FROM aliases WHERE account = ? AND region = ? AND name = ? AND key_id = ?"
-RETIRERS: Final = "SELECT principal FROM grant_retirers WHERE key_id = ?"
-FORGET_RETIRER: Final = "DELETE FROM grant_retirers WHERE region = ? AND principal = ? AND key_id = ?"
-ADD_RETIRER: Final = "INSERT INTO grant_retirers (region, principal, key_id) VALUES (?, ?, ?)"
-IS_HEAD: Final = "SELECT 1 FROM keys WHERE key_id = ? AND head_hash = ?"
-REMOVED: Final = ("aliases", "grant_retirers", "key_attachments", "keys_left_behind", "key_tokens", "keys")
-ADMIT: Final = "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, ?) ON CONFLICT (id) DO NOTHING"
-FENCE: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
+SELECT_RETIRING_PRINCIPALS: Final = "SELECT principal FROM grant_retirers WHERE key_id = ?"
+DELETE_RETIRING_PRINCIPAL: Final = "DELETE FROM grant_retirers WHERE region = ? AND principal = ? AND key_id = ?"
+INSERT_RETIRING_PRINCIPAL: Final = "INSERT INTO grant_retirers (region, principal, key_id) VALUES (?, ?, ?)"
+SELECT_KEY_WITH_HEAD_HASH: Final = "SELECT 1 FROM keys WHERE key_id = ? AND head_hash = ?"
+PER_KEY_TABLES: Final = ("aliases", "grant_retirers", "key_attachments", "keys_left_behind", "key_tokens", "keys")
+ADMIT_DOMAIN_KEY: Final = "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, ?) ON CONFLICT (id) DO NOTHING"
+FENCE_DOMAIN_KEY: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
 
 
 class SqlKeyWriter(KeyWriter):
     """Writes the keys in a database."""
 
-    def __init__(self, database: Database, most_keys: int = UNLIMITED) -> None:
+    def __init__(self, database: Database, max_keys: int = UNLIMITED_KEYS) -> None:
         """``max_keys`` is the quota per account. It applies only to new keys."""
         self._database = database
-        self._most_keys = most_keys
+        self._max_keys = max_keys
         self._recorder = ChangeRecorder()
 
     async def apply(self, change: Change, *, revokes_access: bool = False) -> None:
         """Apply a change atomically."""
-        counted = next(((key.account, key.region) for key in change.keys if not key.replaces), None)
-        await self._write(partial(self._apply, change, revokes_access=revokes_access), counted)
+        new_key_owner = next(((key.account, key.region) for key in change.keys if not key.replaces), None)
+        await self._write(partial(self._apply, change, revokes_access=revokes_access), new_key_owner)
 
     async def remove(self, key_id: KeyId, head: bytes) -> None:
         """Remove a key whose metadata record no module can open. It still counts for its account's limit."""
@@ -73,16 +73,16 @@ class SqlKeyWriter(KeyWriter):
             await _check_fence(key, transaction)
         content = CHANGE_CODEC.encode(KeysChanged(change))
         recording = await self._recorder.build_statements(content, transaction, revokes_access=revokes_access)
-        await write_change(change, self._most_keys, recording, transaction)
+        await write_change(change, self._max_keys, recording, transaction)
 
     async def _remove(self, key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
         await remove_key(key_id, head_hash, transaction)
         await self._recorder.record(CHANGE_CODEC.encode(KeyRemoved(key_id, head_hash)), transaction)
 
-    async def _write(self, work: Work[None], counted: Owner | None = None) -> None:
+    async def _write(self, work: TransactionWork[None], new_key_owner: KeyOwner | None = None) -> None:
         """Write a change. All new keys of ``new_key_owner`` contend for the row that counts the owner's keys."""
         with durable(Step.KEY_CHANGE):
-            await self._database.write(work, counted)
+            await self._database.write(work, new_key_owner)
 
 
 class SqlDomainKeyFence(DomainKeyFence):
@@ -94,25 +94,25 @@ class SqlDomainKeyFence(DomainKeyFence):
     async def admit(self, domain_key: DomainKeyId, now: int) -> None:
         """Allow records under a new domain key."""
         with durable(Step.ADMISSION):
-            await self._database.write(lambda transaction: transaction.execute(ADMIT, (domain_key, now)))
+            await self._database.write(lambda transaction: transaction.execute(ADMIT_DOMAIN_KEY, (domain_key, now)))
 
     async def fence(self, domain_key: DomainKeyId) -> None:
         """Permanently reject new records under a domain key, after all writes that were already submitted."""
         with durable(Step.FENCE):
-            await self._database.write(lambda transaction: transaction.execute(FENCE, (domain_key,)))
+            await self._database.write(lambda transaction: transaction.execute(FENCE_DOMAIN_KEY, (domain_key,)))
 
 
-async def write_change(change: Change, most_keys: int, recording: list[Statement], transaction: Transaction) -> None:
+async def write_change(change: Change, max_keys: int, recording: list[Statement], transaction: Transaction) -> None:
     """Write the records of a change, and run the statements that record it; raises as ``KeyWriter.apply`` does."""
     # Recording together with the key saves a round trip. But an alias may become free only while this transaction runs,
     # and the journal must have the change that freed it first.
     records_with_key = len(change.keys) == 1 and not change.aliases
     for key in change.keys:
-        await _put_key(key, most_keys, recording if records_with_key else [], transaction)
+        await _put_key(key, max_keys, recording if records_with_key else [], transaction)
         for version in key.removed:
-            await transaction.execute(REMOVE_VERSION, (key.key_id, version))
-        if GRANTS in key.attachments:
-            await _put_retirers(key, transaction)
+            await transaction.execute(DELETE_KEY_TOKEN, (key.key_id, version))
+        if GRANTS_ATTACHMENT in key.attachments:
+            await _update_retiring_principals(key, transaction)
     for alias in change.aliases:
         await _put_alias(alias, transaction)
     if not records_with_key:
@@ -121,9 +121,9 @@ async def write_change(change: Change, most_keys: int, recording: list[Statement
 
 async def remove_key(key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
     """Delete all rows of a key; raises ConflictError unless its metadata record has this hash."""
-    if not await transaction.fetch_locked(IS_HEAD, (key_id, head_hash)):
+    if not await transaction.fetch_locked(SELECT_KEY_WITH_HEAD_HASH, (key_id, head_hash)):
         raise ConflictError("the key has changed since it was read")
-    for table in REMOVED:
+    for table in PER_KEY_TABLES:
         await transaction.execute(f"DELETE FROM {table} WHERE key_id = ?", (key_id,))  # noqa: S608 - a name of ours
 
 
@@ -134,12 +134,12 @@ async def _check_fence(key: KeyChange, transaction: Transaction) -> None:
 
 async def require_writable(domain_key: DomainKeyId, transaction: Transaction) -> None:
     """Raise FencedError unless records may be written under the domain key until the transaction ends."""
-    rows = await transaction.fetch_locked(WRITABLE, (domain_key,))
+    rows = await transaction.fetch_locked(SELECT_IS_WRITABLE, (domain_key,))
     if not rows or rows[0][0] != 1:
         raise FencedError("the domain key takes no new records")
 
 
-async def _put_key(key: KeyChange, most_keys: int, recording: list[Statement], transaction: Transaction) -> None:
+async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], transaction: Transaction) -> None:
     """Store a key's record and update the account's key counter, so that quota checks never count rows."""
     owner = (key.account, key.region)
     state = (key.head, sha256(key.head), key.head_domain_key, int(key.replication_pending))
@@ -148,11 +148,11 @@ async def _put_key(key: KeyChange, most_keys: int, recording: list[Statement], t
         (ADD_KEY, (key.key_id, *owner, *state))
         if is_new
         else (REPLACE_HEAD, (*state, key.key_id, *owner, key.replaces)),
-        *[(SET_VERSION, (key.key_id, token.version, token.domain_key, token.token)) for token in key.tokens],
+        *[(UPSERT_KEY_TOKEN, (key.key_id, token.version, token.domain_key, token.token)) for token in key.tokens],
         *[(SET_ATTACHMENT, (key.key_id, kind, content)) for kind, content in key.attachments.items()],
     ]
     if is_new or key.revives:
-        statements.append((COUNT_NEW, (*owner, most_keys)))
+        statements.append((INCREMENT_KEY_COUNT, (*owner, max_keys)))
     try:
         counts = await transaction.execute_all([*statements, *recording])
     except ConstraintViolation:  # the key was removed, so its tokens belong to nothing
@@ -165,33 +165,33 @@ async def _put_key(key: KeyChange, most_keys: int, recording: list[Statement], t
     if (is_new or key.revives) and not counts[len(statements) - 1]:
         raise QuotaExceeded("the account has reached its key quota")
     if key.ends:
-        await transaction.execute(COUNT_ENDED, owner)
+        await transaction.execute(DECREMENT_KEY_COUNT, owner)
 
 
-async def _put_retirers(key: KeyChange, transaction: Transaction) -> None:
+async def _update_retiring_principals(key: KeyChange, transaction: Transaction) -> None:
     """Update the index of retiring principals. A key may have thousands, but most changes affect only one."""
     # A coordinator never gets here, and would load all operations for it.
-    from keystead.core.operations.access.grant_index import retiring_principals  # noqa: PLC0415
+    from keystead.core.operations.access.grant_index import list_retiring_principals  # noqa: PLC0415
 
-    before = {principal for (principal,) in await transaction.fetch(RETIRERS, (key.key_id,))}
-    after = retiring_principals(key.attachments[GRANTS])
+    before = {principal for (principal,) in await transaction.fetch(SELECT_RETIRING_PRINCIPALS, (key.key_id,))}
+    after = list_retiring_principals(key.attachments[GRANTS_ATTACHMENT])
     for principal in before - after:
-        await transaction.execute(FORGET_RETIRER, (key.region, principal, key.key_id))
+        await transaction.execute(DELETE_RETIRING_PRINCIPAL, (key.region, principal, key.key_id))
     for principal in after - before:
-        await transaction.execute(ADD_RETIRER, (key.region, principal, key.key_id))
+        await transaction.execute(INSERT_RETIRING_PRINCIPAL, (key.region, principal, key.key_id))
 
 
 async def _put_alias(alias: AliasChange, transaction: Transaction) -> None:
-    place = (alias.account, alias.region, alias.name)
+    alias_key = (alias.account, alias.region, alias.name)
     try:
         if alias.target is None:
-            found = await transaction.execute(REMOVE_ALIAS, (*place, alias.replaces))
+            found = await transaction.execute(REMOVE_ALIAS, (*alias_key, alias.replaces))
         elif alias.replaces is None:
-            if not await transaction.execute(ADD_ALIAS, (*place, alias.target)):
+            if not await transaction.execute(ADD_ALIAS, (*alias_key, alias.target)):
                 raise DuplicateError("the alias name is taken")
             return
         else:
-            found = await transaction.execute(MOVE_ALIAS, (alias.target, *place, alias.replaces))
+            found = await transaction.execute(MOVE_ALIAS, (alias.target, *alias_key, alias.replaces))
     except ConstraintViolation:
         raise ConflictError("the alias's target key does not exist") from None
     if not found:

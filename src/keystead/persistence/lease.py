@@ -15,19 +15,19 @@ from keystead.persistence import database
 
 T = TypeVar("T")
 
-INTERVAL: Final = 1.0
+RENEWAL_INTERVAL_SECONDS: Final = 1.0
 """Also the interval at which other processes poll the lease."""
-ABANDONED_AFTER: Final = 4.0
+LEASE_TIMEOUT_SECONDS: Final = 4.0
 """Another process takes over after this long without a renewal."""
-READ: Final = "SELECT epoch, holder, renewals FROM leases WHERE name = ?"
-CREATE: Final = """
+SELECT_LEASE: Final = "SELECT epoch, holder, renewals FROM leases WHERE name = ?"
+CREATE_LEASE: Final = """
 INSERT INTO leases (name, epoch, holder, renewals) VALUES (?, 0, '', 0) ON CONFLICT (name) DO NOTHING
 """
-TAKE: Final = """
+TAKE_OVER_LEASE: Final = """
 UPDATE leases SET epoch = epoch + 1, holder = ?, renewals = 0 WHERE name = ? AND epoch = ? AND renewals = ?
 """
-RENEW: Final = "UPDATE leases SET renewals = renewals + 1 WHERE name = ? AND epoch = ?"
-EPOCH: Final = "SELECT epoch FROM leases WHERE name = ?"
+RENEW_LEASE: Final = "UPDATE leases SET renewals = renewals + 1 WHERE name = ? AND epoch = ?"
+SELECT_EPOCH: Final = "SELECT epoch FROM leases WHERE name = ?"
 
 
 class Lease(database.Database):
@@ -57,19 +57,21 @@ class Lease(database.Database):
                 if (epoch, renewals) != seen:
                     seen, since = (epoch, renewals), loop.time()
                 is_free = holder in {"", self._holder} or not self._is_contended
-                if (is_free or loop.time() - since >= ABANDONED_AFTER) and await self._take(epoch, renewals):
+                if (is_free or loop.time() - since >= LEASE_TIMEOUT_SECONDS) and await self._try_take_over(
+                    epoch, renewals
+                ):
                     return
                 self.other_holder = holder
             except RepositoryError:
                 seen = (-1, 0)  # the holder could not renew either
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(RENEWAL_INTERVAL_SECONDS)
 
-    async def until_lost(self) -> None:
+    async def renew_until_lost(self) -> None:
         """Keep renewing the lease, and return when another process has taken over."""
         while True:
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(RENEWAL_INTERVAL_SECONDS)
             try:
-                if not await self._renewed():
+                if not await self._renew():
                     return
             except RepositoryError:
                 continue  # nobody can take over either
@@ -82,7 +84,7 @@ class Lease(database.Database):
         """See ``Database``."""
         return await self._shared.scan(statement, values)
 
-    def write(self, work: database.Work[T], contended: Hashable = None) -> Awaitable[T]:
+    def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
         """See ``Database``. Raises LeaseLost, which undoes the work, if another process has taken over."""
         return self._shared.write(partial(self._write, work), contended)
 
@@ -94,30 +96,30 @@ class Lease(database.Database):
         """See ``Database``."""
         await self._shared.close()
 
-    async def _write(self, work: database.Work[T], transaction: database.Transaction) -> T:
-        rows = await transaction.fetch_locked(EPOCH, (self._name,))
+    async def _write(self, work: database.TransactionWork[T], transaction: database.Transaction) -> T:
+        rows = await transaction.fetch_locked(SELECT_EPOCH, (self._name,))
         if not rows or rows[0][0] != self._epoch:
             raise LeaseLost("another process has taken over")
         return await work(transaction)
 
     async def _read(self) -> tuple[int, str, int]:
-        rows = await self._shared.fetch(READ, (self._name,))
+        rows = await self._shared.fetch(SELECT_LEASE, (self._name,))
         if not rows:
-            await self._execute(CREATE, self._name)
+            await self._execute(CREATE_LEASE, self._name)
             return 0, "", 0
         epoch, holder, renewals = rows[0]
         return epoch, holder, renewals
 
-    async def _take(self, epoch: int, renewals: int) -> bool:
-        taken = await self._execute(TAKE, self._holder, self._name, epoch, renewals)
+    async def _try_take_over(self, epoch: int, renewals: int) -> bool:
+        taken = await self._execute(TAKE_OVER_LEASE, self._holder, self._name, epoch, renewals)
         if taken:
             self._epoch = epoch + 1
         return bool(taken)
 
-    async def _renewed(self) -> bool:
+    async def _renew(self) -> bool:
         """Return whether this process still holds the lease. Only a contended lease is worth a write each second."""
         if self._is_contended:
-            return bool(await self._execute(RENEW, self._name, self._epoch))
+            return bool(await self._execute(RENEW_LEASE, self._name, self._epoch))
         return (await self._read())[0] == self._epoch
 
     async def _execute(self, statement: str, *values: database.Value) -> int:

@@ -15,31 +15,31 @@ from keystead.errors import ConflictError, DuplicateError, FormatError
 from keystead.identifiers import KeyId
 from keystead.persistence.database import Database, Queries, Transaction
 from keystead.persistence.journal import SqlJournal, contains, read_newest
-from keystead.persistence.journal_pending import RECORD
+from keystead.persistence.journal_pending import INSERT_PENDING_CHANGE
 from keystead.persistence.journal_replay import replay_change
-from keystead.persistence.key_reader import ROLLED_BACK
+from keystead.persistence.key_reader import ROLLED_BACK_ATTACHMENT
 from keystead.primitives.digest import sha256
 
 _MAX_BATCH_CHANGES: Final = 100
-_REPORT: Final = """
+_INSERT_LOST_CHANGE: Final = """
 INSERT INTO lost_changes (digest, position, ordinal, created, reporter, recovered, content) VALUES (?, ?, ?, ?, ?, 0, ?)
 ON CONFLICT (digest) DO NOTHING
 """
-_IS_RECOVERED: Final = "SELECT 1 FROM lost_changes WHERE digest = ? AND recovered = 1"
-_SUMMARY: Final = """
+_SELECT_IS_RECOVERED: Final = "SELECT 1 FROM lost_changes WHERE digest = ? AND recovered = 1"
+_SELECT_SUMMARY: Final = """
 SELECT reporter, count(*), min(created), max(created), min(length(content)) FROM lost_changes WHERE recovered = 0
 GROUP BY reporter ORDER BY reporter
 """
-_SIZES: Final = """
+_SELECT_SIZES: Final = """
 SELECT position, ordinal, digest, length(content) FROM lost_changes
 WHERE recovered = 0 AND (position, ordinal, digest) > (?, ?, ?) ORDER BY position, ordinal, digest LIMIT ?
 """
-_PAGE: Final = """
+_SELECT_PAGE: Final = """
 SELECT position, ordinal, digest, created, content FROM lost_changes
 WHERE recovered = 0 AND (position, ordinal, digest) > (?, ?, ?) ORDER BY position, ordinal, digest LIMIT ?
 """
 _SET_RECOVERED: Final = "UPDATE lost_changes SET recovered = 1, content = ? WHERE digest = ? AND recovered = 0"
-_DELETE: Final = "DELETE FROM lost_changes WHERE digest = ?"
+_DELETE_LOST_CHANGE: Final = "DELETE FROM lost_changes WHERE digest = ?"
 _DELETE_RECOVERED: Final = """
 DELETE FROM lost_changes WHERE digest IN (SELECT digest FROM lost_changes WHERE recovered = 1 LIMIT 10000)
 """
@@ -169,17 +169,17 @@ async def _report_batch(
     has_same_epoch = (0 if newest is None else newest.epoch) == (0 if compared is None else compared.epoch)
     if not has_same_epoch or await contains(transaction, missing):
         raise ConflictError("the journal is not the one that was compared")
-    outstanding = [lost for lost in batch if not await transaction.fetch(_IS_RECOVERED, (lost.digest,))]
+    outstanding = [lost for lost in batch if not await transaction.fetch(_SELECT_IS_RECOVERED, (lost.digest,))]
     for lost in outstanding:
         values = (lost.digest, lost.position, lost.ordinal, lost.time, reporter, lost.content)
-        await transaction.execute(_REPORT, values)
+        await transaction.execute(_INSERT_LOST_CHANGE, values)
         await _mark_keys(find_affected_keys(lost.content), transaction)
     return bool(outstanding)
 
 
 async def summarize_losses(database: Queries) -> LossSummary | None:
     """Summarize the missing changes; None if there are none. Raises RepositoryUnavailable."""
-    rows = await database.fetch(_SUMMARY)
+    rows = await database.fetch(_SELECT_SUMMARY)
     if not rows:
         return None
     reporters, counts, first_times, last_times, smallest_sizes = zip(*rows, strict=True)
@@ -189,8 +189,8 @@ async def summarize_losses(database: Queries) -> LossSummary | None:
 async def list_lost_changes(database: Queries) -> AsyncIterator[Sequence[LostChange]]:
     """Yield pages of the missing changes, oldest first. Raises RepositoryUnavailable."""
     after: tuple[int, int, bytes] = (-1, 0, b"")
-    while sizes := await database.fetch(_SIZES, (*after, _MAX_BATCH_CHANGES)):
-        rows = await database.fetch(_PAGE, (*after, count_batch(row[3] for row in sizes)))
+    while sizes := await database.fetch(_SELECT_SIZES, (*after, _MAX_BATCH_CHANGES)):
+        rows = await database.fetch(_SELECT_PAGE, (*after, count_batch(row[3] for row in sizes)))
         if page := [LostChange(*row) for row in rows]:
             after = page[-1][:3]
             yield page
@@ -233,7 +233,7 @@ async def _recover(
     if not await transaction.execute(_SET_RECOVERED, (b"", lost.digest)):
         raise ConflictError("the change is already recovered")
     await replay_change(lost.content, transaction)
-    await transaction.execute(RECORD, (lost.content,))
+    await transaction.execute(INSERT_PENDING_CHANGE, (lost.content,))
     # A key that was just put back must not be usable before its later changes, such as a revocation, are back too.
     await _mark_keys(incomplete, transaction)
     await _unmark_keys(complete, transaction)
@@ -253,14 +253,14 @@ async def accept_losses(database: Database, now: int) -> int:
 async def _discard(page: Sequence[LostChange], transaction: Transaction) -> None:
     for lost in page:
         await _unmark_keys(find_affected_keys(lost.content), transaction)
-        await transaction.execute(_DELETE, (lost.digest,))
+        await transaction.execute(_DELETE_LOST_CHANGE, (lost.digest,))
 
 
 async def _mark_keys(keys: Iterable[KeyId], transaction: Transaction) -> None:
     for key_id in sorted(keys):
-        await transaction.execute(_MARK_KEY, (ROLLED_BACK, b"", key_id))
+        await transaction.execute(_MARK_KEY, (ROLLED_BACK_ATTACHMENT, b"", key_id))
 
 
 async def _unmark_keys(keys: Iterable[KeyId], transaction: Transaction) -> None:
     for key_id in sorted(keys):
-        await transaction.execute(_UNMARK_KEY, (ROLLED_BACK, key_id))
+        await transaction.execute(_UNMARK_KEY, (ROLLED_BACK_ATTACHMENT, key_id))

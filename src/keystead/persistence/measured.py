@@ -6,7 +6,7 @@ from time import monotonic
 from typing import TypeVar
 
 from keystead.core import metrics
-from keystead.core.metrics import Durations, Sample
+from keystead.core.metrics import DurationHistogram, Sample
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence import database
 
@@ -18,10 +18,10 @@ class MeasuredDatabase(database.Database):
 
     def __init__(self, measured: database.Database, region: str = "", now: Callable[[], float] = monotonic) -> None:
         """``region`` distinguishes the databases of one process; ``now`` is a monotonic clock in seconds."""
-        self._measured = measured
+        self._database = measured
         self._region = region
         self._now = now
-        self._durations = {call: Durations() for call in ("fetch", "scan", "write")}
+        self._durations = {call: DurationHistogram() for call in ("fetch", "scan", "write")}
         self._failures: Counter[str] = Counter()
 
     def samples(self) -> Iterator[Sample]:
@@ -32,25 +32,25 @@ class MeasuredDatabase(database.Database):
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """See ``Database``."""
-        return await self._result("fetch", self._measured.fetch(statement, values))
+        return await self._measure_call("fetch", self._database.fetch(statement, values))
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """See ``Database``."""
-        return await self._result("scan", self._measured.scan(statement, values))
+        return await self._measure_call("scan", self._database.scan(statement, values))
 
-    def write(self, work: database.Work[T], contended: Hashable = None) -> Awaitable[T]:
+    def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
         """See ``Database``."""
-        return self._result("write", self._measured.write(work, contended))
+        return self._measure_call("write", self._database.write(work, contended))
 
     async def replicas_behind(self) -> list[str]:
         """See ``Database``."""
-        return await self._measured.replicas_behind()
+        return await self._database.replicas_behind()
 
     async def close(self) -> None:
         """See ``Database``."""
-        await self._measured.close()
+        await self._database.close()
 
-    async def _result(self, call: str, awaited: Awaitable[T]) -> T:
+    async def _measure_call(self, call: str, awaited: Awaitable[T]) -> T:
         began = self._now()
         try:
             return await awaited

@@ -21,32 +21,32 @@ import asyncpg
 from keystead.core.backoff import Backoff
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.persistence import database, schema, service_users
-from keystead.persistence.grouped_writes import GroupedWrites
+from keystead.persistence.grouped_writes import WriteGrouper
 from keystead.primitives.randomness import SystemRandomness
 
 T = TypeVar("T")
 Connection: TypeAlias = Any
 """An asyncpg connection. asyncpg has no type annotations."""
 
-MOST_READERS: Final = 8
+MAX_READ_CONNECTIONS: Final = 8
 """Per process."""
-MOST_WRITERS: Final = 8
+MAX_WRITE_CONNECTIONS: Final = 8
 """Per process."""
-PATIENCE: Final = 5.0
+RETRY_TIMEOUT_SECONDS: Final = 5.0
 """How long transient failures are retried, for example while a standby takes over."""
-ANSWERED_WITHIN: Final = 3.0
+STATEMENT_TIMEOUT_SECONDS: Final = 3.0
 """Also the timeout for connecting. A host that has vanished sends no error."""
-HEAD_START: Final = 0.5
+CONNECT_STAGGER_SECONDS: Final = 0.5
 """Time to wait for a connection to one server before also trying the next."""
-SCANNED_WITHIN: Final = 60.0
+SCAN_TIMEOUT_SECONDS: Final = 60.0
 """Timeout for slow queries, such as one that skips millions of rows that a rotation has just rewrapped."""
-FIRST_PAUSE: Final = 0.01
-LONGEST_PAUSE: Final = 0.5
+INITIAL_RETRY_DELAY_SECONDS: Final = 0.01
+MAX_RETRY_DELAY_SECONDS: Final = 0.5
 _ENGINE: Final = "postgresql"
-_UPGRADE_LOCK: Final = 0x6B657973
+_UPGRADE_LOCK_ID: Final = 0x6B657973
 """Number of the advisory lock that serializes upgrades."""
 
-_PASSING: Final = (
+_TRANSIENT_ERRORS: Final = (
     OSError,  # TimeoutError too
     asyncpg.InterfaceError,  # the connection was lost
     asyncpg.InternalClientError,
@@ -66,48 +66,48 @@ class PostgresqlDatabase(database.Database):
         self._url = url
         self._opening = asyncio.Lock()
         self._pool: Any = None
-        self._servers: _Servers | None = None
-        self._grouped = GroupedWrites(self._write)
+        self._servers: _PrimaryConnector | None = None
+        self._grouped = WriteGrouper(self._write)
         self._writers: asyncio.LifoQueue[_Writer] = asyncio.LifoQueue()
         randomness = SystemRandomness()
-        for _ in range(MOST_WRITERS):
+        for _ in range(MAX_WRITE_CONNECTIONS):
             self._writers.put_nowait(_Writer(randomness.token(16)))
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query, which reads one snapshot."""
-        return await self._fetch(statement, values, ANSWERED_WITHIN)
+        return await self._fetch(statement, values, STATEMENT_TIMEOUT_SECONDS)
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query that may take long."""
-        return await self._fetch(statement, values, SCANNED_WITHIN)
+        return await self._fetch(statement, values, SCAN_TIMEOUT_SECONDS)
 
-    async def write(self, work: database.Work[T], contended: Hashable = None) -> T:
+    async def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> T:
         """Run work in a transaction, and return its result once it is durable."""
         return await (self._write(work) if contended is None else self._grouped.write(work, contended))
 
-    async def _write(self, work: database.Work[T]) -> T:
+    async def _write(self, work: database.TransactionWork[T]) -> T:
         writer = await self._writers.get()
-        writer.begin()
+        writer.reset()
         try:
-            return await self._repeated(partial(writer.run, work))
+            return await self._run_with_retries(partial(writer.run, work))
         finally:
             self._writers.put_nowait(writer)
 
     async def replicas_behind(self) -> list[str]:
         """Return the standbys that do not catch up within a second, and the slots of disconnected standbys."""
-        ((position,),) = await self.fetch(_POSITION)
-        looks = 1
-        while behind := [name for (name,) in await self.fetch(_BEHIND, (position,))]:
-            if looks == _LOOKS:
+        ((position,),) = await self.fetch(_SELECT_WAL_POSITION)
+        polls = 1
+        while behind := [name for (name,) in await self.fetch(_SELECT_LAGGING_REPLICAS, (position,))]:
+            if polls == _MAX_REPLICA_POLLS:
                 return behind
-            looks += 1
-            await asyncio.sleep(1 / _LOOKS)
+            polls += 1
+            await asyncio.sleep(1 / _MAX_REPLICA_POLLS)
         return []
 
     async def close(self) -> None:
         """Finish the submitted work, and close all connections."""
         await self._grouped.finish()
-        writers = [await self._writers.get() for _ in range(MOST_WRITERS)]
+        writers = [await self._writers.get() for _ in range(MAX_WRITE_CONNECTIONS)]
         for writer in writers:
             self._writers.put_nowait(writer)
         pool, self._pool = self._pool, None
@@ -120,35 +120,38 @@ class PostgresqlDatabase(database.Database):
             self._servers.preferred = server
             await self._pool.expire_connections()
 
-    def abandon(self) -> None:
+    def terminate(self) -> None:
         """Close all connections immediately, including those to a host that has vanished."""
         if self._pool is not None:
             self._pool.terminate()
 
-    async def _fetch(self, statement: str, values: Sequence[database.Value], within: float) -> database.Rows:
-        rows: database.Rows = await self._repeated(
-            lambda connection: connection.fetch(translated(statement), *values, timeout=within)
+    async def _fetch(self, statement: str, values: Sequence[database.Value], timeout_seconds: float) -> database.Rows:
+        rows: database.Rows = await self._run_with_retries(
+            lambda connection: connection.fetch(translate_statement(statement), *values, timeout=timeout_seconds)
         )
         return rows
 
-    async def _repeated(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
+    async def _run_with_retries(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
         """Run ``attempt`` on a pooled connection, retrying transient failures for ``RETRY_TIMEOUT_SECONDS``."""
         loop = asyncio.get_running_loop()
-        until, backoff = loop.time() + PATIENCE, Backoff(FIRST_PAUSE, LONGEST_PAUSE)
+        deadline, backoff = (
+            loop.time() + RETRY_TIMEOUT_SECONDS,
+            Backoff(INITIAL_RETRY_DELAY_SECONDS, MAX_RETRY_DELAY_SECONDS),
+        )
         while True:
             try:
-                return await self._attempted(attempt)
-            except _PASSING as error:
+                return await self._run_once(attempt)
+            except _TRANSIENT_ERRORS as error:
                 delay = backoff.next_delay()
-                if loop.time() + delay > until:
-                    raise unavailable(error) from None
+                if loop.time() + delay > deadline:
+                    raise to_unavailable_error(error) from None
             except asyncpg.PostgresError as error:
-                raise unavailable(error) from None
+                raise to_unavailable_error(error) from None
             await asyncio.sleep(delay)
 
-    async def _attempted(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
-        pool = await self._opened()
-        connection = await pool.acquire(timeout=ANSWERED_WITHIN)
+    async def _run_once(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
+        pool = await self._get_pool()
+        connection = await pool.acquire(timeout=STATEMENT_TIMEOUT_SECONDS)
         try:
             return await attempt(connection)
         except asyncpg.ReadOnlySQLTransactionError:
@@ -162,37 +165,37 @@ class PostgresqlDatabase(database.Database):
         finally:
             await pool.release(connection)
 
-    async def _opened(self) -> Any:  # noqa: ANN401 - asyncpg has no types
+    async def _get_pool(self) -> Any:  # noqa: ANN401 - asyncpg has no types
         async with self._opening:
             if self._pool is None:
-                servers = self._servers = _Servers(self._url)
+                servers = self._servers = _PrimaryConnector(self._url)
                 self._pool = await asyncpg.create_pool(
                     min_size=0,
-                    max_size=MOST_READERS + MOST_WRITERS,
+                    max_size=MAX_READ_CONNECTIONS + MAX_WRITE_CONNECTIONS,
                     connect=lambda _, **settings: servers.connect(**settings),
-                    reset=_keep_settings,
-                    command_timeout=ANSWERED_WITHIN,
+                    reset=_skip_connection_reset,
+                    command_timeout=STATEMENT_TIMEOUT_SECONDS,
                 )
             return self._pool
 
 
-async def _keep_settings(_: Connection) -> None:
+async def _skip_connection_reset(_: Connection) -> None:
     """Replace the reset of a released connection, which costs a round trip. Nothing here changes its settings."""
 
 
-_LOOKS: Final = 10
-_POSITION: Final = "SELECT CAST(pg_current_wal_flush_lsn() AS TEXT)"
-_BEHIND: Final = """
+_MAX_REPLICA_POLLS: Final = 10
+_SELECT_WAL_POSITION: Final = "SELECT CAST(pg_current_wal_flush_lsn() AS TEXT)"
+_SELECT_LAGGING_REPLICAS: Final = """
 SELECT application_name FROM pg_stat_replication
 WHERE flush_lsn IS NULL OR flush_lsn < CAST(CAST(? AS TEXT) AS pg_lsn)
 UNION ALL SELECT CAST(slot_name AS TEXT) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active
 """
 """Users without the role ``pg_monitor`` see no positions, so each standby counts as behind."""
-_BEGIN: Final = """
+_BEGIN_NUMBERED_TRANSACTION: Final = """
 BEGIN; INSERT INTO writers (name, number) VALUES ('\\x{0}', {1})
 ON CONFLICT (name) DO UPDATE SET number = excluded.number
 """
-_COMMITTED: Final = """
+_READ_LAST_COMMITTED_NUMBER: Final = """
 INSERT INTO writers (name, number) VALUES ($1, 0) ON CONFLICT (name) DO UPDATE SET number = writers.number
 RETURNING number
 """
@@ -214,20 +217,20 @@ class _Writer:
         self._in_doubt: tuple[Any] | None = None
         """The result of the last transaction, while it is unknown whether that transaction was committed."""
 
-    def begin(self) -> None:
+    def reset(self) -> None:
         """Prepare for the next write, regardless of the outcome of the last one."""
         self._in_doubt = None
 
-    async def run(self, work: database.Work[T], connection: Connection) -> T:
+    async def run(self, work: database.TransactionWork[T], connection: Connection) -> T:
         """Run work in a transaction, unless the last attempt at it turns out to be durable."""
         if self._in_doubt is not None:
-            is_durable = await connection.fetchval(_COMMITTED, self._name) == self._number
+            is_durable = await connection.fetchval(_READ_LAST_COMMITTED_NUMBER, self._name) == self._number
             (result,), self._in_doubt = self._in_doubt, None
             if is_durable:
                 settled: T = result
                 return settled
         self._number += 1
-        await connection.execute(_BEGIN.format(self._name.hex(), self._number))
+        await connection.execute(_BEGIN_NUMBERED_TRANSACTION.format(self._name.hex(), self._number))
         try:
             result = await work(_Transaction(connection))
         except Exception as error:
@@ -258,23 +261,23 @@ class _Transaction(database.Transaction):
     async def execute(self, statement: str, values: Sequence[database.Value] = ()) -> int:
         """Run a statement and return how many rows it changed."""
         try:
-            status: str = await self._connection.execute(translated(statement), *values)
+            status: str = await self._connection.execute(translate_statement(statement), *values)
         except asyncpg.IntegrityConstraintViolationError as error:
-            raise database.ConstraintViolation(str(unavailable(error))) from None
+            raise database.ConstraintViolation(str(to_unavailable_error(error))) from None
         return int(status.rpartition(" ")[2])
 
     async def execute_all(self, statements: Sequence[database.Statement]) -> list[int]:
         """Run all statements as one, and return how many rows each changed."""
-        together = combined(tuple([statement for statement, _ in statements]))
+        together = combine_statements(tuple([statement for statement, _ in statements]))
         try:
             row = await self._connection.fetchrow(together, *chain.from_iterable(values for _, values in statements))
         except asyncpg.IntegrityConstraintViolationError as error:
-            raise database.ConstraintViolation(str(unavailable(error))) from None
+            raise database.ConstraintViolation(str(to_unavailable_error(error))) from None
         return list(row)
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query."""
-        rows: database.Rows = await self._connection.fetch(translated(statement), *values)
+        rows: database.Rows = await self._connection.fetch(translate_statement(statement), *values)
         return rows
 
     async def fetch_locked(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
@@ -287,7 +290,7 @@ class _Transaction(database.Transaction):
 
 
 @cache
-def translated(statement: str) -> str:
+def translate_statement(statement: str) -> str:
     """Translate a statement to PostgreSQL's dialect."""
     numbers = count(1)
     statement = statement.replace("AS BLOB)", "AS BYTEA)").replace("group_concat(", "string_agg(")
@@ -295,22 +298,22 @@ def translated(statement: str) -> str:
 
 
 @cache
-def combined(statements: tuple[str, ...]) -> str:
+def combine_statements(statements: tuple[str, ...]) -> str:
     """Return one statement that runs all of these, and selects how many rows each changes."""
-    parts = ", ".join(f"change{number} AS ({one} RETURNING 1)" for number, one in enumerate(statements))
+    parts = ", ".join(f"change{number} AS ({statement} RETURNING 1)" for number, statement in enumerate(statements))
     counts = ", ".join(f"(SELECT count(*) FROM change{number})" for number in range(len(statements)))  # noqa: S608
-    return translated(f"WITH {parts} SELECT {counts}")
+    return translate_statement(f"WITH {parts} SELECT {counts}")
 
 
-def unavailable(error: Exception) -> RepositoryUnavailable:
+def to_unavailable_error(error: Exception) -> RepositoryUnavailable:
     """Convert a database failure to RepositoryUnavailable, with the error's type but never its message."""
     return RepositoryUnavailable(f"the database failed ({type(error).__name__})")
 
 
-_LOCAL: Final = frozenset({"", "localhost", "127.0.0.1", "::1"})
+_LOCAL_HOSTS: Final = frozenset({"", "localhost", "127.0.0.1", "::1"})
 
 
-_SETTINGS_OF_SESSIONS: Final = """
+_SESSION_SETTINGS: Final = """
 SET application_name = 'keystead';
 -- Compiling a statement takes longer than any of ours, and the estimates for a page suggest it.
 SET jit = off;
@@ -325,7 +328,7 @@ SET tcp_user_timeout = '15s';
 """Not sent as startup parameters, because PgBouncer rejects those that it does not know."""
 
 
-def options(url: str) -> dict[str, Any]:
+def build_connect_options(url: str) -> dict[str, Any]:
     """Return asyncpg's connection arguments for a URL; raises OperatorError.
 
     Defaults apply only to settings that the URL and the environment leave open. A remote server is verified against the
@@ -334,59 +337,59 @@ def options(url: str) -> dict[str, Any]:
     """
     try:
         parts = urlsplit(url)
-        chosen = parse_qs(parts.query)
-        hosts = [one.rpartition("@")[2] for one in parts.netloc.split(",")]
-        names = [re.sub(r":\d*\Z", "", one).strip("[]") for one in [*hosts, *chosen.get("host", ())]]
-        remote = any(not name.startswith("/") and name not in _LOCAL for name in names)  # a path is a Unix socket
+        parameters = parse_qs(parts.query)
+        hosts = [address.rpartition("@")[2] for address in parts.netloc.split(",")]
+        names = [re.sub(r":\d*\Z", "", address).strip("[]") for address in [*hosts, *parameters.get("host", ())]]
+        remote = any(not name.startswith("/") and name not in _LOCAL_HOSTS for name in names)  # a path is a Unix socket
     except ValueError:
-        raise _unusable_url() from None
-    pool_mode = chosen.pop("pool_mode", None)
+        raise _build_invalid_url_error() from None
+    pool_mode = parameters.pop("pool_mode", None)
     if pool_mode is not None:  # asyncpg and the server do not know this parameter
-        url = parts._replace(query=urlencode(chosen, doseq=True)).geturl()
-    added: dict[str, Any] = {"dsn": url, "timeout": ANSWERED_WITHIN}
+        url = parts._replace(query=urlencode(parameters, doseq=True)).geturl()
+    arguments: dict[str, Any] = {"dsn": url, "timeout": STATEMENT_TIMEOUT_SECONDS}
     if pool_mode == ["transaction"]:  # then the next statement may reach another session, which has not prepared it
-        added["statement_cache_size"] = 0
+        arguments["statement_cache_size"] = 0
     elif pool_mode not in (None, ["session"]):
-        raise _unusable_url()
-    if "target_session_attrs" not in chosen:
-        added["target_session_attrs"] = "read-write"
-    if remote and "sslmode" not in chosen and "PGSSLMODE" not in os.environ:
-        added["ssl"] = ssl.create_default_context()
-    return added
+        raise _build_invalid_url_error()
+    if "target_session_attrs" not in parameters:
+        arguments["target_session_attrs"] = "read-write"
+    if remote and "sslmode" not in parameters and "PGSSLMODE" not in os.environ:
+        arguments["ssl"] = ssl.create_default_context()
+    return arguments
 
 
-def has_changing_servers(url: str) -> bool:
+def has_server_list_file(url: str) -> bool:
     """Return whether a URL names a file of ``servers``, with one ``HOST:PORT`` on each line."""
     return "servers" in parse_qs(urlsplit(url).query)
 
 
-def each_server(url: str) -> list[str]:
+def list_server_urls(url: str) -> list[str]:
     """Return one URL for each server that a URL names now: in its file of servers, in the netloc, or as ``host``.
 
     Raises OperatorError.
     """
     parts = urlsplit(url)
     user, at, hosts = parts.netloc.rpartition("@")
-    chosen = parse_qs(parts.query)
-    if file := chosen.pop("servers", None):
-        if active := service_users.find_active_user(Path(file[-1]), Path(chosen.get("sslcert", [""])[-1])):
+    parameters = parse_qs(parts.query)
+    if file := parameters.pop("servers", None):
+        if active := service_users.find_active_user(Path(file[-1]), Path(parameters.get("sslcert", [""])[-1])):
             user, credentials = active
-            chosen |= {"sslcert": [str(credentials)], "sslkey": [str(credentials)]}
-        parts = parts._replace(query=urlencode(chosen, doseq=True))
-        return [parts._replace(netloc=f"{user}{at}{one}").geturl() for one in _listed(Path(file[-1]))]
+            parameters |= {"sslcert": [str(credentials)], "sslkey": [str(credentials)]}
+        parts = parts._replace(query=urlencode(parameters, doseq=True))
+        return [parts._replace(netloc=f"{user}{at}{address}").geturl() for address in _read_server_list(Path(file[-1]))]
     if hosts:
-        return [parts._replace(netloc=f"{user}{at}{one}").geturl() for one in hosts.split(",")]
-    names, ports = (chosen.get(name, [""])[-1].split(",") for name in ("host", "port"))
+        return [parts._replace(netloc=f"{user}{at}{address}").geturl() for address in hosts.split(",")]
+    names, ports = (parameters.get(name, [""])[-1].split(",") for name in ("host", "port"))
     if len(ports) not in {1, len(names)}:
-        raise _unusable_url()
-    each = zip(names, ports * len(names) if len(ports) == 1 else ports, strict=True)
+        raise _build_invalid_url_error()
+    addresses = zip(names, ports * len(names) if len(ports) == 1 else ports, strict=True)
     return [
-        parts._replace(query=urlencode(chosen | {"host": name, "port": port}, doseq=True)).geturl()
-        for name, port in each
+        parts._replace(query=urlencode(parameters | {"host": name, "port": port}, doseq=True)).geturl()
+        for name, port in addresses
     ]
 
 
-def _listed(file: Path) -> list[str]:
+def _read_server_list(file: Path) -> list[str]:
     """Return the addresses in a file; none while it cannot be read. Another user writes it."""
     try:
         return re.findall(r"^[0-9A-Za-z.-]+:[0-9]+$", file.read_text(errors="replace"), re.MULTILINE)
@@ -394,43 +397,45 @@ def _listed(file: Path) -> list[str]:
         return []
 
 
-async def until_listed(url: str) -> None:
+async def wait_for_server_list(url: str) -> None:
     """Wait until a URL lists at least one server. The list is empty while a host awaits approval."""
-    while not each_server(url):  # noqa: ASYNC110 - a file of another process
-        await asyncio.sleep(LONGEST_PAUSE)
+    while not list_server_urls(url):  # noqa: ASYNC110 - a file of another process
+        await asyncio.sleep(MAX_RETRY_DELAY_SECONDS)
 
 
-class _Servers:
+class _PrimaryConnector:
     """Connects to whichever server of a database accepts writes."""
 
     def __init__(self, url: str) -> None:
         """Raises OperatorError if the URL cannot be read."""
         self._url = url
-        self._options = {one: options(one) for one in each_server(url)}
+        self._options = {server: build_connect_options(server) for server in list_server_urls(url)}
         self.preferred = ""
         """The URL of the server that is tried first."""
 
-    def _in_order(self) -> list[tuple[str, dict[str, Any]]]:
+    def _list_candidates(self) -> list[tuple[str, dict[str, Any]]]:
         """Return each current server's URL and options, the preferred first; raises OSError if there is none."""
-        self._options = {one: self._options.get(one) or options(one) for one in each_server(self._url)}
+        self._options = {
+            server: self._options.get(server) or build_connect_options(server) for server in list_server_urls(self._url)
+        }
         if not self._options:
             raise ConnectionRefusedError
-        return sorted(self._options.items(), key=lambda one: one[0] != self.preferred)
+        return sorted(self._options.items(), key=lambda server: server[0] != self.preferred)
 
     async def connect(self, **settings: Any) -> Connection:  # noqa: ANN401 - those of asyncpg
         """Connect to the server that accepts writes, first trying the one that did so last.
 
         asyncpg would spend the time for all servers on one whose host vanished.
         """
-        untried = self._in_order()
+        untried = self._list_candidates()
         connecting: dict[asyncio.Task[Connection], str] = {}
         refusal: Exception | None = None
         try:
             while True:
                 if untried:
                     tried, arguments = untried.pop(0)
-                    connecting[asyncio.create_task(_session(**arguments, **settings))] = tried
-                wait = HEAD_START if untried else None
+                    connecting[asyncio.create_task(_open_session(**arguments, **settings))] = tried
+                wait = CONNECT_STAGGER_SECONDS if untried else None
                 done, _ = await asyncio.wait(connecting, timeout=wait, return_when=asyncio.FIRST_COMPLETED)
                 if not done:
                     continue
@@ -438,9 +443,9 @@ class _Servers:
                 tried = connecting.pop(task)
                 try:
                     connection = task.result()
-                except (*_PASSING, asyncpg.InvalidAuthorizationSpecificationError) as error:
+                except (*_TRANSIENT_ERRORS, asyncpg.InvalidAuthorizationSpecificationError) as error:
                     # A standby that is behind may not have the user yet. If no server accepts it, that is the error.
-                    refusal = refusal if isinstance(error, _PASSING) else error
+                    refusal = refusal if isinstance(error, _TRANSIENT_ERRORS) else error
                     if not (untried or connecting):
                         raise refusal or error from None
                 else:
@@ -448,36 +453,36 @@ class _Servers:
                     return connection
         finally:
             for task in connecting:
-                _abandon(task)
+                _cancel_connection_attempt(task)
 
 
-async def _session(**arguments: Any) -> Connection:  # noqa: ANN401 - those of asyncpg
+async def _open_session(**arguments: Any) -> Connection:  # noqa: ANN401 - those of asyncpg
     connection = await asyncpg.connect(**arguments)
     try:
-        await connection.execute(_SETTINGS_OF_SESSIONS, timeout=ANSWERED_WITHIN)
+        await connection.execute(_SESSION_SETTINGS, timeout=STATEMENT_TIMEOUT_SECONDS)
     except BaseException:
         connection.terminate()
         raise
     return connection
 
 
-def _abandon(connecting: asyncio.Task[Connection]) -> None:
+def _cancel_connection_attempt(connecting: asyncio.Task[Connection]) -> None:
     """Stop connecting, or close the connection if there is one already."""
     if not connecting.cancel() and connecting.exception() is None:
         connecting.result().terminate()
 
 
-def _unusable_url() -> OperatorError:
+def _build_invalid_url_error() -> OperatorError:
     # Without the URL, which may have a password.
     return OperatorError("the URL of the database cannot be read", "write postgresql://USER@HOST:PORT/DATABASE")
 
 
-async def connected(url: str) -> Connection:
+async def connect(url: str) -> Connection:
     """Connect; raises RepositoryUnavailable, and OperatorError if the URL or the credentials are wrong."""
     try:
-        return await _Servers(url).connect(command_timeout=None)
+        return await _PrimaryConnector(url).connect(command_timeout=None)
     except asyncpg.ClientConfigurationError:
-        raise _unusable_url() from None
+        raise _build_invalid_url_error() from None
     except (asyncpg.InvalidAuthorizationSpecificationError, asyncpg.InvalidCatalogNameError) as error:
         raise OperatorError(
             f"the database does not accept the connection: {error}", "check its URL, and the password"
@@ -487,18 +492,18 @@ async def connected(url: str) -> Connection:
             f"the database server's certificate cannot be verified: {error.reason}",
             "see docs/how-to/postgresql.md for sslmode and sslrootcert",
         ) from None
-    except (*_PASSING, asyncpg.PostgresError) as error:
+    except (*_TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
         if "rejected SSL upgrade" in str(error):  # asyncpg has no type for it
             raise OperatorError(
                 "the database server offers no TLS", "enable TLS on the server: see docs/how-to/postgresql.md"
             ) from None
-        raise unavailable(error) from None
+        raise to_unavailable_error(error) from None
 
 
-async def _installed(connection: Connection) -> list[str]:
+async def _read_installed_revisions(connection: Connection) -> list[str]:
     if await connection.fetchval("SELECT to_regclass('alembic_version')") is None:
         return []
-    return [revision for (revision,) in await connection.fetch(schema.INSTALLED)]
+    return [revision for (revision,) in await connection.fetch(schema.SELECT_INSTALLED_REVISIONS)]
 
 
 async def upgrade(url: str) -> None:
@@ -506,7 +511,7 @@ async def upgrade(url: str) -> None:
 
     Raises RepositoryUnavailable, and OperatorError for a database of a newer version of Keystead.
     """
-    await _change_schema(url, lambda installed: schema.missing(installed, schema.revisions(_ENGINE)))
+    await _change_schema(url, lambda installed: schema.list_upgrade_scripts(installed, schema.load_revisions(_ENGINE)))
 
 
 async def undo_upgrade(url: str) -> bool:
@@ -514,17 +519,17 @@ async def undo_upgrade(url: str) -> bool:
 
     Raises RepositoryUnavailable.
     """
-    downgrades = schema.revisions(f"{_ENGINE}_downgrades")
-    return await _change_schema(url, lambda installed: schema.additions_undone(installed, downgrades))
+    downgrades = schema.load_revisions(f"{_ENGINE}_downgrades")
+    return await _change_schema(url, lambda installed: schema.list_downgrade_scripts(installed, downgrades))
 
 
 async def _change_schema(url: str, scripts_after: Callable[[list[str]], list[str]]) -> bool:
     """Run the scripts that follow from the installed revisions, atomically; return whether there were any."""
-    connection = await connected(url)
+    connection = await connect(url)
     try:
         async with connection.transaction():
-            await connection.execute("SELECT pg_advisory_xact_lock($1)", _UPGRADE_LOCK)
-            scripts = scripts_after(await _installed(connection))
+            await connection.execute("SELECT pg_advisory_xact_lock($1)", _UPGRADE_LOCK_ID)
+            scripts = scripts_after(await _read_installed_revisions(connection))
             for script in scripts:
                 await connection.execute(script)
             return bool(scripts)
@@ -532,8 +537,8 @@ async def _change_schema(url: str, scripts_after: Callable[[list[str]], list[str
         raise OperatorError(
             "the database user may not create tables", "make this user the owner of the database"
         ) from None
-    except (*_PASSING, asyncpg.PostgresError) as error:
-        raise unavailable(error) from None
+    except (*_TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
+        raise to_unavailable_error(error) from None
     finally:
         await connection.close()
 
@@ -543,32 +548,32 @@ async def require_known_revision(url: str) -> None:
 
     Raises RepositoryUnavailable if it has no schema yet.
     """
-    connection = await connected(url)
+    connection = await connect(url)
     try:
-        installed = await _installed(connection)
-    except (*_PASSING, asyncpg.PostgresError) as error:
-        raise unavailable(error) from None
+        installed = await _read_installed_revisions(connection)
+    except (*_TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
+        raise to_unavailable_error(error) from None
     finally:
         await connection.close()
     if not installed:
         raise RepositoryUnavailable("the database has no schema yet")
-    schema.require_known(installed, schema.revisions(_ENGINE))
+    schema.require_known(installed, schema.load_revisions(_ENGINE))
 
 
-_SETTINGS: Final = """
+_SELECT_DURABILITY_SETTINGS: Final = """
 SELECT name, setting FROM pg_settings
 WHERE name IN ('fsync', 'full_page_writes', 'synchronous_commit', 'synchronous_standby_names')
 """
-_SYNCHRONOUS: Final = frozenset({"on", "remote_apply"})
+_SYNCHRONOUS_COMMIT_MODES: Final = frozenset({"on", "remote_apply"})
 
 
-async def durability_concerns(url: str) -> list[str]:
+async def list_durability_risks(url: str) -> list[str]:
     """Return a warning for each server setting that can lose acknowledged changes, such as no synchronous standby."""
-    connection = await connected(url)
+    connection = await connect(url)
     try:
-        settings = dict(await connection.fetch(_SETTINGS))
-    except (*_PASSING, asyncpg.PostgresError) as error:
-        raise unavailable(error) from None
+        settings = dict(await connection.fetch(_SELECT_DURABILITY_SETTINGS))
+    except (*_TRANSIENT_ERRORS, asyncpg.PostgresError) as error:
+        raise to_unavailable_error(error) from None
     finally:
         await connection.close()
     concerns = [
@@ -576,7 +581,9 @@ async def durability_concerns(url: str) -> list[str]:
         for name in ("fsync", "full_page_writes")
         if settings.get(name) == "off"
     ]
-    if settings.get("synchronous_commit") not in _SYNCHRONOUS or not settings.get("synchronous_standby_names"):
+    if settings.get("synchronous_commit") not in _SYNCHRONOUS_COMMIT_MODES or not settings.get(
+        "synchronous_standby_names"
+    ):
         concerns.append(
             "no standby is synchronous: if the database's host is lost, so are the newest keys, and what was "
             "encrypted with them"

@@ -10,7 +10,7 @@ from keystead.core.domain_key_rotation import repository
 from keystead.core.failpoints import Step, durable
 from keystead.core.journal import encode_rewraps
 from keystead.core.keys.record import KeyChange
-from keystead.core.protocols.module_session.rewrapping import RestingKey
+from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import Database, Rows, Transaction, Value
@@ -18,29 +18,31 @@ from keystead.persistence.journal_pending import ChangeRecorder
 from keystead.persistence.key_writer import require_writable
 from keystead.primitives.digest import sha256
 
-_LEFT_BEHIND: Final = """
+_SELECT_IS_LEFT_BEHIND: Final = """
 SELECT 1 FROM keys_left_behind JOIN keys ON keys.key_id = keys_left_behind.key_id
 WHERE keys_left_behind.domain_key = key_tokens.domain_key AND keys_left_behind.key_id = key_tokens.key_id
 AND keys.head_hash = keys_left_behind.head_hash
 """
-IDS_BY_HEAD: Final = "SELECT key_id FROM keys WHERE head_domain_key = ? AND key_id > ? ORDER BY key_id LIMIT ?"
-IDS_BY_TOKEN: Final = f"""
+SELECT_IDS_BY_METADATA: Final = (
+    "SELECT key_id FROM keys WHERE head_domain_key = ? AND key_id > ? ORDER BY key_id LIMIT ?"
+)
+SELECT_IDS_BY_TOKEN: Final = f"""
 SELECT DISTINCT key_id FROM key_tokens
-WHERE domain_key = ? AND key_id > ? AND ({_LEFT_BEHIND}) IS NULL ORDER BY key_id LIMIT ?
+WHERE domain_key = ? AND key_id > ? AND ({_SELECT_IS_LEFT_BEHIND}) IS NULL ORDER BY key_id LIMIT ?
 """  # noqa: S608 - a constant of ours
 """PostgreSQL would turn NOT EXISTS into a join, and read all keys that were left behind for each page."""
-IDS: Final = f"""
+SELECT_KEY_IDS: Final = f"""
 SELECT key_id FROM (
-    SELECT * FROM ({IDS_BY_HEAD}) AS by_head UNION SELECT * FROM ({IDS_BY_TOKEN}) AS by_token
+    SELECT * FROM ({SELECT_IDS_BY_METADATA}) AS by_head UNION SELECT * FROM ({SELECT_IDS_BY_TOKEN}) AS by_token
 ) AS both_lists ORDER BY key_id LIMIT ?
 """  # noqa: S608 - constants of ours
-PAGE: Final = f"""
-WITH listed AS ({IDS})
+SELECT_KEYS_PAGE: Final = f"""
+WITH listed AS ({SELECT_KEY_IDS})
 SELECT keys.key_id, keys.head, key_tokens.version, key_tokens.token
 FROM listed JOIN keys ON keys.key_id = listed.key_id LEFT JOIN key_tokens ON key_tokens.key_id = listed.key_id
 ORDER BY keys.key_id, key_tokens.version
 """  # noqa: S608 - constants of ours
-COUNT: Final = f"SELECT count(*), max(key_id) FROM ({IDS}) AS listed"  # noqa: S608 - a constant of ours
+COUNT_REMAINING_KEYS: Final = f"SELECT count(*), max(key_id) FROM ({SELECT_KEY_IDS}) AS listed"  # noqa: S608 - a constant of ours
 COUNT_LEFT_BEHIND: Final = """
 SELECT count(*), max(key_id) FROM (
     SELECT key_id FROM keys_left_behind WHERE domain_key = ? AND key_id > ?
@@ -48,63 +50,63 @@ SELECT count(*), max(key_id) FROM (
     ORDER BY key_id LIMIT ?
 ) AS listed
 """
-COUNTED_TOGETHER: Final = 20_000
+COUNT_BATCH_KEYS: Final = 20_000
 """Number of keys that one statement counts. PostgreSQL cancels statements that take too long."""
-HOMES_OF_HEADS: Final = """
+SELECT_METADATA_DOMAIN_KEYS: Final = """
 SELECT id FROM domain_keys WHERE EXISTS (SELECT 1 FROM keys WHERE keys.head_domain_key = domain_keys.id)
 """
 """The domain keys that seal any metadata record."""
-HOMES_OF_TOKENS: Final = f"""
+SELECT_TOKEN_DOMAIN_KEYS: Final = f"""
 SELECT id FROM domain_keys WHERE EXISTS (
-    SELECT 1 FROM key_tokens WHERE key_tokens.domain_key = domain_keys.id AND NOT EXISTS ({_LEFT_BEHIND})
+    SELECT 1 FROM key_tokens WHERE key_tokens.domain_key = domain_keys.id AND NOT EXISTS ({_SELECT_IS_LEFT_BEHIND})
 )
 """  # noqa: S608 - a constant of ours
 """The domain keys that seal any key token, except for those left behind."""
-LEAVE_BEHIND: Final = """
+MARK_LEFT_BEHIND: Final = """
 INSERT INTO keys_left_behind (domain_key, key_id, head_hash)
 SELECT DISTINCT key_tokens.domain_key, key_tokens.key_id, keys.head_hash
 FROM key_tokens JOIN keys ON keys.key_id = key_tokens.key_id
 WHERE keys.key_id = ? AND keys.head_hash = ? AND key_tokens.domain_key <> keys.head_domain_key
 ON CONFLICT (domain_key, key_id) DO UPDATE SET head_hash = excluded.head_hash
 """
-TOGETHER: Final = 128
+KEYS_PER_STATEMENT: Final = 128
 """Keys are batched because each statement releases the GIL and then has to win it back from the event loop."""
-RESEALED: Final = "UPDATE rotations SET resealed = resealed + ?, last_reseal = ? WHERE number = ?"
+UPDATE_REWRAP_PROGRESS: Final = "UPDATE rotations SET resealed = resealed + ?, last_reseal = ? WHERE number = ?"
 
 
 @cache
-def replace_heads(keys: int) -> str:
+def build_metadata_update(keys: int) -> str:
     """Return the statement that replaces ``keys`` metadata records, if they are unchanged since they were listed."""
     return f"""
 UPDATE keys SET head = new.column1, head_hash = new.column2, head_domain_key = new.column3
-FROM (VALUES {_rows(keys, "BLOB", "BLOB", "BLOB", "TEXT", "TEXT", "TEXT", "BLOB")}) AS new
+FROM (VALUES {_build_placeholders(keys, "BLOB", "BLOB", "BLOB", "TEXT", "TEXT", "TEXT", "BLOB")}) AS new
 WHERE keys.key_id = new.column4 AND keys.account = new.column5 AND keys.region = new.column6
 AND keys.head_hash = new.column7
 """  # noqa: S608 - question marks
 
 
 @cache
-def replaced_heads(keys: int) -> str:
+def build_replaced_keys_query(keys: int) -> str:
     """Return the query that selects, as one row, which of ``keys`` keys have the given metadata records."""
     return f"""
-SELECT group_concat(keys.key_id, ' ') FROM (VALUES {_rows(keys, "TEXT", "BLOB")}) AS new
+SELECT group_concat(keys.key_id, ' ') FROM (VALUES {_build_placeholders(keys, "TEXT", "BLOB")}) AS new
 JOIN keys ON keys.key_id = new.column1 AND keys.head_hash = new.column2
 """  # noqa: S608 - question marks
 
 
 @cache
-def replace_tokens(tokens: int) -> str:
+def build_token_update(tokens: int) -> str:
     """Return the statement that replaces ``tokens`` key tokens, if they are unchanged since they were listed."""
     return f"""
 UPDATE key_tokens SET domain_key = new.column1, token = new.column2
-FROM (VALUES {_rows(tokens, "BLOB", "BLOB", "TEXT", "BIGINT", "BLOB")}) AS new
+FROM (VALUES {_build_placeholders(tokens, "BLOB", "BLOB", "TEXT", "BIGINT", "BLOB")}) AS new
 WHERE key_tokens.key_id = new.column3 AND key_tokens.version = new.column4 AND key_tokens.token = new.column5
 """  # noqa: S608 - question marks
 
 
-def _rows(rows: int, *types: str) -> str:
+def _build_placeholders(rows: int, *types: str) -> str:
     """Return the placeholders for ``rows`` rows of values. The first row declares their types."""
-    first = ", ".join(f"CAST(? AS {one})" for one in types)
+    first = ", ".join(f"CAST(? AS {sql_type})" for sql_type in types)
     return ", ".join([f"({first})", *[f"({', '.join('?' * len(types))})"] * (rows - 1)])
 
 
@@ -114,29 +116,33 @@ class SqlRemainingKeysReader(repository.RemainingKeysReader):
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    async def page_under(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[repository.ListedKey]:
+    async def list_keys_under(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[repository.KeyToRewrap]:
         """Return a page in order of id, as one snapshot."""
-        rows = await self._database.scan(PAGE, _listing(domain_key, after, limit))
-        return [_listed(KeyId(key_id), list(group)) for key_id, group in groupby(rows, key=itemgetter(0))]
+        rows = await self._database.scan(SELECT_KEYS_PAGE, _build_listing_values(domain_key, after, limit))
+        return [_build_key_to_rewrap(KeyId(key_id), list(group)) for key_id, group in groupby(rows, key=itemgetter(0))]
 
-    async def count_under(self, domain_key: DomainKeyId) -> repository.RemainingKeys:
+    async def count_keys_under(self, domain_key: DomainKeyId) -> repository.RemainingKeys:
         """Count the keys under a domain key. Other processes may change keys during the count."""
-        live = await self._count(COUNT, lambda after: _listing(domain_key, after, COUNTED_TOGETHER))
-        left_behind = await self._count(COUNT_LEFT_BEHIND, lambda after: (domain_key, after, COUNTED_TOGETHER))
+        live = await self._count_in_batches(
+            COUNT_REMAINING_KEYS, lambda after: _build_listing_values(domain_key, after, COUNT_BATCH_KEYS)
+        )
+        left_behind = await self._count_in_batches(
+            COUNT_LEFT_BEHIND, lambda after: (domain_key, after, COUNT_BATCH_KEYS)
+        )
         return repository.RemainingKeys(live, left_behind)
 
-    async def _count(self, statement: str, values: Callable[[KeyId], Sequence[Value]]) -> int:
+    async def _count_in_batches(self, statement: str, values: Callable[[KeyId], Sequence[Value]]) -> int:
         """Count keys in batches. ``values`` returns the query parameters for the batch after a key."""
-        total, count, after = 0, COUNTED_TOGETHER, KeyId("")
-        while count == COUNTED_TOGETHER:
+        total, count, after = 0, COUNT_BATCH_KEYS, KeyId("")
+        while count == COUNT_BATCH_KEYS:
             ((count, after),) = await self._database.scan(statement, values(after))
             total += count
         return total
 
 
-async def homes_of_heads(database: Database) -> list[bytes]:
+async def list_metadata_domain_keys(database: Database) -> list[bytes]:
     """Return the domain keys that seal any metadata record."""
-    return [bytes(domain_key) for (domain_key,) in await database.fetch(HOMES_OF_HEADS, ())]
+    return [bytes(domain_key) for (domain_key,) in await database.fetch(SELECT_METADATA_DOMAIN_KEYS, ())]
 
 
 class SqlRewrapWriter(repository.RewrapWriter):
@@ -154,14 +160,14 @@ class SqlRewrapWriter(repository.RewrapWriter):
             return await self._database.write(partial(_rewrap, rotation, moved, now, self._recorder))
 
 
-def _listing(domain_key: DomainKeyId, after: KeyId, limit: int) -> tuple[Value, ...]:
+def _build_listing_values(domain_key: DomainKeyId, after: KeyId, limit: int) -> tuple[Value, ...]:
     """Return the parameters of ``SELECT_KEY_IDS``."""
     return (domain_key, after, limit, domain_key, after, limit, limit)
 
 
-def _listed(key_id: KeyId, rows: Rows) -> repository.ListedKey:
+def _build_key_to_rewrap(key_id: KeyId, rows: Rows) -> repository.KeyToRewrap:
     tokens = {version: token for _, _, version, token in rows if version is not None}
-    return repository.ListedKey(key_id, RestingKey(rows[0][1], tokens))
+    return repository.KeyToRewrap(key_id, WrappedKeyRecord(rows[0][1], tokens))
 
 
 async def _rewrap(
@@ -172,25 +178,25 @@ async def _rewrap(
     transaction: Transaction,
 ) -> repository.RewrapResult:
     """Store rewrapped records; return the number of replaced keys, and whether other writers are waiting."""
-    changed = [(one, one.change) for one in moved if one.change is not None]
+    changed = [(rewrapped, rewrapped.change) for rewrapped in moved if rewrapped.change is not None]
     named = {change.head_domain_key for _, change in changed}
     for domain_key in named.union(*({token.domain_key for token in change.tokens} for _, change in changed)):
         await require_writable(domain_key, transaction)
     replaced: set[KeyId] = set()
-    for begin in range(0, len(changed), TOGETHER):
-        replaced |= await _replace(changed[begin : begin + TOGETHER], transaction)
+    for begin in range(0, len(changed), KEYS_PER_STATEMENT):
+        replaced |= await _replace_batch(changed[begin : begin + KEYS_PER_STATEMENT], transaction)
     for content in encode_rewraps([change for outcome, change in changed if outcome.listed.key_id in replaced]):
         await recorder.record(content, transaction)
-    for one in moved:
-        if one.left_behind:
-            head = one.listed.resting.head if one.change is None else one.change.head
-            await transaction.execute(LEAVE_BEHIND, (one.listed.key_id, sha256(head)))
+    for rewrapped in moved:
+        if rewrapped.left_behind:
+            head = rewrapped.listed.resting.head if rewrapped.change is None else rewrapped.change.head
+            await transaction.execute(MARK_LEFT_BEHIND, (rewrapped.listed.key_id, sha256(head)))
     if replaced:
-        await transaction.execute(RESEALED, (len(replaced), now, rotation))
+        await transaction.execute(UPDATE_REWRAP_PROGRESS, (len(replaced), now, rotation))
     return repository.RewrapResult(len(replaced), transaction.others_wait())
 
 
-async def _replace(
+async def _replace_batch(
     changed: Sequence[tuple[repository.RewrapOutcome, KeyChange]], transaction: Transaction
 ) -> set[KeyId]:
     """Replace metadata records that are still as listed, and their keys' tokens; return the ids of these keys.
@@ -198,31 +204,31 @@ async def _replace(
     Raises ConflictError if a token of those keys is not the one that was listed.
     """
     heads: list[Any] = []
-    for one, change in changed:
-        owner = (one.listed.key_id, change.account, change.region)
+    for outcome, change in changed:
+        owner = (outcome.listed.key_id, change.account, change.region)
         heads += (change.head, sha256(change.head), change.head_domain_key, *owner, change.replaces)
-    replaced = {one.listed.key_id for one, _ in changed}
-    if await transaction.execute(replace_heads(len(changed)), heads) != len(changed):
-        replaced = await _replaced(changed, transaction)
+    replaced = {outcome.listed.key_id for outcome, _ in changed}
+    if await transaction.execute(build_metadata_update(len(changed)), heads) != len(changed):
+        replaced = await _find_replaced_keys(changed, transaction)
     tokens: list[Any] = []
-    for one, change in changed:
-        if one.listed.key_id in replaced:
-            before = one.listed.resting.tokens
+    for outcome, change in changed:
+        if outcome.listed.key_id in replaced:
+            before = outcome.listed.resting.tokens
             for token in change.tokens:
-                place = (one.listed.key_id, token.version, before.get(token.version))
-                tokens += (token.domain_key, token.token, *place)
+                expected = (outcome.listed.key_id, token.version, before.get(token.version))
+                tokens += (token.domain_key, token.token, *expected)
     count = len(tokens) // 5
-    if count and await transaction.execute(replace_tokens(count), tokens) != count:
+    if count and await transaction.execute(build_token_update(count), tokens) != count:
         raise ConflictError("a key token has changed since it was read")
     return replaced
 
 
-async def _replaced(
+async def _find_replaced_keys(
     changed: Sequence[tuple[repository.RewrapOutcome, KeyChange]], transaction: Transaction
 ) -> set[KeyId]:
     """Return the keys that now have their new metadata records, each of which is unique."""
-    wanted: list[Any] = []
-    for one, change in changed:
-        wanted += (one.listed.key_id, sha256(change.head))
-    ((found,),) = await transaction.fetch(replaced_heads(len(changed)), wanted)
+    values: list[Any] = []
+    for outcome, change in changed:
+        values += (outcome.listed.key_id, sha256(change.head))
+    ((found,),) = await transaction.fetch(build_replaced_keys_query(len(changed)), values)
     return set(map(KeyId, (found or "").split()))

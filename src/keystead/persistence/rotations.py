@@ -6,39 +6,39 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.domain_key_rotation.repository import DomainKeyUsage, RotationRepository
-from keystead.core.domain_key_rotation.rotation import Cause, Rotation, RotationStage
+from keystead.core.domain_key_rotation.repository import RotationRepository, TotalDomainKeyUsage
+from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationStage
 from keystead.core.failpoints import Step, durable
-from keystead.core.protocols.module_session.rewrapping import KeyUsage
+from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence.database import ConstraintViolation, Database, Transaction
 
 _FIELDS: Final = "number, cause, begun, stage, paused, pace, orders, waived, retired, resealed, last_reseal, revision"
-NEWEST: Final = f"SELECT {_FIELDS} FROM rotations ORDER BY number DESC LIMIT 1"  # noqa: S608 - constants of ours
-OLD: Final = "SELECT domain_key FROM rotation_keys WHERE rotation = ? ORDER BY place"
-BEGIN: Final = f"""
+SELECT_NEWEST_ROTATION: Final = f"SELECT {_FIELDS} FROM rotations ORDER BY number DESC LIMIT 1"  # noqa: S608 - constants of ours
+SELECT_OLD_DOMAIN_KEYS: Final = "SELECT domain_key FROM rotation_keys WHERE rotation = ? ORDER BY place"
+INSERT_ROTATION: Final = f"""
 INSERT INTO rotations ({_FIELDS}, is_open) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
 """  # noqa: S608 - constants of ours
-ADD_OLD: Final = "INSERT INTO rotation_keys (rotation, place, domain_key) VALUES (?, ?, ?)"
-KEEP: Final = """
+INSERT_OLD_DOMAIN_KEY: Final = "INSERT INTO rotation_keys (rotation, place, domain_key) VALUES (?, ?, ?)"
+UPDATE_ROTATION: Final = """
 UPDATE rotations SET stage = ?, paused = ?, pace = ?, orders = ?, waived = ?, retired = ?, is_open = ?,
     revision = revision + 1 WHERE number = ? AND revision = ?
 """
-COUNT: Final = """
+UPSERT_USAGE: Final = """
 INSERT INTO domain_key_usage (domain_key, module, incarnation, operations, refusals) VALUES (?, ?, ?, ?, ?)
 ON CONFLICT (domain_key, module, incarnation)
 DO UPDATE SET operations = excluded.operations, refusals = excluded.refusals
 WHERE excluded.operations >= domain_key_usage.operations AND excluded.refusals >= domain_key_usage.refusals
 """
-USAGE: Final = """
+SELECT_TOTAL_USAGE: Final = """
 SELECT domain_key, CAST(sum(operations) AS BIGINT), CAST(sum(refusals) AS BIGINT)
 FROM domain_key_usage GROUP BY domain_key
 """
-ADDED: Final = "SELECT added FROM domain_keys WHERE id = ?"
-NEEDS_OF_BACKUPS: Final = "SELECT domain_keys FROM backups WHERE taken > ? AND domain_keys IS NOT NULL"
-_LAST_BACKUP: Final = "SELECT taken, domain_keys FROM backups ORDER BY taken DESC LIMIT 1"
-_ID: Final = 16
+SELECT_DOMAIN_KEY_ADDED_TIME: Final = "SELECT added FROM domain_keys WHERE id = ?"
+SELECT_BACKUP_DOMAIN_KEYS: Final = "SELECT domain_keys FROM backups WHERE taken > ? AND domain_keys IS NOT NULL"
+_SELECT_LAST_BACKUP: Final = "SELECT taken, domain_keys FROM backups ORDER BY taken DESC LIMIT 1"
+_DOMAIN_KEY_ID_BYTES: Final = 16
 
 
 class SqlRotationRepository(RotationRepository):
@@ -47,70 +47,73 @@ class SqlRotationRepository(RotationRepository):
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    async def newest(self) -> Rotation | None:
+    async def get_latest(self) -> Rotation | None:
         """Return the last rotation."""
-        return await self._database.write(newest_rotation)
+        return await self._database.write(read_newest_rotation)
 
     async def begin(self, rotation: Rotation) -> None:
         """Store a new rotation. The database itself prevents a second open one."""
         with durable(Step.ROTATION):
-            await self._database.write(partial(_begin, rotation))
+            await self._database.write(partial(_insert_rotation, rotation))
 
-    async def keep(self, rotation: Rotation) -> Rotation:
+    async def update(self, rotation: Rotation) -> Rotation:
         """Update the rotation."""
         with durable(Step.ROTATION_CHANGE):
-            return await self._database.write(partial(_keep, rotation))
+            return await self._database.write(partial(_update_rotation, rotation))
 
-    async def count(self, module: ModuleId, incarnation: bytes, usages: Sequence[KeyUsage]) -> None:
+    async def record_usage(self, module: ModuleId, incarnation: bytes, usages: Sequence[DomainKeyUsage]) -> None:
         """Store the usage that a module reports for one incarnation."""
         with durable(Step.USAGE):
-            await self._database.write(partial(_count, module, incarnation, usages))
+            await self._database.write(partial(_store_usage, module, incarnation, usages))
 
-    async def usage(self) -> Mapping[DomainKeyId, DomainKeyUsage]:
+    async def get_usage(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
         """Return the usage by all modules."""
-        rows = await self._database.scan(USAGE)
-        return {DomainKeyId(key): DomainKeyUsage(operations, refusals) for key, operations, refusals in rows}
+        rows = await self._database.scan(SELECT_TOTAL_USAGE)
+        return {DomainKeyId(key): TotalDomainKeyUsage(operations, refusals) for key, operations, refusals in rows}
 
-    async def added(self, domain_key: DomainKeyId) -> int:
+    async def get_admission_time(self, domain_key: DomainKeyId) -> int:
         """Return when a domain key was admitted."""
-        rows = await self._database.fetch(ADDED, (domain_key,))
+        rows = await self._database.fetch(SELECT_DOMAIN_KEY_ADDED_TIME, (domain_key,))
         return int(rows[0][0]) if rows else 0
 
-    async def domain_keys_of_backups(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
+    async def list_backup_domain_keys(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
         """Return the domain keys that each backup after a time needs, as far as they are known."""
-        rows = await self._database.fetch(NEEDS_OF_BACKUPS, (after,))
-        return [frozenset(map(DomainKeyId, _split(ids))) for (ids,) in rows]
+        rows = await self._database.fetch(SELECT_BACKUP_DOMAIN_KEYS, (after,))
+        return [frozenset(map(DomainKeyId, _split_domain_key_ids(ids))) for (ids,) in rows]
 
-    async def replicas_behind(self) -> Sequence[str]:
+    async def list_lagging_replicas(self) -> Sequence[str]:
         """Return the replicas of the database that may lack rewrapped records."""
         return await self._database.replicas_behind()
 
 
-async def last_backup(database: Database) -> tuple[int, frozenset[DomainKeyId] | None] | None:
+async def read_last_backup(database: Database) -> tuple[int, frozenset[DomainKeyId] | None] | None:
     """Return the time of the last backup and, if known, the domain keys that it needs; None if there is no backup."""
-    rows = await database.fetch(_LAST_BACKUP)
+    rows = await database.fetch(_SELECT_LAST_BACKUP)
     return (
         None
         if not rows
-        else (rows[0][0], None if rows[0][1] is None else frozenset(map(DomainKeyId, _split(rows[0][1]))))
+        else (
+            rows[0][0],
+            None if rows[0][1] is None else frozenset(map(DomainKeyId, _split_domain_key_ids(rows[0][1]))),
+        )
     )
 
 
-def _split(ids: bytes) -> list[bytes]:
-    return [ids[begin : begin + _ID] for begin in range(0, len(ids), _ID)]
+def _split_domain_key_ids(ids: bytes) -> list[bytes]:
+    return [ids[begin : begin + _DOMAIN_KEY_ID_BYTES] for begin in range(0, len(ids), _DOMAIN_KEY_ID_BYTES)]
 
 
-async def newest_rotation(reader: Database | Transaction) -> Rotation | None:
+async def read_newest_rotation(reader: Database | Transaction) -> Rotation | None:
     """Return the last rotation; None if there never was one."""
-    rows = await reader.fetch(NEWEST)
+    rows = await reader.fetch(SELECT_NEWEST_ROTATION)
     if not rows:
         return None
     number, cause, begun, stage, paused, pace, orders, waived, retired, rewrapped, last_rewrap, revision = rows[0]
     return Rotation(
         number=number,
-        cause=Cause(cause),
+        cause=RotationCause(cause),
         begun=begun,
-        old=tuple([DomainKeyId(key) for (key,) in await reader.fetch(OLD, (number,))]),
+        old=tuple([DomainKeyId(key) for (key,) in await reader.fetch(SELECT_OLD_DOMAIN_KEYS, (number,))]),
         stage=RotationStage(stage),
         paused=bool(paused),
         limit=pace,
@@ -123,7 +126,7 @@ async def newest_rotation(reader: Database | Transaction) -> Rotation | None:
     )
 
 
-async def _begin(rotation: Rotation, transaction: Transaction) -> None:
+async def _insert_rotation(rotation: Rotation, transaction: Transaction) -> None:
     values = (
         rotation.number,
         int(rotation.cause),
@@ -137,17 +140,17 @@ async def _begin(rotation: Rotation, transaction: Transaction) -> None:
         rotation.rewrapped,
         rotation.last_rewrap,
         rotation.revision,
-        _is_open(rotation),
+        _encode_is_open(rotation),
     )
     try:
-        await transaction.execute(BEGIN, values)
+        await transaction.execute(INSERT_ROTATION, values)
     except ConstraintViolation:
         raise ConflictError("another rotation was begun") from None
-    for place, domain_key in enumerate(rotation.old):
-        await transaction.execute(ADD_OLD, (rotation.number, place, domain_key))
+    for index, domain_key in enumerate(rotation.old):
+        await transaction.execute(INSERT_OLD_DOMAIN_KEY, (rotation.number, index, domain_key))
 
 
-async def _keep(rotation: Rotation, transaction: Transaction) -> Rotation:
+async def _update_rotation(rotation: Rotation, transaction: Transaction) -> Rotation:
     values = (
         int(rotation.stage),
         int(rotation.paused),
@@ -155,20 +158,24 @@ async def _keep(rotation: Rotation, transaction: Transaction) -> Rotation:
         rotation.orders,
         int(rotation.waived),
         rotation.retired,
-        _is_open(rotation),
+        _encode_is_open(rotation),
         rotation.number,
         rotation.revision,
     )
-    if not await transaction.execute(KEEP, values):
+    if not await transaction.execute(UPDATE_ROTATION, values):
         raise ConflictError("the rotation is not as it was read")
     return replace(rotation, revision=rotation.revision + 1)
 
 
-async def _count(module: ModuleId, incarnation: bytes, usages: Sequence[KeyUsage], transaction: Transaction) -> None:
-    for one in usages:
-        await transaction.execute(COUNT, (one.domain_key, module, incarnation, one.operations, one.refusals))
+async def _store_usage(
+    module: ModuleId, incarnation: bytes, usages: Sequence[DomainKeyUsage], transaction: Transaction
+) -> None:
+    for usage in usages:
+        await transaction.execute(
+            UPSERT_USAGE, (usage.domain_key, module, incarnation, usage.operations, usage.refusals)
+        )
 
 
-def _is_open(rotation: Rotation) -> int | None:
+def _encode_is_open(rotation: Rotation) -> int | None:
     """Return the value of a unique column: 1 for an open rotation, of which there is at most one, else None."""
-    return 1 if rotation.open else None
+    return 1 if rotation.is_open else None

@@ -10,16 +10,16 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from keystead.core.failpoints import Step, durable
-from keystead.core.format_level import first_revision, last_revision, level_of_revision
+from keystead.core.format_level import get_first_revision, get_last_revision, get_revision_level
 from keystead.errors import OperatorError
 from keystead.persistence.database import Database, Transaction
 
-INSTALLED: Final = "SELECT version_num FROM alembic_version ORDER BY version_num"
-MIGRATIONS: Final = Path(__file__).with_name("migrations")
-_FINISH: Final = "DELETE FROM alembic_version WHERE version_num < ?"
-_PROMISE: Final = "INSERT INTO alembic_version (version_num) VALUES (?)"
-_FORGET: Final = "DELETE FROM alembic_version WHERE version_num = '{0}';\n"
-_KEEP_OLDEST: Final = """
+SELECT_INSTALLED_REVISIONS: Final = "SELECT version_num FROM alembic_version ORDER BY version_num"
+MIGRATIONS_DIRECTORY: Final = Path(__file__).with_name("migrations")
+_DELETE_OLDER_REVISIONS: Final = "DELETE FROM alembic_version WHERE version_num < ?"
+_INSERT_REVISION: Final = "INSERT INTO alembic_version (version_num) VALUES (?)"
+_DELETE_REVISION: Final = "DELETE FROM alembic_version WHERE version_num = '{0}';\n"
+_RECORD_REVISION_RANGE: Final = """
 DELETE FROM alembic_version;
 INSERT INTO alembic_version (version_num) VALUES ('{0}');
 INSERT INTO alembic_version (version_num) VALUES ('{1}');
@@ -35,9 +35,9 @@ class Revision(NamedTuple):
     script: str
 
 
-def revisions(engine: str) -> list[Revision]:
+def load_revisions(engine: str) -> list[Revision]:
     """Return all revisions for an engine, ``sqlite`` or ``postgresql``, oldest first."""
-    scripts = sorted((MIGRATIONS / engine).iterdir())
+    scripts = sorted((MIGRATIONS_DIRECTORY / engine).iterdir())
     return [Revision(script.name.removesuffix(".sql"), script.read_text()) for script in scripts]
 
 
@@ -46,25 +46,27 @@ def require_known(installed: Sequence[str], known: Sequence[Revision]) -> None:
 
     ``installed`` is the result of ``SELECT_INSTALLED_REVISIONS``; it is empty if there is no schema.
     """
-    if installed and installed[0] not in {one.id for one in known}:
+    if installed and installed[0] not in {revision.id for revision in known}:
         raise OperatorError(
             f"the database has revision {installed[0]}, which is newer than this keystead", "install a newer keystead"
         )
 
 
-def missing(installed: Sequence[str], known: Sequence[Revision]) -> list[str]:
+def list_upgrade_scripts(installed: Sequence[str], known: Sequence[Revision]) -> list[str]:
     """Return the scripts that upgrade the schema to the newest revision; raises as ``require_known`` does."""
     require_known(installed, known)
-    scripts = [one.script for one in known if not installed or one.id > installed[-1]]
+    scripts = [revision.script for revision in known if not installed or revision.id > installed[-1]]
     if installed and scripts:
-        scripts.append(_KEEP_OLDEST.format(installed[0], known[-1].id))
+        scripts.append(_RECORD_REVISION_RANGE.format(installed[0], known[-1].id))
     return scripts
 
 
-def additions_undone(installed: Sequence[str], downgrades: Sequence[Revision]) -> list[str]:
+def list_downgrade_scripts(installed: Sequence[str], downgrades: Sequence[Revision]) -> list[str]:
     """Return the scripts that bring the schema back to the oldest revision; none if that is the only one."""
-    later = [one.script for one in reversed(downgrades) if one.id > installed[0]] if installed[1:] else []
-    return [_FORGET.format(installed[0]), *later] if later else []
+    later = (
+        [revision.script for revision in reversed(downgrades) if revision.id > installed[0]] if installed[1:] else []
+    )
+    return [_DELETE_REVISION.format(installed[0]), *later] if later else []
 
 
 class SqlLevelRepository:
@@ -75,19 +77,19 @@ class SqlLevelRepository:
 
     async def level(self) -> int:
         """Return the current format level; raises RepositoryUnavailable."""
-        return level_of_revision((await self._database.fetch(INSTALLED))[0][0])
+        return get_revision_level((await self._database.fetch(SELECT_INSTALLED_REVISIONS))[0][0])
 
     async def raise_level(self, level: int) -> None:
         """Raise the level durably; a lower one changes nothing. Raises RepositoryUnavailable."""
 
         async def finish(transaction: Transaction) -> None:
-            if level_of_revision((await transaction.fetch(INSTALLED))[0][0]) >= level:
+            if get_revision_level((await transaction.fetch(SELECT_INSTALLED_REVISIONS))[0][0]) >= level:
                 return
-            await transaction.execute(_FINISH, (first_revision(level),))
-            oldest = (await transaction.fetch(INSTALLED))[0][0]
-            between = last_revision(level)
+            await transaction.execute(_DELETE_OLDER_REVISIONS, (get_first_revision(level),))
+            oldest = (await transaction.fetch(SELECT_INSTALLED_REVISIONS))[0][0]
+            between = get_last_revision(level)
             if between is not None and oldest > between:  # the version of this level, too, may still use the database
-                await transaction.execute(_PROMISE, (between,))
+                await transaction.execute(_INSERT_REVISION, (between,))
 
         with durable(Step.FORMAT_LEVEL):
             await self._database.write(finish)

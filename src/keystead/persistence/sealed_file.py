@@ -13,40 +13,44 @@ from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError, UnknownSealingKey
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE, MessageKey, derive, unseal
+from keystead.primitives.sealing import NONCE_BYTES, MessageKey, derive, unseal
 from keystead.primitives.secret import Secret
 
-KEY_SIZE: Final = 32
-KEY_ID: Final = 8
+KEY_BYTES: Final = 32
+KEY_ID_BYTES: Final = 8
 MAX_GENERATION: Final = 2**62
 """Limit for files from other hosts. The database stores generations in 63 bits, and later changes need headroom."""
-_LOCAL: Final = b"\x01"
-_SHARED: Final = b"\x02"
-_KEYED: Final = b"\x03"
-_GENERATION: Final = 8
-_HEADERS: Final = {_LOCAL: 1, _SHARED: 1 + _GENERATION, _KEYED: 1 + KEY_ID + _GENERATION}
-FINGERPRINT_BYTES: Final = _HEADERS[_KEYED] + NONCE
+_LOCAL_FORMAT: Final = b"\x01"
+_SHARED_FORMAT: Final = b"\x02"
+_KEYED_FORMAT: Final = b"\x03"
+_GENERATION_BYTES: Final = 8
+_HEADER_BYTES_BY_FORMAT: Final = {
+    _LOCAL_FORMAT: 1,
+    _SHARED_FORMAT: 1 + _GENERATION_BYTES,
+    _KEYED_FORMAT: 1 + KEY_ID_BYTES + _GENERATION_BYTES,
+}
+FINGERPRINT_BYTES: Final = _HEADER_BYTES_BY_FORMAT[_KEYED_FORMAT] + NONCE_BYTES
 """Length of the prefix that distinguishes sealed files, because it includes the random nonce."""
 
 
-def sealed_file(name: str) -> str:
+def format_sealed_file_name(name: str) -> str:
     """Return the file name of a sealed store."""
     return f"{name}.sealed"
 
 
-def key_file(name: str) -> str:
+def format_key_file_name(name: str) -> str:
     """Return the file name of a sealed store's first sealing key."""
     return f"{name}.key"
 
 
-def key_files(name: str) -> tuple[str, str]:
+def list_key_file_names(name: str) -> tuple[str, str]:
     """Return both file names that a store's sealing key can have."""
-    return key_file(name), f"{name}.key-2"
+    return format_key_file_name(name), f"{name}.key-2"
 
 
-def key_id(key: Secret) -> bytes:
+def derive_key_id(key: Secret) -> bytes:
     """Return the id by which a file of format 3 names its key."""
-    found = bytearray(KEY_ID)
+    found = bytearray(KEY_ID_BYTES)
     derive(key.view, Label.SEALING_KEY_ID, b"", found)
     return bytes(found)
 
@@ -66,28 +70,28 @@ class SealedFile:
         self._randomness = randomness
         self._keyed = keyed
         self._last_content: bytes | None = None
-        self._known: tuple[bytes, Secret] | None = None
+        self._cached_key: tuple[bytes, Secret] | None = None
         """The key ID from the last header that was read, and its key."""
         self.publish: Callable[[bytes, int], None] = lambda _sealed, _generation: None
         """Called with each new file, and its generation or 0, before it is stored. If it raises, nothing changes."""
         self.validate: Callable[[bytes], object] = lambda _content: None
         """Called with the content of each file from another host. If it raises, nothing changes."""
-        if self.sealed is None and not any(map(disk.read, key_files(name))):
-            with Secret.random(KEY_SIZE, randomness) as key:
-                disk.write(key_file(name), bytes(key.view))
-        self.current()
+        if self.sealed is None and not any(map(disk.read, list_key_file_names(name))):
+            with Secret.random(KEY_BYTES, randomness) as key:
+                disk.write(format_key_file_name(name), bytes(key.view))
+        self.read_sealed_and_key()
 
     @property
     def key(self) -> Secret:
         """The key that the file is sealed under; raises SealError, FormatError."""
-        return self.current()[1]
+        return self.read_sealed_and_key()[1]
 
-    def current(self) -> tuple[bytes | None, Secret]:
+    def read_sealed_and_key(self) -> tuple[bytes | None, Secret]:
         """Return the file as it is stored, and its key; raises SealError, FormatError."""
         while True:
             sealed = self.sealed
             try:
-                return sealed, self.key_of(sealed)
+                return sealed, self.get_key_for(sealed)
             except UnknownSealingKey:
                 if self.sealed == sealed:  # else another process has replaced both in between
                     raise
@@ -100,32 +104,32 @@ class SealedFile:
     @property
     def sealed(self) -> bytes | None:
         """The file as it is stored; None if there is none yet."""
-        return self._disk.read(sealed_file(self._name))
+        return self._disk.read(format_sealed_file_name(self._name))
 
     def is_keyed(self, sealed: bytes | None) -> bool:
         """Whether a file has format 3, or will have it."""
-        return self._keyed if sealed is None else sealed[:1] == _KEYED
+        return self._keyed if sealed is None else sealed[:1] == _KEYED_FORMAT
 
     def read(self) -> bytes | None:
         """Return the content, None if there is none yet; raises SealError, FormatError if it was tampered with."""
         sealed = self.read_sealed()
-        return None if sealed is None else self.opened(sealed)
+        return None if sealed is None else self.unseal(sealed)
 
     def read_sealed(self) -> bytes | None:
         """Return the sealed file and cache its key. The file then counts as unchanged until it is next modified."""
-        self._last_content, _ = self.current()
+        self._last_content, _ = self.read_sealed_and_key()
         return self._last_content
 
-    def opened(self, sealed: bytes) -> bytes:
+    def unseal(self, sealed: bytes) -> bytes:
         """Return the content of a sealed file, such as one from another host.
 
         Raises UnknownSealingKey if this host does not have its key, SealError, FormatError.
         """
-        return opened(sealed, self.key_of(sealed), self._label)
+        return unseal_file(sealed, self.get_key_for(sealed), self._label)
 
-    def generation_of(self, sealed: bytes | None) -> int:
+    def parse_generation(self, sealed: bytes | None) -> int:
         """Return the generation of a sealed file, without authentication; 0 if it has none. Raises FormatError."""
-        return 0 if sealed is None else int.from_bytes(_header_of(sealed)[1:][-_GENERATION:], "big")
+        return 0 if sealed is None else int.from_bytes(_extract_header(sealed)[1:][-_GENERATION_BYTES:], "big")
 
     def save(self, content: bytes) -> None:
         """Replace the content, durably. A file with a generation gets the next one."""
@@ -134,12 +138,16 @@ class SealedFile:
     def seal_next(self, content: bytes) -> bytes:
         """Return the file that ``save`` would write for this content."""
         before = self.sealed
-        return self.seal(content, self._next_generation(self.generation_of(before), is_keyed=self.is_keyed(before)))
+        return self.seal(content, self._next_generation(self.parse_generation(before), is_keyed=self.is_keyed(before)))
 
-    def rests_under(self, key: Secret) -> bool:
+    def is_sealed_under(self, key: Secret) -> bool:
         """Whether the file's header has the ID of this key."""
         sealed = self.sealed
-        return sealed is not None and sealed[:1] == _KEYED and _header_of(sealed)[1 : 1 + KEY_ID] == key_id(key)
+        return (
+            sealed is not None
+            and sealed[:1] == _KEYED_FORMAT
+            and _extract_header(sealed)[1 : 1 + KEY_ID_BYTES] == derive_key_id(key)
+        )
 
     def save_under_new_key(self, content: bytes, *, after: int = 0, key: Secret | None = None) -> None:
         """Durably replace the content and the key, with a generation above ``after``, and destroy the old key.
@@ -149,41 +157,43 @@ class SealedFile:
         If this is interrupted, the file has either the old or the new content and can be opened. Call
         ``destroy_old_key`` then.
         """
-        before, key = self.sealed, key or Secret.random(KEY_SIZE, self._randomness)
-        generation = self._next_generation(max(self.generation_of(before), after), is_keyed=True)
-        self._disk.write(self._spare(), bytes(key.view))
-        self.save_sealed(self._seal(content, key, _KEYED + key_id(key) + _number(generation)))
-        self.forget_former_key()
+        before, key = self.sealed, key or Secret.random(KEY_BYTES, self._randomness)
+        generation = self._next_generation(max(self.parse_generation(before), after), is_keyed=True)
+        self._disk.write(self._find_spare_key_file(), bytes(key.view))
+        self.save_sealed(self._seal(content, key, _KEYED_FORMAT + derive_key_id(key) + _encode_generation(generation)))
+        self.destroy_old_key()
 
     def seal(self, content: bytes, generation: int, new_key: Secret | None = None) -> bytes:
         """Return the sealed file of a generation, 0 if it has none, under the present key or a new one."""
         before = self.sealed
-        key = new_key or self.key_of(before)
+        key = new_key or self.get_key_for(before)
         if new_key is not None or self.is_keyed(before):
-            return self._seal(content, key, _KEYED + key_id(key) + _number(generation))
-        return self._seal(content, key, _SHARED + _number(generation) if generation else _LOCAL)
+            return self._seal(content, key, _KEYED_FORMAT + derive_key_id(key) + _encode_generation(generation))
+        return self._seal(
+            content, key, _SHARED_FORMAT + _encode_generation(generation) if generation else _LOCAL_FORMAT
+        )
 
-    def put(self, sealed: bytes, key: Secret | None = None) -> None:
+    def replace_from_peer(self, sealed: bytes, key: Secret | None = None) -> None:
         """Durably replace the sealed file with one from another host, and store its ``key`` if given.
 
         The file then counts as changed. Raises SealError or FormatError, and changes nothing, if it cannot be opened.
         """
-        self.validate(opened(sealed, key or self.key_of(sealed), self._label))
-        if self.generation_of(sealed) >= MAX_GENERATION:
-            raise FormatError(f"the generation {self.generation_of(sealed)} leaves no room for later changes")
+        self.validate(unseal_file(sealed, key or self.get_key_for(sealed), self._label))
+        if self.parse_generation(sealed) >= MAX_GENERATION:
+            raise FormatError(f"the generation {self.parse_generation(sealed)} leaves no room for later changes")
         if key is not None:
-            if not names_key(sealed):
+            if not has_key_id(sealed):
                 raise SealError("a file that does not name its key could not be opened again under another one")
-            self._disk.write(self._spare(), bytes(key.view))
-        self._disk.write(sealed_file(self._name), sealed)
-        self.forget_former_key()
+            self._disk.write(self._find_spare_key_file(), bytes(key.view))
+        self._disk.write(format_sealed_file_name(self._name), sealed)
+        self.destroy_old_key()
 
-    def forget_former_key(self) -> None:
+    def destroy_old_key(self) -> None:
         """Destroy the key that the file is not sealed under, if there is one.
 
         The directory must be locked: another process may be about to use that key.
         """
-        spare = self._spare()
+        spare = self._find_spare_key_file()
         if self._disk.read(spare) is not None:
             self._disk.remove(spare)
 
@@ -196,40 +206,42 @@ class SealedFile:
 
     def save_sealed(self, sealed: bytes) -> None:
         """Publish a file that this host has sealed, then write it durably."""
-        self.publish(sealed, self.generation_of(sealed))
-        self._disk.write(sealed_file(self._name), sealed)
+        self.publish(sealed, self.parse_generation(sealed))
+        self._disk.write(format_sealed_file_name(self._name), sealed)
         self._last_content = sealed
 
     def _seal(self, content: bytes, key: Secret, header: bytes) -> bytes:
-        nonce = self._randomness.token(NONCE)
+        nonce = self._randomness.token(NONCE_BYTES)
         # Unlike +, join releases the interpreter lock while it copies a large file.
         return b"".join((header, nonce, *MessageKey(key.view, self._label, nonce).seal_in_parts(content, header)))
 
-    def _spare(self) -> str:
+    def _find_spare_key_file(self) -> str:
         """Return the name of the key file that the present file does not need."""
-        current = self.key_of(self.sealed)
-        first, second = key_files(self._name)
+        current = self.get_key_for(self.sealed)
+        first, second = list_key_file_names(self._name)
         with_current = self._read_key(first)
-        return second if with_current is not None and key_id(with_current) == key_id(current) else first
+        return second if with_current is not None and derive_key_id(with_current) == derive_key_id(current) else first
 
-    def key_of(self, sealed: bytes | None) -> Secret:
+    def get_key_for(self, sealed: bytes | None) -> Secret:
         """Return the key of a sealed file; raises UnknownSealingKey, SealError, FormatError."""
-        wanted = b"" if sealed is None or not self.is_keyed(sealed) else _header_of(sealed)[1 : 1 + KEY_ID]
-        known = self._known  # read once, because another thread may replace it
-        if known is None or known[0] != wanted:
-            known = self._known = wanted, self._find_key(wanted)
+        wanted_id = (
+            b"" if sealed is None or not self.is_keyed(sealed) else _extract_header(sealed)[1 : 1 + KEY_ID_BYTES]
+        )
+        known = self._cached_key  # read once, because another thread may replace it
+        if known is None or known[0] != wanted_id:
+            known = self._cached_key = wanted_id, self._find_key(wanted_id)
         return known[1]
 
-    def _find_key(self, wanted: bytes) -> Secret:
+    def _find_key(self, wanted_id: bytes) -> Secret:
         """Return the key with this id, or the first one without an id."""
-        if not wanted:
-            key = self._read_key(key_file(self._name))
+        if not wanted_id:
+            key = self._read_key(format_key_file_name(self._name))
             if key is None:
                 raise SealError(f"the {self._name} are there but the key that opens them is not")
             return key
-        for name in key_files(self._name):
+        for name in list_key_file_names(self._name):
             key = self._read_key(name)
-            if key is not None and key_id(key) == wanted:
+            if key is not None and derive_key_id(key) == wanted_id:
                 return key
         raise UnknownSealingKey(f"the {self._name} are sealed under a key that is not on this host")
 
@@ -237,14 +249,14 @@ class SealedFile:
         content = self._disk.read(name)
         if content is None:
             return None
-        if len(content) != KEY_SIZE:
+        if len(content) != KEY_BYTES:
             raise FormatError(f"the sealing key of the {self._name} is damaged")
         return Secret.from_buffer(bytearray(content))
 
 
-def names_key(sealed: bytes) -> bool:
+def has_key_id(sealed: bytes) -> bool:
     """Whether a sealed file has format 3, whose header has the id of its key."""
-    return sealed[:1] == _KEYED
+    return sealed[:1] == _KEYED_FORMAT
 
 
 def compute_fingerprint(sealed: bytes) -> bytes:
@@ -252,13 +264,13 @@ def compute_fingerprint(sealed: bytes) -> bytes:
     return sha256(sealed[:FINGERPRINT_BYTES])
 
 
-def opened(sealed: bytes, key: Secret, label: Label) -> bytes:
+def unseal_file(sealed: bytes, key: Secret, label: Label) -> bytes:
     """Return the content of a sealed file; raises SealError, FormatError if it was not made with this key."""
-    header = _header_of(sealed)
+    header = _extract_header(sealed)
     # Another host gives file and key. With a wrong size or id, this one would not find the key again after a restart.
-    if len(key.view) != KEY_SIZE or (names_key(sealed) and header[1 : 1 + KEY_ID] != key_id(key)):
+    if len(key.view) != KEY_BYTES or (has_key_id(sealed) and header[1 : 1 + KEY_ID_BYTES] != derive_key_id(key)):
         raise SealError("the file does not name this key")
-    nonce, ciphertext = sealed[len(header) : len(header) + NONCE], sealed[len(header) + NONCE :]
+    nonce, ciphertext = sealed[len(header) : len(header) + NONCE_BYTES], sealed[len(header) + NONCE_BYTES :]
     return unseal(key.view, label, nonce, ciphertext, header)
 
 
@@ -272,16 +284,16 @@ class Header(NamedTuple):
 
 def parse_header(sealed: bytes) -> Header:
     """Return the header of a sealed file; raises FormatError."""
-    fields = _header_of(sealed)[1:]
-    return Header(fields[:-_GENERATION], int.from_bytes(fields[-_GENERATION:], "big"))
+    fields = _extract_header(sealed)[1:]
+    return Header(fields[:-_GENERATION_BYTES], int.from_bytes(fields[-_GENERATION_BYTES:], "big"))
 
 
-def _header_of(sealed: bytes) -> bytes:
-    size = _HEADERS.get(sealed[:1])
+def _extract_header(sealed: bytes) -> bytes:
+    size = _HEADER_BYTES_BY_FORMAT.get(sealed[:1])
     if size is None or len(sealed) < size:
         raise FormatError("a sealed file of an unknown format")
     return sealed[:size]
 
 
-def _number(generation: int) -> bytes:
-    return generation.to_bytes(_GENERATION, "big")
+def _encode_generation(generation: int) -> bytes:
+    return generation.to_bytes(_GENERATION_BYTES, "big")

@@ -6,50 +6,50 @@ from typing import Final
 
 from keystead.core.protocols.introductions import CLIENT_USER
 
-OWNER_ROLE: Final = "coordinator"
+OWNER_SERVICE: Final = "coordinator"
 """The coordinator upgrades the schema, so it acts as the owner of the database."""
-_READ: Final = "SELECT"
-_WRITE: Final = "SELECT, INSERT, UPDATE"
-_WRITE_AND_DELETE: Final = f"{_WRITE}, DELETE"
-GRANTS: Final[Mapping[str, Mapping[str, str]]] = {
+_READ_PRIVILEGES: Final = "SELECT"
+_WRITE_PRIVILEGES: Final = "SELECT, INSERT, UPDATE"
+_WRITE_AND_DELETE: Final = f"{_WRITE_PRIVILEGES}, DELETE"
+PRIVILEGES_BY_SERVICE: Final[Mapping[str, Mapping[str, str]]] = {
     "cryptography": {
-        **dict.fromkeys(("keys", "key_attachments", "living_keys", "writers"), _WRITE),
+        **dict.fromkeys(("keys", "key_attachments", "living_keys", "writers"), _WRITE_PRIVILEGES),
         **dict.fromkeys(("key_tokens", "aliases", "grant_retirers"), _WRITE_AND_DELETE),
         "domain_keys": "SELECT, UPDATE (added)",  # to lock a row takes the right to update one of its columns
         "journal_pending": "INSERT",
-        **dict.fromkeys(("alembic_version", "lost_changes"), _READ),
+        **dict.fromkeys(("alembic_version", "lost_changes"), _READ_PRIVILEGES),
         # For DescribeDomain.
-        **dict.fromkeys(("domain_tokens", "domain_promises", "domain_installations"), _READ),
-        **dict.fromkeys(("rotations", "rotation_keys", "keys_left_behind", "backups"), _READ),
+        **dict.fromkeys(("domain_tokens", "domain_promises", "domain_installations"), _READ_PRIVILEGES),
+        **dict.fromkeys(("rotations", "rotation_keys", "keys_left_behind", "backups"), _READ_PRIVILEGES),
     },
-    "storage": dict.fromkeys(("keys", "key_tokens", "key_attachments", "aliases", "alembic_version"), _READ),
-    "authentication": dict.fromkeys(("registers", "writers"), _WRITE),
-    "keystores": dict.fromkeys(("registers", "leases", "writers"), _WRITE),
+    "storage": dict.fromkeys(("keys", "key_tokens", "key_attachments", "aliases", "alembic_version"), _READ_PRIVILEGES),
+    "authentication": dict.fromkeys(("registers", "writers"), _WRITE_PRIVILEGES),
+    "keystores": dict.fromkeys(("registers", "leases", "writers"), _WRITE_PRIVILEGES),
 }
 """The privileges of each other service, by table."""
-ROLES: Final = (OWNER_ROLE, *GRANTS)
+DATABASE_SERVICES: Final = (OWNER_SERVICE, *PRIVILEGES_BY_SERVICE)
 _STANDBY_READERS: Final = ("cryptography", "storage")
 """These services compare the servers' WAL positions, which only members of ``pg_read_all_stats`` can see."""
 
-CREDENTIALS_FOLDER: Final = "users"
+CREDENTIALS_DIRECTORY: Final = "users"
 """Next to the server list file. Holds each service's certificate and key, readable only by that service."""
 ACTIVE_MARKER: Final = "users-active"
 """Next to the server list file. The database agent creates it once all servers accept these certificates."""
 
 
-def format_user_name(role: str) -> str:
+def format_user_name(service: str) -> str:
     """Return the database user of a service, which is also the common name of its certificate."""
-    return f"{CLIENT_USER}_{role}"
+    return f"{CLIENT_USER}_{service}"
 
 
-def locate_credentials(public_folder: Path, role: str) -> Path:
+def locate_credentials(public_directory: Path, service: str) -> Path:
     """Return the file with the certificate and key of a service."""
-    return public_folder / CREDENTIALS_FOLDER / f"{role}.pem"
+    return public_directory / CREDENTIALS_DIRECTORY / f"{service}.pem"
 
 
-def locate_certificate(public_folder: Path, role: str) -> Path:
+def locate_certificate(public_directory: Path, service: str) -> Path:
     """Return the file with only the certificate of a service."""
-    return public_folder / CREDENTIALS_FOLDER / f"{role}.crt"
+    return public_directory / CREDENTIALS_DIRECTORY / f"{service}.crt"
 
 
 def find_active_user(servers_file: Path, shared_certificate: Path) -> tuple[str, Path] | None:
@@ -57,24 +57,25 @@ def find_active_user(servers_file: Path, shared_certificate: Path) -> tuple[str,
 
     The service is identified by the directory of the shared certificate in its URL, so no configuration has to change.
     """
-    role, public_folder = shared_certificate.parent.name, servers_file.parent
-    if role not in ROLES or not (public_folder / ACTIVE_MARKER).exists():
+    service, public_directory = shared_certificate.parent.name, servers_file.parent
+    if service not in DATABASE_SERVICES or not (public_directory / ACTIVE_MARKER).exists():
         return None
-    return format_user_name(role), locate_credentials(public_folder, role)
+    return format_user_name(service), locate_credentials(public_directory, service)
 
 
 def build_grant_script(tables: Collection[str]) -> str:
     """Return one statement that creates the users and grants exactly their privileges on the existing tables."""
     statements = [
-        f"IF to_regrole('{user}') IS NULL THEN CREATE USER {user}; END IF" for user in map(format_user_name, ROLES)
+        f"IF to_regrole('{user}') IS NULL THEN CREATE USER {user}; END IF"
+        for user in map(format_user_name, DATABASE_SERVICES)
     ]
-    owner = format_user_name(OWNER_ROLE)
+    owner = format_user_name(OWNER_SERVICE)
     statements += [f"GRANT {CLIENT_USER} TO {owner}", f"ALTER USER {owner} SET role = {CLIENT_USER}"]
-    statements += [f"GRANT pg_read_all_stats TO {format_user_name(role)}" for role in _STANDBY_READERS]
+    statements += [f"GRANT pg_read_all_stats TO {format_user_name(service)}" for service in _STANDBY_READERS]
     # Rights on other tables stay: they may be those of a newer version.
-    known_tables = sorted({table for rights in GRANTS.values() for table in rights if table in tables})
-    for role, rights in GRANTS.items():
-        user = format_user_name(role)
+    known_tables = sorted({table for rights in PRIVILEGES_BY_SERVICE.values() for table in rights if table in tables})
+    for service, rights in PRIVILEGES_BY_SERVICE.items():
+        user = format_user_name(service)
         statements += [f"REVOKE ALL ON public.{table} FROM {user}" for table in known_tables]
         statements += [f"GRANT {rights[table]} ON public.{table} TO {user}" for table in rights if table in tables]
     return f"DO $$ BEGIN {'; '.join(statements)}; END $$"

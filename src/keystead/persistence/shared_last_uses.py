@@ -5,8 +5,8 @@ from typing import Final
 from keystead.persistence.database import Database, Transaction
 
 ROW_NAME: Final = "last-used"
-_READ: Final = "SELECT generation, content FROM registers WHERE name = ?"
-_WRITE: Final = """
+_SELECT_ROW: Final = "SELECT generation, content FROM registers WHERE name = ?"
+_COMPARE_AND_SWAP_ROW: Final = """
 INSERT INTO registers (name, generation, content) VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE
 SET generation = excluded.generation, content = excluded.content WHERE registers.generation = ?"""
 _GENERATION_MODULUS: Final = 2**62
@@ -15,7 +15,7 @@ _GENERATION_MODULUS: Final = 2**62
 
 async def read_last_uses(database: Database) -> tuple[int, bytes | None]:
     """Return the generation and content of the row; 0 and None if there is none. Raises RepositoryError."""
-    rows = await database.fetch(_READ, (ROW_NAME,))
+    rows = await database.fetch(_SELECT_ROW, (ROW_NAME,))
     return (rows[0][0], rows[0][1]) if rows else (0, None)
 
 
@@ -23,6 +23,8 @@ async def replace_last_uses(database: Database, generation: int, content: bytes)
     """Replace the row if it still has this generation, and do nothing otherwise. Raises RepositoryError."""
 
     async def write(transaction: Transaction) -> None:
-        await transaction.execute(_WRITE, (ROW_NAME, (generation + 1) % _GENERATION_MODULUS, content, generation))
+        await transaction.execute(
+            _COMPARE_AND_SWAP_ROW, (ROW_NAME, (generation + 1) % _GENERATION_MODULUS, content, generation)
+        )
 
     await database.write(write)  # no failpoint: nothing depends on this write, and the next round repeats it

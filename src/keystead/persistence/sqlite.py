@@ -32,15 +32,15 @@ class WriteQueue:
     def __init__(self, database: Path) -> None:
         """Open the database's directory; raises RepositoryUnavailable."""
         try:
-            self._folder = os.open(database.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            self._directory_fd = os.open(database.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
             raise RepositoryUnavailable(f"the database's folder cannot be opened: {error.strerror}") from None
 
     @contextmanager
-    def waiting(self) -> Iterator[None]:
+    def take_turn(self) -> Iterator[None]:
         """Make this the only process that waits for SQLite's lock, for the duration of the block."""
         with suppress(OSError):  # the file system has no such locks; ``others_wait`` returns True then
-            fcntl.flock(self._folder, fcntl.LOCK_EX)
+            fcntl.flock(self._directory_fd, fcntl.LOCK_EX)
         try:
             yield
         finally:
@@ -49,7 +49,7 @@ class WriteQueue:
     def others_wait(self) -> bool:
         """Whether another process is waiting, or may be. Must not be called within ``take_turn``."""
         try:
-            fcntl.flock(self._folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(self._directory_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
             return True
         self._unlock()
@@ -57,11 +57,11 @@ class WriteQueue:
 
     def close(self) -> None:
         """Close the directory."""
-        os.close(self._folder)
+        os.close(self._directory_fd)
 
     def _unlock(self) -> None:
         with suppress(OSError):
-            fcntl.flock(self._folder, fcntl.LOCK_UN)
+            fcntl.flock(self._directory_fd, fcntl.LOCK_UN)
 
 
 T = TypeVar("T")
@@ -69,20 +69,20 @@ Connection: TypeAlias = sqlite3.Connection
 Job: TypeAlias = Callable[[Connection], T]
 """A function that runs in a shared transaction. If it raises, only its own changes are rolled back."""
 
-READ_TIMEOUT: Final = 0.1
+READ_TIMEOUT_SECONDS: Final = 0.1
 """How long a reader waits for a lock. That blocks the event loop, and happens only during a recovery."""
-WRITE_TIMEOUT: Final = 2.0
+WRITE_TIMEOUT_SECONDS: Final = 2.0
 """How long a writer waits for the writer of another process."""
-MAX_GROUP: Final = 256
+MAX_WRITES_PER_TRANSACTION: Final = 256
 """Writes that share a transaction also share one disk sync."""
-_MAX_VALUE: Final = 4 * 1024 * 1024
-MAX_LOG: Final = 4 * 1024 * 1024
+_MAX_VALUE_BYTES: Final = 4 * 1024 * 1024
+MAX_WAL_BYTES: Final = 4 * 1024 * 1024
 """Size in bytes above which the write-ahead log is copied into the database.
 
 SQLite truncates the log's file to this size when the log restarts, so the file is larger only if the log is.
 """
 _ENGINE: Final = "sqlite"
-_SCHEMA: Final = """
+_SELECT_NORMALIZED_SCHEMA: Final = """
     SELECT type, name, tbl_name, replace(replace(replace(sql, char(10), ''), ' ', ''), '"', '')
     FROM sqlite_master WHERE name NOT LIKE 'sqlite_stat%' ORDER BY name
 """
@@ -91,15 +91,15 @@ _SCHEMA: Final = """
 
 def connect_to_read(path: Path) -> Connection:
     """Open a read-only connection; raises RepositoryUnavailable, also if there is no database."""
-    return _connect(path, "ro", READ_TIMEOUT)
+    return _connect(path, "ro", READ_TIMEOUT_SECONDS)
 
 
 def connect_to_write(path: Path) -> Connection:
     """Open a connection whose commits survive a power cut; raises RepositoryUnavailable, also without a database."""
-    return _made_durable(_connect(path, "rw", WRITE_TIMEOUT))
+    return _configure_durability(_connect(path, "rw", WRITE_TIMEOUT_SECONDS))
 
 
-def _connect_to_group(path: Path) -> Connection:
+def _connect_for_writer_thread(path: Path) -> Connection:
     """Open a connection for the writer thread; raises as ``connect_to_write`` does.
 
     Each work has a savepoint, which copies every page that it changes. In a temporary file, these copies would be a
@@ -111,16 +111,16 @@ def _connect_to_group(path: Path) -> Connection:
 
 
 @contextmanager
-def connected_to_read(path: Path) -> Iterator[Connection]:
+def open_read_only(path: Path) -> Iterator[Connection]:
     """Open a read-only connection within the block; raises RepositoryUnavailable, also for errors in the block."""
     try:
         with closing(connect_to_read(path)) as connection:
             yield connection
     except sqlite3.Error as error:
-        raise unavailable(error) from None
+        raise to_unavailable_error(error) from None
 
 
-def merge_log(path: Path) -> None:
+def merge_wal(path: Path) -> None:
     """Merge the write-ahead log into an idle database, so that a single file contains all data.
 
     Raises RepositoryUnavailable.
@@ -129,10 +129,10 @@ def merge_log(path: Path) -> None:
         with closing(connect_to_write(path)) as connection:
             connection.execute("PRAGMA journal_mode = DELETE")
     except sqlite3.Error as error:
-        raise unavailable(error) from None
+        raise to_unavailable_error(error) from None
 
 
-def unavailable(error: sqlite3.Error) -> RepositoryUnavailable:
+def to_unavailable_error(error: sqlite3.Error) -> RepositoryUnavailable:
     """Convert a database failure to RepositoryUnavailable, with the error's name but never its message."""
     name = getattr(error, "sqlite_errorname", type(error).__name__)
     return (RepositoryBusy if name.startswith("SQLITE_BUSY") else RepositoryUnavailable)(
@@ -145,7 +145,9 @@ def upgrade(path: Path) -> None:
 
     Raises RepositoryUnavailable, and OperatorError for a database of a newer version of Keystead.
     """
-    _change_schema(path, "rwc", lambda installed: schema.missing(installed, schema.revisions(_ENGINE)))
+    _change_schema(
+        path, "rwc", lambda installed: schema.list_upgrade_scripts(installed, schema.load_revisions(_ENGINE))
+    )
 
 
 def undo_upgrade(path: Path) -> bool:
@@ -154,21 +156,23 @@ def undo_upgrade(path: Path) -> bool:
     Raises RepositoryUnavailable.
     """
     return _change_schema(
-        path, "rw", lambda installed: schema.additions_undone(installed, schema.revisions(f"{_ENGINE}_downgrades"))
+        path,
+        "rw",
+        lambda installed: schema.list_downgrade_scripts(installed, schema.load_revisions(f"{_ENGINE}_downgrades")),
     )
 
 
 def _change_schema(path: Path, mode: str, scripts_after: Callable[[list[str]], list[str]]) -> bool:
     """Run the scripts that follow from the installed revisions, atomically; return whether there were any."""
-    connection = _made_durable(_connect(path, mode, WRITE_TIMEOUT))
+    connection = _configure_durability(_connect(path, mode, WRITE_TIMEOUT_SECONDS))
     try:
         connection.execute("BEGIN IMMEDIATE")
-        scripts = scripts_after(_installed(connection))
-        for statement in chain.from_iterable(map(_statements, scripts)):
+        scripts = scripts_after(_read_installed_revisions(connection))
+        for statement in chain.from_iterable(map(_split_statements, scripts)):
             connection.execute(statement)
         connection.execute("COMMIT")
     except sqlite3.Error as error:
-        raise unavailable(error) from None
+        raise to_unavailable_error(error) from None
     finally:
         connection.close()  # rolls back what was not committed
     return bool(scripts)
@@ -176,7 +180,7 @@ def _change_schema(path: Path, mode: str, scripts_after: Callable[[list[str]], l
 
 def require_known_revision(connection: Connection) -> None:
     """Raise OperatorError if a newer version of Keystead has upgraded the database."""
-    schema.require_known(_installed(connection), schema.revisions(_ENGINE))
+    schema.require_known(_read_installed_revisions(connection), schema.load_revisions(_ENGINE))
 
 
 def require_own_schema(connection: Connection) -> None:
@@ -184,11 +188,11 @@ def require_own_schema(connection: Connection) -> None:
 
     A foreign database could have a view or constraint that runs for ever, and nothing would interrupt it.
     """
-    found = connection.execute(_SCHEMA).fetchall()
+    found = connection.execute(_SELECT_NORMALIZED_SCHEMA).fetchall()
     with closing(sqlite3.connect(":memory:")) as own:
-        for revision in schema.revisions(_ENGINE):
+        for revision in schema.load_revisions(_ENGINE):
             own.executescript(revision.script)
-            if own.execute(_SCHEMA).fetchall() == found:
+            if own.execute(_SELECT_NORMALIZED_SCHEMA).fetchall() == found:
                 return
     raise OperatorError(
         "the database has another schema than Keystead's", "see what changed it, or use an older backup"
@@ -205,17 +209,17 @@ class SqliteDatabase(database.Database):
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a quick query, on this thread."""
-        return _rows(self._reading, statement, values)
+        return _fetch_rows(self._reading, statement, values)
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
         """Return the rows of a query that may take long, on another thread, one query at a time."""
         async with self._scan_lock:
-            return await asyncio.to_thread(_rows, self._scanning, statement, values)
+            return await asyncio.to_thread(_fetch_rows, self._scanning, statement, values)
 
-    def write(self, work: database.Work[T], contended: Hashable = None) -> asyncio.Future[T]:  # noqa: ARG002
+    def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> asyncio.Future[T]:  # noqa: ARG002
         """Run work on the writer thread. All work that waits together shares one transaction."""
         thread = self.writer_thread
-        return thread.submit(lambda connection: _completed(work(_Transaction(connection, thread))))
+        return thread.submit(lambda connection: _run_synchronously(work(_Transaction(connection, thread))))
 
     async def replicas_behind(self) -> list[str]:
         """Return nothing: a file has no replicas."""
@@ -242,11 +246,11 @@ class SqliteDatabase(database.Database):
         return connect_to_read(self._path)
 
 
-def _rows(connection: Connection, statement: str, values: Sequence[database.Value]) -> list[Any]:
+def _fetch_rows(connection: Connection, statement: str, values: Sequence[database.Value]) -> list[Any]:
     try:
         return connection.execute(statement, values).fetchall()
     except sqlite3.Error as error:
-        raise unavailable(error) from None
+        raise to_unavailable_error(error) from None
 
 
 class _Transaction(database.Transaction):
@@ -261,7 +265,7 @@ class _Transaction(database.Transaction):
         try:
             return self._connection.execute(statement, values).rowcount
         except sqlite3.IntegrityError as error:
-            raise database.ConstraintViolation(str(unavailable(error))) from None
+            raise database.ConstraintViolation(str(to_unavailable_error(error))) from None
 
     async def execute_all(self, statements: Sequence[database.Statement]) -> list[int]:
         """Run one statement after the other, and return how many rows each changed."""
@@ -278,7 +282,7 @@ class _Transaction(database.Transaction):
         return self._thread.others_wait()
 
 
-def _completed(work: Coroutine[Any, Any, T]) -> T:
+def _run_synchronously(work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that awaits nothing but its transaction, and so never suspends."""
     try:
         work.send(None)
@@ -298,7 +302,7 @@ class WriterThread:
     def __init__(self, path: Path) -> None:
         """Start the thread. It opens the database at the first use, and again after a failure."""
         self._path = path
-        self._waiting: SimpleQueue[_Submitted | None] = SimpleQueue()
+        self._jobs: SimpleQueue[_SubmittedJob | None] = SimpleQueue()
         self._connection: Connection | None = None
         self._checkpointing: Connection | None = None
         self._queue: WriteQueue | None = None
@@ -311,7 +315,7 @@ class WriterThread:
         The future raises what the work raised, or RepositoryUnavailable. Both undo the work.
         """
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._waiting.put(_Submitted(work, future))
+        self._jobs.put(_SubmittedJob(work, future))
         return future
 
     def others_wait(self) -> bool:
@@ -320,31 +324,31 @@ class WriterThread:
 
     def close(self) -> None:
         """Finish the submitted work and end the thread, blocking. Nothing may be submitted afterwards."""
-        self._waiting.put(None)
+        self._jobs.put(None)
         self._thread.join()
 
     def _run(self) -> None:
-        while (first := self._waiting.get()) is not None:
-            group = [first, *self._following()]
-            self._transact(group)
+        while (first := self._jobs.get()) is not None:
+            group = [first, *self._take_queued_jobs()]
+            self._run_transaction(group)
             with suppress(RuntimeError):  # the loop has ended, so nobody waits
                 first.future.get_loop().call_soon_threadsafe(_resolve_all, group)
             self._checkpoint()
-        self._abandon()
+        self._close_connections()
         if self._queue is not None:
             self._queue.close()
 
-    def _following(self) -> Iterator["_Submitted"]:
-        for _ in range(min(self._waiting.qsize(), MAX_GROUP - 1)):
-            following = self._waiting.get()
+    def _take_queued_jobs(self) -> Iterator["_SubmittedJob"]:
+        for _ in range(min(self._jobs.qsize(), MAX_WRITES_PER_TRANSACTION - 1)):
+            following = self._jobs.get()
             if following is None:
-                self._waiting.put(None)
+                self._jobs.put(None)
                 return
             yield following
 
-    def _transact(self, group: list["_Submitted"]) -> None:
+    def _run_transaction(self, group: list["_SubmittedJob"]) -> None:
         try:
-            connection = self._connection = self._connection or _connect_to_group(self._path)
+            connection = self._connection = self._connection or _connect_for_writer_thread(self._path)
             queue = self._queue = self._queue or WriteQueue(self._path)
             _begin(connection, queue)
             for submitted in group:
@@ -353,9 +357,9 @@ class WriterThread:
         except (sqlite3.Error, RepositoryUnavailable) as error:
             # The whole transaction is lost. A new connection is necessary, because a failed sync must not be retried on
             # the same file handle: the kernel may have dropped the pages.
-            self._abandon()
+            self._close_connections()
             for submitted in group:
-                submitted.error = unavailable(error) if isinstance(error, sqlite3.Error) else error
+                submitted.error = to_unavailable_error(error) if isinstance(error, sqlite3.Error) else error
 
     def _checkpoint(self) -> None:
         """Copy a long log into the database while holding the writer lock, so that nobody can commit.
@@ -366,7 +370,7 @@ class WriterThread:
         if self._connection is None or self._queue is None:
             return
         with suppress(sqlite3.Error, RepositoryUnavailable, OSError):  # tried again after the next commit
-            if Path(f"{self._path}-wal").stat().st_size <= MAX_LOG:
+            if Path(f"{self._path}-wal").stat().st_size <= MAX_WAL_BYTES:
                 return
             checkpointing = self._checkpointing = self._checkpointing or connect_to_write(self._path)
             _begin(self._connection, self._queue)
@@ -375,14 +379,14 @@ class WriterThread:
             finally:
                 self._connection.execute("ROLLBACK")
 
-    def _abandon(self) -> None:
+    def _close_connections(self) -> None:
         for connection in (self._checkpointing, self._connection):
             if connection is not None:
                 connection.close()
         self._checkpointing = self._connection = None
 
 
-class _Submitted:
+class _SubmittedJob:
     """One caller's work and its result. Owned by the writer thread until the future is resolved."""
 
     __slots__ = ("_result", "_work", "error", "future")
@@ -400,7 +404,7 @@ class _Submitted:
             self._result = self._work(connection)
         except Exception as error:  # noqa: BLE001 - every error goes to the caller
             connection.execute("ROLLBACK TO one")  # fails if the error took the transaction along
-            self.error = unavailable(error) if isinstance(error, sqlite3.Error) else error
+            self.error = to_unavailable_error(error) if isinstance(error, sqlite3.Error) else error
         connection.execute("RELEASE one")
 
     def resolve(self) -> None:
@@ -413,13 +417,13 @@ class _Submitted:
             self.future.set_exception(self.error)
 
 
-def _resolve_all(group: list[_Submitted]) -> None:
+def _resolve_all(group: list[_SubmittedJob]) -> None:
     for submitted in group:
         submitted.resolve()
 
 
 def _begin(connection: Connection, queue: WriteQueue) -> None:
-    with queue.waiting():
+    with queue.take_turn():
         connection.execute("BEGIN IMMEDIATE")
 
 
@@ -428,32 +432,32 @@ def _connect(path: Path, mode: str, timeout: float) -> Connection:
     try:
         # Transactions begin and end where the code says so; sqlite3's name for that is an isolation level of None.
         connection = sqlite3.connect(uri, uri=True, timeout=timeout, isolation_level=None, check_same_thread=False)
-        connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, _MAX_VALUE)
+        connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, _MAX_VALUE_BYTES)
         connection.execute("PRAGMA foreign_keys = ON")
         connection.execute("PRAGMA trusted_schema = OFF")
     except sqlite3.Error as error:
-        raise unavailable(error) from None
+        raise to_unavailable_error(error) from None
     return connection
 
 
-def _made_durable(connection: Connection) -> Connection:
+def _configure_durability(connection: Connection) -> Connection:
     try:
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute("PRAGMA synchronous = FULL")
-        connection.execute(f"PRAGMA journal_size_limit = {MAX_LOG}")
+        connection.execute(f"PRAGMA journal_size_limit = {MAX_WAL_BYTES}")
         connection.execute("PRAGMA wal_autocheckpoint = 0")  # see WriterThread._checkpoint
     except sqlite3.Error as error:
         connection.close()
-        raise unavailable(error) from None
+        raise to_unavailable_error(error) from None
     return connection
 
 
-def _installed(connection: Connection) -> list[str]:
+def _read_installed_revisions(connection: Connection) -> list[str]:
     known = connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'alembic_version'").fetchone()
-    return [] if known is None else [revision for (revision,) in connection.execute(schema.INSTALLED)]
+    return [] if known is None else [revision for (revision,) in connection.execute(schema.SELECT_INSTALLED_REVISIONS)]
 
 
-def _statements(script: str) -> Iterator[str]:
+def _split_statements(script: str) -> Iterator[str]:
     statement = ""
     for line in script.splitlines(keepends=True):
         statement += line

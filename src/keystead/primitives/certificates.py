@@ -41,24 +41,24 @@ from cryptography.x509.verification import Criticality, ExtensionPolicy, Policy,
 from keystead.errors import FormatError, SignatureError
 
 
-def expires(pem: bytes) -> float:
+def read_expiry(pem: bytes) -> float:
     """Return the earliest expiry among PEM certificates, in seconds since the Unix epoch.
 
     Raises FormatError if there is no certificate.
     """
     try:
-        return min(one.not_valid_after_utc.timestamp() for one in load_pem_x509_certificates(pem))
+        return min(item.not_valid_after_utc.timestamp() for item in load_pem_x509_certificates(pem))
     except ValueError:
         raise FormatError("not certificates in PEM") from None
 
 
-Roots = NewType("Roots", Store)
+TrustRoots = NewType("TrustRoots", Store)
 """The root certificates that attestation documents must lead to."""
-SIGNATURE: Final = 96
+ES384_SIGNATURE_BYTES: Final = 96
 """Size of an ES384 signature (RFC 9053, section 2.1): two numbers of 48 bytes."""
-_LIFE: Final = timedelta(days=3650)
+_SELF_SIGNED_VALIDITY: Final = timedelta(days=3650)
 """The validity period of a self-signed certificate, which clients pin."""
-_USES: Final = (
+_KEY_USAGE_FLAGS: Final = (
     "digital_signature",
     "content_commitment",
     "key_encipherment",
@@ -71,7 +71,7 @@ _USES: Final = (
 )
 
 
-def names(pem: bytes) -> tuple[str, ...]:
+def read_subject_names(pem: bytes) -> tuple[str, ...]:
     """Return the DNS names and IP addresses of the first certificate in PEM text (RFC 5280, section 4.2.1.6).
 
     Wildcards are included. Raises FormatError if there is no certificate.
@@ -86,7 +86,7 @@ def names(pem: bytes) -> tuple[str, ...]:
     return (*subject.get_values_for_type(DNSName), *map(str, subject.get_values_for_type(IPAddress)))
 
 
-def self_signed(hosts: Sequence[str], now: int) -> tuple[bytes, bytes]:
+def create_self_signed(hosts: Sequence[str], now: int) -> tuple[bytes, bytes]:
     """Return a new self-signed server certificate for these hosts and its private key, both in PEM.
 
     Clients must trust this certificate directly. ``now`` is in milliseconds since the epoch.
@@ -95,10 +95,10 @@ def self_signed(hosts: Sequence[str], now: int) -> tuple[bytes, bytes]:
     begin = datetime.fromtimestamp(now / 1000, UTC)
     name = Name([NameAttribute(NameOID.COMMON_NAME, hosts[0])])
     identifier = SubjectKeyIdentifier.from_public_key(key.public_key())
-    usage = {one: one in {"digital_signature", "key_cert_sign"} for one in _USES}
+    usage = {item: item in {"digital_signature", "key_cert_sign"} for item in _KEY_USAGE_FLAGS}
     certificate = (
-        CertificateBuilder(name, name, key.public_key(), random_serial_number(), begin, begin + _LIFE)
-        .add_extension(SubjectAlternativeName([general_name(host) for host in hosts]), critical=False)
+        CertificateBuilder(name, name, key.public_key(), random_serial_number(), begin, begin + _SELF_SIGNED_VALIDITY)
+        .add_extension(SubjectAlternativeName([to_general_name(host) for host in hosts]), critical=False)
         .add_extension(BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(KeyUsage(**usage), critical=True)
         .add_extension(identifier, critical=False)
@@ -109,7 +109,7 @@ def self_signed(hosts: Sequence[str], now: int) -> tuple[bytes, bytes]:
     return certificate.public_bytes(Encoding.PEM), private
 
 
-def general_name(host: str) -> GeneralName:
+def to_general_name(host: str) -> GeneralName:
     """Convert a host name or IP address to a subject alternative name."""
     try:
         return IPAddress(ip_address(host))
@@ -117,19 +117,19 @@ def general_name(host: str) -> GeneralName:
         return DNSName(host)
 
 
-def read_roots(pem: bytes) -> Roots:
+def read_roots(pem: bytes) -> TrustRoots:
     """Load PEM certificates as roots of trust; raises FormatError if there are none, or a key is not on P-384."""
     try:
         certificates = load_pem_x509_certificates(pem)
     except ValueError:
         raise FormatError("not certificates in PEM") from None
     for certificate in certificates:
-        _key(certificate)
-    return Roots(Store(certificates))
+        _get_p384_key(certificate)
+    return TrustRoots(Store(certificates))
 
 
-def verify(
-    signed: bytes, signature: bytes, certificate: bytes, bundle: Sequence[bytes], roots: Roots, now: int
+def verify_signature_and_chain(
+    signed: bytes, signature: bytes, certificate: bytes, bundle: Sequence[bytes], roots: TrustRoots, now: int
 ) -> None:
     """Verify a signature and the certificate chain of its signer.
 
@@ -140,15 +140,15 @@ def verify(
             or has the same name as another one.
         SignatureError: the chain does not lead to a root now, or the signature does not verify.
     """
-    leaf, *others = certificates = [_loaded(encoded) for encoded in (certificate, *bundle)]
+    leaf, *others = certificates = [_load_certificate(encoded) for encoded in (certificate, *bundle)]
     # Stops a denial of service: with repeated names, the library could try a huge number of chains.
-    if len(set(map(_name, certificates))) != len(certificates):
+    if len(set(map(_get_subject, certificates))) != len(certificates):
         raise FormatError("two certificates with the same subject name")
-    key, *_ = [_key(loaded) for loaded in certificates]  # the library's default policy would also accept P-256
-    if len(signature) != SIGNATURE:
+    key, *_ = [_get_p384_key(loaded) for loaded in certificates]  # the library's default policy would also accept P-256
+    if len(signature) != ES384_SIGNATURE_BYTES:
         raise FormatError("not an ES384 signature")
     _verify_chain(leaf, others, roots, now)
-    half = SIGNATURE // 2
+    half = ES384_SIGNATURE_BYTES // 2
     der = encode_dss_signature(int.from_bytes(signature[:half]), int.from_bytes(signature[half:]))
     try:
         key.verify(der, signed, ECDSA(SHA384()))
@@ -156,7 +156,7 @@ def verify(
         raise SignatureError("the attestation document is not signed by its certificate") from None
 
 
-def _loaded(der: bytes) -> Certificate:
+def _load_certificate(der: bytes) -> Certificate:
     try:
         certificate = load_der_x509_certificate(der)
         algorithm = certificate.public_key_algorithm_oid
@@ -171,14 +171,14 @@ def _loaded(der: bytes) -> Certificate:
     return certificate
 
 
-def _name(certificate: Certificate) -> Name:
+def _get_subject(certificate: Certificate) -> Name:
     try:
         return certificate.subject
     except ValueError:  # parsed lazily
         raise FormatError("a certificate with an invalid subject name") from None
 
 
-def _key(certificate: Certificate) -> EllipticCurvePublicKey:
+def _get_p384_key(certificate: Certificate) -> EllipticCurvePublicKey:
     try:
         key = certificate.public_key()
     except Exception:  # noqa: BLE001 - as above
@@ -188,10 +188,13 @@ def _key(certificate: Certificate) -> EllipticCurvePublicKey:
     return key
 
 
-def _verify_chain(leaf: Certificate, others: list[Certificate], roots: Roots, now: int) -> None:
-    moment = datetime.fromtimestamp(now / 1000, UTC).replace(tzinfo=None)
+def _verify_chain(leaf: Certificate, others: list[Certificate], roots: TrustRoots, now: int) -> None:
+    validation_time = datetime.fromtimestamp(now / 1000, UTC).replace(tzinfo=None)
     verifier = (
-        PolicyBuilder().store(roots).time(moment).extension_policies(ca_policy=_AUTHORITY, ee_policy=_SIGNER)
+        PolicyBuilder()
+        .store(roots)
+        .time(validation_time)
+        .extension_policies(ca_policy=_CA_POLICY, ee_policy=_LEAF_POLICY)
     ).build_client_verifier()
     try:
         verifier.verify(leaf, others)
@@ -199,20 +202,22 @@ def _verify_chain(leaf: Certificate, others: list[Certificate], roots: Roots, no
         raise SignatureError("the attestation document's certificate does not lead to a root of trust") from None
 
 
-def _signs_certificates(_policy: Policy, _certificate: Certificate, usage: KeyUsage) -> None:
+def _require_cert_sign_usage(_policy: Policy, _certificate: Certificate, usage: KeyUsage) -> None:
     if not usage.key_cert_sign:
         raise ValueError("the key usage does not allow signing certificates")
 
 
-def _signs(_policy: Policy, _certificate: Certificate, usage: KeyUsage | None) -> None:
+def _require_signature_usage(_policy: Policy, _certificate: Certificate, usage: KeyUsage | None) -> None:
     if usage is not None and not usage.digital_signature:
         raise ValueError("the key usage does not allow signatures")
 
 
 # The library's default policy is for web servers. These certificates name no host.
-_AUTHORITY: Final = (
+_CA_POLICY: Final = (
     ExtensionPolicy.permit_all()
     .require_present(BasicConstraints, Criticality.AGNOSTIC, None)  # the library checks the CA flag itself
-    .require_present(KeyUsage, Criticality.AGNOSTIC, _signs_certificates)
+    .require_present(KeyUsage, Criticality.AGNOSTIC, _require_cert_sign_usage)
 )
-_SIGNER: Final = ExtensionPolicy.permit_all().may_be_present(KeyUsage, Criticality.AGNOSTIC, _signs)
+_LEAF_POLICY: Final = ExtensionPolicy.permit_all().may_be_present(
+    KeyUsage, Criticality.AGNOSTIC, _require_signature_usage
+)

@@ -13,13 +13,13 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from keystead.errors import FormatError
 
 _LABEL: Final = b"AWS4-ECDSA-P256-SHA256"
-_CANDIDATES: Final = 254
-_ORDER: Final = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
+_MAX_DERIVATION_ATTEMPTS: Final = 254
+_P256_ORDER: Final = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
 
-def public_key_of(access_key_id: str, secret_access_key: bytes) -> bytes:
+def derive_public_key(access_key_id: str, secret_access_key: bytes) -> bytes:
     """Derive the public key of an access key, as SubjectPublicKeyInfo in DER."""
-    for number in range(1, _CANDIDATES + 1):
+    for number in range(1, _MAX_DERIVATION_ATTEMPTS + 1):
         derivation = KBKDFHMAC(
             algorithm=SHA256(),
             mode=Mode.CounterMode,
@@ -32,7 +32,7 @@ def public_key_of(access_key_id: str, secret_access_key: bytes) -> bytes:
             fixed=None,
         )
         candidate = int.from_bytes(derivation.derive(b"AWS4A" + secret_access_key), "big")
-        if candidate <= _ORDER - 2:
+        if candidate <= _P256_ORDER - 2:
             public = ec.derive_private_key(candidate + 1, ec.SECP256R1()).public_key()
             return public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     raise FormatError("cannot derive a key from this secret access key")

@@ -19,26 +19,26 @@ _HASHES: Final[dict[str, HashAlgorithm]] = {
 }
 
 
-def hash_of(algorithm: str) -> HashAlgorithm:
+def get_hash_algorithm(algorithm: str) -> HashAlgorithm:
     """Return the hash function that an algorithm's name ends with."""
     return _HASHES[algorithm[algorithm.rindex("SHA_") :]]
 
 
-def oaep(algorithm: str) -> padding.OAEP:
+def get_oaep_padding(algorithm: str) -> padding.OAEP:
     """Return the padding of an encryption algorithm."""
-    chosen = hash_of(algorithm)
+    chosen = get_hash_algorithm(algorithm)
     return padding.OAEP(padding.MGF1(chosen), chosen, None)
 
 
-def signing(algorithm: str, *, digested: bool) -> tuple[object, ...]:
+def get_signing_arguments(algorithm: str, *, prehashed: bool) -> tuple[object, ...]:
     """Return the arguments that follow the message in the library's ``sign`` and ``verify``.
 
     ``prehashed`` means that the message is already a digest.
     """
     if not algorithm.startswith(("RSASSA", "ECDSA")):
         return ()
-    chosen = hash_of(algorithm)
-    hashing = Prehashed(chosen) if digested else chosen
+    chosen = get_hash_algorithm(algorithm)
+    hashing = Prehashed(chosen) if prehashed else chosen
     if algorithm.startswith("ECDSA"):
         return (ec.ECDSA(hashing),)
     if algorithm.startswith("RSASSA_PSS"):

@@ -10,11 +10,11 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.hmac import HMAC
 
 from keystead.errors import SignatureError
-from keystead.primitives.customer_algorithms import hash_of
+from keystead.primitives.customer_algorithms import get_hash_algorithm
 from keystead.primitives.labels import Label
 from keystead.primitives.secret import Buffer
 
-SIZE: Final = 32
+SHA256_BYTES: Final = 32
 
 
 def sha256(first: Buffer = b"", *others: Buffer) -> bytes:
@@ -25,7 +25,7 @@ def sha256(first: Buffer = b"", *others: Buffer) -> bytes:
     return digest.digest()
 
 
-def labelled_digest(label: Label, *parts: Buffer) -> bytes:
+def hash_with_label(label: Label, *parts: Buffer) -> bytes:
     """Return the SHA-256 of a label and a list of parts.
 
     Each part has a 32-bit length prefix, so lists are unambiguous.
@@ -37,7 +37,7 @@ def labelled_digest(label: Label, *parts: Buffer) -> bytes:
     return digest.digest()
 
 
-def fingerprint(digest: bytes) -> str:
+def format_fingerprint(digest: bytes) -> str:
     """Format a digest for comparison by people, like ``ssh-keygen -l`` does."""
     return f"SHA256:{base64.b64encode(digest).decode().rstrip('=')}"
 
@@ -60,7 +60,7 @@ class Mac:
     def __repr__(self) -> str:
         return "<Mac>"
 
-    def tag(self, *parts: Buffer) -> bytes:
+    def compute_tag(self, *parts: Buffer) -> bytes:
         """Return the 32-byte tag of the concatenated parts."""
         keyed = self._keyed.copy()
         for part in parts:
@@ -78,8 +78,8 @@ class Mac:
             raise SignatureError("the MAC does not verify") from None
 
 
-def authentication_code(key: Buffer, algorithm: str, message: Buffer) -> bytes:
+def compute_hmac(key: Buffer, algorithm: str, message: Buffer) -> bytes:
     """Return the MAC of a customer's message with an AWS KMS algorithm, such as HMAC_SHA_384."""
-    keyed = HMAC(key, hash_of(algorithm))
+    keyed = HMAC(key, get_hash_algorithm(algorithm))
     keyed.update(message)
     return keyed.finalize()

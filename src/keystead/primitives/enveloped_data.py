@@ -17,20 +17,20 @@ from cryptography.hazmat.primitives.ciphers.modes import CBC
 from cryptography.x509 import ObjectIdentifier, SubjectKeyIdentifier
 
 from keystead.errors import FormatError
-from keystead.primitives.public_keys import PKCS1, encrypt, load_untrusted
-from keystead.primitives.secret import Buffer, Source, wipe
+from keystead.primitives.public_keys import PKCS1_OID_PREFIX, encrypt, load_untrusted
+from keystead.primitives.secret import Buffer, RandomSource, wipe
 
-ALGORITHM: Final = "RSAES_OAEP_SHA_256"
-LEAST_BITS: Final = 2048
-_KEY: Final = 32
-_BLOCK: Final = 16
-_VERSION: Final = 2
+KEY_ENCRYPTION_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
+MIN_RSA_BITS: Final = 2048
+_AES_KEY_BYTES: Final = 32
+_AES_BLOCK_BYTES: Final = 16
+_CMS_VERSION: Final = 2
 """Version of both structures for a recipient named by key identifier (RFC 5652, sections 6.1 and 6.2.1)."""
-_SEQUENCE: Final = 0x30
-_CONTEXT_0: Final = 0xA0
-_ENVELOPED_DATA: Final = ObjectIdentifier("1.2.840.113549.1.7.3")
-_DATA: Final = ObjectIdentifier("1.2.840.113549.1.7.1")
-_AES256_CBC: Final = ObjectIdentifier("2.16.840.1.101.3.4.1.42")
+_SEQUENCE_TAG: Final = 0x30
+_CONTEXT_0_TAG: Final = 0xA0
+_ENVELOPED_DATA_OID: Final = ObjectIdentifier("1.2.840.113549.1.7.3")
+_DATA_OID: Final = ObjectIdentifier("1.2.840.113549.1.7.1")
+_AES256_CBC_OID: Final = ObjectIdentifier("2.16.840.1.101.3.4.1.42")
 
 
 @sequence
@@ -78,47 +78,52 @@ _OAEP: Final = _KeyEncryption(
 )
 
 
-def recipient_key(public: bytes) -> RSAPublicKey:
+def load_recipient_key(public: bytes) -> RSAPublicKey:
     """Return the RSA key in a SubjectPublicKeyInfo; raises FormatError if it is shorter than 2,048 bits."""
-    key = load_untrusted(public, PKCS1)
-    if not isinstance(key, RSAPublicKey) or key.key_size < LEAST_BITS:
+    key = load_untrusted(public, PKCS1_OID_PREFIX)
+    if not isinstance(key, RSAPublicKey) or key.key_size < MIN_RSA_BITS:
         raise FormatError("not an RSA key of at least 2,048 bits")
     return key
 
 
-def envelop(public: bytes, plaintext: Buffer, source: Source) -> bytes:
+def encrypt_enveloped_data(public: bytes, plaintext: Buffer, source: RandomSource) -> bytes:
     """Return the plaintext encrypted to an RSA key in a SubjectPublicKeyInfo; raises FormatError."""
-    identifier = SubjectKeyIdentifier.from_public_key(recipient_key(public)).digest
-    key, vector = bytearray(_KEY), bytearray(_BLOCK)
+    identifier = SubjectKeyIdentifier.from_public_key(load_recipient_key(public)).digest
+    key, iv = bytearray(_AES_KEY_BYTES), bytearray(_AES_BLOCK_BYTES)
     try:
         source.fill(key)
-        source.fill(vector)
-        content = _encrypted(key, bytes(vector), plaintext)
-        transported = encrypt(public, ALGORITHM, key)
+        source.fill(iv)
+        content = _encrypt_cbc(key, bytes(iv), plaintext)
+        transported = encrypt(public, KEY_ENCRYPTION_ALGORITHM, key)
     finally:
         wipe(key)
-    recipient = _KeyTransport(version=_VERSION, recipient=identifier, algorithm=_OAEP, encrypted_key=transported)
-    algorithm = _ContentEncryption(algorithm=_AES256_CBC, initialization_vector=bytes(vector))
-    encrypted_content = _indefinite(
-        _SEQUENCE, encode_der(_DATA), encode_der(algorithm), _indefinite(_CONTEXT_0, encode_der(content))
+    recipient = _KeyTransport(version=_CMS_VERSION, recipient=identifier, algorithm=_OAEP, encrypted_key=transported)
+    algorithm = _ContentEncryption(algorithm=_AES256_CBC_OID, initialization_vector=bytes(iv))
+    encrypted_content = _encode_indefinite(
+        _SEQUENCE_TAG,
+        encode_der(_DATA_OID),
+        encode_der(algorithm),
+        _encode_indefinite(_CONTEXT_0_TAG, encode_der(content)),
     )
-    data = _indefinite(_SEQUENCE, encode_der(_VERSION), encode_der(SetOf([recipient])), encrypted_content)
-    return _indefinite(_SEQUENCE, encode_der(_ENVELOPED_DATA), _indefinite(_CONTEXT_0, data))
+    data = _encode_indefinite(
+        _SEQUENCE_TAG, encode_der(_CMS_VERSION), encode_der(SetOf([recipient])), encrypted_content
+    )
+    return _encode_indefinite(_SEQUENCE_TAG, encode_der(_ENVELOPED_DATA_OID), _encode_indefinite(_CONTEXT_0_TAG, data))
 
 
-def _indefinite(tag: int, *elements: bytes) -> bytes:
+def _encode_indefinite(tag: int, *elements: bytes) -> bytes:
     """Return a constructed element of indefinite length."""
     return bytes((tag, 0x80)) + b"".join(elements) + bytes(2)
 
 
-def _encrypted(key: Buffer, vector: bytes, plaintext: Buffer) -> bytes:
+def _encrypt_cbc(key: Buffer, iv: bytes, plaintext: Buffer) -> bytes:
     """Return the ciphertext of the padded plaintext (RFC 5652, section 6.3)."""
-    missing = _BLOCK - len(plaintext) % _BLOCK
+    missing = _AES_BLOCK_BYTES - len(plaintext) % _AES_BLOCK_BYTES
     padded = bytearray(len(plaintext) + missing)
     try:
         padded[: len(plaintext)] = plaintext
         padded[len(plaintext) :] = bytes((missing,)) * missing
-        encryptor = Cipher(AES256(key), CBC(vector)).encryptor()
+        encryptor = Cipher(AES256(key), CBC(iv)).encryptor()
         return encryptor.update(padded) + encryptor.finalize()
     finally:
         wipe(padded)

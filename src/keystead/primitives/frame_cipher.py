@@ -8,8 +8,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from keystead.errors import ForgedFrame
 from keystead.primitives.secret import Buffer
 
-OVERHEAD: Final = 16
-_FIXED_FIELD: Final = bytes(4)
+TAG_BYTES: Final = 16
+_NONCE_FIXED_FIELD: Final = bytes(4)
 
 
 class FrameCipher:
@@ -26,17 +26,17 @@ class FrameCipher:
 
     def seal(self, sequence: int, header: bytes, plaintext: Buffer) -> bytes:
         """Return ciphertext and tag. Never use a sequence number (unsigned, 64 bits) twice."""
-        return self._cipher.encrypt(_nonce(sequence), plaintext, header)
+        return self._cipher.encrypt(_build_nonce(sequence), plaintext, header)
 
     def open(self, sequence: int, header: bytes, ciphertext: Buffer) -> bytearray:
         """Return the plaintext in a buffer that the caller wipes; raises ForgedFrame."""
-        content = bytearray(max(0, len(ciphertext) - OVERHEAD))
+        content = bytearray(max(0, len(ciphertext) - TAG_BYTES))
         try:
-            self._cipher.decrypt_into(_nonce(sequence), ciphertext, header, content)
+            self._cipher.decrypt_into(_build_nonce(sequence), ciphertext, header, content)
         except InvalidTag:
             raise ForgedFrame("the frame does not open under the session's key") from None
         return content
 
 
-def _nonce(sequence: int) -> bytes:
-    return _FIXED_FIELD + sequence.to_bytes(8, "big")
+def _build_nonce(sequence: int) -> bytes:
+    return _NONCE_FIXED_FIELD + sequence.to_bytes(8, "big")

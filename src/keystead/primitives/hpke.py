@@ -12,16 +12,16 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X
 from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, MLKEM768X25519PrivateKey, MLKEM768X25519PublicKey, Suite
 
 from keystead.errors import FormatError, SealError
-from keystead.primitives.secret import Buffer, Secret, Source
+from keystead.primitives.secret import Buffer, RandomSource, Secret
 
 PUBLIC_SIZE: Final = 1216
 """Size of a public key: the ML-KEM-768 encapsulation key, then the X25519 public key."""
 SECRET_SIZE: Final = 96
 """Size of a private key: the ML-KEM-768 seed (d, then z), then the X25519 private key."""
-OVERHEAD: Final = 1088 + 32 + 16
+OVERHEAD_BYTES: Final = 1088 + 32 + 16
 """Size of the encapsulation and the tag."""
-_MLKEM_SEED: Final = 64
-_MLKEM_PUBLIC: Final = 1184
+_MLKEM_SEED_BYTES: Final = 64
+_MLKEM_PUBLIC_BYTES: Final = 1184
 _suite: Final = Suite(KEM.MLKEM768_X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)
 
 
@@ -35,8 +35,8 @@ class RecipientKey:
 
     def __init__(self, secret: Secret) -> None:
         """Use ``generate`` or ``from_secret``."""
-        mlkem = MLKEM768PrivateKey.from_seed_bytes(secret.view[:_MLKEM_SEED])
-        x25519 = X25519PrivateKey.from_private_bytes(secret.view[_MLKEM_SEED:])
+        mlkem = MLKEM768PrivateKey.from_seed_bytes(secret.view[:_MLKEM_SEED_BYTES])
+        x25519 = X25519PrivateKey.from_private_bytes(secret.view[_MLKEM_SEED_BYTES:])
         self._private = MLKEM768X25519PrivateKey(mlkem, x25519)
         self._secret = secret
         self.public = mlkem.public_key().public_bytes_raw() + x25519.public_key().public_bytes_raw()
@@ -45,7 +45,7 @@ class RecipientKey:
         return "<RecipientKey>"
 
     @classmethod
-    def generate(cls, randomness: Source) -> "RecipientKey":
+    def generate(cls, randomness: RandomSource) -> "RecipientKey":
         """Generate a key and run a pairwise consistency test; raises SealError if the test fails."""
         key = cls(Secret.random(SECRET_SIZE, randomness))
         with key.open(b"", seal_to(key.public, b"", bytes(2))):
@@ -58,7 +58,7 @@ class RecipientKey:
             raise FormatError("not the secret of a recipient key")
         return cls(secret)
 
-    def secret(self) -> Secret:
+    def get_secret(self) -> Secret:
         """Return the secret itself, not a copy. Wiping it destroys the key."""
         return self._secret
 
@@ -79,8 +79,8 @@ def seal_to(public: bytes, info: bytes, plaintext: Buffer) -> bytes:
     ``info`` binds the message to its purpose.
     """
     try:
-        mlkem = MLKEM768PublicKey.from_public_bytes(public[:_MLKEM_PUBLIC])
-        x25519 = X25519PublicKey.from_public_bytes(public[_MLKEM_PUBLIC:])
+        mlkem = MLKEM768PublicKey.from_public_bytes(public[:_MLKEM_PUBLIC_BYTES])
+        x25519 = X25519PublicKey.from_public_bytes(public[_MLKEM_PUBLIC_BYTES:])
         return _suite.encrypt(plaintext, MLKEM768X25519PublicKey(mlkem, x25519), info)
     except ValueError:  # wrong size, ML-KEM coefficient out of range, or X25519 point of low order
         raise FormatError("not a recipient's public key") from None

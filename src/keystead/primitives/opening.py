@@ -4,15 +4,15 @@ from cryptography.exceptions import InvalidTag
 
 from keystead.errors import SealError
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import OVERHEAD, TAG, Key, MessageKey, gcm_nonce, message_key
+from keystead.primitives.sealing import OVERHEAD_BYTES, TAG_BYTES, Key, MessageKey, derive_message_key, encode_gcm_nonce
 from keystead.primitives.secret import Buffer, Secret, wipe
 
 
 def open_key(key: Key, label: Label, nonce: bytes, sealed: Buffer, aad: bytes) -> Secret:
     """Return the sealed plaintext as a secret; raises SealError."""
-    secret = Secret.blank(max(0, len(sealed) - OVERHEAD))
+    secret = Secret.zeros(max(0, len(sealed) - OVERHEAD_BYTES))
     try:
-        open_into(message_key(key, label, nonce), sealed, aad, secret.view)
+        open_into(derive_message_key(key, label, nonce), sealed, aad, secret.view)
     except SealError:
         secret.wipe()
         raise
@@ -25,12 +25,12 @@ def open_into(key: MessageKey, sealed: Buffer, aad: bytes, out: memoryview, numb
     ``out`` needs at least the size of ``sealed`` minus OVERHEAD_BYTES. Raises SealError; no plaintext is left in
     ``out`` then.
     """
-    ciphertext = key.verified(sealed)
-    size = len(ciphertext) - TAG
-    room = out if len(out) == size else out[:size]
+    ciphertext = key.verify_commitment(sealed)
+    size = len(ciphertext) - TAG_BYTES
+    target = out if len(out) == size else out[:size]
     try:
-        return key.cipher.decrypt_into(gcm_nonce(number), ciphertext, aad, room)
+        return key.cipher.decrypt_into(encode_gcm_nonce(number), ciphertext, aad, target)
     except InvalidTag:
         # The cipher may have written unauthenticated plaintext before it checked the tag.
-        wipe(room)
+        wipe(target)
         raise SealError("the sealed bytes do not open") from None

@@ -24,30 +24,30 @@ from keystead.errors import FormatError, SignatureError
 from keystead.primitives.digest import Mac
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
-from keystead.primitives.secret import Secret, Source
+from keystead.primitives.secret import RandomSource, Secret
 
-Kind = Literal["ssh-ed25519", "sk-ssh-ed25519@openssh.com"]
-FILE_KEY: Final[Kind] = "ssh-ed25519"
-FIDO_KEY: Final[Kind] = "sk-ssh-ed25519@openssh.com"
+KeyType = Literal["ssh-ed25519", "sk-ssh-ed25519@openssh.com"]
+ED25519_KEY_TYPE: Final[KeyType] = "ssh-ed25519"
+FIDO_KEY_TYPE: Final[KeyType] = "sk-ssh-ed25519@openssh.com"
 _MAGIC: Final = b"SSHSIG"
 _VERSION: Final = 1
 _SHA512: Final = b"sha512"
 _HASHES: Final = {b"sha256": hashlib.sha256, _SHA512: hashlib.sha512}
-_ED25519_PUBLIC: Final = 32
-_ED25519_SIGNATURE: Final = 64
-_FIDO_TRAILER: Final = 5
-_USER_PRESENT: Final = 0x01
+_ED25519_KEY_BYTES: Final = 32
+_ED25519_SIGNATURE_BYTES: Final = 64
+_FIDO_TRAILER_BYTES: Final = 5
+_USER_PRESENT_FLAG: Final = 0x01
 _ARMOR_BEGIN: Final = "-----BEGIN SSH SIGNATURE-----"
 _ARMOR_END: Final = "-----END SSH SIGNATURE-----"
 _ARMOR_WIDTH: Final = 70
 
 
-def string(content: bytes) -> bytes:
+def encode_ssh_string(content: bytes) -> bytes:
     """Encode bytes as a length-prefixed ``string`` (RFC 4251, section 5)."""
     return struct.pack(">I", len(content)) + content
 
 
-class Reader:
+class SshReader:
     """Parses the encodings of RFC 4251, section 5; raises FormatError."""
 
     def __init__(self, encoded: bytes) -> None:
@@ -55,7 +55,7 @@ class Reader:
         self._encoded = encoded
         self._position = 0
 
-    def take(self, size: int) -> bytes:
+    def read_bytes(self, size: int) -> bytes:
         """Return the next ``size`` bytes."""
         taken = self._encoded[self._position : self._position + size]
         if len(taken) != size:
@@ -63,28 +63,28 @@ class Reader:
         self._position += size
         return taken
 
-    def string(self) -> bytes:
+    def read_string(self) -> bytes:
         """Return the next string."""
-        return self.take(int.from_bytes(self.take(4), "big"))
+        return self.read_bytes(int.from_bytes(self.read_bytes(4), "big"))
 
-    def text(self) -> str:
+    def read_text(self) -> str:
         """Return the next string as UTF-8."""
         try:
-            return self.string().decode()
+            return self.read_string().decode()
         except UnicodeDecodeError:
             raise FormatError("the SSH encoding holds text that is not UTF-8") from None
 
-    def rest(self) -> bytes:
+    def read_remaining(self) -> bytes:
         """Return the remaining bytes."""
-        return self.take(len(self._encoded) - self._position)
+        return self.read_bytes(len(self._encoded) - self._position)
 
-    def end(self) -> None:
+    def expect_end(self) -> None:
         """Raise FormatError unless all bytes have been read."""
         if self._position != len(self._encoded):
             raise FormatError("bytes follow the end of the SSH encoding")
 
 
-def from_base64(text: str) -> bytes:
+def decode_base64(text: str) -> bytes:
     """Decode strict base64 (RFC 4648, section 4); raises FormatError."""
     try:
         return base64.b64decode(text, validate=True)
@@ -92,48 +92,48 @@ def from_base64(text: str) -> bytes:
         raise FormatError("not base64") from None
 
 
-class OperatorPublic(msgspec.Struct, frozen=True, kw_only=True):
+class OperatorPublicKey(msgspec.Struct, frozen=True, kw_only=True):
     """An operator's public key."""
 
-    kind: Kind
+    kind: KeyType
     ed25519: bytes
     """The raw public key, 32 bytes."""
     application: str = ""
     """The application of a FIDO key, such as ``ssh:``; empty for other keys."""
 
-    def wire(self) -> bytes:
+    def to_wire(self) -> bytes:
         """Return the binary encoding, which a public key line contains in base64."""
-        key = string(self.kind.encode()) + string(self.ed25519)
-        return key + string(self.application.encode()) if self.kind == FIDO_KEY else key
+        key = encode_ssh_string(self.kind.encode()) + encode_ssh_string(self.ed25519)
+        return key + encode_ssh_string(self.application.encode()) if self.kind == FIDO_KEY_TYPE else key
 
-    def line(self, comment: str = "") -> str:
+    def to_line(self, comment: str = "") -> str:
         """Return the line of a ``.pub`` or ``authorized_keys`` file, without a line feed."""
-        return f"{self.kind} {base64.b64encode(self.wire()).decode()} {comment}".rstrip()
+        return f"{self.kind} {base64.b64encode(self.to_wire()).decode()} {comment}".rstrip()
 
     @classmethod
-    def from_wire(cls, wire: bytes) -> "OperatorPublic":
+    def from_wire(cls, wire: bytes) -> "OperatorPublicKey":
         """Return the public key of a binary encoding; raises FormatError."""
-        reader = Reader(wire)
-        kind = reader.string()
-        ed25519 = reader.string()
-        if len(ed25519) != _ED25519_PUBLIC:
+        reader = SshReader(wire)
+        kind = reader.read_string()
+        ed25519 = reader.read_string()
+        if len(ed25519) != _ED25519_KEY_BYTES:
             raise FormatError("not an Ed25519 public key")
-        if kind == FILE_KEY.encode():
-            reader.end()
-            return cls(kind=FILE_KEY, ed25519=ed25519)
-        if kind == FIDO_KEY.encode():
-            application = reader.text()
-            reader.end()
-            return cls(kind=FIDO_KEY, ed25519=ed25519, application=application)
+        if kind == ED25519_KEY_TYPE.encode():
+            reader.expect_end()
+            return cls(kind=ED25519_KEY_TYPE, ed25519=ed25519)
+        if kind == FIDO_KEY_TYPE.encode():
+            application = reader.read_text()
+            reader.expect_end()
+            return cls(kind=FIDO_KEY_TYPE, ed25519=ed25519, application=application)
         raise FormatError("not a supported type of operator key (ssh-ed25519, sk-ssh-ed25519@openssh.com)")
 
     @classmethod
-    def from_line(cls, line: str) -> "OperatorPublic":
+    def from_line(cls, line: str) -> "OperatorPublicKey":
         """Return the public key of a ``.pub`` line; raises FormatError."""
         fields = line.split(maxsplit=2)  # at any whitespace: text copied from a web page may have other spaces
         if len(fields) < 2:  # noqa: PLR2004  # kind and key; a comment may follow
             raise FormatError("not an OpenSSH public key line")
-        public = cls.from_wire(from_base64(fields[1]))
+        public = cls.from_wire(decode_base64(fields[1]))
         if public.kind != fields[0]:
             raise FormatError("the type in the public key line does not match its key")
         return public
@@ -144,21 +144,21 @@ class OperatorKey:
 
     __slots__ = ("_key", "comment", "public")
 
-    public: OperatorPublic
+    public: OperatorPublicKey
 
     def __init__(self, key: Ed25519PrivateKey, comment: str) -> None:
         """Use ``generate`` or ``load``."""
         self._key = key
         self.comment = comment
-        self.public = OperatorPublic(kind=FILE_KEY, ed25519=key.public_key().public_bytes_raw())
+        self.public = OperatorPublicKey(kind=ED25519_KEY_TYPE, ed25519=key.public_key().public_bytes_raw())
 
     def __repr__(self) -> str:
         return f"<OperatorKey {self.comment!r}>"
 
     @classmethod
-    def generate(cls, randomness: Source, comment: str) -> "OperatorKey":
+    def generate(cls, randomness: RandomSource, comment: str) -> "OperatorKey":
         """Generate a key and run a pairwise consistency test; raises SignatureError if the test fails."""
-        with Secret.random(_ED25519_PUBLIC, randomness) as seed:
+        with Secret.random(_ED25519_KEY_BYTES, randomness) as seed:
             key = cls(Ed25519PrivateKey.from_private_bytes(seed.view), comment)
         _verify_ed25519(key.ed25519, b"", key._key.sign(b""))
         return key
@@ -179,7 +179,7 @@ class OperatorKey:
         return self._key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
 
     @property
-    def private(self) -> Ed25519PrivateKey:
+    def private_key(self) -> Ed25519PrivateKey:
         """The private key, for other files of this package."""
         return self._key
 
@@ -191,16 +191,18 @@ class OperatorKey:
     @property
     def public_line(self) -> str:
         """The line of the ``.pub`` file, without a line feed."""
-        return self.public.line(self.comment)
+        return self.public.to_line(self.comment)
 
     def sign(self, namespace: str, message: bytes) -> bytes:
         """Return an SSHSIG signature without armor. The namespace, which must not be empty, names its purpose."""
-        wire = string(self.public.kind.encode()) + string(self._key.sign(to_be_signed(namespace, message)))
-        return sshsig(self.public, namespace, wire)
+        wire = encode_ssh_string(self.public.kind.encode()) + encode_ssh_string(
+            self._key.sign(build_signed_data(namespace, message))
+        )
+        return encode_sshsig(self.public, namespace, wire)
 
-    def mac(self, label: Label) -> Mac:
+    def derive_mac(self, label: Label) -> Mac:
         """Derive a MAC that only the holder of this key can compute or verify."""
-        with Secret.blank(_ED25519_PUBLIC) as key:
+        with Secret.zeros(_ED25519_KEY_BYTES) as key:
             derive(self._key.private_bytes_raw(), label, b"", key.view)
             return Mac(key.view)
 
@@ -209,7 +211,7 @@ class OperatorKey:
         return self._key.sign(label.value + b"\x00" + message)
 
 
-class _Parsed(NamedTuple):
+class _SshSignature(NamedTuple):
     """The parts of an SSHSIG signature."""
 
     signer: bytes
@@ -221,17 +223,17 @@ class _Parsed(NamedTuple):
     """The bytes after the name of the signature algorithm."""
 
 
-def verify_sshsig(public: OperatorPublic, namespace: str, message: bytes, signature: bytes) -> None:
+def verify_sshsig(public: OperatorPublicKey, namespace: str, message: bytes, signature: bytes) -> None:
     """Raise SignatureError unless this key made the SSHSIG signature over this namespace and message."""
     try:
-        parsed = _parsed(namespace, signature)
+        parsed = _parse_signature(namespace, signature)
     except FormatError as error:
         raise SignatureError(str(error)) from None
-    if parsed.signer != public.wire():
+    if parsed.signer != public.to_wire():
         raise SignatureError("the signature was made with another key")
-    signed, wire = to_be_signed(namespace, message, parsed.algorithm, parsed.reserved), parsed.wire
-    if public.kind == FIDO_KEY:
-        signed, wire = _as_signed_by_device(public, signed, wire)
+    signed, wire = build_signed_data(namespace, message, parsed.algorithm, parsed.reserved), parsed.wire
+    if public.kind == FIDO_KEY_TYPE:
+        signed, wire = _rebuild_fido_message(public, signed, wire)
     _verify_ed25519(public.ed25519, signed, wire)
 
 
@@ -248,66 +250,66 @@ def dearmor(text: str) -> bytes:
     begin, end = _ARMOR_BEGIN.split(), _ARMOR_END.split()
     if lines[: len(begin)] != begin or lines[-len(end) :] != end:
         raise FormatError("not an armored SSH signature")
-    return from_base64("".join(lines[len(begin) : -len(end)]))
+    return decode_base64("".join(lines[len(begin) : -len(end)]))
 
 
-def is_over_sha512(namespace: str, signature: bytes) -> bool:
+def has_default_parameters(namespace: str, signature: bytes) -> bool:
     """Whether an SSHSIG signature has the defaults of ``ssh-keygen``: SHA-512 and an empty reserved field.
 
     Version 0.1.0 can verify no others. Raises FormatError if this is not an SSHSIG signature.
     """
-    parsed = _parsed(namespace, signature)
+    parsed = _parse_signature(namespace, signature)
     return (parsed.reserved, parsed.algorithm) == (b"", _SHA512)
 
 
-def _parsed(namespace: str, signature: bytes) -> _Parsed:
+def _parse_signature(namespace: str, signature: bytes) -> _SshSignature:
     """Split an SSHSIG signature into its fields; raises FormatError."""
-    reader = Reader(signature)
-    if reader.take(len(_MAGIC)) != _MAGIC or reader.take(4) != struct.pack(">I", _VERSION):
+    reader = SshReader(signature)
+    if reader.read_bytes(len(_MAGIC)) != _MAGIC or reader.read_bytes(4) != struct.pack(">I", _VERSION):
         raise FormatError("not an SSH signature of version 1")
-    signer = reader.string()
+    signer = reader.read_string()
     # Stops a signature that the operator made for another purpose, such as a Git commit, from counting here.
-    if reader.string() != namespace.encode():
+    if reader.read_string() != namespace.encode():
         raise FormatError("the signature is for another namespace")
-    reserved, algorithm = reader.string(), reader.string()
+    reserved, algorithm = reader.read_string(), reader.read_string()
     if algorithm not in _HASHES:
         raise FormatError("the signature uses a hash other than SHA-256 or SHA-512")
-    inner = Reader(reader.string())
-    reader.end()
-    if inner.string() != OperatorPublic.from_wire(signer).kind.encode():
+    inner = SshReader(reader.read_string())
+    reader.expect_end()
+    if inner.read_string() != OperatorPublicKey.from_wire(signer).kind.encode():
         raise FormatError("the type of the signature does not match its key")
-    wire = inner.string()
-    rest = inner.rest()
-    if len(wire) != _ED25519_SIGNATURE or len(rest) not in {0, _FIDO_TRAILER}:
+    wire = inner.read_string()
+    rest = inner.read_remaining()
+    if len(wire) != _ED25519_SIGNATURE_BYTES or len(rest) not in {0, _FIDO_TRAILER_BYTES}:
         raise FormatError("not an Ed25519 signature")
-    return _Parsed(signer, reserved, algorithm, wire + rest)
+    return _SshSignature(signer, reserved, algorithm, wire + rest)
 
 
-def _as_signed_by_device(public: OperatorPublic, signed: bytes, wire: bytes) -> tuple[bytes, bytes]:
+def _rebuild_fido_message(public: OperatorPublicKey, signed: bytes, wire: bytes) -> tuple[bytes, bytes]:
     """Return the bytes that a FIDO device signed, and its signature; raises SignatureError."""
-    signature, trailer = wire[:_ED25519_SIGNATURE], wire[_ED25519_SIGNATURE:]
+    signature, trailer = wire[:_ED25519_SIGNATURE_BYTES], wire[_ED25519_SIGNATURE_BYTES:]
     # Stops malware on the operator's computer from signing with a security key that is merely plugged in.
-    if len(trailer) != _FIDO_TRAILER or not trailer[0] & _USER_PRESENT:
+    if len(trailer) != _FIDO_TRAILER_BYTES or not trailer[0] & _USER_PRESENT_FLAG:
         raise SignatureError("the security key was not touched for this signature")
     application = hashlib.sha256(public.application.encode()).digest()
     return application + trailer + hashlib.sha256(signed).digest(), signature
 
 
-def to_be_signed(namespace: str, message: bytes, algorithm: bytes = _SHA512, reserved: bytes = b"") -> bytes:
+def build_signed_data(namespace: str, message: bytes, algorithm: bytes = _SHA512, reserved: bytes = b"") -> bytes:
     """Return the bytes to sign for an SSHSIG signature over the message."""
     parts = (namespace.encode(), reserved, algorithm, _HASHES[algorithm](message).digest())
-    return _MAGIC + b"".join(map(string, parts))
+    return _MAGIC + b"".join(map(encode_ssh_string, parts))
 
 
-def sshsig(public: OperatorPublic, namespace: str, wire: bytes) -> bytes:
+def encode_sshsig(public: OperatorPublicKey, namespace: str, wire: bytes) -> bytes:
     """Wrap a raw signature in the SSHSIG format, without armor."""
     head = _MAGIC + struct.pack(">I", _VERSION)
-    return head + b"".join(map(string, (public.wire(), namespace.encode(), b"", _SHA512, wire)))
+    return head + b"".join(map(encode_ssh_string, (public.to_wire(), namespace.encode(), b"", _SHA512, wire)))
 
 
-def signer_of(namespace: str, signature: bytes) -> OperatorPublic:
+def read_signer(namespace: str, signature: bytes) -> OperatorPublicKey:
     """Return the public key that an SSHSIG signature names; raises FormatError. Does not verify the signature."""
-    return OperatorPublic.from_wire(_parsed(namespace, signature).signer)
+    return OperatorPublicKey.from_wire(_parse_signature(namespace, signature).signer)
 
 
 def _verify_ed25519(public: bytes, message: bytes, signature: bytes) -> None:

@@ -15,29 +15,29 @@ from cryptography.x509.oid import NameOID, PublicKeyAlgorithmOID
 from keystead.errors import FormatError
 from keystead.primitives.openssh import OperatorKey
 
-_HOLDER: Final = "keystead link"
-_BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+_SUBJECT_NAME: Final = "keystead link"
+_NOT_BEFORE: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_NOT_AFTER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """This date means that the certificate does not expire (RFC 5280, section 4.1.2.5)."""
 
 
-def certified(key: OperatorKey) -> bytes:
+def create_certificate_with_key(key: OperatorKey) -> bytes:
     """Return the private key followed by a certificate for it, both in PEM."""
     public = Ed25519PublicKey.from_public_bytes(key.ed25519)
-    certificate = _builder(_HOLDER, key.ed25519.hex(), public).sign(key.private, None)
-    private = key.private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    certificate = _start_certificate(_SUBJECT_NAME, key.ed25519.hex(), public).sign(key.private_key, None)
+    private = key.private_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return private + certificate.public_bytes(Encoding.PEM)
 
 
-def anchor(ed25519: bytes) -> bytes:
+def create_trust_anchor(ed25519: bytes) -> bytes:
     """Return a trust anchor in DER for the certificates that this key has signed."""
-    builder = _builder(ed25519.hex(), "anchor", Ed25519PublicKey.from_public_bytes(ed25519))
+    builder = _start_certificate(ed25519.hex(), "anchor", Ed25519PublicKey.from_public_bytes(ed25519))
     authority = x509.BasicConstraints(ca=True, path_length=0)
     signer = Ed25519PrivateKey.generate()  # nobody verifies the signature of an anchor
     return builder.add_extension(authority, critical=True).sign(signer, None).public_bytes(Encoding.DER)
 
 
-def certified_key(certificate: bytes) -> bytes:
+def read_certificate_key(certificate: bytes) -> bytes:
     """Return the Ed25519 key of a DER certificate; raises FormatError if it has another type of key."""
     try:
         loaded = x509.load_der_x509_certificate(certificate)
@@ -50,17 +50,17 @@ def certified_key(certificate: bytes) -> bytes:
     raise FormatError("a certificate without an Ed25519 key")
 
 
-def _builder(subject: str, issuer: str, public: Ed25519PublicKey) -> x509.CertificateBuilder:
+def _start_certificate(subject: str, issuer: str, public: Ed25519PublicKey) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
-        .subject_name(_name(subject))
-        .issuer_name(_name(issuer))
+        .subject_name(_build_name(subject))
+        .issuer_name(_build_name(issuer))
         .public_key(public)
         .serial_number(1)
-        .not_valid_before(_BEGIN)
-        .not_valid_after(_END)
+        .not_valid_before(_NOT_BEFORE)
+        .not_valid_after(_NOT_AFTER)
     )
 
 
-def _name(text: str) -> x509.Name:
+def _build_name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])

@@ -11,21 +11,23 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 
 from keystead.errors import FormatError
-from keystead.primitives.certificates import general_name
+from keystead.primitives.certificates import to_general_name
 
-_BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+_NOT_BEFORE: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_NOT_AFTER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """This date means that the certificate does not expire (RFC 5280, section 4.1.2.5)."""
-_NO_AUTHORITY: Final = x509.BasicConstraints(ca=False, path_length=None)
+_NOT_A_CA: Final = x509.BasicConstraints(ca=False, path_length=None)
 
 
 def generate(organization: str, user: str, hosts: Sequence[str] = ()) -> tuple[bytes, bytes]:
     """Return a new certificate and its private key, both in PEM. It serves a client, and a server at ``hosts``."""
-    key, name = generate_private_key(SECP256R1()), _name(organization, user)
-    builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), _BEGIN, _END)
-    builder = builder.add_extension(_NO_AUTHORITY, critical=True)
+    key, name = generate_private_key(SECP256R1()), _build_name(organization, user)
+    builder = x509.CertificateBuilder(
+        name, name, key.public_key(), x509.random_serial_number(), _NOT_BEFORE, _NOT_AFTER
+    )
+    builder = builder.add_extension(_NOT_A_CA, critical=True)
     if hosts:
-        builder = builder.add_extension(x509.SubjectAlternativeName(map(general_name, hosts)), critical=False)
+        builder = builder.add_extension(x509.SubjectAlternativeName(map(to_general_name, hosts)), critical=False)
     private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return builder.sign(key, SHA256()).public_bytes(Encoding.PEM), private
 
@@ -37,17 +39,17 @@ def require_subject(pem: bytes, organization: str, user: str) -> None:
     """
     try:
         certificate = x509.load_pem_x509_certificate(pem)
-        is_right = (
+        is_valid = (
             certificate.public_bytes(Encoding.PEM) == pem
-            and certificate.subject == certificate.issuer == _name(organization, user)
-            and certificate.extensions.get_extension_for_class(x509.BasicConstraints).value == _NO_AUTHORITY
+            and certificate.subject == certificate.issuer == _build_name(organization, user)
+            and certificate.extensions.get_extension_for_class(x509.BasicConstraints).value == _NOT_A_CA
         )
     except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
         raise FormatError("not a certificate") from None
-    if not is_right:
+    if not is_valid:
         raise FormatError(f"not a certificate for {user} alone")
 
 
-def _name(organization: str, user: str) -> x509.Name:
+def _build_name(organization: str, user: str) -> x509.Name:
     attributes = ((NameOID.ORGANIZATION_NAME, organization), (NameOID.COMMON_NAME, user))
-    return x509.Name([x509.NameAttribute(*one) for one in attributes])
+    return x509.Name([x509.NameAttribute(*attribute) for attribute in attributes])

@@ -22,15 +22,22 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from keystead.errors import FormatError, SealError
-from keystead.primitives.customer_algorithms import oaep, signing
-from keystead.primitives.public_keys import EC_PUBLIC_KEY, ED25519, PKCS1, PRIVATE, has_algorithm, load_untrusted
-from keystead.primitives.secret import Buffer, Secret, Source, move_to_buffer, wipe
+from keystead.primitives.customer_algorithms import get_oaep_padding, get_signing_arguments
+from keystead.primitives.public_keys import (
+    EC_PUBLIC_KEY_OID,
+    ED25519_OID,
+    PKCS1_OID_PREFIX,
+    PKCS8_PREFIX_PATTERN,
+    has_algorithm,
+    load_untrusted,
+)
+from keystead.primitives.secret import Buffer, RandomSource, Secret, move_to_buffer, wipe
 
 RSA_BITS: Final[Mapping[str, int]] = MappingProxyType({"RSA_2048": 2048, "RSA_3072": 3072, "RSA_4096": 4096})
-EXPONENT: Final = 65537
-_VERSION_0: Final = b"\x02\x01\x00"
-_VERSION_1: Final = b"\x02\x01\x01"
-_SEEDED: Final[Mapping[str, tuple[int, Any]]] = MappingProxyType(
+RSA_PUBLIC_EXPONENT: Final = 65537
+_DER_VERSION_0: Final = b"\x02\x01\x00"
+_DER_VERSION_1: Final = b"\x02\x01\x01"
+_SEED_SPECS: Final[Mapping[str, tuple[int, Any]]] = MappingProxyType(
     {
         "ECC_NIST_EDWARDS25519": (32, ed25519.Ed25519PrivateKey.from_private_bytes),
         "ML_DSA_44": (32, mldsa.MLDSA44PrivateKey.from_seed_bytes),
@@ -52,16 +59,16 @@ class _Curve:
         self.size = len(self.order)
         self.identifier = bytes.fromhex(identifier)
         # PrivateKeyInfo (RFC 5958) around ECPrivateKey (RFC 5915), up to the scalar; no length exceeds 127.
-        inner = _VERSION_1 + bytes((4, self.size))
+        inner = _DER_VERSION_1 + bytes((4, self.size))
         outer = bytes((0x30, len(inner) + self.size))
-        names = EC_PUBLIC_KEY + self.identifier
+        names = EC_PUBLIC_KEY_OID + self.identifier
         algorithm = bytes((0x30, len(names))) + names
         octets = bytes((4, len(outer) + len(inner) + self.size))
-        length = len(_VERSION_0) + len(algorithm) + len(octets) + octets[1]
-        self.prefix = bytes((0x30, length)) + _VERSION_0 + algorithm + octets + outer + inner
+        length = len(_DER_VERSION_0) + len(algorithm) + len(octets) + octets[1]
+        self.prefix = bytes((0x30, length)) + _DER_VERSION_0 + algorithm + octets + outer + inner
         self._inner = inner
 
-    def scalar(self, source: Source) -> Secret:
+    def generate_scalar(self, source: RandomSource) -> Secret:
         """Return a new private key by rejection sampling (FIPS 186-5, section A.2.2)."""
         secret = Secret.random(self.size, source)
         secret.view[0] &= (1 << self.order[0].bit_length()) - 1
@@ -70,14 +77,14 @@ class _Curve:
             secret.view[0] &= (1 << self.order[0].bit_length()) - 1
         return secret
 
-    def scalar_of(self, key: ec.EllipticCurvePrivateKey) -> bytearray:
+    def extract_scalar(self, key: ec.EllipticCurvePrivateKey) -> bytearray:
         """Return a key's scalar in a buffer that the caller wipes."""
-        written = move_to_buffer(key.private_bytes(Encoding.DER, PrivateFormat.TraditionalOpenSSL, NoEncryption()))
+        der = move_to_buffer(key.private_bytes(Encoding.DER, PrivateFormat.TraditionalOpenSSL, NoEncryption()))
         try:
-            start = written.index(self._inner) + len(self._inner)
-            return written[start : start + self.size]
+            start = der.index(self._inner) + len(self._inner)
+            return der[start : start + self.size]
         finally:
-            wipe(written)
+            wipe(der)
 
 
 _CURVES: Final[Mapping[str, _Curve]] = MappingProxyType(
@@ -100,11 +107,11 @@ _CURVES: Final[Mapping[str, _Curve]] = MappingProxyType(
 )
 
 
-def generate(spec: str, source: Source) -> Secret:
+def generate(spec: str, source: RandomSource) -> Secret:
     """Return new material for any spec except RSA."""
     if spec in _CURVES:
-        return _CURVES[spec].scalar(source)
-    return Secret.random(_SEEDED[spec][0], source)
+        return _CURVES[spec].generate_scalar(source)
+    return Secret.random(_SEED_SPECS[spec][0], source)
 
 
 def generate_rsa(spec: str) -> bytearray:
@@ -112,48 +119,48 @@ def generate_rsa(spec: str) -> bytearray:
 
     Takes a tenth of a second or more; other threads run meanwhile. The randomness is the library's own.
     """
-    return _written(rsa.generate_private_key(EXPONENT, RSA_BITS[spec]))
+    return _encode_pkcs8(rsa.generate_private_key(RSA_PUBLIC_EXPONENT, RSA_BITS[spec]))
 
 
-def imported(spec: str, encoded: Buffer) -> bytearray:
+def import_pkcs8(spec: str, encoded: Buffer) -> bytearray:
     """Return the material of a PKCS #8 private key in DER, in a buffer that the caller wipes.
 
     Raises FormatError unless the key is of this spec and matches the public key that may come with it.
     """
     # Check the algorithm first. The library would also accept legacy formats of RSA and elliptic-curve keys, and a DSA
     # key would block the module for seconds.
-    if not has_algorithm(encoded, PRIVATE, _named(spec)):
+    if not has_algorithm(encoded, PKCS8_PREFIX_PATTERN, _get_algorithm_oids(spec)):
         raise FormatError("not a private key of this spec as PKCS #8")
     try:
-        key = _read(spec, encoded)
+        key = _load_untrusted_key(spec, encoded)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise FormatError("not a private key") from None
-    return _material(spec, key)
+    return _extract_material(spec, key)
 
 
-def check(spec: str, material: Buffer) -> None:
+def validate_material(spec: str, material: Buffer) -> None:
     """Raise FormatError unless this is valid material for this spec.
 
     Material from outside must pass this check first, because the library's behavior is undefined for RSA keys with
     inconsistent numbers.
     """
     if spec in RSA_BITS:
-        wipe(imported(spec, material))
+        wipe(import_pkcs8(spec, material))
         return
     try:
-        _loaded(spec, material)
+        _load_material(spec, material)
     except ValueError:
         raise FormatError("not a private key of this spec") from None
 
 
-def public_of(spec: str, material: Buffer) -> bytes:
+def derive_public_key(spec: str, material: Buffer) -> bytes:
     """Return the public key, as SubjectPublicKeyInfo in DER."""
-    return _public(_loaded(spec, material))
+    return _encode_public_key(_load_material(spec, material))
 
 
-def written(spec: str, material: Buffer) -> bytearray:
+def export_pkcs8(spec: str, material: Buffer) -> bytearray:
     """Return the private key as PKCS #8 in DER, in a buffer that the caller wipes."""
-    return _written(_loaded(spec, material))
+    return _encode_pkcs8(_load_material(spec, material))
 
 
 class PrivateKey:
@@ -164,20 +171,20 @@ class PrivateKey:
     def __init__(self, spec: str, material: Buffer) -> None:
         """Load the material; raises FormatError if it is not of this spec."""
         try:
-            self._key = _loaded(spec, material)
+            self._key = _load_material(spec, material)
         except ValueError:
             raise FormatError("not a private key of this spec") from None
 
     def sign(self, algorithm: str, message_type: str, message: Buffer) -> bytes:
         """Return a signature. ``message_type`` is RAW, DIGEST or EXTERNAL_MU, and must suit the algorithm."""
         make = self._key.sign_mu if message_type == "EXTERNAL_MU" else self._key.sign
-        signature: bytes = make(message, *signing(algorithm, digested=message_type == "DIGEST"))
+        signature: bytes = make(message, *get_signing_arguments(algorithm, prehashed=message_type == "DIGEST"))
         return signature
 
     def decrypt(self, algorithm: str, ciphertext: bytes) -> bytearray:
         """Return the plaintext of an RSA ciphertext in a buffer that the caller wipes; raises SealError."""
         try:
-            return move_to_buffer(self._key.decrypt(ciphertext, oaep(algorithm)))
+            return move_to_buffer(self._key.decrypt(ciphertext, get_oaep_padding(algorithm)))
         except ValueError:
             raise SealError("the ciphertext does not open") from None
 
@@ -186,7 +193,7 @@ class PrivateKey:
 
         Raises FormatError unless ``public`` is a public key on the same curve.
         """
-        other = load_untrusted(public, EC_PUBLIC_KEY)
+        other = load_untrusted(public, EC_PUBLIC_KEY_OID)
         try:
             return move_to_buffer(self._key.exchange(ec.ECDH(), other))
         except ValueError:
@@ -203,7 +210,7 @@ class PrivateKey:
             raise SealError("an encapsulation of the wrong length") from None
 
 
-def _read(spec: str, encoded: Buffer) -> object:
+def _load_untrusted_key(spec: str, encoded: Buffer) -> object:
     """Load a private key, and validate it fully if it matches this spec.
 
     Validating an RSA key takes up to a second at supported sizes, and a minute at others. To stop a denial of service,
@@ -211,71 +218,71 @@ def _read(spec: str, encoded: Buffer) -> object:
     """
     key = load_der_private_key(encoded, None, unsafe_skip_rsa_key_validation=True)
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size == RSA_BITS.get(spec):
-        if max(map(len, _primes(encoded))) > key.key_size // 16 + 1:
+        if max(map(len, _locate_primes(encoded))) > key.key_size // 16 + 1:
             raise FormatError("a private key with primes of the wrong size")
         return load_der_private_key(encoded, None)
     return key
 
 
-def _primes(encoded: Buffer) -> tuple[range, range]:
+def _locate_primes(encoded: Buffer) -> tuple[range, range]:
     """Return the positions of the primes in a parsed RSA key as PKCS #8 (RFC 8017, section A.1.2)."""
-    place = _content(encoded, 0).start
+    offset = _locate_der_content(encoded, 0).start
     for _ in ("version", "algorithm"):
-        place = _content(encoded, place).stop
-    place = _content(encoded, _content(encoded, place).start).start
+        offset = _locate_der_content(encoded, offset).stop
+    offset = _locate_der_content(encoded, _locate_der_content(encoded, offset).start).start
     for _ in ("version", "modulus", "public exponent", "private exponent"):
-        place = _content(encoded, place).stop
-    first = _content(encoded, place)
-    return first, _content(encoded, first.stop)
+        offset = _locate_der_content(encoded, offset).stop
+    first = _locate_der_content(encoded, offset)
+    return first, _locate_der_content(encoded, first.stop)
 
 
-def _content(encoded: Buffer, place: int) -> range:
+def _locate_der_content(encoded: Buffer, offset: int) -> range:
     """Return the position of the content of the DER value at this offset."""
-    start, size = place + 2, encoded[place + 1]
+    start, size = offset + 2, encoded[offset + 1]
     if size & 0x80:
         start, size = start + (size & 0x7F), int.from_bytes(encoded[start : start + (size & 0x7F)], "big")
     return range(start, start + size)
 
 
-def _material(spec: str, key: object) -> bytearray:
+def _extract_material(spec: str, key: object) -> bytearray:
     """Return the key's material; raises FormatError if it is of another spec."""
     match key:
-        case rsa.RSAPrivateKey() if key.key_size == RSA_BITS[spec] and _exponent(key) == EXPONENT:
-            return _written(key)
+        case rsa.RSAPrivateKey() if key.key_size == RSA_BITS[spec] and _get_public_exponent(key) == RSA_PUBLIC_EXPONENT:
+            return _encode_pkcs8(key)
         case ec.EllipticCurvePrivateKey():
-            return _CURVES[spec].scalar_of(key)
+            return _CURVES[spec].extract_scalar(key)
         case ed25519.Ed25519PrivateKey():
             return move_to_buffer(key.private_bytes_raw())
         case _:
             raise FormatError("a private key of another spec")
 
 
-def _exponent(key: rsa.RSAPrivateKey) -> int:
+def _get_public_exponent(key: rsa.RSAPrivateKey) -> int:
     return key.public_key().public_numbers().e
 
 
-def _public(key: Any) -> bytes:  # noqa: ANN401, one of the library's classes
+def _encode_public_key(key: Any) -> bytes:  # noqa: ANN401, one of the library's classes
     public: bytes = key.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return public
 
 
-def _named(spec: str) -> bytes:
+def _get_algorithm_oids(spec: str) -> bytes:
     """Return the object identifiers of the spec's algorithm."""
     if spec in RSA_BITS:
-        return PKCS1
-    return EC_PUBLIC_KEY + _CURVES[spec].identifier if spec in _CURVES else ED25519
+        return PKCS1_OID_PREFIX
+    return EC_PUBLIC_KEY_OID + _CURVES[spec].identifier if spec in _CURVES else ED25519_OID
 
 
-def _loaded(spec: str, material: Buffer) -> Any:  # noqa: ANN401, one of the library's classes
+def _load_material(spec: str, material: Buffer) -> Any:  # noqa: ANN401, one of the library's classes
     if spec in RSA_BITS:
         # Checked when it was generated or imported, and authenticated since. Another check would take 40 ms.
         return load_der_private_key(material, None, unsafe_skip_rsa_key_validation=True)
     if spec in _CURVES:
-        return _loaded_scalar(_CURVES[spec].prefix, material)
-    return _SEEDED[spec][1](material)
+        return _load_scalar(_CURVES[spec].prefix, material)
+    return _SEED_SPECS[spec][1](material)
 
 
-def _loaded_scalar(prefix: bytes, scalar: Buffer) -> Any:  # noqa: ANN401, one of the library's classes
+def _load_scalar(prefix: bytes, scalar: Buffer) -> Any:  # noqa: ANN401, one of the library's classes
     encoded = bytearray(prefix)
     encoded += bytes(len(scalar))
     encoded[len(prefix) :] = scalar
@@ -285,5 +292,5 @@ def _loaded_scalar(prefix: bytes, scalar: Buffer) -> Any:  # noqa: ANN401, one o
         wipe(encoded)
 
 
-def _written(key: Any) -> bytearray:  # noqa: ANN401, one of the library's classes
+def _encode_pkcs8(key: Any) -> bytearray:  # noqa: ANN401, one of the library's classes
     return move_to_buffer(key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()))

@@ -11,26 +11,28 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_der_public_key
 
 from keystead.errors import FormatError, SealError, SignatureError
-from keystead.primitives.customer_algorithms import oaep, signing
+from keystead.primitives.customer_algorithms import get_oaep_padding, get_signing_arguments
 from keystead.primitives.secret import Buffer, move_to_buffer, wipe
 
-_LENGTH: Final = rb"(?:[\x00-\x7f]|\x81.|\x82..)"
-PUBLIC: Final = re.compile(rb"\x30%b\x30%b" % (_LENGTH, _LENGTH), re.DOTALL)
+_DER_LENGTH_PATTERN: Final = rb"(?:[\x00-\x7f]|\x81.|\x82..)"
+SPKI_PREFIX_PATTERN: Final = re.compile(rb"\x30%b\x30%b" % (_DER_LENGTH_PATTERN, _DER_LENGTH_PATTERN), re.DOTALL)
 """Matches the DER that precedes the algorithm in SubjectPublicKeyInfo (RFC 5280, section 4.1.2.7)."""
-PRIVATE: Final = re.compile(rb"\x30%b\x02\x01.\x30%b" % (_LENGTH, _LENGTH), re.DOTALL)
+PKCS8_PREFIX_PATTERN: Final = re.compile(
+    rb"\x30%b\x02\x01.\x30%b" % (_DER_LENGTH_PATTERN, _DER_LENGTH_PATTERN), re.DOTALL
+)
 """Matches the DER that precedes the algorithm in PKCS #8 PrivateKeyInfo (RFC 5958, section 2)."""
 
-EC_PUBLIC_KEY: Final = bytes.fromhex("06072a8648ce3d0201")
+EC_PUBLIC_KEY_OID: Final = bytes.fromhex("06072a8648ce3d0201")
 """Like the other object identifiers here, this one is DER-encoded."""
-PKCS1: Final = bytes.fromhex("06092a864886f70d0101")
+PKCS1_OID_PREFIX: Final = bytes.fromhex("06092a864886f70d0101")
 """Common prefix of the identifiers of RSA algorithms (RFC 8017, appendix C)."""
-ED25519: Final = bytes.fromhex("06032b6570")
+ED25519_OID: Final = bytes.fromhex("06032b6570")
 
 
-def has_algorithm(encoded: Buffer, form: re.Pattern[bytes], algorithm: bytes) -> bool:
+def has_algorithm(encoded: Buffer, prefix_pattern: re.Pattern[bytes], algorithm: bytes) -> bool:
     """Whether untrusted DER starts with this prefix, followed by this algorithm identifier."""
-    begun = form.match(encoded)
-    return begun is not None and bytes(encoded[begun.end() : begun.end() + len(algorithm)]) == algorithm
+    prefix = prefix_pattern.match(encoded)
+    return prefix is not None and bytes(encoded[prefix.end() : prefix.end() + len(algorithm)]) == algorithm
 
 
 def verify(public: bytes, algorithm: str, message_type: str, message: Buffer, signature: bytes) -> None:
@@ -38,41 +40,41 @@ def verify(public: bytes, algorithm: str, message_type: str, message: Buffer, si
 
     ``message_type`` is RAW, DIGEST or EXTERNAL_MU, and must suit the algorithm.
     """
-    key = _loaded(public)
+    key = _load_public_key(public)
     check = key.verify_mu if message_type == "EXTERNAL_MU" else key.verify
     try:
-        check(signature, message, *signing(algorithm, digested=message_type == "DIGEST"))
+        check(signature, message, *get_signing_arguments(algorithm, prehashed=message_type == "DIGEST"))
     except (InvalidSignature, ValueError):
         raise SignatureError("the signature does not verify") from None
 
 
 def encrypt(public: bytes, algorithm: str, plaintext: Buffer) -> bytes:
     """Return the plaintext encrypted to an RSA key; raises SealError if it is too long."""
-    held = bytes(memoryview(plaintext))  # the library accepts only bytes; erased below
+    plaintext_copy = bytes(memoryview(plaintext))  # the library accepts only bytes; erased below
     try:
-        sealed: bytes = _loaded(public).encrypt(held, oaep(algorithm))
+        sealed: bytes = _load_public_key(public).encrypt(plaintext_copy, get_oaep_padding(algorithm))
     except ValueError:
         raise SealError("too long for this key and algorithm") from None
     finally:
-        wipe(move_to_buffer(held))
+        wipe(move_to_buffer(plaintext_copy))
     return sealed
 
 
 def encapsulate(public: bytes) -> tuple[bytearray, bytes]:
     """Return a new shared secret, in a buffer that the caller wipes, and its encapsulation to an ML-KEM key."""
-    shared, encapsulated = _loaded(public).encapsulate()
+    shared, encapsulated = _load_public_key(public).encapsulate()
     return move_to_buffer(shared), encapsulated
 
 
 def load_untrusted(public: bytes, algorithm: bytes) -> object:
     """Return an untrusted public key as the library's object; raises FormatError if it is not of this algorithm."""
-    if not has_algorithm(public, PUBLIC, algorithm):
+    if not has_algorithm(public, SPKI_PREFIX_PATTERN, algorithm):
         raise FormatError("not SubjectPublicKeyInfo of the right algorithm")
     try:
-        return _loaded(public)
+        return _load_public_key(public)
     except (ValueError, TypeError, UnsupportedAlgorithm):
         raise FormatError("not a public key") from None
 
 
-def _loaded(public: bytes) -> Any:  # noqa: ANN401, the library's class depends on the algorithm
+def _load_public_key(public: bytes) -> Any:  # noqa: ANN401, the library's class depends on the algorithm
     return load_der_public_key(public)

@@ -4,7 +4,7 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-_SOURCE: Final = "/dev/urandom"
+_RANDOM_DEVICE: Final = "/dev/urandom"
 
 
 class SystemRandomness:
@@ -12,7 +12,7 @@ class SystemRandomness:
 
     def __init__(self) -> None:
         """Open the device; raises OSError."""
-        self._source = os.open(_SOURCE, os.O_RDONLY | os.O_CLOEXEC)
+        self._source = os.open(_RANDOM_DEVICE, os.O_RDONLY | os.O_CLOEXEC)
 
     def __del__(
         self, close: Callable[[int], None] = os.close

@@ -27,13 +27,13 @@ from keystead.errors import SealError
 from keystead.primitives.labels import Label
 from keystead.primitives.secret import Buffer, Secret, erase
 
-SALT: Final = 16
+SALT_BYTES: Final = 16
 """Each passphrase has a random salt of this size."""
-_KEY: Final = 32
-_PASSES: Final = 3
-_LANES: Final = 4
-_KIBIBYTES: Final = 64 * 1024
-LONGEST: Final = 64
+_KEY_BYTES: Final = 32
+_ARGON2_ITERATIONS: Final = 3
+_ARGON2_LANES: Final = 4
+_ARGON2_MEMORY_KIB: Final = 64 * 1024
+MAX_DERIVED_BYTES: Final = 64
 """The most that ``derive`` can write: one output block of HMAC-SHA-512."""
 PreparedKey: TypeAlias = HMAC
 """An HMAC state that is initialized with a key, for many derivations.
@@ -45,7 +45,7 @@ It is as secret as the key itself. The library clears it when the last reference
 class RemoteKey(Protocol):
     """A key that is not in this process, such as one in a hardware security module."""
 
-    def authenticate(self, message: bytes) -> bytes:
+    def compute_hmac(self, message: bytes) -> bytes:
         """Return the HMAC-SHA-512 of the message. The caller gets the only reference, and may erase the result."""
 
     def wipe(self) -> None:
@@ -53,26 +53,28 @@ class RemoteKey(Protocol):
 
 
 Key: TypeAlias = Buffer | PreparedKey | RemoteKey
-HeldKey: TypeAlias = Secret | RemoteKey
+LongTermKey: TypeAlias = Secret | RemoteKey
 """A long-lived key, in this process's secret memory or in a device."""
 _hash: Final = SHA512()
-NONCE: Final = 16
+NONCE_BYTES: Final = 16
 """Each message has a random nonce of this size."""
-TAG: Final = 16
-COMMITMENT: Final = 32
-OVERHEAD: Final = TAG + COMMITMENT
-_lengths: Final = tuple((8 * size).to_bytes(2, "big") for size in range(LONGEST + 1))
+TAG_BYTES: Final = 16
+COMMITMENT_BYTES: Final = 32
+OVERHEAD_BYTES: Final = TAG_BYTES + COMMITMENT_BYTES
+_ENCODED_BIT_LENGTHS: Final = tuple((8 * size).to_bytes(2, "big") for size in range(MAX_DERIVED_BYTES + 1))
 
 
 def stretch_passphrase(passphrase: Buffer, salt: bytes) -> Secret:
     """Return a 32-byte key derived from a passphrase (Argon2id). Takes 64 MiB and a fraction of a second."""
-    key = Secret.blank(_KEY)
-    function = Argon2id(salt=salt, length=_KEY, iterations=_PASSES, lanes=_LANES, memory_cost=_KIBIBYTES)
+    key = Secret.zeros(_KEY_BYTES)
+    function = Argon2id(
+        salt=salt, length=_KEY_BYTES, iterations=_ARGON2_ITERATIONS, lanes=_ARGON2_LANES, memory_cost=_ARGON2_MEMORY_KIB
+    )
     function.derive_into(passphrase, key.view)  # type: ignore[arg-type]  # it accepts any buffer
     return key
 
 
-def usable(key: HeldKey) -> Buffer | RemoteKey:
+def as_derivation_key(key: LongTermKey) -> Buffer | RemoteKey:
     """Return a long-term key in the type that ``derive`` and ``seal`` accept."""
     return key.view if isinstance(key, Secret) else key
 
@@ -83,11 +85,11 @@ def derive(key: Buffer | RemoteKey, label: Label, context: bytes, out: bytearray
     Different sizes give unrelated output.
     """
     size = len(out)
-    info = b"".join((label, b"\x00", context, _lengths[size]))
+    info = b"".join((label, b"\x00", context, _ENCODED_BIT_LENGTHS[size]))
     if isinstance(key, bytes | bytearray | memoryview):
         HKDFExpand(_hash, size, info).derive_into(key, out)
         return
-    derived = key.authenticate(info + b"\x01")
+    derived = key.compute_hmac(info + b"\x01")
     out[:] = derived[:size]
     erase(derived)
 
@@ -99,13 +101,13 @@ def prepare_key(key: Buffer) -> PreparedKey:
 
 def derive_block(key: Key, label: Label, context: bytes) -> bytes:
     """Return the 64 bytes that ``derive`` would write. The caller must ``erase`` them."""
-    message = b"%b\x00%b%b\x01" % (label, context, _lengths[LONGEST])
+    message = b"%b\x00%b%b\x01" % (label, context, _ENCODED_BIT_LENGTHS[MAX_DERIVED_BYTES])
     if isinstance(key, HMAC):
         keyed = key.copy()
     elif isinstance(key, bytes | bytearray | memoryview):
         keyed = HMAC(key, _hash)
     else:
-        return key.authenticate(message)
+        return key.compute_hmac(message)
     keyed.update(message)
     return keyed.finalize()
 
@@ -119,32 +121,32 @@ class MessageKey:
         """Derive the key. ``nonce`` is 16 random bytes; for sealing, it must be new for this key and label."""
         derived = derive_block(key, label, nonce)
         try:
-            self.cipher = AESGCM(memoryview(derived)[:_KEY])
-            self._commitment = derived[_KEY:]
+            self.cipher = AESGCM(memoryview(derived)[:_KEY_BYTES])
+            self._commitment = derived[_KEY_BYTES:]
         finally:
             erase(derived)
 
     def seal(self, plaintext: Buffer, aad: bytes, number: int = 0) -> bytes:
         """Return ciphertext, tag and commitment. No number may be used twice."""
-        return self.cipher.encrypt(gcm_nonce(number), plaintext, aad) + self._commitment
+        return self.cipher.encrypt(encode_gcm_nonce(number), plaintext, aad) + self._commitment
 
     def seal_in_parts(self, plaintext: Buffer, aad: bytes) -> tuple[bytes, bytes]:
         """Return the result of ``seal`` in two parts, so that a caller with a large message avoids copying it."""
-        return self.cipher.encrypt(gcm_nonce(0), plaintext, aad), self._commitment
+        return self.cipher.encrypt(encode_gcm_nonce(0), plaintext, aad), self._commitment
 
     def unseal(self, sealed: Buffer, aad: bytes, number: int = 0) -> bytes:
         """Return the plaintext, which must not be a key; raises SealError."""
         try:
-            return self.cipher.decrypt(gcm_nonce(number), self.verified(sealed), aad)
+            return self.cipher.decrypt(encode_gcm_nonce(number), self.verify_commitment(sealed), aad)
         except InvalidTag:
             raise SealError("the sealed bytes do not open") from None
 
-    def verified(self, sealed: Buffer) -> memoryview:
+    def verify_commitment(self, sealed: Buffer) -> memoryview:
         """Verify the commitment, and return the ciphertext with its tag; raises SealError."""
         # Stops ciphertexts that are crafted to decrypt under several keys, as in partitioning oracle attacks (M10).
-        if not hmac.compare_digest(self._commitment, sealed[-COMMITMENT:]):
+        if not hmac.compare_digest(self._commitment, sealed[-COMMITMENT_BYTES:]):
             raise SealError("the sealed bytes were not made with this key for this purpose")
-        return memoryview(sealed)[:-COMMITMENT]
+        return memoryview(sealed)[:-COMMITMENT_BYTES]
 
 
 def seal(key: Key, label: Label, nonce: bytes, plaintext: Buffer, aad: bytes) -> bytes:
@@ -160,16 +162,16 @@ def unseal(key: Key, label: Label, nonce: bytes, sealed: Buffer, aad: bytes) -> 
 
     Raises SealError unless ``seal`` made the ciphertext with the same arguments.
     """
-    return message_key(key, label, nonce).unseal(sealed, aad)
+    return derive_message_key(key, label, nonce).unseal(sealed, aad)
 
 
-def gcm_nonce(number: int) -> bytes:
+def encode_gcm_nonce(number: int) -> bytes:
     """Return the GCM nonce of the message with this number in its series."""
     return number.to_bytes(12, "big")
 
 
-def message_key(key: Key, label: Label, nonce: bytes) -> MessageKey:
+def derive_message_key(key: Key, label: Label, nonce: bytes) -> MessageKey:
     """Derive the key of the messages with this nonce; raises SealError if the nonce has the wrong size."""
-    if len(nonce) != NONCE:
+    if len(nonce) != NONCE_BYTES:
         raise SealError("a nonce of the wrong size")
     return MessageKey(key, label, nonce)

@@ -19,7 +19,7 @@ from struct import Struct
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
-CALLS: Final = MappingProxyType(
+ALLOWED_SYSCALLS: Final = MappingProxyType(
     {
         # files
         "read": (0, 63),
@@ -96,18 +96,18 @@ CALLS: Final = MappingProxyType(
 
 Where aarch64 has only a newer variant, such as ``fchmodat``, the second number is that of the variant.
 """
-_MACHINES: Final = MappingProxyType({"x86_64": 0xC000003E, "aarch64": 0xC00000B7})
+_AUDIT_ARCHITECTURES: Final = MappingProxyType({"x86_64": 0xC000003E, "aarch64": 0xC00000B7})
 """The kernel's identifier of each architecture, in the order of the numbers above."""
-_YOUNG: Final = 424
+_FIRST_RECENT_SYSCALL: Final = 424
 """First number of the system calls added since Linux 5.0, which is the same on every architecture."""
 _PR_SET_SECCOMP: Final = 22
-_MODE_FILTER: Final = 2
+_SECCOMP_MODE_FILTER: Final = 2
 _CLONE_THREAD: Final = 0x00010000
 _FIONBIO: Final = 0x5421
 
-_PROGRAM: Final = Struct("@HP")
+_SOCK_FPROG: Final = Struct("@HP")
 """``struct sock_fprog``: the number of instructions, and their address."""
-_INSTRUCTION: Final = Struct("=HBBI")
+_SOCK_FILTER: Final = Struct("=HBBI")
 """``struct sock_filter``: the opcode, the jump offsets if a comparison is true and false, and an operand."""
 _BPF_LOAD, _BPF_AND, _BPF_JEQ, _BPF_JGE, _BPF_RET = 0x20, 0x54, 0x15, 0x35, 0x06
 _NUMBER_OFFSET, _ARCH_OFFSET, _ARGUMENTS_OFFSET = 0, 4, 16
@@ -116,7 +116,7 @@ _RET_ALLOW, _RET_ERRNO = 0x7FFF0000, 0x00050000
 """The filter's return values. The second is combined with an errno."""
 
 
-class _Only(NamedTuple):
+class _ArgumentRule(NamedTuple):
     """The allowed values of one argument, after applying the mask."""
 
     argument: int
@@ -131,60 +131,70 @@ def install_filter() -> bool:
     a C library other than glibc, because those need other system calls.
     """
     machine = platform.machine()
-    if machine not in _MACHINES or sys.maxsize < 2**32 or platform.libc_ver()[0] != "glibc":
+    if machine not in _AUDIT_ARCHITECTURES or sys.maxsize < 2**32 or platform.libc_ver()[0] != "glibc":
         return False
-    code = _filter(machine)
-    room = ctypes.create_string_buffer(code, len(code))
-    program = _PROGRAM.pack(len(code) // _INSTRUCTION.size, ctypes.addressof(room))
-    refused: int = ctypes.CDLL(None).prctl(_PR_SET_SECCOMP, _MODE_FILTER, program, 0, 0)
-    return not refused
+    code = _build_filter(machine)
+    buffer = ctypes.create_string_buffer(code, len(code))
+    program = _SOCK_FPROG.pack(len(code) // _SOCK_FILTER.size, ctypes.addressof(buffer))
+    status: int = ctypes.CDLL(None).prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, program, 0, 0)
+    return not status
 
 
-def _filter(machine: str) -> bytes:
+def _build_filter(machine: str) -> bytes:
     """Return the BPF program for this process."""
-    column, limits = list(_MACHINES).index(machine), _limits()
-    judge = [_do(_BPF_LOAD, _NUMBER_OFFSET)]
-    for call, numbers in CALLS.items():
-        judge += _if_equal(numbers[column], _checks(limits.get(call)))
+    column, limits = list(_AUDIT_ARCHITECTURES).index(machine), _get_argument_rules()
+    instructions = [_encode_instruction(_BPF_LOAD, _NUMBER_OFFSET)]
+    for call, numbers in ALLOWED_SYSCALLS.items():
+        instructions += _compile_if_equal(numbers[column], _compile_argument_rule(limits.get(call)))
     # ENOSYS makes the C library fall back to an older call, such as clone for clone3, whose flags no filter can see.
-    judge += [_do(_BPF_JGE, _YOUNG, otherwise=1), _do(_BPF_RET, _RET_ERRNO | ENOSYS)]
+    instructions += [
+        _encode_instruction(_BPF_JGE, _FIRST_RECENT_SYSCALL, otherwise=1),
+        _encode_instruction(_BPF_RET, _RET_ERRNO | ENOSYS),
+    ]
     # Check the architecture first: under another ABI, the same numbers would mean other system calls.
     return b"".join(
-        [_do(_BPF_LOAD, _ARCH_OFFSET), *_if_equal(_MACHINES[machine], judge), _do(_BPF_RET, _RET_ERRNO | EPERM)]
+        [
+            _encode_instruction(_BPF_LOAD, _ARCH_OFFSET),
+            *_compile_if_equal(_AUDIT_ARCHITECTURES[machine], instructions),
+            _encode_instruction(_BPF_RET, _RET_ERRNO | EPERM),
+        ]
     )
 
 
-def _limits() -> Mapping[str, _Only]:
+def _get_argument_rules() -> Mapping[str, _ArgumentRule]:
     """Return the argument restrictions of some system calls.
 
     They allow threads but no processes, only Unix sockets, signals only to this process, and no new executable memory.
     """
     return {
-        "clone": _Only(0, (_CLONE_THREAD,), _CLONE_THREAD),
-        "fcntl": _Only(1, (fcntl.F_GETFD, fcntl.F_SETFD, fcntl.F_GETFL, fcntl.F_SETFL, fcntl.F_DUPFD_CLOEXEC)),
-        "ioctl": _Only(1, (_FIONBIO, termios.FIOCLEX, termios.TCGETS)),
-        "mmap": _Only(2, (0,), PROT_EXEC),
-        "mprotect": _Only(2, (0,), PROT_EXEC),
-        "socket": _Only(0, (socket.AF_UNIX,)),
-        "socketpair": _Only(0, (socket.AF_UNIX,)),
-        "tgkill": _Only(0, (os.getpid(),)),
+        "clone": _ArgumentRule(0, (_CLONE_THREAD,), _CLONE_THREAD),
+        "fcntl": _ArgumentRule(1, (fcntl.F_GETFD, fcntl.F_SETFD, fcntl.F_GETFL, fcntl.F_SETFL, fcntl.F_DUPFD_CLOEXEC)),
+        "ioctl": _ArgumentRule(1, (_FIONBIO, termios.FIOCLEX, termios.TCGETS)),
+        "mmap": _ArgumentRule(2, (0,), PROT_EXEC),
+        "mprotect": _ArgumentRule(2, (0,), PROT_EXEC),
+        "socket": _ArgumentRule(0, (socket.AF_UNIX,)),
+        "socketpair": _ArgumentRule(0, (socket.AF_UNIX,)),
+        "tgkill": _ArgumentRule(0, (os.getpid(),)),
     }
 
 
-def _checks(limit: _Only | None) -> list[bytes]:
+def _compile_argument_rule(limit: _ArgumentRule | None) -> list[bytes]:
     if limit is None:
-        return [_do(_BPF_RET, _RET_ALLOW)]
-    judge = [_do(_BPF_LOAD, _ARGUMENTS_OFFSET + 8 * limit.argument), _do(_BPF_AND, limit.mask)]
+        return [_encode_instruction(_BPF_RET, _RET_ALLOW)]
+    instructions = [
+        _encode_instruction(_BPF_LOAD, _ARGUMENTS_OFFSET + 8 * limit.argument),
+        _encode_instruction(_BPF_AND, limit.mask),
+    ]
     for value in limit.values:
-        judge += _if_equal(value, [_do(_BPF_RET, _RET_ALLOW)])
-    return [*judge, _do(_BPF_RET, _RET_ERRNO | EPERM)]
+        instructions += _compile_if_equal(value, [_encode_instruction(_BPF_RET, _RET_ALLOW)])
+    return [*instructions, _encode_instruction(_BPF_RET, _RET_ERRNO | EPERM)]
 
 
-def _if_equal(value: int, then: list[bytes]) -> list[bytes]:
+def _compile_if_equal(value: int, then: list[bytes]) -> list[bytes]:
     """Return instructions that are skipped unless the loaded value equals ``value``."""
-    return [_do(_BPF_JEQ, value, otherwise=len(then)), *then]
+    return [_encode_instruction(_BPF_JEQ, value, otherwise=len(then)), *then]
 
 
-def _do(what: int, value: int, *, otherwise: int = 0) -> bytes:
+def _encode_instruction(opcode: int, value: int, *, otherwise: int = 0) -> bytes:
     """Encode one instruction. ``otherwise`` is the number of instructions to skip if a comparison is false."""
-    return _INSTRUCTION.pack(what, 0, otherwise, value)
+    return _SOCK_FILTER.pack(opcode, 0, otherwise, value)

@@ -20,21 +20,23 @@ import os
 from types import TracebackType
 from typing import Final, NoReturn, Protocol, Self, TypeAlias
 
-_MEMFD_SECRET: Final = 447
+_SYS_MEMFD_SECRET: Final = 447
 """Number of the system call, the same on every architecture."""
 _CLOSE_ON_EXEC: Final = os.O_CLOEXEC
-_SMALLEST: Final = 32
-_CHUNK: Final = 64 * 1024
+_MIN_BLOCK_BYTES: Final = 32
+_MAX_CHUNK_BYTES: Final = 64 * 1024
 
 _libc = ctypes.CDLL(None, use_errno=True)
 Buffer: TypeAlias = bytes | bytearray | memoryview
-_BYTES_HEADER: Final = bytes.__basicsize__ - 1
-_clear: Final = ctypes.PYFUNCTYPE(None, ctypes.c_void_p, ctypes.c_size_t)(("explicit_bzero", ctypes.PyDLL(None)))
+_BYTES_DATA_OFFSET: Final = bytes.__basicsize__ - 1
+_explicit_bzero: Final = ctypes.PYFUNCTYPE(None, ctypes.c_void_p, ctypes.c_size_t)(
+    ("explicit_bzero", ctypes.PyDLL(None))
+)
 """explicit_bzero(3), called without releasing the GIL, which would take longer."""
 
 
-def _secret_mapping(size: int) -> mmap.mmap | None:
-    descriptor = _libc.syscall(_MEMFD_SECRET, _CLOSE_ON_EXEC)
+def _map_secret_memory(size: int) -> mmap.mmap | None:
+    descriptor = _libc.syscall(_SYS_MEMFD_SECRET, _CLOSE_ON_EXEC)
     if descriptor < 0:
         return None
     try:
@@ -62,7 +64,7 @@ def _has_all_pages(mapping: mmap.mmap) -> bool:
     return all(_libc.sigprocmask(0, None, ctypes.c_void_p(page)) == 0 for page in pages)
 
 
-def _locked_mapping(size: int) -> tuple[mmap.mmap, bool]:
+def _map_locked_memory(size: int) -> tuple[mmap.mmap, bool]:
     mapping = mmap.mmap(-1, size, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
     mapping.madvise(mmap.MADV_DONTDUMP)
     address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
@@ -80,45 +82,45 @@ class Arena:
 
         It starts small and doubles: pages and descriptors are scarce.
         """
-        self.secret = True
+        self.is_secret_memory = True
         """Whether all memory so far is ``memfd_secret`` memory."""
-        self.locked = True
+        self.is_locked = True
         """Whether all memory so far is at least locked."""
-        self.size = 0
+        self.mapped_bytes = 0
         """The amount of memory mapped so far. It is never returned to the kernel."""
 
-    def take(self, size: int) -> memoryview:
+    def allocate(self, size: int) -> memoryview:
         """Return a zeroed block of at least ``size`` bytes."""
-        room = max(_SMALLEST, 1 << (size - 1).bit_length())
-        pieces = self._free.get(room)
-        if not pieces:
-            pieces = self._cut(room)
-        return pieces.pop()
+        block_size = max(_MIN_BLOCK_BYTES, 1 << (size - 1).bit_length())
+        blocks = self._free.get(block_size)
+        if not blocks:
+            blocks = self._add_blocks(block_size)
+        return blocks.pop()
 
-    def give_back(self, piece: memoryview) -> None:
+    def free(self, block: memoryview) -> None:
         """Make a block available again. The caller must have wiped it."""
-        self._free[len(piece)].append(piece)
+        self._free[len(block)].append(block)
 
-    def _cut(self, room: int) -> list[memoryview]:
-        size = self._next_size.get(room, mmap.PAGESIZE)
-        self._next_size[room] = min(2 * size, _CHUNK)
-        chunk = memoryview(self._mapping(max(room, size)))
-        pieces = [chunk[start : start + room] for start in range(0, len(chunk), room)]
-        self._free[room] = pieces
-        return pieces
+    def _add_blocks(self, block_size: int) -> list[memoryview]:
+        size = self._next_size.get(block_size, mmap.PAGESIZE)
+        self._next_size[block_size] = min(2 * size, _MAX_CHUNK_BYTES)
+        chunk = memoryview(self._map_memory(max(block_size, size)))
+        blocks = [chunk[start : start + block_size] for start in range(0, len(chunk), block_size)]
+        self._free[block_size] = blocks
+        return blocks
 
-    def _mapping(self, size: int) -> mmap.mmap:
-        mapping = _secret_mapping(size)
+    def _map_memory(self, size: int) -> mmap.mmap:
+        mapping = _map_secret_memory(size)
         if mapping is None:
-            self.secret = False
-            mapping, locked = _locked_mapping(size)
-            self.locked = self.locked and locked
+            self.is_secret_memory = False
+            mapping, locked = _map_locked_memory(size)
+            self.is_locked = self.is_locked and locked
         mapping.madvise(mmap.MADV_DONTFORK)
-        self.size += size
+        self.mapped_bytes += size
         return mapping
 
 
-class Source(Protocol):
+class RandomSource(Protocol):
     """A source of secret bytes, such as ``keystead.core.ports.Randomness``."""
 
     def fill(self, buffer: bytearray | memoryview) -> None:
@@ -136,7 +138,7 @@ def erase(result: bytes) -> None:
     The caller must hold the only reference. Objects of less than two bytes are shared by CPython and stay unchanged.
     """
     if len(result) > 1:
-        _clear(id(result) + _BYTES_HEADER, len(result))
+        _explicit_bzero(id(result) + _BYTES_DATA_OFFSET, len(result))
 
 
 def move_to_buffer(result: bytes) -> bytearray:
@@ -164,17 +166,17 @@ class Secret:
         self._wiped = True
         self._arena = _arena
         self._size = size
-        self._piece = _arena.take(size)
+        self._piece = _arena.allocate(size)
         self._wiped = False
         self.view = self._piece[:size]
 
     @classmethod
-    def blank(cls, size: int) -> "Secret":
+    def zeros(cls, size: int) -> "Secret":
         """Return a zero-filled secret, to be written through ``view``."""
         return cls(size)
 
     @classmethod
-    def random(cls, size: int, source: Source) -> "Secret":
+    def random(cls, size: int, source: RandomSource) -> "Secret":
         """Return a secret of random bytes."""
         secret = cls(size)
         source.fill(secret.view)
@@ -204,9 +206,9 @@ class Secret:
         self._wiped = True
         self.view.release()
         if self._arena is _arena:
-            piece = self._piece
-            piece[:] = bytes(len(piece))
-            _arena.give_back(piece)
+            block = self._piece
+            block[:] = bytes(len(block))
+            _arena.free(block)
 
     def equals(self, other: "Secret") -> bool:
         """Whether both have the same bytes. Compares in constant time."""
@@ -241,15 +243,15 @@ class Secret:
 _arena = Arena()
 
 
-def memory() -> Arena:
+def get_arena() -> Arena:
     """Return this process's arena, to report its protections."""
     return _arena
 
 
-def _disown() -> None:
+def _reset_arena_after_fork() -> None:
     # A forked child does not have these pages. It must not touch inherited secrets, and gets an arena of its own.
     global _arena  # noqa: PLW0603 - a process has one arena, and a fork makes another process
     _arena = Arena()
 
 
-os.register_at_fork(after_in_child=_disown)
+os.register_at_fork(after_in_child=_reset_arena_after_fork)

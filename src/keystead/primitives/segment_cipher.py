@@ -14,20 +14,20 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from keystead.errors import FormatError, SealError
-from keystead.primitives.secret import Buffer, Secret, Source
+from keystead.primitives.secret import Buffer, RandomSource, Secret
 
-_KEY: Final = 32
-_PREFIX: Final = 7
-HEADER: Final = 1 + _KEY + _PREFIX
+_KEY_BYTES: Final = 32
+_NONCE_PREFIX_BYTES: Final = 7
+HEADER_BYTES: Final = 1 + _KEY_BYTES + _NONCE_PREFIX_BYTES
 """Size of a stream's header: a length byte, the salt, and the prefix of all nonces."""
-_nonce: Final = Struct(f">{_PREFIX}sI?")
+_NONCE_LAYOUT: Final = Struct(f">{_NONCE_PREFIX_BYTES}sI?")
 
 
-def new_header(source: Source) -> bytes:
+def new_header(source: RandomSource) -> bytes:
     """Return the header of a new stream."""
-    header = bytearray(HEADER)
+    header = bytearray(HEADER_BYTES)
     source.fill(memoryview(header)[1:])
-    header[0] = HEADER
+    header[0] = HEADER_BYTES
     return bytes(header)
 
 
@@ -38,20 +38,20 @@ class SegmentCipher:
 
     def __init__(self, key: Buffer, header: bytes, purpose: bytes) -> None:
         """Derive the stream's key from a data key of 32 bytes; raises FormatError for a malformed header."""
-        if len(header) != HEADER or header[0] != HEADER:
+        if len(header) != HEADER_BYTES or header[0] != HEADER_BYTES:
             raise FormatError("not the header of an encrypted stream")
-        self._prefix = header[1 + _KEY :]
-        with Secret.blank(_KEY) as derived:
-            HKDF(SHA256(), _KEY, header[1 : 1 + _KEY], purpose).derive_into(key, derived.view)
+        self._prefix = header[1 + _KEY_BYTES :]
+        with Secret.zeros(_KEY_BYTES) as derived:
+            HKDF(SHA256(), _KEY_BYTES, header[1 : 1 + _KEY_BYTES], purpose).derive_into(key, derived.view)
             self._cipher = AESGCM(derived.view)
 
     def encrypt(self, number: int, plaintext: Buffer, *, last: bool) -> bytes:
         """Return a segment's ciphertext. Each number must be used only once."""
-        return self._cipher.encrypt(_nonce.pack(self._prefix, number, last), plaintext, None)
+        return self._cipher.encrypt(_NONCE_LAYOUT.pack(self._prefix, number, last), plaintext, None)
 
     def decrypt(self, number: int, ciphertext: Buffer, *, last: bool) -> bytes:
         """Return a segment's plaintext; raises SealError unless it is this segment of this stream."""
         try:
-            return self._cipher.decrypt(_nonce.pack(self._prefix, number, last), ciphertext, None)
+            return self._cipher.decrypt(_NONCE_LAYOUT.pack(self._prefix, number, last), ciphertext, None)
         except InvalidTag:
             raise SealError("a segment does not open") from None

@@ -14,30 +14,30 @@ from keystead.primitives.frame_cipher import FrameCipher
 from keystead.primitives.hpke import SECRET_SIZE as RECIPIENT_SECRET_SIZE
 from keystead.primitives.hpke import RecipientKey, seal_to
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE, derive, seal, unseal
+from keystead.primitives.sealing import NONCE_BYTES, derive, seal, unseal
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import SECRET_SIZE as IDENTITY_SECRET_SIZE
 from keystead.primitives.signatures import IdentityKey, verify, verify_ed25519
 
-_KEY: Final = bytes(range(32))
-_NONCE: Final = bytes(NONCE)
-_MESSAGE: Final = b"abc"
-_AAD: Final = b"aad"
-_DERIVED: Final = (
+_TEST_KEY: Final = bytes(range(32))
+_TEST_NONCE: Final = bytes(NONCE_BYTES)
+_TEST_MESSAGE: Final = b"abc"
+_TEST_AAD: Final = b"aad"
+_EXPECTED_DERIVED_HEX: Final = (
     "e43a3fc20fba11d09c7b0c7da68781d3807a047bf214dfb63c9aa3d309bef55a"
     "058d8861906ca6f19df31c6014977f51440bfaa6652357ef114bb52c8a3b4038"
 )
-_SEALED: Final = "eb2b421420053fddde504adf53f6f11ae9e20d" + _DERIVED[64:]
-_FRAME: Final = "74b4dc4f8ad16a8801e3f82b1495454283cd38"
-_ED25519_SIGNATURE: Final = (
+_EXPECTED_SEALED_HEX: Final = "eb2b421420053fddde504adf53f6f11ae9e20d" + _EXPECTED_DERIVED_HEX[64:]
+_EXPECTED_FRAME_HEX: Final = "74b4dc4f8ad16a8801e3f82b1495454283cd38"
+_EXPECTED_ED25519_SIGNATURE_HEX: Final = (
     "60df09f445cb4d15a3b6bf7ae46a1a2cbefd0bd82c4071291789877782f02494"
     "241209dbe0b0900dc489e936cab919b41537ebd93f3b9c665e51e45ce38ea80b"
 )
-_MLDSA65_PUBLIC: Final = "408071bcaf4fe051b0b68f8e5b2a9dbbc15dabd9440757bf197a677bbca50b9b"
-_RECIPIENT_PUBLIC: Final = "d99e4496af749b54ee4a2d270c8057450624ecc5dc0866295ffc504a26134ad4"
+_EXPECTED_MLDSA65_PUBLIC_DIGEST: Final = "408071bcaf4fe051b0b68f8e5b2a9dbbc15dabd9440757bf197a677bbca50b9b"
+_EXPECTED_HPKE_PUBLIC_DIGEST: Final = "d99e4496af749b54ee4a2d270c8057450624ecc5dc0866295ffc504a26134ad4"
 
 
-def run() -> None:
+def run_self_tests() -> None:
     """Test every primitive; raises OperatorError with the name of the first that fails."""
     for name, gives_known_answer in _TESTS.items():
         try:
@@ -51,63 +51,65 @@ def run() -> None:
         )
 
 
-def _digest() -> bool:
+def _check_sha256() -> bool:
     return sha256(b"a", b"bc").hex() == "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
 
 
-def _mac() -> bool:
+def _check_hmac() -> bool:
     mac = Mac(b"Jefe")
     known = bytes.fromhex("5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843")
     mac.verify(known, b"what do ya want ", b"for nothing?")
-    return mac.tag(b"what do ya want for nothing?") == known
+    return mac.compute_tag(b"what do ya want for nothing?") == known
 
 
-def _derivation() -> bool:
+def _check_derivation() -> bool:
     out = bytearray(64)
-    derive(_KEY, Label.SELF_TEST, _NONCE, out)
-    return out.hex() == _DERIVED
+    derive(_TEST_KEY, Label.SELF_TEST, _TEST_NONCE, out)
+    return out.hex() == _EXPECTED_DERIVED_HEX
 
 
-def _sealing() -> bool:
-    sealed = bytes.fromhex(_SEALED)
+def _check_sealing() -> bool:
+    sealed = bytes.fromhex(_EXPECTED_SEALED_HEX)
     return (
-        seal(_KEY, Label.SELF_TEST, _NONCE, _MESSAGE, _AAD) == sealed
-        and unseal(_KEY, Label.SELF_TEST, _NONCE, sealed, _AAD) == _MESSAGE
+        seal(_TEST_KEY, Label.SELF_TEST, _TEST_NONCE, _TEST_MESSAGE, _TEST_AAD) == sealed
+        and unseal(_TEST_KEY, Label.SELF_TEST, _TEST_NONCE, sealed, _TEST_AAD) == _TEST_MESSAGE
     )
 
 
-def _frames() -> bool:
-    cipher = FrameCipher(_KEY)
-    frame = bytes.fromhex(_FRAME)
-    return cipher.seal(1, b"h", _MESSAGE) == frame and cipher.open(1, b"h", frame) == _MESSAGE
+def _check_frame_cipher() -> bool:
+    cipher = FrameCipher(_TEST_KEY)
+    frame = bytes.fromhex(_EXPECTED_FRAME_HEX)
+    return cipher.seal(1, b"h", _TEST_MESSAGE) == frame and cipher.open(1, b"h", frame) == _TEST_MESSAGE
 
 
-def _signatures() -> bool:
-    key = IdentityKey.from_secret(_counting(IDENTITY_SECRET_SIZE))
-    verify(key.public, Label.SELF_TEST, _MESSAGE, key.sign(Label.SELF_TEST, _MESSAGE))
-    verify_ed25519(key.public.ed25519, Label.SELF_TEST, _MESSAGE, bytes.fromhex(_ED25519_SIGNATURE))
+def _check_signatures() -> bool:
+    key = IdentityKey.from_secret(_make_test_secret(IDENTITY_SECRET_SIZE))
+    verify(key.public, Label.SELF_TEST, _TEST_MESSAGE, key.sign(Label.SELF_TEST, _TEST_MESSAGE))
+    verify_ed25519(key.public.ed25519, Label.SELF_TEST, _TEST_MESSAGE, bytes.fromhex(_EXPECTED_ED25519_SIGNATURE_HEX))
     return (
-        key.sign_ed25519(Label.SELF_TEST, _MESSAGE).hex() == _ED25519_SIGNATURE
-        and sha256(key.public.mldsa65).hex() == _MLDSA65_PUBLIC
+        key.sign_ed25519(Label.SELF_TEST, _TEST_MESSAGE).hex() == _EXPECTED_ED25519_SIGNATURE_HEX
+        and sha256(key.public.mldsa65).hex() == _EXPECTED_MLDSA65_PUBLIC_DIGEST
     )
 
 
-def _hpke() -> bool:
-    key = RecipientKey.from_secret(_counting(RECIPIENT_SECRET_SIZE))
-    with key.open(_AAD, seal_to(key.public, _AAD, _MESSAGE)) as opened:
-        return sha256(key.public).hex() == _RECIPIENT_PUBLIC and hmac.compare_digest(opened.view, _MESSAGE)
+def _check_hpke() -> bool:
+    key = RecipientKey.from_secret(_make_test_secret(RECIPIENT_SECRET_SIZE))
+    with key.open(_TEST_AAD, seal_to(key.public, _TEST_AAD, _TEST_MESSAGE)) as opened:
+        return sha256(key.public).hex() == _EXPECTED_HPKE_PUBLIC_DIGEST and hmac.compare_digest(
+            opened.view, _TEST_MESSAGE
+        )
 
 
-def _counting(size: int) -> Secret:
+def _make_test_secret(size: int) -> Secret:
     return Secret.from_buffer(bytearray(range(size)))
 
 
 _TESTS: Final[dict[str, Callable[[], bool]]] = {
-    "SHA-256": _digest,
-    "HMAC-SHA-256": _mac,
-    "key derivation": _derivation,
-    "sealing": _sealing,
-    "frames": _frames,
-    "signatures": _signatures,
-    "HPKE": _hpke,
+    "SHA-256": _check_sha256,
+    "HMAC-SHA-256": _check_hmac,
+    "key derivation": _check_derivation,
+    "sealing": _check_sealing,
+    "frames": _check_frame_cipher,
+    "signatures": _check_signatures,
+    "HPKE": _check_hpke,
 }

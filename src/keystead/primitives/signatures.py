@@ -16,16 +16,16 @@ from keystead.errors import FormatError, SignatureError
 from keystead.primitives.digest import Mac
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
-from keystead.primitives.secret import Secret, Source
+from keystead.primitives.secret import RandomSource, Secret
 
 SECRET_SIZE: Final = 64
 """Size of a private key: the Ed25519 seed, then the ML-DSA-65 seed."""
-ED25519_SIZE: Final = 64
-_ED25519_SEED: Final = 32
-_MAC_KEY: Final = 32
+ED25519_SIGNATURE_BYTES: Final = 64
+_ED25519_SEED_BYTES: Final = 32
+_MAC_KEY_BYTES: Final = 32
 
 
-class IdentityPublic(msgspec.Struct, frozen=True):
+class IdentityPublicKey(msgspec.Struct, frozen=True):
     """A module's public signing keys."""
 
     ed25519: bytes
@@ -39,14 +39,14 @@ class IdentityKey:
 
     __slots__ = ("_ed25519", "_mldsa65", "_secret", "public")
 
-    public: IdentityPublic
+    public: IdentityPublicKey
 
     def __init__(self, secret: Secret) -> None:
         """Use ``generate`` or ``from_secret``."""
-        self._ed25519 = Ed25519PrivateKey.from_private_bytes(secret.view[:_ED25519_SEED])
-        self._mldsa65 = MLDSA65PrivateKey.from_seed_bytes(secret.view[_ED25519_SEED:])
+        self._ed25519 = Ed25519PrivateKey.from_private_bytes(secret.view[:_ED25519_SEED_BYTES])
+        self._mldsa65 = MLDSA65PrivateKey.from_seed_bytes(secret.view[_ED25519_SEED_BYTES:])
         self._secret = secret
-        self.public = IdentityPublic(
+        self.public = IdentityPublicKey(
             self._ed25519.public_key().public_bytes_raw(), self._mldsa65.public_key().public_bytes_raw()
         )
 
@@ -54,7 +54,7 @@ class IdentityKey:
         return "<IdentityKey>"
 
     @classmethod
-    def generate(cls, randomness: Source) -> "IdentityKey":
+    def generate(cls, randomness: RandomSource) -> "IdentityKey":
         """Generate a key and run a pairwise consistency test; raises SignatureError if the test fails."""
         key = cls(Secret.random(SECRET_SIZE, randomness))
         verify(key.public, Label.SELF_TEST, b"", key.sign(Label.SELF_TEST, b""))
@@ -67,32 +67,32 @@ class IdentityKey:
             raise FormatError("not the secret of an identity key")
         return cls(secret)
 
-    def secret(self) -> Secret:
+    def get_secret(self) -> Secret:
         """Return the secret itself, not a copy. Wiping it destroys the key."""
         return self._secret
 
     def sign(self, label: Label, message: bytes) -> bytes:
         """Return the Ed25519 signature (64 bytes), then the ML-DSA-65 signature (3,309 bytes)."""
-        signed = _signed(label, message)
+        signed = _prefix_label(label, message)
         return self._ed25519.sign(signed) + self._mldsa65.sign(signed)
 
     def sign_ed25519(self, label: Label, message: bytes) -> bytes:
         """Return the Ed25519 signature alone (64 bytes)."""
-        return self._ed25519.sign(_signed(label, message))
+        return self._ed25519.sign(_prefix_label(label, message))
 
-    def mac(self, label: Label) -> Mac:
+    def derive_mac(self, label: Label) -> Mac:
         """Derive a MAC that only this key's holder can verify. A tag costs a hundredth of a signature."""
-        with Secret.blank(_MAC_KEY) as key:
+        with Secret.zeros(_MAC_KEY_BYTES) as key:
             derive(self._secret.view, label, b"", key.view)
             return Mac(key.view)
 
 
-def verify(public: IdentityPublic, label: Label, message: bytes, signature: bytes) -> None:
+def verify(public: IdentityPublicKey, label: Label, message: bytes, signature: bytes) -> None:
     """Raise SignatureError unless both signatures over this label and message verify."""
-    verify_ed25519(public.ed25519, label, message, signature[:ED25519_SIZE])
+    verify_ed25519(public.ed25519, label, message, signature[:ED25519_SIGNATURE_BYTES])
     try:
         key = MLDSA65PublicKey.from_public_bytes(public.mldsa65)
-        key.verify(signature[ED25519_SIZE:], _signed(label, message))
+        key.verify(signature[ED25519_SIGNATURE_BYTES:], _prefix_label(label, message))
     except (InvalidSignature, ValueError):
         raise SignatureError("the ML-DSA-65 signature does not verify") from None
 
@@ -100,10 +100,10 @@ def verify(public: IdentityPublic, label: Label, message: bytes, signature: byte
 def verify_ed25519(ed25519_public: bytes, label: Label, message: bytes, signature: bytes) -> None:
     """Raise SignatureError unless the Ed25519 signature over this label and message verifies."""
     try:
-        Ed25519PublicKey.from_public_bytes(ed25519_public).verify(signature, _signed(label, message))
+        Ed25519PublicKey.from_public_bytes(ed25519_public).verify(signature, _prefix_label(label, message))
     except (InvalidSignature, ValueError):
         raise SignatureError("the Ed25519 signature does not verify") from None
 
 
-def _signed(label: Label, message: bytes) -> bytes:
+def _prefix_label(label: Label, message: bytes) -> bytes:
     return label.value + b"\x00" + message

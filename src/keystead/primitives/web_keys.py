@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from keystead.errors import FormatError, SignatureError
 from keystead.primitives.public_keys import verify
 
-_NAMES: Final = MappingProxyType(
+_KMS_ALGORITHM_NAMES: Final = MappingProxyType(
     {
         **{f"RS{size}": f"RSASSA_PKCS1_V1_5_SHA_{size}" for size in (256, 384, 512)},
         **{f"PS{size}": f"RSASSA_PSS_SHA_{size}" for size in (256, 384, 512)},
@@ -30,10 +30,10 @@ _NAMES: Final = MappingProxyType(
 _CURVES: Final[Mapping[str, tuple[ec.EllipticCurve, str]]] = MappingProxyType(
     {"P-256": (ec.SECP256R1(), "ES256"), "P-384": (ec.SECP384R1(), "ES384"), "P-521": (ec.SECP521R1(), "ES512")}
 )
-_SIZES: Final = MappingProxyType({"ES256": 32, "ES384": 48, "ES512": 66})
+_ECDSA_COMPONENT_BYTES: Final = MappingProxyType({"ES256": 32, "ES384": 48, "ES512": 66})
 """Size of each of the two integers in an ECDSA signature."""
-_RSA_BITS: Final = range(2_048, 8_193)
-_LONGEST: Final = 1_024
+_ALLOWED_RSA_BITS: Final = range(2_048, 8_193)
+_MAX_MODULUS_BYTES: Final = 1_024
 
 
 def decode_base64url(text: str) -> bytes:
@@ -48,9 +48,9 @@ def decode_base64url(text: str) -> bytes:
     return content
 
 
-def is_algorithm(name: object) -> bool:
+def is_supported_algorithm(name: object) -> bool:
     """Whether this is the name of a supported signature algorithm."""
-    return isinstance(name, str) and name in _NAMES
+    return isinstance(name, str) and name in _KMS_ALGORITHM_NAMES
 
 
 def load_web_key(members: Mapping[str, object]) -> tuple[str, bytes]:
@@ -61,17 +61,19 @@ def load_web_key(members: Mapping[str, object]) -> tuple[str, bytes]:
     try:
         match members.get("kty"), members.get("crv"):
             case "RSA", _:
-                modulus, exponent = _number(members, "n"), _number(members, "e")
-                if modulus.bit_length() not in _RSA_BITS:
+                modulus, exponent = _read_integer(members, "n"), _read_integer(members, "e")
+                if modulus.bit_length() not in _ALLOWED_RSA_BITS:
                     raise FormatError("an RSA key must have 2,048 to 8,192 bits")
-                return _chosen(members, "RS256", "RS", "PS"), _encoded(RSAPublicNumbers(exponent, modulus).public_key())
+                return _select_algorithm(members, "RS256", "RS", "PS"), _encode_public_key(
+                    RSAPublicNumbers(exponent, modulus).public_key()
+                )
             case "EC", str(name) if name in _CURVES:
                 curve, algorithm = _CURVES[name]
-                numbers = ec.EllipticCurvePublicNumbers(_number(members, "x"), _number(members, "y"), curve)
-                return _chosen(members, algorithm, algorithm), _encoded(numbers.public_key())
+                numbers = ec.EllipticCurvePublicNumbers(_read_integer(members, "x"), _read_integer(members, "y"), curve)
+                return _select_algorithm(members, algorithm, algorithm), _encode_public_key(numbers.public_key())
             case "OKP", "Ed25519":
-                key = Ed25519PublicKey.from_public_bytes(_octets(members, "x"))
-                return _chosen(members, "EdDSA", "EdDSA"), _encoded(key)
+                key = Ed25519PublicKey.from_public_bytes(_read_bytes(members, "x"))
+                return _select_algorithm(members, "EdDSA", "EdDSA"), _encode_public_key(key)
             case _:
                 raise FormatError("not an RSA, EC or Ed25519 key")
     except ValueError:
@@ -80,36 +82,36 @@ def load_web_key(members: Mapping[str, object]) -> tuple[str, bytes]:
 
 def verify_web_signature(algorithm: str, public: bytes, message: bytes, signature: bytes) -> None:
     """Raise SignatureError unless the signature verifies under a key that ``load_web_key`` returned."""
-    size = _SIZES.get(algorithm)
+    size = _ECDSA_COMPONENT_BYTES.get(algorithm)
     if size is not None:
         if len(signature) != 2 * size:
             raise SignatureError("the signature has another size")
         both = (int.from_bytes(part, "big") for part in (signature[:size], signature[size:]))
         signature = encode_dss_signature(*both)
-    verify(public, _NAMES[algorithm], "RAW", message, signature)
+    verify(public, _KMS_ALGORITHM_NAMES[algorithm], "RAW", message, signature)
 
 
-def _chosen(members: Mapping[str, object], default: str, *kinds: str) -> str:
+def _select_algorithm(members: Mapping[str, object], default: str, *kinds: str) -> str:
     """Return the algorithm that a key names, or the default for its type."""
     algorithm = members.get("alg", default)
-    if not isinstance(algorithm, str) or not is_algorithm(algorithm) or not algorithm.startswith(kinds):
+    if not isinstance(algorithm, str) or not is_supported_algorithm(algorithm) or not algorithm.startswith(kinds):
         raise FormatError("the key names an algorithm that is not for it")
     return algorithm
 
 
-def _octets(members: Mapping[str, object], name: str) -> bytes:
+def _read_bytes(members: Mapping[str, object], name: str) -> bytes:
     text = members.get(name)
     if not isinstance(text, str):
         raise FormatError(f"the key has no {name}")
     return decode_base64url(text)
 
 
-def _number(members: Mapping[str, object], name: str) -> int:
-    octets = _octets(members, name)
-    if len(octets) > _LONGEST + 1:
+def _read_integer(members: Mapping[str, object], name: str) -> int:
+    octets = _read_bytes(members, name)
+    if len(octets) > _MAX_MODULUS_BYTES + 1:
         raise FormatError(f"the key has a {name} that is too long")
     return int.from_bytes(octets, "big")
 
 
-def _encoded(key: RSAPublicKey | ec.EllipticCurvePublicKey | Ed25519PublicKey) -> bytes:
+def _encode_public_key(key: RSAPublicKey | ec.EllipticCurvePublicKey | Ed25519PublicKey) -> bytes:
     return key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)

@@ -14,49 +14,55 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from keystead.errors import FormatError, SealError
 from keystead.primitives.digest import sha256
-from keystead.primitives.private_keys import EXPONENT, RSA_BITS, PrivateKey, check, public_of
-from keystead.primitives.public_keys import PKCS1, encrypt, load_untrusted
-from keystead.primitives.secret import Buffer, Secret, Source, move_to_buffer, wipe
+from keystead.primitives.private_keys import (
+    RSA_BITS,
+    RSA_PUBLIC_EXPONENT,
+    PrivateKey,
+    derive_public_key,
+    validate_material,
+)
+from keystead.primitives.public_keys import PKCS1_OID_PREFIX, encrypt, load_untrusted
+from keystead.primitives.secret import Buffer, RandomSource, Secret, move_to_buffer, wipe
 
-ALGORITHM: Final = "RSAES_OAEP_SHA_256"
+OWNER_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
 OWNER_KEY_SPECS: Final = ("RSA_3072", "RSA_4096")
 """RSA_2048 is excluded, because an owner's key has to protect the material for years."""
-_KEY: Final = 32
-_SMALL_FACTORS: Final = factorial(751)
+_LOCK_KEY_BYTES: Final = 32
+_SMALL_PRIMES_MULTIPLE: Final = factorial(751)
 """A multiple of every factor that a modulus must not have (SP 800-89, section 5.3.3)."""
-_DEVICE: Final = "RSAES_OAEP_SHA_1"
+_DEVICE_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_1"
 """The only algorithm that every device supports. OAEP does not rely on collision resistance."""
-_PADDED: Final = 64
+_DEVICE_HMAC_KEY_BYTES: Final = 64
 """Keys are padded with zeros to this size, as HMAC-SHA-512 does anyway. Some devices reject shorter keys."""
-_HYBRID: Final = "RSA_AES_KEY_WRAP"
-_AES_KEY: Final = 32
+_AES_KEY_WRAP_PREFIX: Final = "RSA_AES_KEY_WRAP"
+_AES_KEY_BYTES: Final = 32
 
 
-def owner_key_digest(public: bytes) -> bytes:
+def validate_owner_key(public: bytes) -> bytes:
     """Validate an owner's public key and return its SHA-256, by which the owner finds the private key.
 
     Raises FormatError unless it is an RSA key of one of ``OWNER_KEY_SPECS`` with the exponent 65,537, canonically
     encoded as SubjectPublicKeyInfo.
     """
-    key = load_untrusted(public, PKCS1)
+    key = load_untrusted(public, PKCS1_OID_PREFIX)
     sizes = {RSA_BITS[spec] for spec in OWNER_KEY_SPECS}
-    if not isinstance(key, RSAPublicKey) or key.key_size not in sizes or key.public_numbers().e != EXPONENT:
+    if not isinstance(key, RSAPublicKey) or key.key_size not in sizes or key.public_numbers().e != RSA_PUBLIC_EXPONENT:
         raise FormatError("not an RSA key of 3,072 or 4,096 bits with the exponent 65,537")
     # A modulus with a small factor is damaged or weak: the suspended key would be lost or unprotected.
-    if gcd(key.public_numbers().n, _SMALL_FACTORS) != 1:
+    if gcd(key.public_numbers().n, _SMALL_PRIMES_MULTIPLE) != 1:
         raise FormatError("not an RSA key: its modulus has a small factor")
     if key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo) != public:
         raise FormatError("not SubjectPublicKeyInfo of rsaEncryption")
     return sha256(public)
 
 
-def wrap_new_key(public: bytes, source: Source) -> tuple[Secret, bytes]:
+def wrap_new_key(public: bytes, source: RandomSource) -> tuple[Secret, bytes]:
     """Return a new 32-byte key, and that key wrapped for the owner.
 
     ``validate_owner_key`` must have accepted the public key.
     """
-    key = Secret.random(_KEY, source)
-    return key, encrypt(public, ALGORITHM, key.view)
+    key = Secret.random(_LOCK_KEY_BYTES, source)
+    return key, encrypt(public, OWNER_WRAPPING_ALGORITHM, key.view)
 
 
 def wrap_for_device(modulus: bytes, key: Buffer) -> bytes:
@@ -65,17 +71,17 @@ def wrap_for_device(modulus: bytes, key: Buffer) -> bytes:
     Raises FormatError if ``modulus`` is not a valid RSA modulus.
     """
     try:
-        numbers = RSAPublicNumbers(EXPONENT, int.from_bytes(modulus, "big"))
+        numbers = RSAPublicNumbers(RSA_PUBLIC_EXPONENT, int.from_bytes(modulus, "big"))
         public = numbers.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     except ValueError:
         raise FormatError("not the modulus of an RSA key") from None
-    with Secret.blank(_PADDED) as padded:
+    with Secret.zeros(_DEVICE_HMAC_KEY_BYTES) as padded:
         padded.view[: len(key)] = key
-        return encrypt(public, _DEVICE, padded.view)
+        return encrypt(public, _DEVICE_WRAPPING_ALGORITHM, padded.view)
 
 
 def unwrap_for_owner(
-    private: Buffer, lock: bytes, owner: bytes, checked: Callable[[str, Buffer], None] = check
+    private: Buffer, lock: bytes, owner: bytes, validate: Callable[[str, Buffer], None] = validate_material
 ) -> Secret:
     """Return the key that was wrapped for an owner.
 
@@ -84,21 +90,21 @@ def unwrap_for_owner(
     key is invalid or belongs to another owner, and SealError if it does not unwrap the key.
     """
     spec = next((spec for spec in OWNER_KEY_SPECS if RSA_BITS[spec] == 8 * len(lock)), OWNER_KEY_SPECS[0])
-    checked(spec, private)
-    if sha256(public_of(spec, private)) != owner:
+    validate(spec, private)
+    if sha256(derive_public_key(spec, private)) != owner:
         raise FormatError("the private key does not belong to the key's owner")
-    return Secret.from_buffer(PrivateKey(spec, private).decrypt(ALGORITHM, lock))
+    return Secret.from_buffer(PrivateKey(spec, private).decrypt(OWNER_WRAPPING_ALGORITHM, lock))
 
 
-def unwrap(spec: str, private_key: Buffer, algorithm: str, wrapped: bytes) -> bytearray:
+def unwrap_imported_material(spec: str, private_key: Buffer, algorithm: str, wrapped: bytes) -> bytearray:
     """Return material that was wrapped for this RSA key, in a buffer that the caller wipes; raises SealError."""
     opener = PrivateKey(spec, private_key)
-    if not algorithm.startswith(_HYBRID):
+    if not algorithm.startswith(_AES_KEY_WRAP_PREFIX):
         return opener.decrypt(algorithm, wrapped)
     size = RSA_BITS[spec] // 8
     key = opener.decrypt(algorithm, wrapped[:size])
     try:
-        if len(key) != _AES_KEY:
+        if len(key) != _AES_KEY_BYTES:
             raise SealError("the wrapping key is not a 256-bit AES key")
         return move_to_buffer(aes_key_unwrap_with_padding(key, wrapped[size:]))
     except (InvalidUnwrap, ValueError):

@@ -14,18 +14,18 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Protocol
 
-RESERVED: Final = 64
+RESERVED_FILE_DESCRIPTORS: Final = 64
 """File descriptors that connections must leave free for the process's database, links and files."""
-_PAUSE: Final = 0.05
+_ACCEPT_RETRY_DELAY_SECONDS: Final = 0.05
 
 
-class Rivals(Protocol):
+class SiblingProcesses(Protocol):
     """Other processes that accept connections on the same socket."""
 
-    def hesitation(self) -> float | None:
+    def compute_accept_delay(self) -> float | None:
         """Return the seconds to wait so that a sibling can accept a new connection first; None to leave it to them."""
 
-    def tell(self) -> None:
+    def publish_connection_count(self) -> None:
         """Let the siblings know that this process has accepted a connection."""
 
 
@@ -36,11 +36,11 @@ class Acceptor:
         self,
         listener: socket.socket,
         protocol: Callable[[], asyncio.Protocol],
-        make_room: Callable[[], bool],
+        close_idle: Callable[[], bool],
         tls: ssl.SSLContext | None = None,
-        handshake: float | None = None,
-        most_handshakes: int | None = None,
-        rivals: Rivals | None = None,
+        handshake_timeout_seconds: float | None = None,
+        max_handshakes: int | None = None,
+        siblings: SiblingProcesses | None = None,
     ) -> None:
         """Start accepting; ``protocol`` creates the handler of each connection.
 
@@ -50,30 +50,30 @@ class Acceptor:
         """
         self._listener = listener
         self._protocol = protocol
-        self._make_room = make_room
+        self._close_idle = close_idle
         self._tls = tls
-        self._handshake = handshake
-        self._most_handshakes = most_handshakes
-        self._rivals = rivals
+        self._handshake_timeout_seconds = handshake_timeout_seconds
+        self._max_handshakes = max_handshakes
+        self._siblings = siblings
         self._loop = asyncio.get_running_loop()
         self._opening: dict[asyncio.Task[None], None] = {}
         """Connections that are not open yet, oldest first."""
-        self._resumption: asyncio.TimerHandle | None = None
-        self._highest_safe = -1
+        self._resume_timer: asyncio.TimerHandle | None = None
+        self._highest_safe_descriptor = -1
         """The highest file descriptor known to leave the reserve free."""
         listener.settimeout(0)
         self._resume()
 
     @property
-    def opening(self) -> int:
+    def opening_count(self) -> int:
         """Number of accepted connections that are not open yet."""
         return len(self._opening)
 
     async def close(self) -> None:
         """Stop accepting. On return, every accepted connection either has its handler or is closed."""
         self._loop.remove_reader(self._listener)
-        if self._resumption is not None:
-            self._resumption.cancel()
+        if self._resume_timer is not None:
+            self._resume_timer.cancel()
         self._listener.close()
         await asyncio.sleep(0)  # by then each task has begun, and closes its connection when it is cancelled
         if self._tls is not None:
@@ -82,23 +82,23 @@ class Acceptor:
         await asyncio.gather(*self._opening, return_exceptions=True)
 
     def _resume(self) -> None:
-        self._resumption = None
-        if self._rivals is None:
+        self._resume_timer = None
+        if self._siblings is None:
             self._loop.add_reader(self._listener, self._accept)
         else:
-            self._loop.add_reader(self._listener, self._hesitate, self._rivals)
+            self._loop.add_reader(self._listener, self._accept_or_defer, self._siblings)
 
-    def _hesitate(self, rivals: Rivals) -> None:
+    def _accept_or_defer(self, siblings: SiblingProcesses) -> None:
         """Accept a connection, after a short delay if a less busy process should get it first."""
-        pause = rivals.hesitation()
-        if pause == 0:
+        delay = siblings.compute_accept_delay()
+        if delay == 0:
             self._accept()
             return
         self._loop.remove_reader(self._listener)
-        if pause is None:
-            self._resumption = self._loop.call_later(_PAUSE, self._resume)
+        if delay is None:
+            self._resume_timer = self._loop.call_later(_ACCEPT_RETRY_DELAY_SECONDS, self._resume)
         else:
-            self._resumption = self._loop.call_later(pause, self._accept_now)
+            self._resume_timer = self._loop.call_later(delay, self._accept_now)
 
     def _accept_now(self) -> None:
         self._resume()
@@ -111,51 +111,53 @@ class Acceptor:
         except (BlockingIOError, ConnectionError):  # the client has disconnected
             return
         except OSError:  # no file descriptor is left, or no memory; the listener stays readable meanwhile
-            self._make_room()
+            self._close_idle()
             self._loop.remove_reader(self._listener)
-            self._resumption = self._loop.call_later(_PAUSE, self._resume)
+            self._resume_timer = self._loop.call_later(_ACCEPT_RETRY_DELAY_SECONDS, self._resume)
             return
         if self._tls is not None and _is_abandoned(connection):
             connection.close()
-        elif connection.fileno() <= self._highest_safe or self._leaves_reserve(connection):
+        elif connection.fileno() <= self._highest_safe_descriptor or self._has_descriptor_reserve(connection):
             self._serve(connection)
-        elif self._make_room():
-            self._loop.call_soon(self._serve_lower, connection)  # after the other one has released its descriptor
+        elif self._close_idle():
+            self._loop.call_soon(
+                self._serve_on_freed_descriptor, connection
+            )  # after the other one has released its descriptor
         else:
             connection.close()
 
-    def _serve_lower(self, connection: socket.socket) -> None:
+    def _serve_on_freed_descriptor(self, connection: socket.socket) -> None:
         """Move a connection to the file descriptor that became free, so that the reserve stays free."""
         with connection, suppress(OSError):
             self._serve(connection.dup())
 
     def _serve(self, connection: socket.socket) -> None:
-        if len(self._opening) == self._most_handshakes:
+        if len(self._opening) == self._max_handshakes:
             oldest = next(iter(self._opening))
             del self._opening[oldest]
             oldest.cancel()
         opening = self._loop.create_task(self._open(connection))
         self._opening[opening] = None
         opening.add_done_callback(lambda _: self._opening.pop(opening, None))
-        if self._rivals is not None:
-            self._rivals.tell()
+        if self._siblings is not None:
+            self._siblings.publish_connection_count()
 
     async def _open(self, connection: socket.socket) -> None:
         with suppress(OSError):  # the client has disconnected, or does not use TLS
             await self._loop.connect_accepted_socket(
-                self._protocol, connection, ssl=self._tls, ssl_handshake_timeout=self._handshake
+                self._protocol, connection, ssl=self._tls, ssl_handshake_timeout=self._handshake_timeout_seconds
             )
 
-    def _leaves_reserve(self, connection: socket.socket) -> bool:
+    def _has_descriptor_reserve(self, connection: socket.socket) -> bool:
         """Return whether the reserve remains free above a new connection's descriptor, which is the lowest free one.
 
         This tries to duplicate the descriptor, because a sandboxed security module may not query its resource limits.
         """
         try:
-            os.close(fcntl.fcntl(connection, fcntl.F_DUPFD_CLOEXEC, connection.fileno() + RESERVED))
+            os.close(fcntl.fcntl(connection, fcntl.F_DUPFD_CLOEXEC, connection.fileno() + RESERVED_FILE_DESCRIPTORS))
         except OSError:
             return False
-        self._highest_safe = connection.fileno()
+        self._highest_safe_descriptor = connection.fileno()
         return True
 
 

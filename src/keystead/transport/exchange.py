@@ -10,18 +10,18 @@ from typing import Final
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.errors import PeerUnavailable
 
-DEADLINE: Final = 5.0
+RESPONSE_TIMEOUT_SECONDS: Final = 5.0
 
 
 class NotSentError(PeerUnavailable):
     """The request was never sent, so the other process cannot have executed it."""
 
 
-async def exchange(network: Network, address: str, request: bytes, peer: str) -> bytes:
+async def send_one_request(network: Network, address: str, request: bytes, peer: str) -> bytes:
     """Return the response; raises NotSentError or PeerUnavailable. ``peer`` names the other process in errors."""
     handler = _Exchange(request, peer)
     try:
-        async with asyncio.timeout(DEADLINE):
+        async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
             channel = await network.connect(address, handler)
             try:
                 return await handler.response
@@ -62,12 +62,12 @@ class _Exchange(ChannelHandler):
 class RequestConnection(ChannelHandler):
     """The server side of a connection that carries one request."""
 
-    def __init__(self, answer: Callable[[bytes], Awaitable[bytes]], failed: Callable[[Exception], object]) -> None:
+    def __init__(self, handle: Callable[[bytes], Awaitable[bytes]], on_error: Callable[[Exception], object]) -> None:
         """``handle`` returns the response. If it raises, ``on_error`` gets the exception and the channel is closed."""
-        self._answer = answer
-        self._failed = failed
+        self._handle = handle
+        self._on_error = on_error
         self._channel: Channel | None = None
-        self._answering: asyncio.Task[None] | None = None
+        self._response_task: asyncio.Task[None] | None = None
 
     def opened(self, channel: Channel) -> None:
         """Store the channel for the response."""
@@ -77,8 +77,8 @@ class RequestConnection(ChannelHandler):
         """Handle the request. A second request closes the channel."""
         if self._channel is None:
             return
-        if self._answering is None:
-            self._answering = asyncio.get_running_loop().create_task(self._respond(self._channel, bytes(message)))
+        if self._response_task is None:
+            self._response_task = asyncio.get_running_loop().create_task(self._respond(self._channel, bytes(message)))
         else:
             self._channel.close()
 
@@ -88,7 +88,7 @@ class RequestConnection(ChannelHandler):
 
     async def _respond(self, channel: Channel, request: bytes) -> None:
         try:
-            channel.send(await self._answer(request))
+            channel.send(await self._handle(request))
         except Exception as error:  # noqa: BLE001 - whatever it is, the other process must not wait
-            self._failed(error)
+            self._on_error(error)
             channel.close()

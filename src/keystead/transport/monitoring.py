@@ -5,13 +5,13 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, TypeAlias
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
-from keystead.core.protocols.monitoring import REPORTS, Report
+from keystead.core.protocols.monitoring import REPORT_CODEC, MonitoringReport
 from keystead.errors import FormatError, PeerUnavailable
 
-DEADLINE: Final = 3.0
+REPORT_TIMEOUT_SECONDS: Final = 3.0
 """A front end's health checks can take up to two seconds."""
 
-ReadReport: TypeAlias = Callable[[], Awaitable[Report]]
+ReadReport: TypeAlias = Callable[[], Awaitable[MonitoringReport]]
 
 
 class ReportSender(ChannelHandler):
@@ -36,16 +36,16 @@ class ReportSender(ChannelHandler):
 
     async def _send(self, channel: Channel) -> None:
         try:
-            channel.send(REPORTS.encode(await self._read()))
+            channel.send(REPORT_CODEC.encode(await self._read()))
         finally:
             channel.close()
 
 
-async def read_report(network: Network, address: str) -> Report:
+async def read_report(network: Network, address: str) -> MonitoringReport:
     """Return the report of the process at an address; raises PeerUnavailable if none arrives in time."""
-    receiver = _Receiver()
+    receiver = _ReportReceiver()
     try:
-        async with asyncio.timeout(DEADLINE):
+        async with asyncio.timeout(REPORT_TIMEOUT_SECONDS):
             channel = await network.connect(address, receiver)
             try:
                 return await receiver.report
@@ -57,10 +57,10 @@ async def read_report(network: Network, address: str) -> Report:
         raise PeerUnavailable(f"the process at {address} is of another version, or no part of Keystead") from None
 
 
-async def read_reports(network: Network, addresses: Mapping[str, str]) -> dict[str, Report | None]:
+async def read_reports(network: Network, addresses: Mapping[str, str]) -> dict[str, MonitoringReport | None]:
     """Return each named process's report, or None for a process that does not respond."""
 
-    async def read(address: str) -> Report | None:
+    async def read(address: str) -> MonitoringReport | None:
         try:
             return await read_report(network, address)
         except PeerUnavailable:
@@ -69,9 +69,9 @@ async def read_reports(network: Network, addresses: Mapping[str, str]) -> dict[s
     return dict(zip(addresses, await asyncio.gather(*map(read, addresses.values())), strict=True))
 
 
-class _Receiver(ChannelHandler):
+class _ReportReceiver(ChannelHandler):
     def __init__(self) -> None:
-        self.report: asyncio.Future[Report] = asyncio.get_running_loop().create_future()
+        self.report: asyncio.Future[MonitoringReport] = asyncio.get_running_loop().create_future()
 
     def opened(self, channel: Channel) -> None:
         """Wait for the report."""
@@ -81,7 +81,7 @@ class _Receiver(ChannelHandler):
         if self.report.done():
             return
         try:
-            self.report.set_result(REPORTS.decode(message))
+            self.report.set_result(REPORT_CODEC.decode(message))
         except FormatError as error:
             self.report.set_exception(error)
 

@@ -8,14 +8,14 @@ from typing import Final
 
 from pkcs11 import exceptions
 
-PASSING: Final = (
+TRANSIENT_ERRORS: Final = (
     exceptions.DeviceMemory,
     exceptions.FunctionCancelled,
     exceptions.FunctionFailed,
     exceptions.HostMemory,
 )
 """The same call may succeed later in the same session."""
-LOST: Final = (
+SESSION_LOST_ERRORS: Final = (
     exceptions.AnotherUserAlreadyLoggedIn,
     exceptions.DeviceError,
     exceptions.DeviceRemoved,
@@ -34,10 +34,10 @@ LOST: Final = (
     exceptions.UserNotLoggedIn,
 )
 """The session, or the library's state for the token, is lost."""
-_UNSPECIFIC: Final = (exceptions.GeneralError, exceptions.PKCS11Error)
+_GENERIC_ERRORS: Final = (exceptions.GeneralError, exceptions.PKCS11Error)
 """Exactly these types, not their subclasses, stand for CKR_GENERAL_ERROR and for unknown return values."""
 
 
-def is_lost(error: exceptions.PKCS11Error) -> bool:
+def is_session_lost(error: exceptions.PKCS11Error) -> bool:
     """Return whether the error means that the session is, or may be, lost."""
-    return isinstance(error, LOST) or type(error) in _UNSPECIFIC
+    return isinstance(error, SESSION_LOST_ERRORS) or type(error) in _GENERIC_ERRORS

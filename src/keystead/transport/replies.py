@@ -36,17 +36,17 @@ class PendingReply(msgspec.Struct, Generic[T], eq=False):
             return
         self._result = result
         if self._coroutine is not None:
-            start(self._coroutine)
+            run_without_task(self._coroutine)
         elif self._waiter is not None and not self._waiter.done():  # its task may have been cancelled
             self._waiter.set_result(None)
 
     def __await__(self) -> Generator[Any, None, T]:
         if self._result is _PENDING:
-            if _running.coroutine is None:
+            if _runner_state.coroutine is None:
                 self._waiter = asyncio.get_running_loop().create_future()
                 yield from self._waiter
             else:
-                self._coroutine = _running.coroutine
+                self._coroutine = _runner_state.coroutine
                 yield self
         if isinstance(self._result, Exception):
             raise self._result
@@ -54,31 +54,31 @@ class PendingReply(msgspec.Struct, Generic[T], eq=False):
         return result
 
 
-def start(coroutine: RequestCoroutine) -> None:
+def run_without_task(coroutine: RequestCoroutine) -> None:
     """Run a coroutine until it awaits a ``PendingReply``, which later resumes it.
 
     If it awaits anything else, it continues in a new task. The coroutine must not raise.
     """
-    previous, _running.coroutine = _running.coroutine, coroutine
+    previous, _runner_state.coroutine = _runner_state.coroutine, coroutine
     try:
         awaited = coroutine.send(None)
     except StopIteration:
         return
     finally:
-        _running.coroutine = previous
+        _runner_state.coroutine = previous
     if not isinstance(awaited, PendingReply):
-        task = asyncio.get_running_loop().create_task(_finish(coroutine, awaited))
-        _running.tasks.add(task)
-        task.add_done_callback(_running.tasks.discard)
+        task = asyncio.get_running_loop().create_task(_finish_in_task(coroutine, awaited))
+        _runner_state.tasks.add(task)
+        task.add_done_callback(_runner_state.tasks.discard)
 
 
-async def in_task() -> None:
+async def ensure_task() -> None:
     """Move the calling coroutine into a task, which ``asyncio.timeout`` and others require, unless it has one."""
-    if _running.coroutine is not None:
+    if _runner_state.coroutine is not None:
         await asyncio.sleep(0)
 
 
-class _Running:
+class _RunnerState:
     """Tracks the coroutine that ``run_without_task`` is currently running."""
 
     __slots__ = ("coroutine", "tasks")
@@ -89,14 +89,14 @@ class _Running:
         """Coroutines that became tasks. The event loop only has weak references to them."""
 
 
-_running: Final = _Running()
+_runner_state: Final = _RunnerState()
 
 
-async def _finish(coroutine: RequestCoroutine, awaited: object) -> None:
-    await _Remainder(coroutine, awaited)
+async def _finish_in_task(coroutine: RequestCoroutine, awaited: object) -> None:
+    await _StartedCoroutine(coroutine, awaited)
 
 
-class _Remainder:
+class _StartedCoroutine:
     """An awaitable that continues a coroutine started without a task, passing what it awaits to the event loop."""
 
     __slots__ = ("_awaited", "_coroutine")

@@ -24,17 +24,17 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler, Listener
 from keystead.errors import OperatorError, PeerUnavailable, UsageError
 from keystead.transport.acceptor import Acceptor
 
-LIMIT: Final = 16 * 1024 * 1024
-UNREAD_LIMIT: Final = 2 * LIMIT
+MAX_MESSAGE_BYTES: Final = 16 * 1024 * 1024
+MAX_WRITE_BUFFER_BYTES: Final = 2 * MAX_MESSAGE_BYTES
 """A peer that leaves more than this unread is disconnected."""
 SCHEME: Final = "unix:"
-_LENGTH: Final = 4
-_BACKLOG: Final = 256
-_LONGEST_PATH: Final = 107
+_LENGTH_PREFIX_BYTES: Final = 4
+_LISTEN_BACKLOG: Final = 256
+_MAX_SOCKET_PATH_BYTES: Final = 107
 """The size of ``sun_path`` without the terminating null byte (unix(7))."""
-LINGER: Final = 1.0
+LINGER_SECONDS: Final = 1.0
 """Time for the peer to read the remaining messages when a channel closes."""
-BUSY: Final = 5.0
+MAX_RESPONSE_TIME_SECONDS: Final = 5.0
 """For this long after a message, its response may still be in progress. No peer waits longer."""
 _CREDENTIALS: Final = struct.Struct("=iII")
 
@@ -53,13 +53,13 @@ class UnixChannel(asyncio.Protocol, Channel):
     def __init__(
         self,
         handler: ChannelHandler,
-        ended: Callable[["UnixChannel"], None] | None = None,
+        on_closed: Callable[["UnixChannel"], None] | None = None,
         *,
         own_user_only: bool = False,
     ) -> None:
         """``on_closed`` is called after the channel closes; ``own_user_only`` disconnects other users' processes."""
         self._handler = handler
-        self._ended = ended
+        self._on_closed = on_closed
         self._own_user_only = own_user_only
         self.is_other_user = False
         """Whether the peer was another user's process, in which case the handler is never called."""
@@ -83,19 +83,19 @@ class UnixChannel(asyncio.Protocol, Channel):
         """Credentials of the peer; raises PeerUnavailable if the channel is not open."""
         if self._transport is None:
             raise PeerUnavailable("the channel is not open")
-        end: socket.socket = self._transport.get_extra_info("socket")
+        unix_socket: socket.socket = self._transport.get_extra_info("socket")
         return PeerCredentials(
-            *_CREDENTIALS.unpack(end.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+            *_CREDENTIALS.unpack(unix_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
         )
 
     def send(self, message: Buffer) -> None:
         """Queue one message of at most MAX_MESSAGE_BYTES."""
         if self._transport is None or self._transport.is_closing():
             return
-        if len(message) > LIMIT:
-            raise ValueError(f"the message is longer than a channel's limit of {LIMIT} bytes")
-        self._transport.write(b"".join((len(message).to_bytes(_LENGTH, "big"), message)))
-        if self._transport.get_write_buffer_size() > UNREAD_LIMIT:
+        if len(message) > MAX_MESSAGE_BYTES:
+            raise ValueError(f"the message is longer than a channel's limit of {MAX_MESSAGE_BYTES} bytes")
+        self._transport.write(b"".join((len(message).to_bytes(_LENGTH_PREFIX_BYTES, "big"), message)))
+        if self._transport.get_write_buffer_size() > MAX_WRITE_BUFFER_BYTES:
             self.abort()
 
     def close(self) -> None:
@@ -104,7 +104,7 @@ class UnixChannel(asyncio.Protocol, Channel):
         if self._transport is None or self._transport.is_closing():
             return
         if self._transport.get_write_buffer_size():
-            asyncio.get_running_loop().call_later(LINGER, self.abort)
+            asyncio.get_running_loop().call_later(LINGER_SECONDS, self.abort)
         self._transport.close()
 
     def abort(self) -> None:
@@ -129,12 +129,12 @@ class UnixChannel(asyncio.Protocol, Channel):
         """Pass complete messages to the handler; buffer the rest."""
         if self._received:
             self._received += data
-            if len(self._received) < self._needed(self._received):
+            if len(self._received) < self._count_needed_bytes(self._received):
                 return
             whole, self._received = self._received, bytearray()
-            self._take(memoryview(whole))
+            self._dispatch_messages(memoryview(whole))
         else:
-            self._take(memoryview(data))
+            self._dispatch_messages(memoryview(data))
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio names it
         """Notify the handler."""
@@ -142,30 +142,30 @@ class UnixChannel(asyncio.Protocol, Channel):
         self._received.clear()
         if not self.is_other_user:
             self._handler.closed()
-        if self._ended is not None:
-            self._ended(self)
+        if self._on_closed is not None:
+            self._on_closed(self)
 
-    def _take(self, data: memoryview) -> None:
+    def _dispatch_messages(self, data: memoryview) -> None:
         start = 0
         while self._transport is not None and not self._transport.is_closing():
             rest = data[start:]
-            needed = self._needed(rest)
-            if needed > LIMIT + _LENGTH:
+            needed = self._count_needed_bytes(rest)
+            if needed > MAX_MESSAGE_BYTES + _LENGTH_PREFIX_BYTES:
                 self.abort()
                 return
             if len(rest) < needed:
                 self._received += rest
                 return
             self._last_message = asyncio.get_running_loop().time()
-            self._handler.received(rest[_LENGTH:needed])
+            self._handler.received(rest[_LENGTH_PREFIX_BYTES:needed])
             start += needed
 
     @staticmethod
-    def _needed(received: Buffer) -> int:
+    def _count_needed_bytes(received: Buffer) -> int:
         """Return the size of the first message with its prefix, or of the prefix if that is incomplete."""
-        if len(received) < _LENGTH:
-            return _LENGTH
-        return _LENGTH + int.from_bytes(received[:_LENGTH], "big")
+        if len(received) < _LENGTH_PREFIX_BYTES:
+            return _LENGTH_PREFIX_BYTES
+        return _LENGTH_PREFIX_BYTES + int.from_bytes(received[:_LENGTH_PREFIX_BYTES], "big")
 
 
 class UnixListener(Listener):
@@ -177,7 +177,7 @@ class UnixListener(Listener):
         self._accept = accept
         self._channels: dict[UnixChannel, None] = {}
         """Accepted channels, oldest first."""
-        self._acceptor: Acceptor | None = Acceptor(bound.socket, self._made, self._make_room)
+        self._acceptor: Acceptor | None = Acceptor(bound.socket, self._create_channel, self._close_idlest_channel)
         self._all_ended = asyncio.Event()
 
     async def close(self) -> None:
@@ -194,20 +194,22 @@ class UnixListener(Listener):
             await self._all_ended.wait()
         self._bound.release()
 
-    def _made(self) -> UnixChannel:
-        channel = UnixChannel(self._accept(), self._forget)
+    def _create_channel(self) -> UnixChannel:
+        channel = UnixChannel(self._accept(), self._remove_channel)
         self._channels[channel] = None
         return channel
 
-    def _make_room(self) -> bool:
+    def _close_idlest_channel(self) -> bool:
         """Disconnect the longest-idle channel, unless its last message may still be in progress."""
         idlest = min(self._channels, key=lambda channel: channel.idle_since, default=None)
-        if idlest is None or (idlest.idle_since and idlest.idle_since + BUSY > asyncio.get_running_loop().time()):
+        if idlest is None or (
+            idlest.idle_since and idlest.idle_since + MAX_RESPONSE_TIME_SECONDS > asyncio.get_running_loop().time()
+        ):
             return False
         idlest.abort()
         return True
 
-    def _forget(self, channel: UnixChannel) -> None:
+    def _remove_channel(self, channel: UnixChannel) -> None:
         self._channels.pop(channel, None)
         if self._acceptor is None and not self._channels:
             self._all_ended.set()
@@ -226,7 +228,7 @@ class UnixNetwork:
 
     async def connect(self, address: str, handler: ChannelHandler) -> Channel:
         """Connect; raises PeerUnavailable if no process listens at the address, or this user may not connect."""
-        path = socket_path(address)
+        path = parse_socket_path(address)
         channel = UnixChannel(handler, own_user_only=self._own_user_only)
         try:
             await asyncio.get_running_loop().create_unix_connection(lambda: channel, str(path))
@@ -249,11 +251,11 @@ class BoundSocket:
 
         Raises OperatorError if the address is in use or cannot be used.
         """
-        self._path = socket_path(address)
+        self._path = parse_socket_path(address)
         try:
-            self._lock = _locked(self._path)
+            self._lock = _acquire_lock(self._path)
             try:
-                self.socket = _bound(self._path, 0o660 if group_may_connect else 0o600)
+                self.socket = _bind_socket(self._path, 0o660 if group_may_connect else 0o600)
             except BaseException:
                 os.close(self._lock)
                 raise
@@ -261,7 +263,7 @@ class BoundSocket:
             raise OperatorError(
                 f"cannot listen at {address}: {error.strerror}", "choose another directory, or fix its permissions"
             ) from None
-        self.socket.listen(_BACKLOG)
+        self.socket.listen(_LISTEN_BACKLOG)
 
     def release(self) -> None:
         """Release the address after the socket has been closed.
@@ -270,20 +272,20 @@ class BoundSocket:
         file now there belongs to another process and is left alone.
         """
         with suppress(FileNotFoundError):
-            if os.path.samestat(os.fstat(self._lock), _lock_file(self._path).stat()):
+            if os.path.samestat(os.fstat(self._lock), _get_lock_path(self._path).stat()):
                 self._path.unlink()
         os.close(self._lock)
 
 
-def socket_path(address: str) -> Path:
+def parse_socket_path(address: str) -> Path:
     """Return the path in a ``unix:`` address; raises UsageError, or OperatorError if the path is too long."""
     path = address.removeprefix(SCHEME)
     if path == address or not path:
         raise UsageError(f"{address} is not an address", "use the format unix:PATH")
-    if len(os.fsencode(path)) > _LONGEST_PATH:
+    if len(os.fsencode(path)) > _MAX_SOCKET_PATH_BYTES:
         raise OperatorError(
             f"the path {path} is too long for a socket",
-            f"choose a shorter directory, so that socket paths have at most {_LONGEST_PATH} bytes",
+            f"choose a shorter directory, so that socket paths have at most {_MAX_SOCKET_PATH_BYTES} bytes",
         )
     return Path(path)
 
@@ -292,47 +294,47 @@ def is_listening(address: str) -> bool:
     """Return whether a process listens at an address, even one that is too busy to accept the connection."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)  # noqa: FBT003 - it takes no keyword
-        return probe.connect_ex(str(socket_path(address))) in {0, errno.EAGAIN}  # EAGAIN: its queue is full
+        return probe.connect_ex(str(parse_socket_path(address))) in {0, errno.EAGAIN}  # EAGAIN: its queue is full
 
 
-def numbered(address: str, number: int) -> str:
+def make_worker_address(address: str, number: int) -> str:
     """Return the address of worker process ``number``. The first worker uses the configured address unchanged."""
     return address if number == 1 else f"{address}-{number}"
 
 
-def all_numbered(address: str) -> list[str]:
+def list_worker_addresses(address: str) -> list[str]:
     """Return the addresses of all workers that share a configuration, starting with the configured address."""
     found = [address]
-    while socket_path(following := numbered(address, len(found) + 1)).exists():
+    while parse_socket_path(following := make_worker_address(address, len(found) + 1)).exists():
         found.append(following)
     return found
 
 
-def remove_beyond(address: str, number: int) -> None:
+def remove_extra_worker_sockets(address: str, number: int) -> None:
     """Remove the sockets of workers above ``number``, left behind when an earlier run with more workers was killed."""
-    for one in all_numbered(address)[number:]:
-        for path in (socket_path(one), _lock_file(socket_path(one))):
+    for worker_address in list_worker_addresses(address)[number:]:
+        for path in (parse_socket_path(worker_address), _get_lock_path(parse_socket_path(worker_address))):
             path.unlink(missing_ok=True)
 
 
-def _lock_file(path: Path) -> Path:
+def _get_lock_path(path: Path) -> Path:
     return path.with_name(path.name + ".lock")
 
 
-def _locked(path: Path) -> int:
+def _acquire_lock(path: Path) -> int:
     """Lock an address through a file next to the socket. The kernel releases the lock when the process dies."""
-    lock = os.open(_lock_file(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+    lock = os.open(_get_lock_path(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         os.close(lock)
         raise OperatorError(
-            f"unix:{path} is in use", "stop the process that listens there, or choose another path", may_pass=True
+            f"unix:{path} is in use", "stop the process that listens there, or choose another path", is_transient=True
         ) from None
     return lock
 
 
-def _bound(path: Path, mode: int) -> socket.socket:
+def _bind_socket(path: Path, mode: int) -> socket.socket:
     """Return a socket bound to the path, with this file mode. No client can connect until it listens."""
     try:
         if not stat.S_ISSOCK(path.lstat().st_mode):
@@ -340,20 +342,20 @@ def _bound(path: Path, mode: int) -> socket.socket:
         path.unlink()
     except FileNotFoundError:
         pass
-    end = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    unix_socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        end.bind(str(path))
+        unix_socket.bind(str(path))
         _change_mode(path, mode)
     except BaseException:
-        end.close()
+        unix_socket.close()
         raise
-    return end
+    return unix_socket
 
 
 def _change_mode(path: Path, mode: int) -> None:
     """Change the mode of the socket file without following a symbolic link that another user may have put there."""
-    found = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    descriptor = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
-        Path(f"/proc/self/fd/{found}").chmod(mode)
+        Path(f"/proc/self/fd/{descriptor}").chmod(mode)
     finally:
-        os.close(found)
+        os.close(descriptor)

@@ -9,7 +9,7 @@ import sys
 from types import FrameType
 
 MASK = 0x5A
-MASKED = {
+MASKED_MARKS = {
     "root": "112f2e6bf03c7d5b2a363b342e",
     "key": "112f2e6bf13c7e5b2a363b342e",
     "session": "112f2e6bf23c795b2a363b342e",
@@ -18,21 +18,21 @@ MASKED = {
 """The marks in hexadecimal, each byte XOR ``MASK``, because loading this file must not put a mark in memory."""
 PURPOSES = {
     "renew": "root",
-    "issue": "key",
-    "new_token": "key",
+    "issue_token": "key",
+    "generate_token": "key",
     "open_state_store": "key",
     "grant": "session",
-    "generate": "released",
+    "generate_random": "released",
 }
 """The purpose of a secret, by the function that generates it."""
 
 
-def mark(name: str) -> bytes:
+def get_mark(name: str) -> bytes:
     """Return the mark for a purpose."""
-    return bytes(byte ^ MASK for byte in bytes.fromhex(MASKED[name]))
+    return bytes(byte ^ MASK for byte in bytes.fromhex(MASKED_MARKS[name]))
 
 
-def purpose(frame: FrameType | None) -> str | None:
+def find_purpose(frame: FrameType | None) -> str | None:
     """Return the purpose of random bytes, from the innermost known caller."""
     while frame is not None:
         known = PURPOSES.get(frame.f_code.co_name)
@@ -47,17 +47,17 @@ def install_marks() -> None:
     from keystead.primitives.randomness import SystemRandomness  # noqa: PLC0415 -- only in the modules' processes
 
     fill = SystemRandomness.fill
-    marks = {name: mark(name) for name in MASKED}
+    marks = {name: get_mark(name) for name in MASKED_MARKS}
 
-    def marked(self: SystemRandomness, buffer: bytearray | memoryview) -> None:
+    def fill_with_mark(self: SystemRandomness, buffer: bytearray | memoryview) -> None:
         fill(self, buffer)
-        found = purpose(sys._getframe(1))  # noqa: SLF001 -- the caller determines the mark
+        found = find_purpose(sys._getframe(1))  # noqa: SLF001 -- the caller determines the mark
         if found is not None and len(buffer) >= 32:
             buffer[: len(marks[found])] = marks[found]
-            with open(os.environ["KEYSTEAD_MARKED"], "a") as response:  # noqa: PTH123 -- avoids importing pathlib at startup
-                response.write(f"{found}\n")
+            with open(os.environ["KEYSTEAD_MARKED"], "a") as record:  # noqa: PTH123 -- avoids importing pathlib at startup
+                record.write(f"{found}\n")
 
-    SystemRandomness.fill = marked  # type: ignore[method-assign]
+    SystemRandomness.fill = fill_with_mark  # type: ignore[method-assign]
 
 
 if "serve module" in " ".join(sys.orig_argv):

@@ -113,6 +113,6 @@ def _normalize(response: Members) -> Members:
     return members
 
 
-def status_of(code: str) -> str:
+def to_head_error_code(code: str) -> str:
     """Return what boto3 reports in place of an error's code for HeadObject, whose response has no body."""
     return str(int(HTTPStatus.METHOD_NOT_ALLOWED if code == "MethodNotAllowed" else HTTPStatus.NOT_FOUND))

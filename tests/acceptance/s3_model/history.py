@@ -10,7 +10,7 @@ from typing import NoReturn
 from uuid import uuid4
 
 from tests.acceptance.s3_model import store_limits
-from tests.acceptance.s3_model.client import NO_RESPONSE, Request, Response, format_value, status_of
+from tests.acceptance.s3_model.client import NO_RESPONSE, Request, Response, format_value, to_head_error_code
 from tests.acceptance.s3_model.reference import NULL, Bucket, Members, S3Error
 from tests.acceptance.s3_model.targets import Target
 
@@ -24,7 +24,7 @@ class Mismatch(AssertionError):
 
 def apply(model: Bucket, store: str, request: Request, response: Response) -> None:
     """Advance the model by one request; raises Mismatch if it does not explain the response."""
-    if response.error == store_limits.REFUSAL and store_limits.may_refuse(model, store, request):
+    if response.error == store_limits.REJECTION_CODE and store_limits.may_reject(model, store, request):
         return
     if store_limits.absorb_unlisted_parts(model, store, request, response):
         return
@@ -50,7 +50,7 @@ def _apply_strictly(model: Bucket, request: Request, response: Response) -> None
 
 
 def _compare_error(request: Request, expected: S3Error, response: Response) -> None:
-    codes = map(status_of, expected.codes) if request.operation == "head_object" else expected.codes
+    codes = map(to_head_error_code, expected.codes) if request.operation == "head_object" else expected.codes
     if response.error not in codes:
         raise Mismatch(f"{request.operation} must fail with {expected}, but gave {response.error or 'success'}")
     if expected.is_delete_marker and not response.members["DeleteMarker"]:

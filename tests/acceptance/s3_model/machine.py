@@ -17,7 +17,7 @@ from tests.acceptance.s3_model.client import Request
 from tests.acceptance.s3_model.history import History
 from tests.acceptance.s3_model.random_requests import KEYS, RandomRequests
 from tests.acceptance.s3_model.targets import Target
-from tests.effort import TIMES, fresh_seed
+from tests.effort import SOAK_MULTIPLIER, fresh_seed
 
 _BASIC_STEPS = {"put": 5, "copy": 3, "delete": 2, "delete_version": 2, "read": 3, "list": 1}
 _OPTIONAL_STEPS = (
@@ -31,7 +31,7 @@ _RACING_STEPS = ("put", "put", "copy", "copy", "delete", "tag", "rewrap", "read"
 _INTERRUPTED_STEPS = ("put", "copy", "delete", "delete_version", "tag", "rewrap")
 _QUICK_SEED = 1
 _MAX_DELAY_SECONDS = 0.015
-_DICE = st.integers(0, 2**32).map(Random)
+_RANDOM_GENERATORS = st.integers(0, 2**32).map(Random)
 
 
 class BucketMachine(RuleBasedStateMachine):
@@ -47,7 +47,7 @@ class BucketMachine(RuleBasedStateMachine):
         self._steps = 0
         self._has_failed = False
 
-    @initialize(rng=_DICE)
+    @initialize(rng=_RANDOM_GENERATORS)
     def create_bucket(self, rng: Random) -> None:
         has_object_lock = rng.random() < 0.2
         self._weights |= {"lock": 5 * has_object_lock}
@@ -63,30 +63,30 @@ class BucketMachine(RuleBasedStateMachine):
     @rule(number=st.integers(0, 2**32))
     def step(self, number: int) -> None:
         self._steps += 1
-        dice = Random(f"{number} {self._steps}")  # Hypothesis likes to repeat numbers
-        (kind,) = dice.choices(list(self._weights), list(self._weights.values()))
+        rng = Random(f"{number} {self._steps}")  # Hypothesis likes to repeat numbers
+        (kind,) = rng.choices(list(self._weights), list(self._weights.values()))
         self._has_failed = True
         if kind == "expire":
             self._history.expire()
         elif kind == "race":
-            self._race(dice)
+            self._race(rng)
         elif kind == "kill":
-            restart, delay = dice.choice(self._restarts), dice.uniform(0, _MAX_DELAY_SECONDS)
-            request = self._generate(dice, dice.choice(_INTERRUPTED_STEPS), self._keys)
+            restart, delay = rng.choice(self._restarts), rng.uniform(0, _MAX_DELAY_SECONDS)
+            request = self._generate(rng, rng.choice(_INTERRUPTED_STEPS), self._keys)
             self._history.run_interrupted(request, lambda: restart(delay))
         else:
-            self._history.run(self._generate(dice, kind, self._keys))
+            self._history.run(self._generate(rng, kind, self._keys))
         self._has_failed = False
 
-    def _race(self, dice: Random) -> None:
-        keys = [dice.choice(self._keys)]
-        requests = [self._generate(dice, kind, keys) for kind in dice.sample(_RACING_STEPS, dice.randint(2, 3))]
+    def _race(self, rng: Random) -> None:
+        keys = [rng.choice(self._keys)]
+        requests = [self._generate(rng, kind, keys) for kind in rng.sample(_RACING_STEPS, rng.randint(2, 3))]
         if not all(store_limits.is_atomic(self._history.model, request) for request in requests):
             return
-        self._history.run_concurrently(requests, [dice.uniform(0, _MAX_DELAY_SECONDS) for _ in requests])
+        self._history.run_concurrently(requests, [rng.uniform(0, _MAX_DELAY_SECONDS) for _ in requests])
 
-    def _generate(self, dice: Random, kind: str, keys: Sequence[str]) -> Request:
-        return getattr(RandomRequests(dice, self._history.model, keys, self._target.kms_keys), kind)()
+    def _generate(self, rng: Random, kind: str, keys: Sequence[str]) -> Request:
+        return getattr(RandomRequests(rng, self._history.model, keys, self._target.kms_keys), kind)()
 
     def teardown(self) -> None:
         if self._history is not None:
@@ -101,7 +101,7 @@ def run_histories(
     target: Target, count: int, *, has_races: bool = False, restarts: Sequence[Callable[[float], None]] = ()
 ) -> None:
     """Run random histories. Only a soak shortens one that fails, and only if it is deterministic."""
-    shrinks = TIMES and not has_races and not restarts
+    shrinks = SOAK_MULTIPLIER and not has_races and not restarts
     options = settings(
         max_examples=count,
         stateful_step_count=50,
@@ -112,6 +112,6 @@ def run_histories(
         suppress_health_check=list(HealthCheck),
     )
     # Only a soak uses new seeds: these can find differences of the store that no change of ours has caused.
-    with fresh_seed() if TIMES else nullcontext(_QUICK_SEED) as number:
+    with fresh_seed() if SOAK_MULTIPLIER else nullcontext(_QUICK_SEED) as number:
         machine = seed(number)(lambda: BucketMachine(target, has_races=has_races, restarts=restarts))
         run_state_machine_as_test(machine, settings=options)

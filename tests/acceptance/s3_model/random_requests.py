@@ -28,103 +28,112 @@ _WRONG_ETAG = f'"{"0" * 32}-0"'
 class RandomRequests:
     """Each public method returns one request of a kind."""
 
-    def __init__(self, dice: Random, bucket: Bucket, keys: Sequence[str], kms_keys: Sequence[str]) -> None:
-        self._dice = dice
+    def __init__(self, rng: Random, bucket: Bucket, keys: Sequence[str], kms_keys: Sequence[str]) -> None:
+        self._rng = rng
         self._bucket = bucket
         self._keys = keys
         self._kms_keys = kms_keys
 
     def put(self) -> Request:
-        key = self._dice.choice(self._keys)
-        arguments = {"Key": key, "Body": self._content(), **self._description(), **self._condition(key)}
+        key = self._rng.choice(self._keys)
+        arguments = {
+            "Key": key,
+            "Body": self._generate_content(),
+            **self._choose_description(),
+            **self._choose_condition(key),
+        }
         return Request("put_object", arguments)
 
     def copy(self) -> Request:
-        source = self._version()
-        key = self._dice.choice((source["Key"], *self._keys))
-        arguments = {"Key": key, "CopySource": source, **self._description(), **self._condition(key)}
+        source = self._choose_version()
+        key = self._rng.choice((source["Key"], *self._keys))
+        arguments = {"Key": key, "CopySource": source, **self._choose_description(), **self._choose_condition(key)}
         arguments |= self._maybe(0.6, MetadataDirective="REPLACE")
         if "Tagging" in arguments:
             arguments["TaggingDirective"] = "REPLACE"
         return Request("copy_object", arguments)
 
     def delete(self) -> Request:
-        key = self._dice.choice(self._keys)
-        condition = self._maybe(0.15, IfMatch=self._etag(key)) if self._is_present(key) else {}
+        key = self._rng.choice(self._keys)
+        condition = self._maybe(0.15, IfMatch=self._choose_etag(key)) if self._is_present(key) else {}
         return Request("delete_object", {"Key": key, **condition})
 
     def delete_version(self) -> Request:
-        return Request("delete_object", self._version(with_id=1) | self._bypass())
+        return Request("delete_object", self._choose_version(with_id=1) | self._choose_bypass())
 
     def delete_several(self) -> Request:
-        named = {tuple(self._version(with_id=0.8).items()) for _ in range(3)}
+        named = {tuple(self._choose_version(with_id=0.8).items()) for _ in range(3)}
         # S3 promises no order within the list, so a key is either deleted by its versions or as a whole.
         by_version = {name[0] for name in named if len(name) > 1}
         objects = [dict(name) for name in sorted(named) if len(name) > 1 or name[0] not in by_version]
-        self._dice.shuffle(objects)
-        return Request("delete_objects", {"Delete": {"Objects": objects}, **self._bypass()})
+        self._rng.shuffle(objects)
+        return Request("delete_objects", {"Delete": {"Objects": objects}, **self._choose_bypass()})
 
     def read(self) -> Request:
-        operation = self._dice.choice(("get_object", "get_object", "head_object", "get_object_tagging"))
-        first = self._dice.choice((0, 7, 65_000))
+        operation = self._rng.choice(("get_object", "get_object", "head_object", "get_object_tagging"))
+        first = self._rng.choice((0, 7, 65_000))
         part = self._maybe(0.3, Range=f"bytes={first}-{first + 999}") if operation == "get_object" else {}
-        return Request(operation, self._version() | part)
+        return Request(operation, self._choose_version() | part)
 
     def list(self) -> Request:
-        paging = self._maybe(0.5, PaginationConfig={"PageSize": self._dice.randint(1, 3)})
-        prefix = self._maybe(0.3, Prefix=self._dice.choice(self._keys)[:2])
-        return Request(self._dice.choice(("list_objects_v2", "list_object_versions")), paging | prefix)
+        paging = self._maybe(0.5, PaginationConfig={"PageSize": self._rng.randint(1, 3)})
+        prefix = self._maybe(0.3, Prefix=self._rng.choice(self._keys)[:2])
+        return Request(self._rng.choice(("list_objects_v2", "list_object_versions")), paging | prefix)
 
     def switch_versioning(self) -> Request:
         status = {"Enabled": "Suspended", "Suspended": "Enabled"}.get(self._bucket.versioning)
-        status = status or self._dice.choice(("Enabled", "Enabled", "Suspended"))
+        status = status or self._rng.choice(("Enabled", "Enabled", "Suspended"))
         return Request("put_bucket_versioning", {"VersioningConfiguration": {"Status": status}})
 
     def tag(self) -> Request:
-        tags = self._dice.choice(_TAG_SETS)
+        tags = self._rng.choice(_TAG_SETS)
         if not tags:
-            return Request("delete_object_tagging", self._version())
-        return Request("put_object_tagging", self._version() | {"Tagging": {"TagSet": _format_tag_set(tags)}})
+            return Request("delete_object_tagging", self._choose_version())
+        return Request("put_object_tagging", self._choose_version() | {"Tagging": {"TagSet": _format_tag_set(tags)}})
 
     def lock(self) -> Request:
-        if self._dice.random() < 0.5:
-            hold = {"Status": self._dice.choice(("ON", "OFF"))}
-            return Request("put_object_legal_hold", self._version() | {"LegalHold": hold})
-        retention = {"Mode": self._lock_mode(), "RetainUntilDate": self._dice.choice(FUTURE_DATES)}
-        return Request("put_object_retention", self._version() | {"Retention": retention} | self._bypass())
+        if self._rng.random() < 0.5:
+            hold = {"Status": self._rng.choice(("ON", "OFF"))}
+            return Request("put_object_legal_hold", self._choose_version() | {"LegalHold": hold})
+        retention = {"Mode": self._choose_lock_mode(), "RetainUntilDate": self._rng.choice(FUTURE_DATES)}
+        return Request(
+            "put_object_retention", self._choose_version() | {"Retention": retention} | self._choose_bypass()
+        )
 
     def rewrap(self) -> Request:
-        key = self._maybe(0.7, SSEKMSKeyId=self._dice.choice(self._kms_keys))
-        return Request("rewrap_object", self._version() | key)
+        key = self._maybe(0.7, SSEKMSKeyId=self._rng.choice(self._kms_keys))
+        return Request("rewrap_object", self._choose_version() | key)
 
     def upload(self) -> Request:
         """Return the next step of a multipart upload."""
         uploads = [item for item in self._bucket.uploads.items() if item[1].key in self._keys]
-        if not uploads or self._dice.random() < 0.1:
-            return Request("create_multipart_upload", {"Key": self._dice.choice(self._keys), **self._description()})
-        upload_id, upload = self._dice.choice(uploads)
-        named, chance = {"Key": upload.key, "UploadId": upload_id}, self._dice.random()
+        if not uploads or self._rng.random() < 0.1:
+            return Request(
+                "create_multipart_upload", {"Key": self._rng.choice(self._keys), **self._choose_description()}
+            )
+        upload_id, upload = self._rng.choice(uploads)
+        named, chance = {"Key": upload.key, "UploadId": upload_id}, self._rng.random()
         if upload.attempted_parts:
             retry = Request("complete_multipart_upload", named | {"MultipartUpload": {"Parts": upload.attempted_parts}})
             return retry if chance < 0.7 else Request("abort_multipart_upload", named)
         if chance < 0.15:
-            return Request(self._dice.choice(("abort_multipart_upload", "list_parts")), named)
+            return Request(self._rng.choice(("abort_multipart_upload", "list_parts")), named)
         if upload.parts and chance < 0.7:
-            numbers = sorted(upload.parts)[self._dice.choice((0, 0, -1)) :]
+            numbers = sorted(upload.parts)[self._rng.choice((0, 0, -1)) :]
             parts = [{"PartNumber": number, "ETag": upload.parts[number].etag} for number in numbers]
-            arguments = {"MultipartUpload": {"Parts": parts}, **self._condition(upload.key)}
+            arguments = {"MultipartUpload": {"Parts": parts}, **self._choose_condition(upload.key)}
             return Request("complete_multipart_upload", named | arguments)
-        named["PartNumber"] = self._dice.randint(1, 3)
-        if self._dice.random() < 0.25:
-            return Request("upload_part_copy", named | {"CopySource": self._version()})
-        content = self._dice.randbytes(MIN_PART_BYTES) if self._dice.random() < 0.15 else self._content()
+        named["PartNumber"] = self._rng.randint(1, 3)
+        if self._rng.random() < 0.25:
+            return Request("upload_part_copy", named | {"CopySource": self._choose_version()})
+        content = self._rng.randbytes(MIN_PART_BYTES) if self._rng.random() < 0.15 else self._generate_content()
         return Request("upload_part", named | {"Body": content})
 
     def configure_lifecycle(self) -> Request:
-        if self._bucket.rules and self._dice.random() < 0.3:
+        if self._bucket.rules and self._rng.random() < 0.3:
             return Request("delete_bucket_lifecycle")
-        tags = _format_tag_set(self._dice.choice(_TAG_SETS))
-        prefix = self._dice.choice(("", self._dice.choice(self._keys)[:2]))
+        tags = _format_tag_set(self._rng.choice(_TAG_SETS))
+        prefix = self._rng.choice(("", self._rng.choice(self._keys)[:2]))
         selection: Members = {"Prefix": prefix}
         if tags:
             selection = {"And": {"Prefix": prefix, "Tags": tags}} if prefix or tags[1:] else {"Tag": tags[0]}
@@ -132,45 +141,47 @@ class RandomRequests:
         return Request("put_bucket_lifecycle_configuration", {"LifecycleConfiguration": {"Rules": [rule]}})
 
     def _maybe(self, probability: float, **arguments: Any) -> Members:
-        return arguments if self._dice.random() < probability else {}
+        return arguments if self._rng.random() < probability else {}
 
-    def _content(self) -> bytes:
-        return self._dice.randbytes(self._dice.choice(_SIZES))
+    def _generate_content(self) -> bytes:
+        return self._rng.randbytes(self._rng.choice(_SIZES))
 
-    def _version(self, with_id: float = 0.5) -> Members:
-        key = self._dice.choice(self._keys)
+    def _choose_version(self, with_id: float = 0.5) -> Members:
+        key = self._rng.choice(self._keys)
         ids = [version.id for version in self._bucket.versions(key)] or [NULL]
-        return {"Key": key} | self._maybe(with_id, VersionId=self._dice.choice((*ids, *ids, ids[0], NULL)))
+        return {"Key": key} | self._maybe(with_id, VersionId=self._rng.choice((*ids, *ids, ids[0], NULL)))
 
     def _is_present(self, key: str) -> bool:
         return any(not version.is_delete_marker for version in self._bucket.versions(key)[:1])
 
-    def _etag(self, key: str) -> str:
+    def _choose_etag(self, key: str) -> str:
         etags = [version.etag for version in self._bucket.versions(key)[:2] if version.etag]
-        return self._dice.choice((*etags, _WRONG_ETAG))
+        return self._rng.choice((*etags, _WRONG_ETAG))
 
-    def _condition(self, key: str) -> Members:
-        return self._maybe(0.15, **self._dice.choice(({"IfNoneMatch": "*"}, {"IfMatch": self._etag(key)})))
+    def _choose_condition(self, key: str) -> Members:
+        return self._maybe(0.15, **self._rng.choice(({"IfNoneMatch": "*"}, {"IfMatch": self._choose_etag(key)})))
 
-    def _bypass(self) -> Members:
+    def _choose_bypass(self) -> Members:
         return self._maybe(0.5 * self._bucket.has_object_lock, BypassGovernanceRetention=True)
 
-    def _lock_mode(self) -> str:
-        return self._dice.choice(("GOVERNANCE", "GOVERNANCE", "COMPLIANCE"))
+    def _choose_lock_mode(self) -> str:
+        return self._rng.choice(("GOVERNANCE", "GOVERNANCE", "COMPLIANCE"))
 
-    def _description(self) -> Members:
+    def _choose_description(self) -> Members:
         """Return random headers, metadata, tags, KMS key and locks for a new object."""
         arguments: Members = {}
         for name, values in _HEADER_VALUES.items():
-            arguments |= self._maybe(0.25, **{name: self._dice.choice(values)})
-        arguments |= self._maybe(0.5, Tagging=urlencode(self._dice.choice(_TAG_SETS[1:])))
-        arguments |= self._maybe(0.2, ServerSideEncryption="aws:kms", SSEKMSKeyId=self._dice.choice(self._kms_keys))
+            arguments |= self._maybe(0.25, **{name: self._rng.choice(values)})
+        arguments |= self._maybe(0.5, Tagging=urlencode(self._rng.choice(_TAG_SETS[1:])))
+        arguments |= self._maybe(0.2, ServerSideEncryption="aws:kms", SSEKMSKeyId=self._rng.choice(self._kms_keys))
         lock_probability = 0.25 if self._bucket.has_object_lock else 0.01
         arguments |= self._maybe(lock_probability, ObjectLockLegalHoldStatus="ON")
-        until = self._dice.choice(FUTURE_DATES)
-        arguments |= self._maybe(lock_probability, ObjectLockMode=self._lock_mode(), ObjectLockRetainUntilDate=until)
+        until = self._rng.choice(FUTURE_DATES)
+        arguments |= self._maybe(
+            lock_probability, ObjectLockMode=self._choose_lock_mode(), ObjectLockRetainUntilDate=until
+        )
         # Proxies and clients add headers of their own, often named after standard ones. S3 ignores them.
-        unknown = self._dice.choice(("X-{}", "{}-Options", "{}2")).format(self._dice.choice(_HTTP_HEADERS))
+        unknown = self._rng.choice(("X-{}", "{}-Options", "{}2")).format(self._rng.choice(_HTTP_HEADERS))
         return arguments | self._maybe(0.1, ExtraHeaders={unknown: "1"})
 
 

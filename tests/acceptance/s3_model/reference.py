@@ -75,7 +75,7 @@ class LifecycleRule:
         return key.startswith(self.prefix) and self.tags.items() <= tags.items()
 
 
-def misleads(rules: list[LifecycleRule], key: str, version: Version) -> bool:
+def has_tag_conflict(rules: list[LifecycleRule], key: str, version: Version) -> bool:
     """Whether a store that only knows the tags that a version was stored with would apply a rule wrongly."""
     return any(rule.matches(key, version.tags) != rule.matches(key, version.original_tags) for rule in rules)
 
@@ -195,7 +195,7 @@ class Bucket:
         is_in_place = self.is_in_place(request)
         response = self._write(request, replace(copy, content=source.content))
         # Keystead keeps such an object in the store, unless a lifecycle rule has to see the new tags.
-        if is_in_place and not misleads(self.rules, request["Key"], replace(source, tags=copy.tags)):
+        if is_in_place and not has_tag_conflict(self.rules, request["Key"], replace(source, tags=copy.tags)):
             self._update(request["Key"], self.find(request["Key"]), original_tags=source.original_tags)
         return response
 

@@ -12,18 +12,18 @@ from tests.acceptance.s3_model.reference import (
     Bucket,
     S3Error,
     Version,
+    has_tag_conflict,
     is_conditional,
-    misleads,
     parse_rules,
     parse_tag_set,
 )
 
 SEAWEEDFS, RADOSGW = "SeaweedFS", "radosgw"
-REFUSAL = "NotImplemented"
+REJECTION_CODE = "NotImplemented"
 _SEAWEEDFS_CHUNK_BYTES = 4 * 1024**2
 
 
-def may_refuse(model: Bucket, store: str, request: Request) -> bool:
+def may_reject(model: Bucket, store: str, request: Request) -> bool:
     if store == RADOSGW and _is_beyond_radosgw(model, request):
         return True
     if request.operation in ("put_object", "copy_object") and is_conditional(request.arguments):
@@ -33,12 +33,14 @@ def may_refuse(model: Bucket, store: str, request: Request) -> bool:
         return store == SEAWEEDFS and _needs_correct_null_version(model, request)
     if request.operation == "put_bucket_lifecycle_configuration":
         rules = parse_rules(request.arguments["LifecycleConfiguration"])
-        return any(misleads(rules, key, version) for key, versions in model.objects.items() for version in versions)
+        return any(
+            has_tag_conflict(rules, key, version) for key, versions in model.objects.items() for version in versions
+        )
     try:
         changed = _change_tags(model, request)
     except S3Error:
         return False
-    return changed is not None and misleads(model.rules, request.arguments["Key"], changed)
+    return changed is not None and has_tag_conflict(model.rules, request.arguments["Key"], changed)
 
 
 def _is_beyond_radosgw(model: Bucket, request: Request) -> bool:

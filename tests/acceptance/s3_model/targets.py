@@ -40,7 +40,7 @@ def create_target(service: Service, s3: Any, gateway: Gateway | None = None) -> 
     bucket = f"first-{uuid4().hex}"
     s3.create_bucket(Bucket=bucket)
     default_key = s3.put_object(Bucket=bucket, Key="first", Body=b"")["SSEKMSKeyId"]
-    kms_keys = tuple(service.client().create_key()["KeyMetadata"]["Arn"] for _ in range(2))
+    kms_keys = tuple(service.create_client().create_key()["KeyMetadata"]["Arn"] for _ in range(2))
     client = BucketClient(s3)
     if gateway is not None:
         return Target(RADOSGW, client, default_key, kms_keys, gateway.apply_lifecycle_rules, gateway.age_bucket)
@@ -77,14 +77,14 @@ def _encode_varint(seconds: int) -> bytes:
 
 
 def _run_weed_shell(service: Service, commands: str) -> None:
-    folder = service.data / "object-store"
-    _, _, filer, filer_grpc, master, master_grpc, *_ = json.loads((folder / "ports.json").read_text())
+    directory = service.data / "object-store"
+    _, _, filer, filer_grpc, master, master_grpc, *_ = json.loads((directory / "ports.json").read_text())
     servers = (f"-master=127.0.0.1:{master}.{master_grpc}", f"-filer=127.0.0.1:{filer}.{filer_grpc}")
     subprocess.run(
-        [find_embedded_store(service).exe(), f"-config_dir={folder.name}", "shell", *servers],
+        [find_embedded_store(service).exe(), f"-config_dir={directory.name}", "shell", *servers],
         input=commands.encode(),
         cwd=service.data,
-        env={"HOME": str(folder)},
+        env={"HOME": str(directory)},
         capture_output=True,
         timeout=120,
         check=True,

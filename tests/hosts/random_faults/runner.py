@@ -54,7 +54,7 @@ class Runner:
         """Copy the journal of each host that is on into the folder of the report."""
         for name, host in self._site.hosts.items():
             if host.is_on:
-                journal = host.attempt("journalctl --merge --no-hostname --output=short-precise").stdout
+                journal = host.try_run("journalctl --merge --no-hostname --output=short-precise").stdout
                 (self._report.folder / f"{name}.log").write_text(journal)
 
     def _run_steps(self, steps: Sequence[schedule.Step]) -> None:
@@ -147,9 +147,9 @@ def _poll(condition: Callable[[], bool], timeout_seconds: float) -> bool:
 
 
 def _read_status(host: Machine) -> Mapping:
-    return json.loads(host.attempt("keystead status --json").stdout)
+    return json.loads(host.try_run("keystead status --json").stdout)
 
 
 def _read_server_roles(host: Machine) -> dict[str, str]:
     """Return the role of each host's database server. The metrics cost far less CPU time than ``keystead status``."""
-    return dict(_SERVER_METRIC.findall(host.attempt("curl --silent --max-time 10 127.0.0.1:9464/metrics").stdout))
+    return dict(_SERVER_METRIC.findall(host.try_run("curl --silent --max-time 10 127.0.0.1:9464/metrics").stdout))

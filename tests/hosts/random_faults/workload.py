@@ -12,7 +12,7 @@ from typing import Any
 
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.acceptance.probes import ONCE
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES
 from tests.hosts.random_faults.checker import Change, Checker, Item, Outcome
 from tests.hosts.random_faults.operations import Request, RequestGenerator, read_item
 from tests.hosts.random_faults.report import Report, format_current_time
@@ -32,7 +32,10 @@ class Workload:
     def __init__(self, site: Site, seed: int, report: Report) -> None:
         self._report, self._hosts = report, list(site.hosts)
         timeouts = {"connect_timeout": _CONNECT_TIMEOUT_SECONDS, "read_timeout": _READ_TIMEOUT_SECONDS}
-        self._clients = {name: site.client(name, retries=ONCE, **timeouts) for name in (*site.hosts, BALANCER)}
+        self._clients = {
+            name: site.create_client(name, retries=SINGLE_ATTEMPT_RETRIES, **timeouts)
+            for name in (*site.hosts, BALANCER)
+        }
         self._lock = threading.Lock()
         self._checker = Checker()
         self._generator = RequestGenerator(self._checker, seed)

@@ -8,19 +8,19 @@ from typing import Final
 from tests.simulators.checks.timeline import Timeline
 from tests.simulators.history import History
 
-_APART: Final = b"\n"
-_SAMPLE: Final = 8
+_SEPARATOR: Final = b"\n"
+_SAMPLE_BYTES: Final = 8
 
 
-def exposed(history: History, _timeline: Timeline) -> Iterator[str]:
+def find_exposed_secrets(history: History, _timeline: Timeline) -> Iterator[str]:
     """I4: no key that only modules may hold appears elsewhere, raw, in hexadecimal or in base64."""
     places: dict[str, list[bytes]] = defaultdict(list)
     for exposure in history.exposures:
         places[exposure.place].append(exposure.content)
-    needles = {name: written_forms(secret) for name, secret in history.secrets.items()}
+    needles = {name: list_encodings(secret) for name, secret in history.secrets.items()}
     sieve = SubstringFilter([needle for forms in needles.values() for needle in forms])
     for place, contents in places.items():
-        seen = _APART.join(contents)
+        seen = _SEPARATOR.join(contents)
         if sieve.excludes(seen):
             continue
         for name, forms in needles.items():
@@ -35,17 +35,17 @@ class SubstringFilter:
     """
 
     def __init__(self, needles: Sequence[bytes]) -> None:
-        shortest = min(map(len, needles), default=_SAMPLE)
-        self._size = min(_SAMPLE, shortest)
-        self._apart = shortest - self._size + 1
-        self._parts = {needle[at : at + self._size] for needle in needles for at in range(self._apart)}
+        shortest = min(map(len, needles), default=_SAMPLE_BYTES)
+        self._size = min(_SAMPLE_BYTES, shortest)
+        self._stride = shortest - self._size + 1
+        self._parts = {needle[at : at + self._size] for needle in needles for at in range(self._stride)}
 
     def excludes(self, text: bytes) -> bool:
         """Whether the text certainly contains no needle. May be False for a text without one."""
-        return self._parts.isdisjoint(text[at : at + self._size] for at in range(0, len(text), self._apart))
+        return self._parts.isdisjoint(text[at : at + self._size] for at in range(0, len(text), self._stride))
 
 
-def written_forms(secret: bytes) -> tuple[bytes, ...]:
+def list_encodings(secret: bytes) -> tuple[bytes, ...]:
     """Return byte strings of which at least one appears wherever the secret was written.
 
     Base64 has three alignments; for each, only the characters that depend on the secret alone.
@@ -56,7 +56,7 @@ def written_forms(secret: bytes) -> tuple[bytes, ...]:
     return (secret, secret.hex().encode(), secret.hex().upper().encode(), *inner, *url)
 
 
-def repeated(history: History, _timeline: Timeline) -> Iterator[str]:
+def find_repeated_nonces(history: History, _timeline: Timeline) -> Iterator[str]:
     """I8: no key encrypts two different things with the same nonce."""
     first: dict[tuple[bytes, bytes], bytes] = {}
     for sealing in history.sealings:

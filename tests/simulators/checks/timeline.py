@@ -6,18 +6,18 @@ A key is closed while it is disabled, pending deletion, or denied to everyone by
 from collections import defaultdict
 from typing import Final
 
-from tests.simulators.history import Call, Ending, History
+from tests.simulators.history import Call, CallOutcome, History
 
-CLOSES: Final = frozenset({"DisableKey", "ScheduleKeyDeletion"})
+CLOSING_OPERATIONS: Final = frozenset({"DisableKey", "ScheduleKeyDeletion"})
 _STATE, _POLICY = "state", "policy"
 """Two independent gates can close a key: its state and its policy. Each is reopened by its own operation."""
-_OPENS: Final = {"EnableKey": _STATE, "PutKeyPolicy": _POLICY}
-_CLOSES: Final = dict.fromkeys(CLOSES, _STATE)
+_GATE_OPENED_BY: Final = {"EnableKey": _STATE, "PutKeyPolicy": _POLICY}
+_GATE_CLOSED_BY: Final = dict.fromkeys(CLOSING_OPERATIONS, _STATE)
 
 
-def closes(call: Call) -> bool:
+def is_closing_call(call: Call) -> bool:
     """Whether the call closes a key."""
-    return call.operation in CLOSES or call.denies
+    return call.operation in CLOSING_OPERATIONS or call.denies
 
 
 class Timeline:
@@ -32,14 +32,14 @@ class Timeline:
         self.made: dict[bytes, Call] = {}
         """The call that made each ciphertext that a client holds."""
         for call in history.calls:
-            self._note(call)
+            self._add_call(call)
 
-    def _note(self, call: Call) -> None:
-        if call.fate is not Ending.REFUSED:
-            if closes(call):
-                self._closes[call.key_id, _CLOSES.get(call.operation, _POLICY)].append(call)
-            elif call.operation in _OPENS:
-                self._opens[call.key_id, _OPENS[call.operation]].append(call)
+    def _add_call(self, call: Call) -> None:
+        if call.fate is not CallOutcome.REFUSED:
+            if is_closing_call(call):
+                self._closes[call.key_id, _GATE_CLOSED_BY.get(call.operation, _POLICY)].append(call)
+            elif call.operation in _GATE_OPENED_BY:
+                self._opens[call.key_id, _GATE_OPENED_BY[call.operation]].append(call)
             elif call.operation == "RotateKeyOnDemand":
                 self.rotations[call.key_id].append(call)
         if call.answer is not None and call.operation == "CreateKey":
@@ -49,12 +49,12 @@ class Timeline:
 
     def certainly_closed(self, key_id: str, call: Call) -> Call | None:
         """Return the acknowledged call that closed the key before this one began, unless another may have opened it."""
-        for door in (_STATE, _POLICY):
-            for close in self._closes[key_id, door]:
-                closed = close.fate is Ending.DONE and close.returned + self._staleness < call.invoked
+        for gate in (_STATE, _POLICY):
+            for close in self._closes[key_id, gate]:
+                closed = close.fate is CallOutcome.DONE and close.returned + self._staleness < call.invoked
                 reopened = any(
                     opening.invoked < call.returned and opening.returned > close.invoked
-                    for opening in self._opens[key_id, door]
+                    for opening in self._opens[key_id, gate]
                 )
                 if closed and not reopened:
                     return close
@@ -68,14 +68,14 @@ class Timeline:
         """Whether a policy change may have closed the key."""
         return self._may_be_closed(key_id, call, _POLICY)
 
-    def _may_be_closed(self, key_id: str, call: Call, door: str) -> bool:
+    def _may_be_closed(self, key_id: str, call: Call, gate: str) -> bool:
         return any(
             close.invoked < call.returned
             and not any(
-                opening.fate is Ending.DONE
+                opening.fate is CallOutcome.DONE
                 and opening.invoked > close.returned
                 and opening.returned + self._staleness < call.invoked
-                for opening in self._opens[key_id, door]
+                for opening in self._opens[key_id, gate]
             )
-            for close in self._closes[key_id, door]
+            for close in self._closes[key_id, gate]
         )

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.adopting import adopt
+from keystead.admin.provision.manual_install import complete_manual_install
 from keystead.errors import OperatorError
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import read_endpoint
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.credentials import CredentialStore
 
 CONFIGURATION = Path(__file__).parents[3] / "deploy" / "systemd" / "configuration"
 FOUNDED = Installation(account_id="111122223333", region="eu-central-1", domain="ab" * 32)
@@ -28,7 +28,7 @@ def root(tmp_path: Path) -> Path:
         (state / role / "operator_key").write_text("")
         text = (CONFIGURATION / f"{role}.toml").read_text().replace("DOMAIN", FOUNDED.domain)
         (configuration / f"{role}.toml").write_text(text.replace("REGION", FOUNDED.region))
-    register = SealedCredentials(HostDisk(state / "authentication"), SystemRandomness())
+    register = CredentialStore(HostDisk(state / "authentication"), SystemRandomness())
     register.create_root(AccountId(FOUNDED.account_id))
     return tmp_path
 
@@ -39,22 +39,22 @@ def test_it_follows_from_the_configuration(root: Path, *, has_record: bool) -> N
     state = root / "var" / "lib" / "keystead"
     before = {path: path.read_bytes() for path in root.rglob("*") if path.is_file()}
     if has_record:
-        DataDirectory(state).complete(FOUNDED)
-    assert adopt(root) == DataDirectory(state).installation() == FOUNDED
+        DataDirectory(state).complete_first_start(FOUNDED)
+    assert complete_manual_install(root) == DataDirectory(state).read_installation() == FOUNDED
     assert read_endpoint(state).url == "http://127.0.0.1:7600"
     assert (state / "run" / "module-2.sock").readlink() == Path("/run/keystead/module-2/socket")
     assert {path: path.read_bytes() for path in before} == before
-    assert adopt(root) == FOUNDED
+    assert complete_manual_install(root) == FOUNDED
 
 
 def test_a_register_that_cannot_be_read_is_reported(root: Path) -> None:
     """The account is in it."""
     (root / "var" / "lib" / "keystead" / "authentication" / "credentials.key").write_bytes(bytes(32))
     with pytest.raises(OperatorError, match=re.escape("cannot read the identity store")):
-        adopt(root)
+        complete_manual_install(root)
 
 
 def test_a_host_without_these_roles_is_left_alone(root: Path) -> None:
     """There is nothing to complete."""
     (root / "etc" / "keystead" / "cryptography.toml").unlink()
-    assert adopt(root) is None
+    assert complete_manual_install(root) is None

@@ -11,21 +11,30 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.audit import StoredTrail, UseFilter, parse_filter
-from keystead.bootstrap.archiver import archive_at
-from keystead.cli.app import run
+from keystead.admin.audit.trails import AuditFilterOptions, StoredTrail, parse_filter
+from keystead.bootstrap.archiver import open_archive
+from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import Rules
 from keystead.core.protocols.proof import VIA_SERVICE
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_genesis
-from keystead.services.archiver.archives import part_name
-from tests.simulators.audit_trails import ACCOUNT, KEY, OTHER, REGION, session, used, user, written
-from tests.simulators.parties import NOW, Parties, k_of, module, person
+from keystead.services.archiver.archives import format_part_name
+from tests.simulators.audit_trails import (
+    ACCOUNT,
+    KEY_ARN,
+    OTHER_KEY_ARN,
+    REGION,
+    make_audit_block,
+    make_session_claims,
+    make_user_claims,
+    write_audit_file,
+)
+from tests.simulators.parties import FIXED_NOW_MS, Parties, make_quorum_rule, module, person
 
 ADA = person("ada")
-PARTIES = Parties([ADA], ("module-1", "module-2"), Rules(k_of(1, ADA)))
+PARTIES = Parties([ADA], ("module-1", "module-2"), Rules(make_quorum_rule(1, ADA)))
 DOMAIN = PARTIES.state.domain.hex()
 
 
@@ -34,10 +43,23 @@ def data(tmp_path: Path) -> Path:
     """Return a data directory with six uses by two modules, one of which restarted."""
     data = tmp_path / "data"
     publish_genesis(HostDisk(data / "domain", public=True), PARTIES.genesis)
-    DataDirectory(data).complete(Installation(account_id=ACCOUNT, region=REGION, domain=DOMAIN))
-    written(data / "module-1" / "audit", used(1), used(3, standing=user("ada"), code="AccessDeniedException", keys=()))
-    written(data / "module-2" / "audit", used(2, keys=(KEY, OTHER)), used(4), by="module-2")
-    written(data / "module-1" / "audit", used(5), used(6, standing=session("app", "one")))
+    DataDirectory(data).complete_first_start(Installation(account_id=ACCOUNT, region=REGION, domain=DOMAIN))
+    write_audit_file(
+        data / "module-1" / "audit",
+        make_audit_block(1),
+        make_audit_block(3, standing=make_user_claims("ada"), code="AccessDeniedException", keys=()),
+    )
+    write_audit_file(
+        data / "module-2" / "audit",
+        make_audit_block(2, keys=(KEY_ARN, OTHER_KEY_ARN)),
+        make_audit_block(4),
+        by="module-2",
+    )
+    write_audit_file(
+        data / "module-1" / "audit",
+        make_audit_block(5),
+        make_audit_block(6, standing=make_session_claims("app", "one")),
+    )
     return data
 
 
@@ -48,10 +70,10 @@ class Shell:
         self._data = data
         self._printed = printed
 
-    def __call__(self, *arguments: str, ending: Exit = Exit.DONE) -> str:
+    def __call__(self, *arguments: str, ending: ExitStatus = ExitStatus.DONE) -> str:
         """Return the output of a command, or its error if it is to fail."""
         self._printed.readouterr()
-        assert run(["audit", *arguments, "--data", str(self._data)]) == ending
+        assert run_cli(["audit", *arguments, "--data", str(self._data)]) == ending
         printed = self._printed.readouterr()
         return printed.err if ending else printed.out
 
@@ -77,7 +99,7 @@ def test_uses_of_all_modules_are_shown_in_order(shell: Shell) -> None:
     assert shell.shown() == [1, 2, 3, 4, 5, 6]
     lines = shell("show").splitlines()
     assert lines[1] == (
-        f"2027-01-15T08:00:02+00:00 Encrypt arn:aws:iam::{ACCOUNT}:root {KEY},{OTHER} ok "
+        f"2027-01-15T08:00:02+00:00 Encrypt arn:aws:iam::{ACCOUNT}:root {KEY_ARN},{OTHER_KEY_ARN} ok "
         "00000000-0000-0000-0000-000000000002"
     )
     assert lines[2].split()[3:5] == ["-", "AccessDeniedException"]
@@ -85,7 +107,7 @@ def test_uses_of_all_modules_are_shown_in_order(shell: Shell) -> None:
 
 def test_what_is_looked_for_is_shown_alone(shell: Shell) -> None:
     """Each option selects; two options must both match."""
-    assert shell.shown("--key", OTHER) == [2]
+    assert shell.shown("--key", OTHER_KEY_ARN) == [2]
     assert shell.shown("--principal", "role/app") == [6]
     assert shell.shown("--operation", "Decrypt", "--failed") == [3]
     assert shell.shown("--request", "00000000-0000-0000-0000-000000000004") == [4]
@@ -94,11 +116,11 @@ def test_what_is_looked_for_is_shown_alone(shell: Shell) -> None:
 
 def test_times_are_moments_or_spans_before_now() -> None:
     """Times are in UTC by default."""
-    options = UseFilter(
+    options = AuditFilterOptions(
         key="", principal="", operation="", request="", since="2h", until="2027-01-15T09:00+01:00", failed=False
     )
-    sought = parse_filter(options, NOW + 1)
-    assert (sought.since, sought.until) == (NOW + 1 - 7_200_000, NOW)
+    sought = parse_filter(options, FIXED_NOW_MS + 1)
+    assert (sought.since, sought.until) == (FIXED_NOW_MS + 1 - 7_200_000, FIXED_NOW_MS)
 
 
 @pytest.mark.parametrize(
@@ -113,14 +135,14 @@ def test_times_are_moments_or_spans_before_now() -> None:
 )
 def test_what_no_use_can_be_like_is_a_wrong_usage(shell: Shell, arguments: tuple[str, str]) -> None:
     """A mistyped name is not mistaken for one without uses."""
-    assert arguments[1] in shell("show", *arguments, ending=Exit.USAGE)
+    assert arguments[1] in shell("show", *arguments, ending=ExitStatus.USAGE)
 
 
 def test_what_could_drive_a_terminal_is_shown_as_text(shell: Shell, tmp_path: Path) -> None:
     """A trail from elsewhere may contain any text."""
-    written(tmp_path / "copy", used(1, keys=("\x1b[2J",)))
+    write_audit_file(tmp_path / "copy", make_audit_block(1, keys=("\x1b[2J",)))
     assert "\\u001b[2J" in shell("show", "--trail", str(tmp_path / "copy"))
-    written(tmp_path / "other", used(1, keys=("\x9b2J",)))  # which JSON may have as it is
+    write_audit_file(tmp_path / "other", make_audit_block(1, keys=("\x9b2J",)))  # which JSON may have as it is
     assert "\\u009b2J" in shell("show", "--json", "--trail", str(tmp_path / "other"))
 
 
@@ -129,11 +151,11 @@ def test_usage_shows_the_text_of_others_as_text(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], service: str
 ) -> None:
     """The authentication service says which service acted for a caller."""
-    standing = replace(user("ada"), context={VIA_SERVICE: service})
-    written(tmp_path / "copy", used(1, standing=standing))
+    standing = replace(make_user_claims("ada"), context={VIA_SERVICE: service})
+    write_audit_file(tmp_path / "copy", make_audit_block(1, standing=standing))
     printed = {}
     for form in ("", "--csv", "--json"):
-        assert run(["usage", "--trail", str(tmp_path / "copy"), *filter(None, [form])]) == Exit.DONE
+        assert run_cli(["usage", "--trail", str(tmp_path / "copy"), *filter(None, [form])]) == ExitStatus.DONE
         printed[form] = capsys.readouterr().out
         assert all(line.isprintable() for line in printed[form].splitlines())
     shown = service.replace("\x1b", "\\u001b").replace("\x07", "\\u0007")
@@ -178,8 +200,8 @@ def test_an_end_that_was_cut_off_is_seen_by_a_head(shell: Shell, data: Path) -> 
     shell("verify", "--head", head)
     (data / "module-1" / "audit" / "2.log").unlink()
     shell("verify")
-    assert head in shell("verify", "--head", head, ending=Exit.FAILED)
-    assert "not a head" in shell("verify", "--head", head[1:], ending=Exit.USAGE)
+    assert head in shell("verify", "--head", head, ending=ExitStatus.FAILED)
+    assert "not a head" in shell("verify", "--head", head[1:], ending=ExitStatus.USAGE)
 
 
 def test_parts_that_are_kept_elsewhere_are_proven_there(shell: Shell, data: Path, tmp_path: Path) -> None:
@@ -209,7 +231,7 @@ def forged(directory: Path) -> None:
     """Replace a module's trail by that of another module."""
     for path in directory.iterdir():
         path.unlink()
-    written(directory, used(1), by="module-2")
+    write_audit_file(directory, make_audit_block(1), by="module-2")
 
 
 def unfinished(directory: Path) -> None:
@@ -220,7 +242,7 @@ def unfinished(directory: Path) -> None:
 
 def without_a_part(directory: Path) -> None:
     """Remove a part in the middle."""
-    written(directory, used(7))
+    write_audit_file(directory, make_audit_block(7))
     (directory / "2.log").unlink()
 
 
@@ -246,7 +268,7 @@ def test_a_broken_trail_is_told(shell: Shell, data: Path, sentence: str) -> None
     """The error names the place, and the other module's trail is still read."""
     harm, expected = BROKEN[sentence]
     harm(data / "module-1" / "audit")
-    told = shell("verify", ending=Exit.FAILED)
+    told = shell("verify", ending=ExitStatus.FAILED)
     assert expected in told
     assert "module-2" not in told
 
@@ -257,21 +279,27 @@ def test_a_block_that_is_being_written_is_waited_for(data: Path) -> None:
     whole = part.read_bytes()
     part.write_bytes(whole[:-1000])
     trail = StoredTrail("module-2", part.parent)
-    uses = trail.entries()
+    uses = trail.read_entries()
     next(uses)
     part.write_bytes(whole)
     assert [entry.number for entry in uses] == [2]
-    assert (trail.trouble, trail.reader.signed) == ("", 2)
+    assert (trail.problem, trail.reader.signed) == ("", 2)
 
 
 def test_parts_from_before_are_not_read(data: Path) -> None:
     """Showing the last hour does not read the trails of years."""
     directory = data / "module-1" / "audit"
-    written(directory, used(7))
-    assert [entry.number for entry in StoredTrail("", directory).entries(since=NOW + 5000)] == [1, 2, 3, 4, 5]
+    write_audit_file(directory, make_audit_block(7))
+    assert [entry.number for entry in StoredTrail("", directory).read_entries(since=FIXED_NOW_MS + 5000)] == [
+        1,
+        2,
+        3,
+        4,
+        5,
+    ]
     trail = StoredTrail("", directory)
-    assert [entry.number for entry in trail.entries(since=NOW + 5001)] == [3, 4, 5]
-    assert trail.first == 2
+    assert [entry.number for entry in trail.read_entries(since=FIXED_NOW_MS + 5001)] == [3, 4, 5]
+    assert trail.first_part == 2
 
 
 @pytest.fixture
@@ -279,11 +307,11 @@ def archive(data: Path, tmp_path: Path) -> Path:
     """Return an archive with both parts of module-1, of which only the newest is left on its disk, and other trails."""
     archive = tmp_path / "archive"
     archive.mkdir()
-    stored, first = archive_at(str(archive)), module("module-1").id.hex()
+    stored, first = open_archive(str(archive)), module("module-1").id.hex()
     for number in (1, 2):
         stored.store(first, number, (data / "module-1" / "audit" / f"{number}.log").read_bytes())
     (data / "module-1" / "audit" / "1.log").unlink()
-    written(tmp_path / "restored", used(8))
+    write_audit_file(tmp_path / "restored", make_audit_block(8))
     stored.store(f"{first}-2", 1, (tmp_path / "restored" / "1.log").read_bytes())
     return archive
 
@@ -311,17 +339,17 @@ def test_an_archive_is_proven_without_the_service(
     for arguments in ((), documents):
         whole, restored = elsewhere.verified("--archive", str(archive), *arguments)
         assert (whole["uses"], whole["signed"], restored["uses"]) == (4, 4, 1)
-    changed((3).to_bytes(16, "big"))(archive / module("module-1").id.hex(), part_name(1))
-    told = elsewhere("verify", "--archive", str(archive), ending=Exit.FAILED)
+    changed((3).to_bytes(16, "big"))(archive / module("module-1").id.hex(), format_part_name(1))
+    told = elsewhere("verify", "--archive", str(archive), ending=ExitStatus.FAILED)
     assert "is broken in part 1 after use 1: part 2 does not go on where part 1 ends" in told
-    assert "nowhere" in elsewhere("verify", "--archive", "nowhere", ending=Exit.NOT_FOUND)
+    assert "nowhere" in elsewhere("verify", "--archive", "nowhere", ending=ExitStatus.NOT_FOUND)
 
 
 @pytest.mark.slow
 def test_who_has_seen_enough_is_told_nothing(tmp_path: Path) -> None:
     """The command ends without an error, as with ``head``."""
-    block = used(1)
-    written(tmp_path, replace(block, uses=block.uses * 2000))
+    block = make_audit_block(1)
+    write_audit_file(tmp_path, replace(block, uses=block.uses * 2000))
     arguments = [sys.executable, "-m", "keystead", "audit", "show", "--trail", str(tmp_path)]
     with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as showing:
         assert showing.stdout is not None

@@ -7,19 +7,19 @@ from typing import Any
 
 import pytest
 
-from keystead.bootstrap.identity_trail import trail_folder
-from keystead.cli.app import run
+from keystead.bootstrap.identity_trail import format_trail_directory_name
+from keystead.cli.app import run_cli
 from keystead.core.audit.reading import TrailReader
 from keystead.core.domain.quorum import Rules
-from keystead.core.domain.state import operator_id
+from keystead.core.domain.state import derive_operator_id
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.roles import OPERATOR_KEY
+from keystead.host.service_names import OPERATOR_KEY_FILE
 from keystead.host.system import HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
 from keystead.persistence.domain_directory import publish_genesis
-from tests.simulators.identity_trail import SERVICE, first_start
-from tests.simulators.parties import Parties, k_of, person
+from tests.simulators.identity_trail import SERVICE, initialize_authentication
+from tests.simulators.parties import Parties, make_quorum_rule, person
 
 ACCOUNT = AccountId("111122223333")
 ADA = person("ada")
@@ -32,10 +32,10 @@ class Shell:
         self.data = data
         self._printed = printed
 
-    def __call__(self, *arguments: str, ending: Exit = Exit.DONE) -> str:
+    def __call__(self, *arguments: str, ending: ExitStatus = ExitStatus.DONE) -> str:
         """Return the output of a command, or its error if it is to fail."""
         self._printed.readouterr()
-        assert run([*arguments, "--data", str(self.data)]) == ending
+        assert run_cli([*arguments, "--data", str(self.data)]) == ending
         printed = self._printed.readouterr()
         return printed.err if ending else printed.out
 
@@ -47,11 +47,11 @@ class Shell:
 @pytest.fixture
 def shell(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Shell:
     """Return a shell for a data directory whose authentication service may vouch."""
-    parties = Parties([ADA, SERVICE], ("module-1",), Rules(k_of(1, ADA)))
+    parties = Parties([ADA, SERVICE], ("module-1",), Rules(make_quorum_rule(1, ADA)))
     publish_genesis(HostDisk(tmp_path / "domain", public=True), parties.genesis)
     installation = Installation(account_id=ACCOUNT, region="eu-central-1", domain=parties.state.domain.hex())
-    DataDirectory(tmp_path).complete(installation)
-    first_start(tmp_path, ACCOUNT)
+    DataDirectory(tmp_path).complete_first_start(installation)
+    initialize_authentication(tmp_path, ACCOUNT)
     return Shell(tmp_path, capsys)
 
 
@@ -74,13 +74,13 @@ def test_a_trail_that_was_cut_off_is_told_by_the_register(shell: Shell) -> None:
     for name in ("ada", "bob", "eve"):
         shell("principal", "put", f"user/{name}")
     assert "authentication: part 1, uses 1 to 3, signed up to 3\n  operator " in shell("audit", "verify")
-    folder = shell.data / "authentication" / trail_folder(SERVICE.operator.id)
+    folder = shell.data / "authentication" / format_trail_directory_name(SERVICE.operator.id)
     reader, whole = TrailReader(), (folder / "1.log").read_bytes()
     assert not list(reader.read(whole[: whole.index(b"principal-put")]))
     (folder / "1.log").write_bytes(whole[: reader.end])
-    assert "cut off: the register of users knows its use 2" in shell("audit", "verify", ending=Exit.FAILED)
+    assert "cut off: the register of users knows its use 2" in shell("audit", "verify", ending=ExitStatus.FAILED)
     rmtree(folder)
-    assert "cut off" in shell("audit", "verify", ending=Exit.FAILED)
+    assert "cut off" in shell("audit", "verify", ending=ExitStatus.FAILED)
     shell("principal", "put", "user/joe")  # as after a restore, which begins another trail
     shell("audit", "verify")
 
@@ -89,9 +89,9 @@ def test_another_operator_key_begins_another_trail(shell: Shell) -> None:
     """The former one stays, and is verified as well."""
     shell("principal", "put", "user/ada")
     other = person("new authentication").key
-    HostDisk(shell.data / "authentication").write(OPERATOR_KEY, other.dump())
+    HostDisk(shell.data / "authentication").write(OPERATOR_KEY_FILE, other.dump())
     shell("principal", "put", "user/bob")
-    assert "signed by another process than the domain lists" in shell("audit", "verify", ending=Exit.FAILED)
+    assert "signed by another process than the domain lists" in shell("audit", "verify", ending=ExitStatus.FAILED)
     former, new = shell.events()
     assert former["additionalEventData"]["module"] == SERVICE.operator.id.hex()
-    assert new["additionalEventData"]["module"] == operator_id(other.public).hex()
+    assert new["additionalEventData"]["module"] == derive_operator_id(other.public).hex()

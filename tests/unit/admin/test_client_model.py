@@ -13,7 +13,7 @@ from botocore.session import Session
 
 from keystead.admin.client_model import write_model
 from keystead.core.protocols.aws_json.extension import KEYSTEAD_OPERATIONS
-from keystead.core.protocols.aws_json.model import EXTENSION
+from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX
 
 
 @pytest.fixture
@@ -28,9 +28,9 @@ def client(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 def test_it_has_every_operation_with_all_members(client: Any) -> None:
     """As the service decodes them."""
     model = client.meta.service_model
-    assert {f"{EXTENSION}{name}" for name in model.operation_names} == set(KEYSTEAD_OPERATIONS)
+    assert {f"{KEYSTEAD_TARGET_PREFIX}{name}" for name in model.operation_names} == set(KEYSTEAD_OPERATIONS)
     for name in model.operation_names:
-        found, operation = model.operation_model(name), KEYSTEAD_OPERATIONS[f"{EXTENSION}{name}"]
+        found, operation = model.operation_model(name), KEYSTEAD_OPERATIONS[f"{KEYSTEAD_TARGET_PREFIX}{name}"]
         fields = {field.encode_name: field.required for field in msgspec.structs.fields(operation.input)}
         assert {member: member in found.input_shape.required_members for member in found.input_shape.members} == fields
         assert set(found.output_shape.members) == {
@@ -73,7 +73,9 @@ def answered(client: Any, *answers: dict[str, Any]) -> list[str]:
 def test_clients_get_all_pages(client: Any) -> None:
     """Of every operation that has pages."""
     paged = {
-        operation.name.removeprefix(EXTENSION) for operation in KEYSTEAD_OPERATIONS.values() if operation.paginated
+        operation.name.removeprefix(KEYSTEAD_TARGET_PREFIX)
+        for operation in KEYSTEAD_OPERATIONS.values()
+        if operation.paginated
     }
     assert paged == {
         name for name in client.meta.service_model.operation_names if client.can_paginate(xform_name(name))

@@ -5,35 +5,44 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.console import ago, cell, command, csv_line, date, plain_console, styled, table_of
-from keystead.host.data_directory import DEFAULT_DATA
+from keystead.admin.output.formatting import (
+    create_console,
+    create_table,
+    format_command,
+    format_csv_line,
+    format_elapsed,
+    format_multiline_cell,
+    format_time,
+    style_text,
+)
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
 
 @pytest.mark.parametrize("moment", [2**53 - 1, -(10**17), 10**400])
 def test_a_moment_that_no_calendar_has_is_shown_as_such(moment: int) -> None:
     """A request may name a year that no calendar has; it is printed anyway."""
-    assert date(0) == "1970-01-01T00:00:00+00:00"
-    assert date(moment) == "an invalid time"
+    assert format_time(0) == "1970-01-01T00:00:00+00:00"
+    assert format_time(moment) == "an invalid time"
 
 
 @pytest.mark.parametrize("file", ["plain.request", "two words.request", "it's; $(this).request", "*"])
 def test_a_next_command_can_be_pasted(file: str) -> None:
     """File names are quoted for the shell."""
-    assert shlex.split(command("operator", "sign", Path(file))) == ["keystead", "operator", "sign", file]
+    assert shlex.split(format_command("operator", "sign", Path(file))) == ["keystead", "operator", "sign", file]
 
 
 def test_a_next_command_is_about_the_same_data_directory() -> None:
     """The default data directory is not mentioned."""
-    assert command("up", data=DEFAULT_DATA) == "keystead up"
-    assert command("up", data=Path("/srv/my keys")) == "keystead up --data '/srv/my keys'"
+    assert format_command("up", data=DEFAULT_DATA_DIRECTORY) == "keystead up"
+    assert format_command("up", data=Path("/srv/my keys")) == "keystead up --data '/srv/my keys'"
 
 
 def test_what_is_piped_is_not_cut(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Other programs receive whole lines, however narrow the terminal is."""
     monkeypatch.setenv("COLUMNS", "40")
-    table = table_of("module", "trouble")
+    table = create_table("module", "trouble")
     table.add_row("module-1", "x" * 300)
-    plain_console().print(table)
+    create_console().print(table)
     assert "x" * 300 in capsys.readouterr().out
 
 
@@ -41,19 +50,19 @@ def test_text_of_others_means_nothing_to_a_console(capsys: pytest.CaptureFixture
     """Neither markup nor control characters, in lines, tables, cells of several lines and styled text."""
     text = "[red]:smile: [/x] \x1b[2J\r\u202e"
     shown = "[red]:smile: [/x] \\u001b[2J\\u000d\\u202e"
-    table = table_of(text)
+    table = create_table(text)
     table.add_row(text)
-    table.add_row(cell([text, text]))
-    table.add_row(styled(text, "bold"))
-    plain_console().print(text, style="red")
-    plain_console().print(table)
+    table.add_row(format_multiline_cell([text, text]))
+    table.add_row(style_text(text, "bold"))
+    create_console().print(text, style="red")
+    create_console().print(table)
     assert [line.strip() for line in capsys.readouterr().out.splitlines()] == [shown] * 6
 
 
 def test_numbers_in_csv_stay_numbers() -> None:
     """A program that reads it gets what it got before, unless a spreadsheet would calculate it."""
-    assert csv_line(("2026-12-22T02:00:00+00:00", "a-b", -1)) == "2026-12-22T02:00:00+00:00,a-b,-1"
-    assert csv_line(("-1", "a;=1+1", "\uff1d1", "two\nlines")) == "'-1,a;'=1+1,'\uff1d1,two\\u000alines"
+    assert format_csv_line(("2026-12-22T02:00:00+00:00", "a-b", -1)) == "2026-12-22T02:00:00+00:00,a-b,-1"
+    assert format_csv_line(("-1", "a;=1+1", "\uff1d1", "two\nlines")) == "'-1,a;'=1+1,'\uff1d1,two\\u000alines"
 
 
 def test_a_narrow_terminal_cuts_nothing_off(
@@ -62,9 +71,9 @@ def test_a_narrow_terminal_cuts_nothing_off(
     """Long text continues on the next line."""
     monkeypatch.setenv("COLUMNS", "40")
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
-    table = table_of("module", "trouble")
+    table = create_table("module", "trouble")
     table.add_row("module-1", "x" * 300)
-    plain_console().print(table)
+    create_console().print(table)
     assert capsys.readouterr().out.count("x") == 300
 
 
@@ -74,4 +83,4 @@ def test_a_narrow_terminal_cuts_nothing_off(
 )
 def test_spans_of_time_have_two_units(seconds: int, text: str) -> None:
     """Times in the future, from a clock that is behind, count as now."""
-    assert ago(0, seconds * 1000) == text
+    assert format_elapsed(0, seconds * 1000) == text

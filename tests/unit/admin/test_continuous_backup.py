@@ -10,21 +10,21 @@ from contextlib import closing
 import pytest
 
 from keystead.admin.backup import continuous, continuous_status
-from keystead.admin.backup.commands import preview_restore, restore
+from keystead.admin.backup.commands import preview_restore, restore_to_directory
 from keystead.admin.backup.continuous_files import write_state_file
+from keystead.admin.backup.create import create_backup
 from keystead.admin.backup.replay import ChangeSource
-from keystead.admin.backup.taking import take
-from keystead.bootstrap.continuous_backup import open_segment_store
-from keystead.cli.app import run as run_command
+from keystead.bootstrap.runtime.continuous_backup import open_segment_store
+from keystead.cli.app import run_cli as run_command
 from keystead.core.backup_segments import derive_stream_id
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
 from keystead.core.keys.record import Change
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import ChangesStopped, KeysteadError, OperatorError
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.persistence import lost_changes, sqlite
-from keystead.persistence.domain_directory import Documents, publish_format_level
+from keystead.persistence.domain_directory import DomainDocuments, publish_format_level
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import Label
@@ -35,7 +35,7 @@ from keystead.services.coordinator.continuous_backup.state_files import BackupSe
 from keystead.services.coordinator.continuous_backup.targets import SegmentStore, format_segment_name
 from tests.simulators.memory_root_slots import MemorySlotDomain
 from tests.unit.bootstrap.test_backing_up import founded
-from tests.unit.persistence.conftest import ports_of
+from tests.unit.persistence.conftest import make_ports
 from tests.unit.persistence.test_keys import new_key
 
 pytestmark = pytest.mark.slow
@@ -76,7 +76,7 @@ class Host:
         self.stream = self.target / derive_stream_id(STREAM_KEY)
         self.stream.mkdir(parents=True)
         self.settings = BackupSettings(STREAM_KEY, str(self.target), None, self.clock.now())
-        write_state_file(self.data, state_files.SETTINGS, self.settings)
+        write_state_file(self.data, state_files.SETTINGS_FILE, self.settings)
         self.is_member = True
         self.save_users(b"first")
         self.start()
@@ -87,7 +87,7 @@ class Host:
             return self.is_member
 
         self.database = sqlite.SqliteDatabase(self.data / "repository.sqlite")
-        self.ports = ports_of(self.database)
+        self.ports = make_ports(self.database)
         self.context = shipper.ShipperContext(
             database=self.database,
             disk=HostDisk(self.data / "coordinator"),
@@ -118,8 +118,8 @@ class Host:
             self.run(SqlJournal(self.database).sequence(self.clock.now()))
 
     def create_pending(self, name):
-        self.run(self.ports.fence.admit(self.domain.state.newest, 1))
-        self.run(self.ports.writer.apply(Change((new_key(name, self.domain.state.newest),))))
+        self.run(self.ports.fence.admit(self.domain.state.newest_key_id, 1))
+        self.run(self.ports.writer.apply(Change((new_key(name, self.domain.state.newest_key_id),))))
 
     def ship_each(self, *names):
         for name in names:
@@ -135,7 +135,7 @@ class Host:
 
     def back_up(self, name="base"):
         self.clock.now()
-        take(self.data, self.folder / name, root_slots=False)
+        create_backup(self.data, self.folder / name, root_slots=False)
         return self.folder / name
 
     def take_snapshot(self):
@@ -153,7 +153,9 @@ class Host:
         """Return the restored keys, the restored users, and the report."""
         restored = self.folder / "restored"
         shutil.rmtree(restored, ignore_errors=True)
-        summary = restore(self.folder / backup, restored, None, ChangeSource(str(self.target), until=until))
+        summary = restore_to_directory(
+            self.folder / backup, restored, None, ChangeSource(str(self.target), until=until)
+        )
         with closing(sqlite3.connect(restored / "repository.sqlite")) as database:
             keys = "".join(key for (key,) in database.execute("SELECT key_id FROM keys ORDER BY key_id"))
         return keys, open_users(restored).read(), summary.changes
@@ -201,7 +203,7 @@ def test_a_backup_between_two_segments_is_continued_without_repeating_anything(h
     host.create_pending("c")
     host.save_users(b"second")
     host.back_up("between")
-    restore(host.folder / "between", host.folder / "plain", None)
+    restore_to_directory(host.folder / "between", host.folder / "plain", None)
     with closing(sqlite3.connect(host.folder / "plain" / "repository.sqlite")) as database:
         assert database.execute("SELECT min(position) FROM journal").fetchone() == (2,)
     host.ship_each("d")
@@ -280,7 +282,7 @@ def test_a_target_that_was_away_or_lost_segments_is_filled_again(host):
 
 
 def test_a_crash_before_the_progress_is_recorded_is_no_rollback(host):
-    progress = host.data / "coordinator" / state_files.PROGRESS
+    progress = host.data / "coordinator" / state_files.PROGRESS_FILE
     before = progress.read_bytes()
     host.save_users(b"second")
     host.ship_each("b")
@@ -325,7 +327,7 @@ def test_keys_are_shipped_while_the_users_cannot_be_read(host):
 
 def test_keys_under_a_domain_key_that_is_still_being_installed_are_restored(host):
     token = host.domain.propose(AddDomainKey())
-    Documents(host.documents).begin(token)
+    DomainDocuments(host.documents).begin(token)
     host.domain.install(token)
     host.ship_each("b")
     assert host.restore()[0] == "ab"
@@ -334,15 +336,15 @@ def test_keys_under_a_domain_key_that_is_still_being_installed_are_restored(host
 
 @pytest.mark.parametrize("event", ["replace-keys", "dropped"])
 def test_new_keys_that_are_never_shipped_need_a_new_full_backup(host, event):
-    old = host.domain.state.newest
+    old = host.domain.state.newest_key_id
     host.change_domain(AddDomainKey())
     with closing(sqlite3.connect(host.data / "repository.sqlite")) as database, database:
         host.create("b")
-        database.execute("UPDATE keys SET head_domain_key = ?", (host.domain.state.newest,))
+        database.execute("UPDATE keys SET head_domain_key = ?", (host.domain.state.newest_key_id,))
     host.ship()
     if event == "dropped":
         host.change_domain(RetireDomainKey(old))
-        host.domain.clock.time += host.domain.state.parameters.retirement
+        host.domain.clock.time += host.domain.state.parameters.retirement_ms
         host.change_domain(DropDomainKey(old, host.domain.offers(old), ()))
     else:
         open_users(host.data).save_under_new_key(b"under a new key")
@@ -445,7 +447,7 @@ def test_a_target_that_hangs_shows_in_the_status_and_can_be_switched_off(host, m
         running = asyncio.create_task(backup.run())
         await asyncio.to_thread(entered.wait)
         host.clock.offset += 61_000
-        report = continuous_status.summarize_continuous_backup(Report("", tuple(backup.samples())))
+        report = continuous_status.summarize_continuous_backup(MonitoringReport("", tuple(backup.samples())))
         *_, problem = continuous_status.find_continuous_backup_problems(report, host.data)
         assert "lacks the changes of the last 1 min" in problem.what
         continuous.disable_continuous_backup(host.data, as_json=False)
@@ -471,7 +473,7 @@ def test_a_restart_does_not_hide_how_far_behind_the_target_is(host):
         running = asyncio.create_task(backup.run())
         await started.wait()
         running.cancel()
-        return continuous_status.summarize_continuous_backup(Report("", tuple(backup.samples())))
+        return continuous_status.summarize_continuous_backup(MonitoringReport("", tuple(backup.samples())))
 
     host.clock.offset += 3_600_000
     assert host.run(script()).lag_seconds >= 3_600
@@ -479,24 +481,26 @@ def test_a_restart_does_not_hide_how_far_behind_the_target_is(host):
 
 
 def test_a_wrong_command_changes_nothing_and_prints_no_secret(host, capsys):
-    settings = host.data / "coordinator" / state_files.SETTINGS
+    settings = host.data / "coordinator" / state_files.SETTINGS_FILE
     before, s3 = settings.read_bytes(), host.folder / "s3.toml"
     s3.write_text('access_key_id = "a"\nsecret_access_key = "hunter2"\nendpoint = "ftp://127.0.0.1"\n')
     for options, status in (
-        ([], Exit.USAGE),
-        (["--off", "--to", str(host.target)], Exit.USAGE),
-        (["--to", str(host.folder / "missing")], Exit.NOT_FOUND),
-        (["--to", str(host.data / "coordinator")], Exit.USAGE),
-        (["--to", "s3://bucket"], Exit.USAGE),
-        (["--to", "s3://a:hunter2@bucket"], Exit.USAGE),
-        (["--to", "s3://bucket", "--s3-settings", str(s3)], Exit.USAGE),
+        ([], ExitStatus.USAGE),
+        (["--off", "--to", str(host.target)], ExitStatus.USAGE),
+        (["--to", str(host.folder / "missing")], ExitStatus.NOT_FOUND),
+        (["--to", str(host.data / "coordinator")], ExitStatus.USAGE),
+        (["--to", "s3://bucket"], ExitStatus.USAGE),
+        (["--to", "s3://a:hunter2@bucket"], ExitStatus.USAGE),
+        (["--to", "s3://bucket", "--s3-settings", str(s3)], ExitStatus.USAGE),
     ):
         assert run_command(["backup", "continuous", "--data", str(host.data), *options]) == status, options
     restoring = ["restore", str(host.folder / "base"), "--data", str(host.folder / "restored")]
     for options in (["--until", "2030-01-01T00:00Z"], ["--changes-from", str(host.target), "--until", "2030-01-01"]):
-        assert run_command([*restoring, *options]) == Exit.USAGE
+        assert run_command([*restoring, *options]) == ExitStatus.USAGE
     publish_format_level(host.documents, 3)
-    assert run_command(["backup", "continuous", "--data", str(host.data), "--to", str(host.target)]) == Exit.REFUSED
+    assert (
+        run_command(["backup", "continuous", "--data", str(host.data), "--to", str(host.target)]) == ExitStatus.REFUSED
+    )
     assert "hunter2" not in capsys.readouterr().err
     assert settings.read_bytes() == before
     assert not (host.folder / "restored").exists()

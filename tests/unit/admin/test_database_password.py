@@ -4,10 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin import database_password
-from keystead.host import open_folders, production
-from keystead.host.configuration import dump
-from keystead.host.data_directory import INSTALLATION, Installation
+from keystead.admin.provision import database_password
+from keystead.host import open_directories
+from keystead.host.config import production
+from keystead.host.config.toml_io import dump
+from keystead.host.data_directory import INSTALLATION_FILE, Installation
 from keystead.host.system import HostDisk
 
 ROLES = ["authentication", "coordinator", "cryptography"]
@@ -20,13 +21,13 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     async def accept(*_: object) -> None:
         pass
 
-    monkeypatch.setattr(database_password, "require_usable", accept)
-    state = tmp_path / production.STATE.relative_to("/")
+    monkeypatch.setattr(database_password, "require_usable_database", accept)
+    state = tmp_path / production.STATE_DIRECTORY.relative_to("/")
     installation = Installation("111122223333", "eu-central-1", "00" * 32, "postgresql://keystead@db.example/keystead")
-    HostDisk(state).write(str(INSTALLATION), dump(installation).encode())
+    HostDisk(state).write(str(INSTALLATION_FILE), dump(installation).encode())
     for role in ROLES:
-        HostDisk(state / role).write(production.PASSWORD, b"*:*:*:*:former\n")
-    HostDisk(state / "storage").write(production.PASSWORD, b"*:*:*:*:own\n")
+        HostDisk(state / role).write(production.PASSWORD_FILE, b"*:*:*:*:former\n")
+    HostDisk(state / "storage").write(production.PASSWORD_FILE, b"*:*:*:*:own\n")
     (tmp_path / "new").write_text("new\n")
     return state
 
@@ -43,12 +44,12 @@ def test_an_interrupted_replacement_can_be_repeated(
             raise KeyboardInterrupt
         move(folder, source, name)
 
-    move = open_folders.move_into
-    monkeypatch.setattr(open_folders, "move_into", interrupted)
+    move = open_directories.move_into
+    monkeypatch.setattr(open_directories, "move_into", interrupted)
     if replaced < len(ROLES):
         with pytest.raises(KeyboardInterrupt):
             database_password.replace_password(tmp_path, tmp_path / "new", as_json=True)
-    monkeypatch.setattr(open_folders, "move_into", move)
+    monkeypatch.setattr(open_directories, "move_into", move)
     database_password.replace_password(tmp_path, tmp_path / "new", as_json=True)
-    found = {path.parent.name: path.read_text().strip() for path in state.glob(f"*/{production.PASSWORD}")}
+    found = {path.parent.name: path.read_text().strip() for path in state.glob(f"*/{production.PASSWORD_FILE}")}
     assert found == dict.fromkeys(ROLES, "*:*:*:*:new") | {"storage": "*:*:*:*:own"}

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin import database_upgrade, units
-from keystead.core.database_health import Replica, ServerStatus, Software
+from keystead.admin.provision import database_upgrade, systemd_units
+from keystead.core.database_health import PatroniInfo, Replica, ServerStatus
 from keystead.errors import ForbiddenError, UnreachableError
 
 
@@ -23,7 +23,7 @@ class FakeCluster:
         rows = tuple(Replica(name, "streaming", "sync" if name == standbys[0] else "async") for name in standbys)
         return {
             name: ServerStatus(
-                Software("3.0.2" if name in self.unsafe else "4.1.5"),
+                PatroniInfo("3.0.2" if name in self.unsafe else "4.1.5"),
                 "running",
                 "primary" if name == primary else "replica",
                 sync_standby=name in standbys[:1],
@@ -41,11 +41,11 @@ class FakeCluster:
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     fake = FakeCluster()
     monkeypatch.setattr(database_upgrade, "Cluster", lambda: fake)
-    monkeypatch.setattr(database_upgrade, "CONFIGURATION", tmp_path)
+    monkeypatch.setattr(database_upgrade, "AGENT_CONFIGURATION", tmp_path)
     monkeypatch.setattr(database_upgrade, "POLL_INTERVAL_SECONDS", 0)
     monkeypatch.setattr(database_upgrade, "require_patroni", lambda: None)
-    monkeypatch.setattr(database_upgrade, "_runs_other_patroni", lambda: "restart" not in fake.events)
-    monkeypatch.setattr(units, "run", lambda _program, verb, _unit: fake.events.append(verb))
+    monkeypatch.setattr(database_upgrade, "_is_running_other_patroni", lambda: "restart" not in fake.events)
+    monkeypatch.setattr(systemd_units, "run_command", lambda _program, verb, _unit: fake.events.append(verb))
     return fake
 
 

@@ -3,13 +3,13 @@
 import asyncio
 from pathlib import Path
 
-from keystead.admin.domain_versions import problem_of_modules
+from keystead.admin.status.domain_versions import check_module_versions
 from keystead.core import metrics
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.protocols.module_session.messages import Ingest
-from keystead.core.protocols.monitoring import Report
-from keystead.host.configuration import dump
-from keystead.host.role_configuration import LinkConfiguration, LinkPeer
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host.config.schema import LinkConfiguration, LinkPeer
+from keystead.host.config.toml_io import dump
 from keystead.host.system import HostDisk
 from keystead.services.security_module.server import ModuleHandler
 from keystead.transport.monitoring import ReportSender
@@ -28,15 +28,15 @@ def test_an_update_waits_for_a_module_that_is_behind(tmp_path: Path) -> None:
     )
 
     async def problems() -> list[str]:
-        found = [await problem_of_modules(config)]
+        found = [await check_module_versions(config)]
         listener = await UnixNetwork().listen(address, lambda: ModuleHandler(module.module))
-        found.append(await problem_of_modules(config))
+        found.append(await check_module_versions(config))
         token = domain.propose(AddDomainKey())
         promises = domain.promises(token)
         publish(disk, 1, token, promises)
-        found.append(await problem_of_modules(config))
+        found.append(await check_module_versions(config))
         module.call(Ingest(token, promises))
-        found.append(await problem_of_modules(config))
+        found.append(await check_module_versions(config))
         await listener.close()
         return found
 
@@ -53,11 +53,11 @@ def test_an_update_waits_for_a_link_that_reaches_nobody(tmp_path: Path) -> None:
     config.write_text(dump(LinkConfiguration(*place, peers=[LinkPeer("b", "b:7601", [])], monitoring=address)))
 
     async def problem(*, is_connected: bool) -> str:
-        async def report() -> Report:
-            return Report("", (metrics.HOST_CONNECTED.sample(is_connected, "b"),))
+        async def report() -> MonitoringReport:
+            return MonitoringReport("", (metrics.HOST_CONNECTED.sample(is_connected, "b"),))
 
         listener = await UnixNetwork().listen(address, lambda: ReportSender(report))
-        found = await problem_of_modules(config)
+        found = await check_module_versions(config)
         await listener.close()
         return found
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from keystead.__main__ import main
-from keystead.core.protocols.monitoring import Report
-from keystead.host.terminal import Exit
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host.terminal import ExitStatus
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import UnixNetwork
 
@@ -26,8 +26,8 @@ def health(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captu
         config.write_text(f'listen = "unix:a"\nmonitoring = "{address}"\n')
         monkeypatch.setattr(sys, "argv", ["keystead", "health", "--config", str(config), *options])
 
-        async def read() -> Report:
-            return Report(problem or "", ())
+        async def read() -> MonitoringReport:
+            return MonitoringReport(problem or "", ())
 
         async def script() -> int:
             async with AsyncExitStack() as stack:
@@ -44,11 +44,11 @@ def health(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captu
 @pytest.mark.parametrize(
     ("problem", "options", "status", "output"),
     [
-        ("", (), Exit.DONE, "ready\n"),
-        ("no domain", (), Exit.WAITING, "not ready: no domain\n"),
-        ("no domain", ("--live",), Exit.DONE, "not ready: no domain\n"),
-        ("\x1b[2J\nready", (), Exit.WAITING, "not ready: \\u001b[2J\\u000aready\n"),
-        (None, ("--live",), Exit.UNREACHABLE, "not running: nobody can be reached at "),
+        ("", (), ExitStatus.DONE, "ready\n"),
+        ("no domain", (), ExitStatus.WAITING, "not ready: no domain\n"),
+        ("no domain", ("--live",), ExitStatus.DONE, "not ready: no domain\n"),
+        ("\x1b[2J\nready", (), ExitStatus.WAITING, "not ready: \\u001b[2J\\u000aready\n"),
+        (None, ("--live",), ExitStatus.UNREACHABLE, "not running: nobody can be reached at "),
     ],
 )
 def test_the_exit_status_tells_how_a_role_is(
@@ -63,7 +63,7 @@ def test_the_exit_status_tells_how_a_role_is(
 def test_the_json_output_has_the_same(health: Callable[..., Any]) -> None:
     """The whole command line answers as the short way does."""
     status, printed = health("no domain", "--json")
-    assert status == Exit.WAITING
+    assert status == ExitStatus.WAITING
     assert json.loads(printed) == {"live": True, "ready": False, "problem": "no domain"}
 
 
@@ -73,5 +73,5 @@ def test_a_configuration_without_a_socket_is_told(
     """By the command line, with the next step."""
     (tmp_path / "role.toml").write_text('listen = "unix:a"\n')
     monkeypatch.setattr(sys, "argv", ["keystead", "health", "--config", str(tmp_path / "role.toml")])
-    assert main() == Exit.USAGE
+    assert main() == ExitStatus.USAGE
     assert "names no monitoring socket" in capsys.readouterr().err

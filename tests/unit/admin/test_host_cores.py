@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.host_cores import use_cores, with_cores
+from keystead.admin.provision.host_cores import replace_cores_field, set_cores
 from keystead.errors import NotFoundError, OperatorError
-from keystead.host.configuration import load
-from keystead.host.role_configuration import AuthenticationConfiguration, CryptographyConfiguration
+from keystead.host.config.schema import AuthenticationConfiguration, CryptographyConfiguration
+from keystead.host.config.toml_io import load
 
 SAMPLES = Path(__file__).parents[3] / "deploy" / "systemd" / "configuration"
 
@@ -28,7 +28,7 @@ def test_only_that_line_changes(root: Path, capfd: pytest.CaptureFixture[str]) -
     folder = root / "etc" / "keystead"
     before = {path: path.read_text().splitlines() for path in folder.iterdir()}
     for changed in (2, 0):
-        use_cores(root, 13, as_json=True)
+        set_cores(root, 13, as_json=True)
         told = json.loads(capfd.readouterr().out)
         assert (told["front_ends"], told["authentication_services"], len(told["changed"])) == (6, 3, changed)
     for path, lines in before.items():
@@ -41,11 +41,11 @@ def test_only_that_line_changes(root: Path, capfd: pytest.CaptureFixture[str]) -
 def test_an_older_file_gets_the_line_before_its_other_fields() -> None:
     """A field after the first table would belong to that. One of the same name there is another one."""
     assert (
-        with_cores('# Ours.\nport = 1\n[table]\ncores = "red"\n', 4)
+        replace_cores_field('# Ours.\nport = 1\n[table]\ncores = "red"\n', 4)
         == '# Ours.\ncores = 4\nport = 1\n[table]\ncores = "red"\n'
     )
-    assert with_cores("# Ours.\n[table]\nport = 1\n", 4) == "# Ours.\ncores = 4\n[table]\nport = 1\n"
-    assert with_cores("", 4) == "cores = 4\n"
+    assert replace_cores_field("# Ours.\n[table]\nport = 1\n", 4) == "# Ours.\ncores = 4\n[table]\nport = 1\n"
+    assert replace_cores_field("", 4) == "cores = 4\n"
 
 
 def test_nothing_changes_if_one_file_is_damaged_or_none_is_there(root: Path, tmp_path: Path) -> None:
@@ -55,7 +55,7 @@ def test_nothing_changes_if_one_file_is_damaged_or_none_is_there(root: Path, tmp
     other = damaged.with_name("authentication.toml")
     before = other.read_text()
     with pytest.raises(OperatorError, match=r"cryptography\.toml is not TOML"):
-        use_cores(root, 4, as_json=True)
+        set_cores(root, 4, as_json=True)
     assert other.read_text() == before
     with pytest.raises(NotFoundError, match="there is no configuration"):
-        use_cores(tmp_path / "elsewhere", 4, as_json=True)
+        set_cores(tmp_path / "elsewhere", 4, as_json=True)

@@ -9,21 +9,21 @@ from typing import Any
 
 import pytest
 
-from keystead.admin import service_restarts
 from keystead.admin.domain import files
-from keystead.cli.app import run
+from keystead.admin.provision import service_restarts
+from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import Rules
 from keystead.core.domain.state import Permission
-from keystead.host import production
+from keystead.host.config import production
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import read_endpoint
 from keystead.host.system import HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_genesis
-from keystead.primitives.openssh import OperatorPublic
+from keystead.primitives.openssh import OperatorPublicKey
 from tests.acceptance.production_hosts import ProductionHost
-from tests.certificates import for_localhost
-from tests.simulators.parties import Parties, k_of, person
+from tests.certificates import create_localhost_certificate
+from tests.simulators.parties import Parties, make_quorum_rule, person
 
 ADA = person("ada")
 LINK = person("host-a", Permission.LINK)
@@ -48,24 +48,24 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def make_host(name: str, *options: str) -> Path:
     """Return the root of a named host with TLS and PostgreSQL. Its data directory is complete, so no process starts."""
     host = ProductionHost(Path(name).absolute())
-    directory = DataDirectory(host.state / production.INCOMING)
+    directory = DataDirectory(host.state / production.INCOMING_DIRECTORY)
     directory.prepare()
-    directory.begin()
-    parties = Parties([ADA, LINK], ["host-a-module-1", "host-a-module-2"], Rules(k_of(1, ADA)))
+    directory.begin_first_start()
+    parties = Parties([ADA, LINK], ["host-a-module-1", "host-a-module-2"], Rules(make_quorum_rule(1, ADA)))
     publish_genesis(HostDisk(directory.path / "domain", public=True), parties.genesis)
     HostDisk(directory.path / "link").write("operator_key", LINK.key.dump())
     HostDisk(directory.path / "link").write("operator_key.pub", LINK.key.public_line.encode())
     if "--object-store" in options:
         HostDisk(directory.path / "storage").write("operator_key", ADA.key.dump())
-    directory.complete(Installation("123456789012", "eu-central-1", parties.state.domain.hex(), DATABASE))
+    directory.complete_first_start(Installation("123456789012", "eu-central-1", parties.state.domain.hex(), DATABASE))
     serving = ("--name", "host-a", "--host", "192.0.2.1", "--tls-name", "keys.example")
     database = ("--database", DATABASE, "--database-password-file", "password")
-    assert run(["init", "--operator-key", "ada", "--root", str(host.root), *serving, *database, *options]) == 0
+    assert run_cli(["init", "--operator-key", "ada", "--root", str(host.root), *serving, *database, *options]) == 0
     return host.root
 
 
 def add(root: Path, service: str, *options: str) -> int:
-    return run(["host", "add-service", service, "--root", str(root), *(options or OPTIONS.get(service, ()))])
+    return run_cli(["host", "add-service", service, "--root", str(root), *(options or OPTIONS.get(service, ()))])
 
 
 def read_configurations(root: Path) -> dict[str, Any]:
@@ -100,7 +100,7 @@ def test_the_request_admits_the_key_under_the_name_of_the_host(
     operator = files.read_request(Path("request"))[1].change.operator
     folder = root / "var/lib/keystead" / service
     assert (operator.name, operator.permissions) == (f"host-a-{service}", (permission,))
-    assert operator.public == OperatorPublic.from_line((folder / "operator_key.pub").read_text())
+    assert operator.public == OperatorPublicKey.from_line((folder / "operator_key.pub").read_text())
     assert {stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()} == {0o600}
     shares_tls_key = (folder / "tls.key").read_bytes() == (folder.parent / "cryptography/tls.key").read_bytes()
     assert shares_tls_key == (service == "storage")
@@ -168,16 +168,16 @@ def test_bad_input_changes_nothing(
 
 def test_the_identity_service_never_shares_the_key_of_the_front_end(capsys: pytest.CaptureFixture[str]) -> None:
     root = make_host("host")
-    certificate, key = (f"/{path.relative_to(root)}" for path in for_localhost(root / "etc"))
+    certificate, key = (f"/{path.relative_to(root)}" for path in create_localhost_certificate(root / "etc"))
     front_end = root / "etc/keystead/cryptography.toml"
     text = front_end.read_text().replace(str(production.CERTIFICATE), certificate)
     front_end.write_text(text.replace(str(production.CERTIFICATE_KEY), key))
     for options in ((), ("--identity-tls-cert", certificate, "--identity-tls-key", key)):
-        assert add(root, "identity", *options) == Exit.USAGE
+        assert add(root, "identity", *options) == ExitStatus.USAGE
         assert "could impersonate the identity service" in capsys.readouterr().err
 
 
 def test_modules_restart_last_and_only_for_services_that_concern_them() -> None:
     configured = ["module-1", "module-2", "authentication", "cryptography", "link"]
-    assert service_restarts.list_dependent_roles("storage", configured) == []
-    assert service_restarts.list_dependent_roles("keystores", configured) == [*configured[2:4], *configured[:2]]
+    assert service_restarts.list_dependent_services("storage", configured) == []
+    assert service_restarts.list_dependent_services("keystores", configured) == [*configured[2:4], *configured[:2]]

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin import host_upgrade, units
-from keystead.core.format_level import NEWEST
+from keystead.admin.provision import host_upgrade, systemd_units
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.system import HostDisk
 from keystead.persistence.domain_directory import publish_format_level
@@ -39,18 +39,18 @@ def commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
         return RUNNING if "list-units" in command else "keystead 0.2.0\n" if "--version" in command else ""
 
     monkeypatch.setattr(sys, "prefix", "/opt/keystead-next")  # wherever the tests run
-    monkeypatch.setattr(units.os, "geteuid", lambda: 0)
-    monkeypatch.setattr(units, "run", run)
-    monkeypatch.setattr(units, "FOLDER", tmp_path / "units")
-    monkeypatch.setattr(units, "_OTHERS", {name: tmp_path / name for name in units._OTHERS})  # noqa: SLF001
-    monkeypatch.setattr(host_upgrade, "FORMER", tmp_path / "former")
-    monkeypatch.setattr(host_upgrade, "BEGUN", tmp_path / "upgrade.json")
-    monkeypatch.setattr(host_upgrade, "PROGRAM", tmp_path / "keystead")
-    monkeypatch.setattr(host_upgrade.production, "DOMAIN", tmp_path / "domain")
-    monkeypatch.setattr(host_upgrade.database_upgrade, "CONFIGURATION", tmp_path / "database.toml")
-    monkeypatch.setattr(host_upgrade.database_users.own_database, "STATE", tmp_path / "database")
-    monkeypatch.setattr(host_upgrade, "_require_host", lambda: None)
-    monkeypatch.setattr(host_upgrade, "_problems", lambda _: set())
+    monkeypatch.setattr(systemd_units.os, "geteuid", lambda: 0)
+    monkeypatch.setattr(systemd_units, "run_command", run)
+    monkeypatch.setattr(systemd_units, "UNIT_DIRECTORY", tmp_path / "units")
+    monkeypatch.setattr(systemd_units, "_SYSTEM_FILES", {name: tmp_path / name for name in systemd_units._SYSTEM_FILES})  # noqa: SLF001
+    monkeypatch.setattr(host_upgrade, "PREVIOUS_UNITS_DIRECTORY", tmp_path / "former")
+    monkeypatch.setattr(host_upgrade, "PROGRESS_FILE", tmp_path / "upgrade.json")
+    monkeypatch.setattr(host_upgrade, "COMMAND_SYMLINK", tmp_path / "keystead")
+    monkeypatch.setattr(host_upgrade.production, "DOMAIN_DIRECTORY", tmp_path / "domain")
+    monkeypatch.setattr(host_upgrade.database_upgrade, "AGENT_CONFIGURATION", tmp_path / "database.toml")
+    monkeypatch.setattr(host_upgrade.database_users.builtin_database, "STATE_DIRECTORY", tmp_path / "database")
+    monkeypatch.setattr(host_upgrade, "_require_systemd_host", lambda: None)
+    monkeypatch.setattr(host_upgrade, "_find_problems", lambda _: set())
     (tmp_path / "program").write_text("")
     (tmp_path / "units").mkdir()
     for name in OLD_UNITS:
@@ -103,7 +103,7 @@ def test_there_is_no_way_back_after_the_upgrade_was_finished(commands: list[str]
     """The older version could not read what was stored since."""
     host_upgrade.upgrade_host(back=False, as_json=True)
     commands.clear()
-    publish_format_level(HostDisk(tmp_path / "domain"), NEWEST)
+    publish_format_level(HostDisk(tmp_path / "domain"), NEWEST_LEVEL)
     with pytest.raises(ForbiddenError, match="the upgrade was finished"):
         host_upgrade.upgrade_host(back=True, as_json=True)
     assert restarted(commands) == []
@@ -114,17 +114,17 @@ def test_a_way_back_is_complete_or_not_there(
     commands: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It would remove the units that were not kept yet."""
-    write = units.write
+    write = systemd_units.write_public_file
 
     def interrupted(path: Path, text: str) -> None:
         if path.name == OLD_UNITS[3]:
             raise KeyboardInterrupt
         write(path, text)
 
-    monkeypatch.setattr(units, "write", interrupted)
+    monkeypatch.setattr(systemd_units, "write_public_file", interrupted)
     with pytest.raises(KeyboardInterrupt):
         host_upgrade.upgrade_host(back=False, as_json=True)
-    monkeypatch.setattr(units, "write", write)
+    monkeypatch.setattr(systemd_units, "write_public_file", write)
     with pytest.raises(ForbiddenError, match="no previous units"):
         host_upgrade.upgrade_host(back=True, as_json=True)
     assert restarted(commands) == []
@@ -136,19 +136,19 @@ def test_a_repeated_upgrade_stops_at_the_role_that_it_broke(
     commands: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the next modules would end too. One that was not ready before the upgrade holds up nothing."""
-    monkeypatch.setattr(host_upgrade, "PATIENCE", 0.0)
+    monkeypatch.setattr(host_upgrade, "RESTART_TIMEOUT_SECONDS", 0.0)
     broken = "systemctl restart keystead-module@1.service"
 
     def problems(configuration: Path) -> set[str]:
         is_broken = configuration.name == "audit.toml" or (configuration.name == "module-1.toml" and broken in commands)
         return {"is not ready"} if is_broken else set()
 
-    monkeypatch.setattr(host_upgrade, "_problems", problems)
+    monkeypatch.setattr(host_upgrade, "_find_problems", problems)
     for _ in range(2):
         with pytest.raises(UnreachableError, match="module@1"):
             host_upgrade.upgrade_host(back=False, as_json=True)
         assert restarted(commands)[-1] == "module@1"
-    monkeypatch.setattr(host_upgrade, "_problems", lambda _: set())
+    monkeypatch.setattr(host_upgrade, "_find_problems", lambda _: set())
     host_upgrade.upgrade_host(back=True, as_json=True)
     assert not (tmp_path / "upgrade.json").exists()
 

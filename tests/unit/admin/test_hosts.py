@@ -8,19 +8,19 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.admin import hosts
-from keystead.cli.app import run
-from keystead.core.domain.comparison import host_fingerprint
+from keystead.admin.provision import join_hosts
+from keystead.cli.app import run_cli
+from keystead.core.domain.fingerprints import compute_host_fingerprint
 from keystead.core.domain.quorum import Rules
-from keystead.core.domain.state import module_fingerprint
+from keystead.core.domain.state import compute_module_fingerprint
 from keystead.errors import ForbiddenError
+from keystead.host.config.other_hosts import OtherHost
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.other_hosts import OtherHost
 from keystead.host.system import HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_genesis
 from keystead.primitives.openssh import OperatorKey
-from tests.simulators.parties import Parties, k_of, member, person
+from tests.simulators.parties import Parties, make_quorum_rule, member, person
 from tests.simulators.simulated_host import SeededRandomness
 
 ADA = person("ada")
@@ -31,17 +31,17 @@ ROLES = ("coordinator", "authentication", "cryptography", "link")
 def keys(whose: str) -> Mapping[str, str]:
     """Return public keys for the services of a host."""
     return {
-        role: OperatorKey.generate(SeededRandomness(0, f"{whose} {role}"), role).public.line(role) for role in ROLES
+        role: OperatorKey.generate(SeededRandomness(0, f"{whose} {role}"), role).public.to_line(role) for role in ROLES
     }
 
 
 @pytest.fixture
 def data(tmp_path: Path) -> Path:
     """Return the data directory of a domain in which ada alone is a quorum."""
-    parties = Parties([ADA], ("module-1",), Rules(k_of(1, ADA)))
+    parties = Parties([ADA], ("module-1",), Rules(make_quorum_rule(1, ADA)))
     publish_genesis(HostDisk(tmp_path / "data" / "domain", public=True), parties.genesis)
     decided = Installation(account_id="111122223333", region="us-east-1", domain=parties.state.domain.hex())
-    DataDirectory(tmp_path / "data").complete(decided)
+    DataDirectory(tmp_path / "data").complete_first_start(decided)
     (tmp_path / "ada").write_bytes(ADA.key.dump())
     return tmp_path / "data"
 
@@ -49,11 +49,11 @@ def data(tmp_path: Path) -> Path:
 @pytest.fixture
 def application(data: Path) -> Path:
     """Return the application of an honest host."""
-    domain = DataDirectory(data).installation()
+    domain = DataDirectory(data).read_installation()
     assert domain is not None
     host = OtherHost("host-b", "192.0.2.2:7601", ["module-1"])
     file = data.parent / "application.json"
-    file.write_bytes(msgspec.json.encode(hosts.HostApplication(domain.domain, host, NEW, dict(keys("host-b")))))
+    file.write_bytes(msgspec.json.encode(join_hosts.HostApplication(domain.domain, host, NEW, dict(keys("host-b")))))
     return file
 
 
@@ -67,31 +67,34 @@ def test_keys_that_were_replaced_on_the_way_are_noticed(
     data: Path, application: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The request, and whoever signs it, show another fingerprint than the host did."""
-    printed = host_fingerprint(hosts.read_application(application)[1])
+    printed = compute_host_fingerprint(join_hosts.read_application(application)[1])
     request = ("domain", "request", "--data", str(data), "--output", str(data.parent / "one.request"), "--json")
     adding = ("add-host", str(application))
-    assert run([*request, "--fingerprint", printed, *adding]) == Exit.DONE
+    assert run_cli([*request, "--fingerprint", printed, *adding]) == ExitStatus.DONE
     (shown,) = json.loads(capsys.readouterr().out)["changes"]["compare"]
     assert shown["fingerprint"] == printed
-    assert run(["operator", "sign", str(data.parent / "one.request"), "--key", str(data.parent / "ada")]) == Exit.DONE
+    assert (
+        run_cli(["operator", "sign", str(data.parent / "one.request"), "--key", str(data.parent / "ada")])
+        == ExitStatus.DONE
+    )
     assert printed in capsys.readouterr().err
 
     changed(application, operators=keys("host-b") | {"authentication": keys("eve")["authentication"]})
     (data.parent / "one.request").unlink()
-    assert run([*request, "--fingerprint", printed, *adding]) == Exit.REFUSED
+    assert run_cli([*request, "--fingerprint", printed, *adding]) == ExitStatus.REFUSED
     assert "does not have the fingerprint that you compared" in capsys.readouterr().err
     assert not (data.parent / "one.request").exists()
-    assert run([*request, *adding]) == Exit.DONE
+    assert run_cli([*request, *adding]) == ExitStatus.DONE
     (shown,) = json.loads(capsys.readouterr().out)["changes"]["compare"]
     assert shown["fingerprint"] != printed
 
 
 def test_the_module_alone_is_not_enough(data: Path, application: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Version 0.2 printed its fingerprint, which says nothing about the services."""
-    printed = module_fingerprint(NEW.identity, NEW.sealing, NEW.slot)
+    printed = compute_module_fingerprint(NEW.identity, NEW.sealing, NEW.slot)
     request = ["domain", "request", "--data", str(data), "--fingerprint", printed, "add-host", str(application)]
-    assert run(request) == Exit.REFUSED
-    assert host_fingerprint(hosts.read_application(application)[1]) in capsys.readouterr().err
+    assert run_cli(request) == ExitStatus.REFUSED
+    assert compute_host_fingerprint(join_hosts.read_application(application)[1]) in capsys.readouterr().err
 
 
 def test_a_person_compares_before_signing(
@@ -101,9 +104,9 @@ def test_a_person_compares_before_signing(
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     monkeypatch.setattr("sys.stdin.readline", lambda: "no\n")
     request = ["domain", "request", "--data", str(data), "--sign-with", str(data.parent / "ada")]
-    assert run([*request, "add-host", str(application)]) == Exit.REFUSED
+    assert run_cli([*request, "add-host", str(application)]) == ExitStatus.REFUSED
     printed = capsys.readouterr().err
-    assert host_fingerprint(hosts.read_application(application)[1]) in printed
+    assert compute_host_fingerprint(join_hosts.read_application(application)[1]) in printed
     assert "nothing was signed" in printed
 
 
@@ -114,17 +117,17 @@ def test_an_application_names_its_own_host(application: Path, host: Mapping[str,
     """It cannot take the place of another one, or claim more modules than the quorum approves."""
     file = changed(application, host=json.loads(application.read_text())["host"] | host)
     with pytest.raises(ForbiddenError, match="module names do not match"):
-        hosts.read_application(file)
+        join_hosts.read_application(file)
 
 
 def test_another_invitation_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The new host would trust the domain that it names, and send the database's password where it says."""
     file = tmp_path / "invitation.json"
-    written = hosts.Invitation("ab" * 32, "us-east-1", "111122223333", "postgresql://db/keystead", [], {})
+    written = join_hosts.Invitation("ab" * 32, "us-east-1", "111122223333", "postgresql://db/keystead", [], {})
     file.write_bytes(msgspec.json.encode(written))
-    assert hosts.read_invitation(file, None) == written
+    assert join_hosts.read_invitation(file, None) == written
     printed = capsys.readouterr().err.split("invitation.json is ")[1].split(",")[0]
-    assert hosts.read_invitation(file, f" {printed}") == written
+    assert join_hosts.read_invitation(file, f" {printed}") == written
     file.write_bytes(msgspec.json.encode(msgspec.structs.replace(written, repository="postgresql://eve/keystead")))
     with pytest.raises(ForbiddenError, match="not the one that you expected"):
-        hosts.read_invitation(file, printed)
+        join_hosts.read_invitation(file, printed)

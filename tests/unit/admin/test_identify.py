@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
-from keystead.admin.module import _verified_fingerprint
+from keystead.admin.domain.modules import _verify_fingerprint
 from keystead.core.domain.state import SlotKind
-from keystead.core.protocols.module_session.messages import PublicIdentity, Signed
+from keystead.core.protocols.module_session.messages import GenesisSignatureResponse, PublicIdentity
 from keystead.errors import FormatError
 from tests.simulators.modules import ModuleDomain
 
@@ -20,7 +20,7 @@ def identity() -> PublicIdentity:
 
 def test_a_module_is_known_by_its_keys(identity: PublicIdentity) -> None:
     """The computed fingerprint equals the one in the module's log."""
-    assert _verified_fingerprint(identity) == identity.fingerprint
+    assert _verify_fingerprint(identity) == identity.fingerprint
 
 
 @pytest.mark.parametrize(
@@ -33,10 +33,10 @@ def test_whoever_shows_other_keys_under_a_known_fingerprint_is_refused(
 ) -> None:
     """Otherwise an operator could confirm the wrong module."""
     with pytest.raises(FormatError, match="does not match its public keys"):
-        _verified_fingerprint(msgspec.structs.replace(identity, **shown))
+        _verify_fingerprint(msgspec.structs.replace(identity, **shown))
 
 
 def test_another_answer_is_no_identity() -> None:
     """Another answer is refused."""
     with pytest.raises(FormatError, match="unexpected response"):
-        _verified_fingerprint(Signed(b"signature"))
+        _verify_fingerprint(GenesisSignatureResponse(b"signature"))

@@ -13,24 +13,20 @@ import msgspec
 import pytest
 from asyncpg import connect_utils
 
-from keystead.admin.host_options import HostOptions
-from keystead.admin.hosts import APPLICATION, HostApplication, join
-from keystead.admin.init import initialize
-from keystead.admin.placing import make_runtime_directories
-from keystead.admin.production_host import write_password
-from keystead.admin.production_storage import ObjectStoreAccess, chosen
-from keystead.admin.repository import move_repository
-from keystead.admin.runners import RUNNERS, require_no_keys
-from keystead.core.domain.comparison import host_fingerprint
+from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS, require_no_keys
+from keystead.admin.provision.host_options import HostOptions
+from keystead.admin.provision.init import initialize_host
+from keystead.admin.provision.install_files import create_runtime_directories
+from keystead.admin.provision.join_hosts import APPLICATION_FILE, HostApplication, join
+from keystead.admin.provision.production_host import write_database_password
+from keystead.admin.provision.storage_setup import ObjectStoreAccess, parse_object_store_options
+from keystead.admin.repository.move import move_repository
+from keystead.core.domain.fingerprints import compute_host_fingerprint
 from keystead.core.domain.state import Permission
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
-from keystead.host.configuration import load
-from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.endpoint import RootCredentials, require_own_roles, write_credentials
-from keystead.host.listener import Certificate
-from keystead.host.other_hosts import OtherHost
-from keystead.host.production import INCOMING, NUMBERS, Accounts, Layout
-from keystead.host.role_configuration import (
+from keystead.host.config.other_hosts import OtherHost
+from keystead.host.config.production import CONTAINER_IDS, INCOMING_DIRECTORY, Layout, UnixAccounts
+from keystead.host.config.schema import (
     AuditConfiguration,
     AuthenticationConfiguration,
     CoordinatorConfiguration,
@@ -41,11 +37,15 @@ from keystead.host.role_configuration import (
     ModuleConfiguration,
     StorageConfiguration,
 )
-from keystead.host.roles import read_roster, use_device, write_roster
+from keystead.host.config.toml_io import load
+from keystead.host.data_directory import DataDirectory, Installation
+from keystead.host.endpoint import RootCredentials, reject_production_directory, write_credentials
+from keystead.host.listener import ReloadableCertificate
+from keystead.host.service_names import read_roster, write_device_file, write_roster
 from keystead.identifiers import DomainId
-from keystead.persistence import new_user, sqlite
-from keystead.primitives.openssh import OperatorKey, OperatorPublic
-from tests.certificates import for_localhost
+from keystead.persistence import preflight, sqlite
+from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
+from tests.certificates import create_localhost_certificate
 from tests.simulators.parties import member, person
 
 DECIDED = Installation(account_id="123456789012", region="eu-central-1", domain="ab" * 32)
@@ -65,16 +65,16 @@ def root(tmp_path: Path) -> Path:
     """Return the root of a host on which this user is every user, with a complete data directory to be moved."""
     (tmp_path / "root" / "etc").mkdir(parents=True)
     for file, number in (("passwd", os.getuid()), ("group", os.getgid())):
-        (tmp_path / "root" / "etc" / file).write_text("".join(f"{name}:x:{number}:\n" for name in NUMBERS))
-    directory = DataDirectory(tmp_path / "root" / "var" / "lib" / "keystead" / INCOMING)
+        (tmp_path / "root" / "etc" / file).write_text("".join(f"{name}:x:{number}:\n" for name in CONTAINER_IDS))
+    directory = DataDirectory(tmp_path / "root" / "var" / "lib" / "keystead" / INCOMING_DIRECTORY)
     directory.prepare()
-    directory.begin()
+    directory.begin_first_start()
     for name in (*FILES, "operator/operator_key", "repository.sqlite", "repository.sqlite-wal"):
         (directory.path / name).parent.mkdir(parents=True, exist_ok=True)
         (directory.path / name).write_text(name)
     write_roster(directory.path, ["module-1", "module-4"])
     write_credentials(directory.path, RootCredentials("AKIAEXAMPLE", "a secret"))
-    directory.complete(DECIDED)
+    directory.complete_first_start(DECIDED)
     return tmp_path / "root"
 
 
@@ -102,7 +102,7 @@ def init(root: Path, /, *, as_json: bool = True, **changed: Any) -> int:
     """Run the command with these options."""
     operator_key = changed.pop("operator_key", root.parent / "operator_key")
     credentials = changed.pop("credentials", None)
-    return initialize(options(root, **changed), [operator_key], credentials, as_json=as_json)
+    return initialize_host(options(root, **changed), [operator_key], credentials, as_json=as_json)
 
 
 def mode(path: Path) -> int:
@@ -142,12 +142,12 @@ def test_the_state_directory_serves_operators_commands(root: Path) -> None:
     """They find the domain, the modules and the database there, but ``keystead up`` stays away."""
     init(root)
     state = root / "var" / "lib" / "keystead"
-    assert DataDirectory(state).installation() == DECIDED
+    assert DataDirectory(state).read_installation() == DECIDED
     assert read_roster(state) == ("module-1", "module-4")
     assert (state / "run" / "module-4.sock").readlink() == Path("/run/keystead/module-4/socket")
     assert (state / "repository.sqlite").read_text() == "repository.sqlite"
     with pytest.raises(ForbiddenError, match="run as separate users"):
-        require_own_roles(state)
+        reject_production_directory(state)
     with pytest.raises(ForbiddenError, match="its own configuration file"):  # the roles would go on with the old one
         move_repository("postgresql://localhost/keys", state, as_json=True)
 
@@ -179,7 +179,7 @@ def test_an_interrupted_command_is_continued(root: Path) -> None:
     (state / "cryptography" / "operator_key").unlink()
     assert init(root) == 0
     assert {name: (state / name).read_text() for name in FILES} == {name: name for name in FILES}
-    assert not (state / INCOMING).exists()
+    assert not (state / INCOMING_DIRECTORY).exists()
 
 
 def test_credentials_go_to_the_file_that_was_named(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -195,7 +195,7 @@ def test_credentials_go_to_the_file_that_was_named(root: Path, capsys: pytest.Ca
 @pytest.mark.parametrize("place", ["etc/keystead/coordinator.toml", "var/lib/keystead/module-1/module.sealed"])
 def test_files_of_another_installation_are_left_alone(root: Path, place: str) -> None:
     """Nothing is founded among files whose record is missing."""
-    (root / "var" / "lib" / "keystead" / INCOMING).rename(root / "elsewhere")
+    (root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY).rename(root / "elsewhere")
     (root / place).parent.mkdir(parents=True, exist_ok=True)
     (root / place).write_text("")
     with pytest.raises(ForbiddenError, match="another installation"):
@@ -209,12 +209,12 @@ def test_a_host_without_the_users_is_told_how_to_get_them(root: Path) -> None:
     with pytest.raises(NotFoundError, match="keystead-module") as refused:
         init(root)
     assert "systemd-sysusers" in refused.value.next_step
-    assert (root / "var" / "lib" / "keystead" / INCOMING / "module-1" / "module.sealed").exists()
+    assert (root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "module-1" / "module.sealed").exists()
 
 
 def test_the_certificate_is_read_where_the_front_end_will_find_it(root: Path) -> None:
     """The endpoint has a name from the certificate."""
-    for_localhost(root / "etc")
+    create_localhost_certificate(root / "etc")
     certificate, key = Path("/etc/certificate.pem"), Path("/etc/key.pem")
     init(root, host="0.0.0.0", port=443, tls_cert=certificate, tls_key=key)  # noqa: S104 - not started
     configuration = load(root / "etc" / "keystead" / "cryptography.toml", CryptographyConfiguration)
@@ -230,7 +230,7 @@ def test_a_certificate_can_be_made(root: Path) -> None:
     configuration = load(root / "etc" / "keystead" / "cryptography.toml", CryptographyConfiguration)
     certificate, key = (root / str(one).removeprefix("/") for one in (configuration.tls_cert, configuration.tls_key))
     assert (mode(certificate), mode(key)) == (0o644, 0o600)
-    context = Certificate(str(certificate), str(key)).context
+    context = ReloadableCertificate(str(certificate), str(key)).context
     trusting = ssl.create_default_context(cafile=str(certificate))
     trusting.verify_flags |= ssl.VERIFY_X509_STRICT
     shake_hands(context, trusting, "localhost")
@@ -256,7 +256,7 @@ def shake_hands(server: ssl.SSLContext, client: ssl.SSLContext, host: str) -> No
 def test_the_password_of_the_database_is_read_back(tmp_path: Path, password: str) -> None:
     """As the library of PostgreSQL's clients reads it, which knows no escapes in passwords."""
     (tmp_path / "password").write_text(f"{password}\n")
-    write_password(tmp_path, tmp_path / "password")
+    write_database_password(tmp_path, tmp_path / "password")
     file = tmp_path / "coordinator" / "pgpass"
     assert mode(file) == 0o600
     found = connect_utils._read_password_from_pgpass(  # noqa: SLF001 - there is no public way
@@ -279,9 +279,9 @@ def test_an_interruption_after_the_move_to_a_database_can_be_repeated(
         found.append(DomainId(bytes.fromhex(DECIDED.domain)))
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(new_user, "require_usable", require_usable)
+    monkeypatch.setattr(preflight, "require_usable_database", require_usable)
     monkeypatch.setattr(sqlite, "upgrade", lambda _: None)
-    monkeypatch.setattr(RUNNERS[Layout.SYSTEMD], "move_database", move)
+    monkeypatch.setattr(DEPLOYMENT_TARGETS[Layout.SYSTEMD], "move_database", move)
     database = "postgresql://keystead@127.0.0.1/keystead"
     found.append(DomainId(bytes.fromhex(DECIDED.domain)))
     for _ in range(2):
@@ -306,8 +306,8 @@ def test_keys_are_not_left_behind(tmp_path: Path) -> None:
 
 def test_containers_get_directories_for_their_sockets(root: Path) -> None:
     """As systemd makes them: others can reach a socket in them, but not list them."""
-    accounts = Accounts(dict.fromkeys(NUMBERS, os.getuid()), dict.fromkeys(NUMBERS, os.getgid()))
-    make_runtime_directories(root, ["module-1"], accounts)
+    accounts = UnixAccounts(dict.fromkeys(CONTAINER_IDS, os.getuid()), dict.fromkeys(CONTAINER_IDS, os.getgid()))
+    create_runtime_directories(root, ["module-1"], accounts)
     assert mode(root / "run" / "keystead" / "module-1") == mode(root / "run" / "keystead" / "coordinator") == 0o710
 
 
@@ -352,15 +352,15 @@ def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureF
     """People compare it later, when the output of the first call is gone."""
     init(root)
     host = OtherHost("host-b", "host-b.example:7601", ["module-1"])
-    key = person("host-b", Permission.LINK).key.public.line("host-b")
+    key = person("host-b", Permission.LINK).key.public.to_line("host-b")
     application = HostApplication(DECIDED.domain, host, member("host-b-module-1"), {"link": key})
-    (root / "var" / "lib" / "keystead" / APPLICATION).write_bytes(msgspec.json.encode(application))
+    (root / "var" / "lib" / "keystead" / APPLICATION_FILE).write_bytes(msgspec.json.encode(application))
     capsys.readouterr()
     invitation: Any = None
     assert join(options(root, name=host.name, address=host.address), invitation, as_json=True) == 0
     printed = capsys.readouterr()
-    assert json.loads(printed.out)["host_fingerprint"] == host_fingerprint(application.change())
-    assert host_fingerprint(application.change()) in printed.err
+    assert json.loads(printed.out)["host_fingerprint"] == compute_host_fingerprint(application.build_change())
+    assert compute_host_fingerprint(application.build_change()) in printed.err
 
 
 def test_the_operator_key_is_kept_apart(root: Path) -> None:
@@ -375,7 +375,7 @@ def test_a_device_service_gets_its_pin_and_the_domain(root: Path) -> None:
     for path in (device.library, device.pin_file):
         Path(path).write_text("1234")
     state = root / "var" / "lib" / "keystead"
-    use_device(state / INCOMING / "module-4", device)
+    write_device_file(state / INCOMING_DIRECTORY / "module-4", device)
     with pytest.raises(ForbiddenError, match="not in the container images"):
         init(root, layout=Layout.CONTAINERS)
     init(root)
@@ -400,7 +400,7 @@ def test_devices_are_refused_that_no_service_could_use(root: Path, layout: Layou
 def test_a_storage_service_is_set_up_on_request(root: Path, tmp_path: Path) -> None:
     """It has its own key of the certificate, and the access key for the object store."""
     (tmp_path / "access").write_text("AKIAEXAMPLE\na secret\n".replace(" ", ""))
-    key = root / "var" / "lib" / "keystead" / INCOMING / "storage" / "operator_key"
+    key = root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "storage" / "operator_key"
     key.parent.mkdir()
     key.write_text("its key")
     store = ObjectStoreAccess("https://s3.example", tmp_path / "access")
@@ -410,7 +410,7 @@ def test_a_storage_service_is_set_up_on_request(root: Path, tmp_path: Path) -> N
     state = root / "var" / "lib" / "keystead"
     for file in (found.operator_key, found.object_store_credentials, found.tls_key or ""):
         assert mode(state / Path(file).relative_to("/var/lib/keystead")) == 0o600
-    Certificate(str(root / "etc" / "keystead" / "tls.pem"), str(state / "storage" / "tls.key"))
+    ReloadableCertificate(str(root / "etc" / "keystead" / "tls.pem"), str(state / "storage" / "tls.key"))
     reached = json.loads((state / "run" / "endpoint.json").read_text())
     assert reached["storage"] == "https://keys.example:7680"
 
@@ -424,7 +424,7 @@ def test_an_identity_service_is_set_up_on_request(root: Path, capsys: pytest.Cap
     state = root / "var" / "lib" / "keystead"
     for file in (found.operator_key, found.tls_key or ""):
         assert mode(state / Path(file).relative_to("/var/lib/keystead")) == 0o600
-    Certificate(str(root / "etc" / "keystead" / "identity.pem"), str(state / "identity" / "tls.key"))
+    ReloadableCertificate(str(root / "etc" / "keystead" / "identity.pem"), str(state / "identity" / "tls.key"))
     assert (state / "identity" / "tls.key").read_bytes() != (state / "cryptography" / "tls.key").read_bytes()
     reached = json.loads((state / "run" / "endpoint.json").read_text())
     assert reached["identity"] == "https://keys.example:7690"
@@ -434,7 +434,7 @@ def test_an_identity_service_is_set_up_on_request(root: Path, capsys: pytest.Cap
 
 def test_the_identity_service_has_a_certificate_of_its_own(root: Path) -> None:
     """With the front end's key, whoever controls that could pose as it."""
-    for_localhost(root / "etc")
+    create_localhost_certificate(root / "etc")
     certificate, key = Path("/etc/certificate.pem"), Path("/etc/key.pem")
     for given in (
         {"tls_cert": certificate, "tls_key": key},
@@ -470,13 +470,13 @@ def test_a_storage_service_that_could_not_work_is_refused_first(
 def test_an_object_store_needs_its_access_key(given: tuple[str | None, Path | None]) -> None:
     """And the other way round."""
     with pytest.raises(UsageError, match="needs an object store and an access key"):
-        chosen(*given)
-    assert chosen(None, None) is None
+        parse_object_store_options(*given)
+    assert parse_object_store_options(None, None) is None
 
 
 def test_stored_objects_are_not_thrown_away(root: Path) -> None:
     """The object store of ``keystead up`` has no unit."""
-    objects = root / "var" / "lib" / "keystead" / INCOMING / "object-store" / "objects"
+    objects = root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "object-store" / "objects"
     objects.mkdir(parents=True)
     with pytest.raises(ForbiddenError, match="would be lost"):
         init(root)
@@ -499,7 +499,7 @@ def test_audit_trails_have_an_archiver_from_the_start(root: Path, tmp_path: Path
     for offered in (module.audit_listen, authentication.audit_listen):
         assert Path(str(offered).removeprefix("unix:")).match(load(folder / "audit.toml", AuditConfiguration).trails)
     key = OperatorKey.load((root / "var" / "lib" / "keystead" / "audit" / "operator_key").read_bytes())
-    assert OperatorPublic.from_line((folder / "audit.pub").read_text()) == key.public
+    assert OperatorPublicKey.from_line((folder / "audit.pub").read_text()) == key.public
     drop_in = root / "etc" / "systemd" / "system" / "keystead-audit.service.d" / "archive.conf"
     assert f'ReadWritePaths="{place}"\n' in drop_in.read_text()
 
@@ -533,8 +533,8 @@ def test_a_host_for_others_gets_a_key_for_its_link(root: Path, capsys: pytest.Ca
 
 def test_data_that_was_in_production_needs_no_access_key(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Only the register of principals has it there, and backups have what is there."""
-    (root / "var" / "lib" / "keystead" / INCOMING / "credentials").unlink()
-    (root / "var" / "lib" / "keystead" / INCOMING / "operator" / "operator_key").unlink()
+    (root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "credentials").unlink()
+    (root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "operator" / "operator_key").unlink()
     assert init(root, as_json=False, credentials=root.parent / "credentials") == 0
     shown = capsys.readouterr()
     assert "access key      as before" in shown.out
@@ -567,7 +567,7 @@ def test_no_link_in_a_roles_directory_is_followed(root: Path, victim: Path, name
 @pytest.mark.parametrize("is_hard", [True, False])
 def test_no_link_in_the_data_of_another_user_is_followed(root: Path, victim: Path, *, is_hard: bool) -> None:
     """It may be the data directory of somebody who may not read what root may."""
-    link = root / "var" / "lib" / "keystead" / INCOMING / "domain" / "notes"
+    link = root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY / "domain" / "notes"
     if is_hard:
         link.hardlink_to(victim)
     else:
@@ -579,7 +579,7 @@ def test_no_link_in_the_data_of_another_user_is_followed(root: Path, victim: Pat
 
 def test_a_data_directory_elsewhere_is_refused(root: Path) -> None:
     """Its owner could change it meanwhile."""
-    incoming = root / "var" / "lib" / "keystead" / INCOMING
+    incoming = root / "var" / "lib" / "keystead" / INCOMING_DIRECTORY
     incoming.rename(root / "elsewhere")
     incoming.symlink_to(root / "elsewhere")
     with pytest.raises(ForbiddenError, match="is a link"):

@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from keystead.cli.app import run
-from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.cli.app import run_cli
+from keystead.core.identities.store import IdentityStore
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import SealedCredentials
-from tests.simulators.identity_trail import first_start
+from keystead.services.authentication.credentials import CredentialStore
+from tests.simulators.identity_trail import initialize_authentication
 from tests.simulators.web_tokens import key_set
 
 CLUSTER = "https://kubernetes.default.svc.cluster.local"
@@ -24,7 +24,7 @@ class Shell:
 
     def __init__(self, data: Path, printed: pytest.CaptureFixture[str]) -> None:
         """Write the issuer's keys into the data directory of a first start."""
-        first_start(data, AccountId("123456789012"))
+        initialize_authentication(data, AccountId("123456789012"))
         self.keys = data / "keys.json"
         self.keys.write_text(json.dumps(key_set()))
         self._data = data
@@ -33,16 +33,16 @@ class Shell:
     def run(self, *arguments: str) -> tuple[int, str, str]:
         """Return the exit status of a command, and what it prints to the two outputs."""
         self._printed.readouterr()
-        status = run(["principal", "issuer", *arguments, "--data", str(self._data)])
+        status = run_cli(["principal", "issuer", *arguments, "--data", str(self._data)])
         return status, *self._printed.readouterr()
 
     def put(self, name: str, *arguments: str) -> tuple[int, str, str]:
         """Register an issuer with the keys in the file."""
         return self.run("put", name, "--keys", str(self.keys), *arguments)
 
-    def stored(self) -> StoredRegister:
+    def stored(self) -> IdentityStore:
         """Return the register."""
-        return SealedCredentials(HostDisk(self._data / "authentication"), SystemRandomness()).stored
+        return CredentialStore(HostDisk(self._data / "authentication"), SystemRandomness()).current
 
     def listed(self) -> Any:
         """Return all issuers."""
@@ -71,9 +71,9 @@ def test_an_issuer_comes_and_goes(shell: Shell) -> None:
     shown = shell.run("list")[1]
     assert "shop.example" in shown
     assert CLUSTER in shown
-    assert shell.run("remove", "shop.example")[0] == Exit.DONE
+    assert shell.run("remove", "shop.example")[0] == ExitStatus.DONE
     assert shell.listed() == []
-    assert shell.run("remove", "shop.example")[0] == Exit.NOT_FOUND
+    assert shell.run("remove", "shop.example")[0] == ExitStatus.NOT_FOUND
 
 
 def test_an_issuer_that_comes_back_brings_no_session_back(shell: Shell) -> None:
@@ -81,7 +81,7 @@ def test_an_issuer_that_comes_back_brings_no_session_back(shell: Shell) -> None:
     begun = HostClock().now()
     for command in ("put", "remove", "put"):
         keys = ("--keys", str(shell.keys), "--audience", "keys") if command == "put" else ()
-        assert shell.run(command, "shop.example", *keys)[0] == Exit.DONE
+        assert shell.run(command, "shop.example", *keys)[0] == ExitStatus.DONE
     (end,) = shell.stored().ended
     assert end.name == "shop.example|"
     assert end.before >= begun
@@ -93,28 +93,28 @@ def test_tokens_for_aws_count_only_if_the_operator_says_so(shell: Shell) -> None
     """Whoever is shown one could use it at AWS, and the other way round."""
     name = "token.actions.githubusercontent.com"
     status, _, told = shell.put(name, "--audience", "sts.amazonaws.com")
-    assert status == Exit.REFUSED
+    assert status == ExitStatus.REFUSED
     assert "--accept-aws-tokens" in told
-    assert shell.put(name)[0] == Exit.USAGE
+    assert shell.put(name)[0] == ExitStatus.USAGE
     assert shell.listed() == []
-    assert shell.put(name, "--accept-aws-tokens")[0] == Exit.DONE
+    assert shell.put(name, "--accept-aws-tokens")[0] == ExitStatus.DONE
     assert [(one["url"], one["audiences"]) for one in shell.listed()] == [(f"https://{name}", ["sts.amazonaws.com"])]
 
 
 def test_a_file_without_keys_is_refused(shell: Shell) -> None:
     shell.keys.write_text("{}")
     status, _, told = shell.put("shop.example", "--audience", "keys")
-    assert status == Exit.REFUSED
+    assert status == ExitStatus.REFUSED
     assert "not a JSON Web Key Set" in told
 
 
 def test_keys_may_be_fetched(shell: Shell) -> None:
     """From the URL of the issuer, which must have TLS. They are not there at once."""
     status, shown, told = shell.run("put", "login.example", "--audience", "keys")
-    assert (status, shown) == (Exit.DONE, "arn:aws:iam::123456789012:oidc-provider/login.example\n")
+    assert (status, shown) == (ExitStatus.DONE, "arn:aws:iam::123456789012:oidc-provider/login.example\n")
     assert "keystead principal issuer list" in told
     assert "not fetched yet" in shell.run("list")[1]
     status, _, told = shell.run("put", "shop.example", "--audience", "keys", "--url", "http://shop.example")
-    assert status == Exit.USAGE
+    assert status == ExitStatus.USAGE
     assert "--keys" in told
     assert [(one["name"], one["fetched"]) for one in shell.listed()] == [("login.example", True)]

@@ -8,13 +8,13 @@ from types import SimpleNamespace
 import pytest
 
 from keystead.admin.login import command, device
-from keystead.admin.login.web import require_secure
-from keystead.cli.app import run
-from keystead.core.identities.session import iso_time
+from keystead.admin.login.http_requests import require_secure_url
+from keystead.cli.app import run_cli
+from keystead.core.identities.session import format_iso_time
 from keystead.errors import ForbiddenError
 from keystead.host.system import HostClock
-from keystead.host.terminal import Exit
-from tests.simulators.identity_provider import CLIENT, DEVICE_GRANT, IdentityProvider
+from keystead.host.terminal import ExitStatus
+from tests.simulators.identity_provider import CLIENT_ID, DEVICE_GRANT, IdentityProvider
 
 ROLE = "arn:aws:iam::123456789012:role/people"
 DISCOVERY = "/.well-known/openid-configuration"
@@ -47,7 +47,7 @@ class Both(IdentityProvider):
         self.sessions.append(form["RoleSessionName"])
         if self.refused:
             return 400, f"<ErrorResponse><Error><Code>{self.refused.pop(0)}</Code></Error></ErrorResponse>".encode()
-        end = iso_time(HostClock().now() + self.seconds * 1000)
+        end = format_iso_time(HostClock().now() + self.seconds * 1000)
         parts = {"AccessKeyId": f"ASIA{len(self.sessions)}", "SecretAccessKey": "secret", "SessionToken": "token"}
         text = "".join([f"<{name}>{value}</{name}>" for name, value in {**parts, "Expiration": end}.items()])
         assert (form["Action"], form["RoleArn"]) == ("AssumeRoleWithWebIdentity", ROLE)
@@ -71,7 +71,7 @@ def computer(tmp_path, monkeypatch):
     surfer.write_text("import sys, urllib.request\nurllib.request.urlopen(sys.argv[1]).read()\n")
     monkeypatch.setenv("BROWSER", f"{sys.executable} {surfer} %s")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(device, "tell_person", lambda line: "WDJB-MJHT" in line)
+    monkeypatch.setattr(device, "print_to_terminal", lambda line: "WDJB-MJHT" in line)
     monkeypatch.setattr(command, "time", SimpleNamespace(sleep=lambda _: None))
     return tmp_path / "keystead" / "login"
 
@@ -82,10 +82,10 @@ def log_in(provider, computer, capsys):
 
     def call(*options):
         capsys.readouterr()
-        asked = ["--issuer", provider.url, "--client-id", CLIENT, "--url", f"{provider.url}/sts", "--json"]
-        status = run(["login", ROLE, *asked, *options])
+        asked = ["--issuer", provider.url, "--client-id", CLIENT_ID, "--url", f"{provider.url}/sts", "--json"]
+        status = run_cli(["login", ROLE, *asked, *options])
         printed = capsys.readouterr()
-        assert status == Exit.DONE, printed.err
+        assert status == ExitStatus.DONE, printed.err
         return json.loads(printed.out)["AccessKeyId"]
 
     return call
@@ -198,7 +198,7 @@ def test_what_the_service_refuses_is_said(provider, log_in):
 
 def test_tokens_are_sent_over_tls_or_to_this_computer():
     for url in ("https://idp.example", "http://localhost:8080/a", "http://127.0.0.1"):
-        assert require_secure(url) == url
+        assert require_secure_url(url) == url
     for url in ("http://idp.example", "http://127.0.0.1.example", "file:///etc/passwd", "idp.example"):
         with pytest.raises(ForbiddenError):
-            require_secure(url)
+            require_secure_url(url)

@@ -8,15 +8,15 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.cli.app import run
+from keystead.cli.app import run_cli
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
-from keystead.core.identities.register import Identity, LongTermKey
+from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.host.system import HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId, key_arn
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import SealedCredentials
-from tests.simulators.identity_trail import first_start
+from keystead.services.authentication.credentials import CredentialStore
+from tests.simulators.identity_trail import initialize_authentication
 
 ACCOUNT = AccountId("123456789012")
 KEY = key_arn("us-east-1", ACCOUNT, "00000000-0000-4000-8000-000000000001")
@@ -42,9 +42,9 @@ ADA = Identity(
 @pytest.fixture
 def data(tmp_path: Path) -> Path:
     """Return a data directory with a user who has managed policies alone."""
-    first_start(tmp_path, ACCOUNT)
-    credentials = SealedCredentials(HostDisk(tmp_path / "authentication"), SystemRandomness())
-    stored = credentials.stored
+    initialize_authentication(tmp_path, ACCOUNT)
+    credentials = CredentialStore(HostDisk(tmp_path / "authentication"), SystemRandomness())
+    stored = credentials.current
     credentials.store(replace(stored, identities=(*stored.identities, ADA), policies=(SIGN, LIMIT)))
     return tmp_path
 
@@ -52,7 +52,7 @@ def data(tmp_path: Path) -> Path:
 def listed(data: Path, printed: pytest.CaptureFixture[str]) -> dict[str, Any]:
     """Return the last principal."""
     printed.readouterr()
-    assert run(["principal", "list", "--json", "--data", str(data)]) == Exit.DONE
+    assert run_cli(["principal", "list", "--json", "--data", str(data)]) == ExitStatus.DONE
     found: dict[str, Any] = json.loads(printed.readouterr().out)[-1]
     return found
 
@@ -66,7 +66,7 @@ def test_a_list_names_them(data: Path, capsys: pytest.CaptureFixture[str]) -> No
 
 def test_they_are_checked_and_explained_like_all_policies(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """A request shows their texts, and so do these commands."""
-    assert run(["principal", "check", "--data", str(data)]) == Exit.WAITING
+    assert run_cli(["principal", "check", "--data", str(data)]) == ExitStatus.WAITING
     assert capsys.readouterr().out == f"{ADA.arn}: no request needs the action kms:Sing\n"
     policy = data / "key.json"
     root = {"AWS": f"arn:aws:iam::{ACCOUNT}:root"}
@@ -74,8 +74,8 @@ def test_they_are_checked_and_explained_like_all_policies(data: Path, capsys: py
         json.dumps({"Statement": {"Effect": "Allow", "Principal": root, "Action": "kms:*", "Resource": "*"}})
     )
     explained = ["policy", "explain", str(policy), "--data", str(data), "--principal", "user/ci/ada", "--key", KEY]
-    assert run([*explained, "--action", "kms:Sign"]) == Exit.DONE
-    assert run([*explained, "--action", "kms:Verify"]) != Exit.DONE
+    assert run_cli([*explained, "--action", "kms:Sign"]) == ExitStatus.DONE
+    assert run_cli([*explained, "--action", "kms:Verify"]) != ExitStatus.DONE
     assert "no identity-based policy allows the kms:Verify action" in capsys.readouterr().out
 
 
@@ -85,8 +85,8 @@ def test_they_come_back_with_older_principals(
     """Otherwise users would have lost their permissions."""
     backup = tmp_path_factory.mktemp("backup")
     copytree(data / "authentication", backup / "authentication")
-    credentials = SealedCredentials(HostDisk(data / "authentication"), SystemRandomness())
-    credentials.store(replace(credentials.stored, identities=credentials.register[:1], policies=()))
-    assert run(["principal", "reinstate", str(backup), "--data", str(data)]) == Exit.DONE
+    credentials = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
+    credentials.store(replace(credentials.current, identities=credentials.identities[:1], policies=()))
+    assert run_cli(["principal", "reinstate", str(backup), "--data", str(data)]) == ExitStatus.DONE
     assert listed(data, capsys)["managed_policies"] == [SIGN.arn]
-    assert SealedCredentials(HostDisk(data / "authentication"), SystemRandomness()).stored.policies == (SIGN, LIMIT)
+    assert CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).current.policies == (SIGN, LIMIT)

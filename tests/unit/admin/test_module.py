@@ -5,15 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin import module
-from keystead.admin.domain import peers
+from keystead.admin.domain import modules, peers
 from keystead.admin.domain.documents import DomainSource, read_domain
+from keystead.admin.domain.modules import _confirm_fingerprint, _read_device_error, add_module
 from keystead.admin.domain.requests import RequestOptions
-from keystead.admin.module import _confirm, _device_problem, add_module
 from keystead.admin.recovery.commands import create_modules
-from keystead.core.domain.state import module_fingerprint
+from keystead.core.domain.state import compute_module_fingerprint
 from keystead.errors import OperatorError, UsageError
-from keystead.host.roles import read_device
+from keystead.host.service_names import read_device
 from tests.unit.bootstrap.test_backing_up import data as data  # noqa: PLC0414  # a fixture
 
 SHOWN = "0123 4567 89ab cdef"
@@ -21,8 +20,8 @@ SHOWN = "0123 4567 89ab cdef"
 
 def test_the_right_fingerprint_is_taken_however_it_is_spaced() -> None:
     """White space in the fingerprint is ignored."""
-    _confirm("module-3", SHOWN, SHOWN)
-    _confirm("module-3", SHOWN, "0123456789abcdef")
+    _confirm_fingerprint("module-3", SHOWN, SHOWN)
+    _confirm_fingerprint("module-3", SHOWN, "0123456789abcdef")
 
 
 @pytest.mark.parametrize("said", [None, "", "0123", "0123456789abcdee"])
@@ -30,7 +29,7 @@ def test_nothing_else_is(said: str | None, monkeypatch: pytest.MonkeyPatch) -> N
     """Neither no answer nor a part of the fingerprint is accepted."""
     monkeypatch.setattr("sys.stdin.isatty", lambda: False)
     with pytest.raises(OperatorError, match="fingerprint"):
-        _confirm("module-3", SHOWN, said)
+        _confirm_fingerprint("module-3", SHOWN, said)
 
 
 def test_the_request_for_a_module_is_where_the_command_was_given(
@@ -39,13 +38,13 @@ def test_the_request_for_a_module_is_where_the_command_was_given(
     """The command changes its working directory, but prints a path that works in the caller's."""
     (member,) = create_modules(data, read_domain(DomainSource(data=data)).state)[:1]
 
-    shown = module_fingerprint(member.identity, member.sealing, member.slot)
+    shown = compute_module_fingerprint(member.identity, member.sealing, member.slot)
 
     async def answered(_: str) -> str:
         return shown
 
-    monkeypatch.setattr(module, "_fingerprint_once_up", answered)
-    monkeypatch.setattr(peers.HostPeers, "member", lambda *_: member)
+    monkeypatch.setattr(modules, "_wait_for_fingerprint", answered)
+    monkeypatch.setattr(peers.HostPeers, "fetch_member", lambda *_: member)
     (tmp_path / "my requests").mkdir()
     monkeypatch.chdir(tmp_path / "my requests")
     add_module(data, None, shown, RequestOptions.from_arguments(None, "1d", None, as_json=False))
@@ -74,10 +73,10 @@ def test_a_module_has_one_root_slot(data: Path, tmp_path: Path) -> None:
 def test_the_reason_of_a_device_service_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Unless it could start since."""
     monkeypatch.chdir(tmp_path)
-    assert _device_problem("module-3") is None
+    assert _read_device_error("module-3") is None
     (tmp_path / "logs").mkdir()
     log = tmp_path / "logs" / "device-3.log"
     log.write_text("keystead: the PIN is wrong\n")
-    assert _device_problem("module-3") == "the PIN is wrong"
+    assert _read_device_error("module-3") == "the PIN is wrong"
     log.write_text(log.read_text() + '{"event":"device_ready"}\n')
-    assert _device_problem("module-3") is None
+    assert _read_device_error("module-3") is None

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from keystead.cli.app import run
-from keystead.core.identities.register import Identity, put_identity
+from keystead.cli.app import run_cli
+from keystead.core.identities.principals import Identity, put_identity
 from keystead.host.system import HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.credentials import CredentialStore
 
 USER = "arn:aws:iam::111122223333:user/alice"
 KEY = "arn:aws:kms:us-east-1:111122223333:key/1234abcd-12ab-34cd-56ef-1234567890ab"
@@ -46,17 +46,21 @@ def files(tmp_path: Path) -> Path:
 
 def _explain(files: Path, *more: str, who: str = USER, policy: str = "key") -> int:
     options = ("--principal", who, "--action", "kms:Decrypt", "--key", KEY)
-    return run(["policy", "explain", str(files / policy), *options, *more])
+    return run_cli(["policy", "explain", str(files / policy), *options, *more])
 
 
 ASKED = [
-    ((), Exit.REFUSED, "denied because no identity-based policy allows the kms:Decrypt action"),
-    (("--identity-policy", "identity"), Exit.DONE, "allowed"),
-    (("--grants", "grants", "--encryption-context", "level=free"), Exit.DONE, "allowed"),
-    (("--grants", "grants"), Exit.REFUSED, "denied because no identity-based policy allows the kms:Decrypt action"),
+    ((), ExitStatus.REFUSED, "denied because no identity-based policy allows the kms:Decrypt action"),
+    (("--identity-policy", "identity"), ExitStatus.DONE, "allowed"),
+    (("--grants", "grants", "--encryption-context", "level=free"), ExitStatus.DONE, "allowed"),
+    (
+        ("--grants", "grants"),
+        ExitStatus.REFUSED,
+        "denied because no identity-based policy allows the kms:Decrypt action",
+    ),
     (
         ("--identity-policy", "identity", "--encryption-context", "level=secret"),
-        Exit.REFUSED,
+        ExitStatus.REFUSED,
         "denied with an explicit deny in a resource-based policy",
     ),
 ]
@@ -76,7 +80,7 @@ def test_the_last_line_is_the_verdict(
 
 def test_a_program_gets_the_verdict_as_json(files: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The reasons are the printed lines."""
-    assert _explain(files, "--json") == Exit.REFUSED
+    assert _explain(files, "--json") == ExitStatus.REFUSED
     found = json.loads(capsys.readouterr().out)
     assert found["allowed"] is False
     assert found["verdict"] == "denied because no identity-based policy allows the kms:Decrypt action"
@@ -90,12 +94,12 @@ def test_the_root_user_needs_no_identity_policy(files: Path) -> None:
 
 
 WRONG = [
-    ((), {"policy": "absent"}, Exit.NOT_FOUND, "cannot read "),
-    ((), {"policy": "none"}, Exit.REFUSED, "none: "),
-    ((), {"who": "alice"}, Exit.USAGE, "alice cannot send requests"),
-    (("--key", "x"), {}, Exit.USAGE, "x is not the ARN of a key"),
-    (("--condition", "x"), {}, Exit.USAGE, "'x' has no value"),
-    (("--grants", "none"), {}, Exit.REFUSED, "none does not contain grants"),
+    ((), {"policy": "absent"}, ExitStatus.NOT_FOUND, "cannot read "),
+    ((), {"policy": "none"}, ExitStatus.REFUSED, "none: "),
+    ((), {"who": "alice"}, ExitStatus.USAGE, "alice cannot send requests"),
+    (("--key", "x"), {}, ExitStatus.USAGE, "x is not the ARN of a key"),
+    (("--condition", "x"), {}, ExitStatus.USAGE, "'x' has no value"),
+    (("--grants", "none"), {}, ExitStatus.REFUSED, "none does not contain grants"),
 ]
 
 
@@ -105,7 +109,7 @@ def test_what_cannot_be_judged_is_told(
     capsys: pytest.CaptureFixture[str],
     options: tuple[str, ...],
     more: dict[str, str],
-    status: Exit,
+    status: ExitStatus,
     problem: str,
 ) -> None:
     """The error goes to standard error, and the exit status tells its kind."""
@@ -119,19 +123,19 @@ def test_a_registered_principal_is_judged_by_what_is_attached_there(
     files: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """This covers policies, boundary and tags of a user, and a session of a role."""
-    store = SealedCredentials(HostDisk(files / "authentication"), SystemRandomness())
+    store = CredentialStore(HostDisk(files / "authentication"), SystemRandomness())
     store.create_root(AccountId("111122223333"))
     policy = (files / "identity").read_text()
     by_tag = policy.replace('"*"}', '"*", "Condition": {"StringEquals": {"aws:PrincipalTag/team": "red"}}}')
     role = Identity("arn:aws:iam::111122223333:role/team/app", "AROAAPP", (by_tag,), tags={"Team": "red"})
     for identity in (role, Identity(USER, "AIDAALICE", (policy,), policy.replace("Decrypt", "Encrypt"))):
-        store.replace(put_identity(store.register, identity))
-    assert _explain(files, "--data", str(files), who="role/team/app") == Exit.DONE
-    assert _explain(files, "--data", str(files), who="root") == Exit.DONE
+        store.replace_identities(put_identity(store.identities, identity))
+    assert _explain(files, "--data", str(files), who="role/team/app") == ExitStatus.DONE
+    assert _explain(files, "--data", str(files), who="root") == ExitStatus.DONE
     capsys.readouterr()
-    assert _explain(files, "--data", str(files), who="user/alice") == Exit.REFUSED
+    assert _explain(files, "--data", str(files), who="user/alice") == ExitStatus.REFUSED
     assert "denied because no permissions boundary allows" in capsys.readouterr().out
-    assert _explain(files, "--data", str(files), who="user/bob") == Exit.NOT_FOUND
+    assert _explain(files, "--data", str(files), who="user/bob") == ExitStatus.NOT_FOUND
 
 
 def test_the_data_directory_of_the_environment_counts(
@@ -139,14 +143,16 @@ def test_the_data_directory_of_the_environment_counts(
 ) -> None:
     """As with other commands. A principal that is not registered there can still be judged by the named policies."""
     monkeypatch.setenv("KEYSTEAD_DATA", str(files))
-    store = SealedCredentials(HostDisk(files / "authentication"), SystemRandomness())
+    store = CredentialStore(HostDisk(files / "authentication"), SystemRandomness())
     store.create_root(AccountId("111122223333"))
-    store.replace(put_identity(store.register, Identity(USER, "AIDAALICE", ((files / "identity").read_text(),))))
-    assert _explain(files) == Exit.DONE
+    store.replace_identities(
+        put_identity(store.identities, Identity(USER, "AIDAALICE", ((files / "identity").read_text(),)))
+    )
+    assert _explain(files) == ExitStatus.DONE
     other = USER.replace("alice", "bob")
-    assert _explain(files, who=other) == Exit.REFUSED
+    assert _explain(files, who=other) == ExitStatus.REFUSED
     assert f"evaluating only the policies given as options: {other} is not registered" in capsys.readouterr().err
-    assert _explain(files, "--identity-policy", str(files / "identity"), who=other) == Exit.DONE
+    assert _explain(files, "--identity-policy", str(files / "identity"), who=other) == ExitStatus.DONE
 
 
 def test_the_policies_of_the_account_count(files: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -154,15 +160,15 @@ def test_the_policies_of_the_account_count(files: Path, capsys: pytest.CaptureFi
     root, only = "arn:aws:iam::111122223333:root", "service control policy, statement 1: "
     policy = (files / "identity").read_text()
     (files / "account").write_text(policy.replace("Decrypt", "Encrypt"))
-    assert _explain(files, "--account-policy", str(files / "identity"), who=root) == Exit.DONE
+    assert _explain(files, "--account-policy", str(files / "identity"), who=root) == ExitStatus.DONE
     assert f"{only}matches and allows" in capsys.readouterr().out
-    assert _explain(files, "--account-policy", str(files / "account"), who=root) == Exit.REFUSED
+    assert _explain(files, "--account-policy", str(files / "account"), who=root) == ExitStatus.REFUSED
     assert "denied because no service control policy allows the kms:Decrypt action" in capsys.readouterr().out
-    store = SealedCredentials(HostDisk(files / "authentication"), SystemRandomness())
+    store = CredentialStore(HostDisk(files / "authentication"), SystemRandomness())
     store.create_root(AccountId("111122223333"))
-    store.replace(put_identity(store.register, Identity(USER, "AIDAALICE", (policy,))))
-    for policies, status in (((), Exit.DONE), (((files / "account").read_text(),), Exit.REFUSED)):
-        store.replace(put_identity(store.register, Identity(root, "111122223333", policies)))
+    store.replace_identities(put_identity(store.identities, Identity(USER, "AIDAALICE", (policy,))))
+    for policies, status in (((), ExitStatus.DONE), (((files / "account").read_text(),), ExitStatus.REFUSED)):
+        store.replace_identities(put_identity(store.identities, Identity(root, "111122223333", policies)))
         for who in ("root", "user/alice"):
             assert _explain(files, "--data", str(files), who=who) == status
 
@@ -170,4 +176,4 @@ def test_the_policies_of_the_account_count(files: Path, capsys: pytest.CaptureFi
 def test_two_pairs_whose_names_differ_only_in_case_are_both_looked_at(files: Path) -> None:
     """As in a module, another spelling of a name does not evade a denial."""
     options = ("--identity-policy", str(files / "identity"), "--encryption-context", "level=secret")
-    assert _explain(files, *options, "--encryption-context", "Level=free") == Exit.REFUSED
+    assert _explain(files, *options, "--encryption-context", "Level=free") == ExitStatus.REFUSED

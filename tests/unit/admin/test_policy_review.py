@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.policy_review import ACTIONS, CONDITION_KEYS, unmatched
-from keystead.core.policy.document import PolicyKind, parse
+from keystead.admin.iam.policy_review import KNOWN_ACTIONS, KNOWN_CONDITION_KEYS, find_policy_problems
+from keystead.core.policy.document import PolicyKind, parse_policy
 
 ROOT = Path(__file__).parents[3]
 
@@ -15,20 +15,22 @@ ROOT = Path(__file__).parents[3]
 def problems(**elements: object) -> tuple[str, ...]:
     """Return the problems of a policy with one statement."""
     statement = {"Effect": "Deny", "Action": "kms:*", "Resource": "*"} | elements
-    return unmatched(parse(json.dumps({"Version": "2012-10-17", "Statement": statement}), PolicyKind.IDENTITY))
+    return find_policy_problems(
+        parse_policy(json.dumps({"Version": "2012-10-17", "Statement": statement}), PolicyKind.IDENTITY)
+    )
 
 
 def test_every_permission_is_known() -> None:
     """Those that the reference lists for each operation."""
     reference = ROOT / "docs" / "reference"
     documented = (reference / "operations.md").read_text() + (reference / "object-storage.md").read_text()
-    assert set(re.findall(r"`((?:kms|keystead):[A-Z]\w+)`", documented)) <= ACTIONS | {"kms:CallerAccount"}
+    assert set(re.findall(r"`((?:kms|keystead):[A-Z]\w+)`", documented)) <= KNOWN_ACTIONS | {"kms:CallerAccount"}
 
 
 def test_every_condition_key_is_known() -> None:
     """Those that the code gives to policies."""
     source = "".join(path.read_text() for path in (ROOT / "src" / "keystead" / "core").rglob("*.py"))
-    assert set(re.findall(r'"((?:iam|keystead|kms|sts):[a-z]+[:/]?)"', source)) == CONDITION_KEYS
+    assert set(re.findall(r'"((?:iam|keystead|kms|sts):[a-z]+[:/]?)"', source)) == KNOWN_CONDITION_KEYS
 
 
 @pytest.mark.parametrize(

@@ -9,19 +9,19 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from keystead.cli.app import run
+from keystead.cli.app import run_cli
 from keystead.host import endpoint
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import RootCredentials, read_credentials, write_credentials
 from keystead.host.system import HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
 from keystead.persistence.domain_directory import publish_format_level
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import SealedCredentials
-from tests.simulators.identity_trail import first_start
+from keystead.services.authentication.credentials import CredentialStore
+from tests.simulators.identity_trail import initialize_authentication
 
 ACCOUNT = AccountId("123456789012")
 
@@ -29,7 +29,7 @@ ACCOUNT = AccountId("123456789012")
 @pytest.fixture
 def data(tmp_path: Path) -> Path:
     """Return a data directory after a first start."""
-    write_credentials(tmp_path, RootCredentials(*first_start(tmp_path, ACCOUNT)))
+    write_credentials(tmp_path, RootCredentials(*initialize_authentication(tmp_path, ACCOUNT)))
     return tmp_path
 
 
@@ -42,12 +42,12 @@ class Shell:
 
     def status(self, *arguments: str) -> int:
         """Return the exit status of a command."""
-        return run(["principal", *arguments, "--data", str(self._data)])
+        return run_cli(["principal", *arguments, "--data", str(self._data)])
 
     def told(self, *arguments: str) -> Any:
         """Return the JSON output of a command."""
         self._printed.readouterr()
-        assert self.status(*arguments, "--json") == Exit.DONE
+        assert self.status(*arguments, "--json") == ExitStatus.DONE
         return json.loads(self._printed.readouterr().out)
 
 
@@ -98,7 +98,7 @@ def test_a_policy_on_root_is_the_accounts_until_root_is_put_without(shell: Shell
 def test_a_default_key_stays_until_the_next_put(shell: Shell) -> None:
     """Like policies and tags."""
     assert shell.told("put", "user/alice", "--default-key", "alias/general")["default_key"] == "alias/general"
-    assert shell.status("put", "user/alice", "--default-key", "general") == Exit.USAGE
+    assert shell.status("put", "user/alice", "--default-key", "general") == ExitStatus.USAGE
     assert shell.told("list")[1]["default_key"] == "alias/general"
     assert not shell.told("put", "user/alice")["default_key"]
 
@@ -107,38 +107,38 @@ def test_what_is_no_policy_of_who_asks_is_refused(shell: Shell, tmp_path: Path) 
     """Nothing is written."""
     policy = tmp_path / "policy.json"
     policy.write_text('{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"}}')
-    assert shell.status("put", "user/alice", "--policy", str(policy)) == Exit.REFUSED
-    assert shell.status("put", "group/staff") == Exit.USAGE
+    assert shell.status("put", "user/alice", "--policy", str(policy)) == ExitStatus.REFUSED
+    assert shell.status("put", "group/staff") == ExitStatus.USAGE
     assert len(shell.told("list")) == 1
 
 
 def test_the_root_users_access_key_is_changed_without_a_pause(shell: Shell, data: Path) -> None:
     """``keystead env`` prints the newest key, which cannot be revoked."""
     first = read_credentials(data).access_key_id
-    assert shell.status("revoke", first) == Exit.REFUSED
+    assert shell.status("revoke", first) == ExitStatus.REFUSED
     second = shell.told("key", "root")
     assert read_credentials(data).secret_access_key == second["SecretAccessKey"]
-    assert shell.status("revoke", first) == Exit.DONE
+    assert shell.status("revoke", first) == ExitStatus.DONE
     assert shell.told("list")[0]["access_keys"] == [second["AccessKeyId"]]
 
 
 def test_restored_data_gets_an_access_key_again(shell: Shell, data: Path) -> None:
     """That of a host in production keeps none in clear. Where each role has its user, it stays so."""
     (data / "credentials").unlink()
-    reached = endpoint.Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=endpoint.SEPARATED)
+    reached = endpoint.Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=endpoint.PER_SERVICE_ISOLATION)
     endpoint.write_endpoint(data, reached)
-    assert not endpoint.keeps_credentials(data)
-    endpoint.write_endpoint(data, replace(reached, isolation=endpoint.ISOLATION))
-    assert "AWS_ACCESS_KEY_ID" not in endpoint.variables(data)
+    assert not endpoint.should_store_credentials(data)
+    endpoint.write_endpoint(data, replace(reached, isolation=endpoint.SINGLE_USER_ISOLATION))
+    assert "AWS_ACCESS_KEY_ID" not in endpoint.build_client_environment(data)
     made = shell.told("key", "root")
-    assert endpoint.variables(data)["AWS_ACCESS_KEY_ID"] == made["AccessKeyId"]
+    assert endpoint.build_client_environment(data)["AWS_ACCESS_KEY_ID"] == made["AccessKeyId"]
 
 
 def test_every_region_learns_the_root_users_new_access_key(shell: Shell, data: Path) -> None:
     """Otherwise ``keystead env`` would print a revoked key in other regions."""
     region = data / "regions" / "us-west-2"
     write_credentials(region, read_credentials(data))
-    DataDirectory(region).complete(Installation(account_id=ACCOUNT, region=region.name, domain="ab" * 32))
+    DataDirectory(region).complete_first_start(Installation(account_id=ACCOUNT, region=region.name, domain="ab" * 32))
     shell.told("key", "root")
     assert read_credentials(region) == read_credentials(data)
 
@@ -147,7 +147,7 @@ def test_nobody_but_its_owner_touches_the_register(shell: Shell, monkeypatch: py
     """The service could not read files that another user wrote."""
     monkeypatch.setattr("os.geteuid", lambda: 12345)
     for command in (("put", "user/alice"), ("key", "root"), ("list",)):
-        assert shell.status(*command) == Exit.REFUSED
+        assert shell.status(*command) == ExitStatus.REFUSED
 
 
 def test_misspelled_actions_are_told_and_listed(
@@ -157,9 +157,9 @@ def test_misspelled_actions_are_told_and_listed(
     policy = tmp_path / "policy.json"
     policy.write_text('{"Statement": {"Effect": "Deny", "Action": "kms:Encryptt", "Resource": "*"}}')
     assert shell.told("check") == {}
-    assert shell.status("put", "user/alice", "--boundary", str(policy)) == Exit.DONE
+    assert shell.status("put", "user/alice", "--boundary", str(policy)) == ExitStatus.DONE
     assert "no request needs the action kms:Encryptt" in capsys.readouterr().err
-    assert shell.status("check") == Exit.WAITING
+    assert shell.status("check") == ExitStatus.WAITING
     assert capsys.readouterr().out == f"arn:aws:iam::{ACCOUNT}:user/alice: no request needs the action kms:Encryptt\n"
 
 
@@ -174,9 +174,9 @@ def test_the_keys_of_the_register_are_replaced(shell: Shell, data: Path, capsys:
     assert stolen not in [disk.read(name) for name in ("credentials.key", "credentials.key-2")]
     assert shell.told("list")[0]["access_keys"] == [read_credentials(data).access_key_id]
     assert shell.told("replace-keys", "--only", "buckets")["replaced"] == ["buckets"]
-    assert shell.status("replace-keys", "--only", "buckets", "--end-sessions") == Exit.USAGE
+    assert shell.status("replace-keys", "--only", "buckets", "--end-sessions") == ExitStatus.USAGE
     assert shell.told("replace-keys", "--only", "sessions", "--end-sessions")["sessions_ended"] is True
-    assert shell.status("replace-keys", "--end-sessions") == Exit.DONE
+    assert shell.status("replace-keys", "--end-sessions") == ExitStatus.DONE
     assert capsys.readouterr().out.splitlines() == [
         "new keys for: register, sessions, buckets, key-stores",
         "all sessions are revoked",
@@ -186,11 +186,11 @@ def test_the_keys_of_the_register_are_replaced(shell: Shell, data: Path, capsys:
 def test_a_register_of_an_earlier_version_gets_keys_after_the_upgrade(shell: Shell, data: Path) -> None:
     """Before it is finished, services of that version read the register."""
     disk = HostDisk(data / "authentication")
-    register = SealedCredentials(disk, SystemRandomness()).register
+    register = CredentialStore(disk, SystemRandomness()).identities
     disk.remove("credentials.sealed")
     SealedFile(disk, "credentials", Label.CREDENTIALS, SystemRandomness()).save(msgpack.encode(register))
     before = disk.read("credentials.sealed")
-    assert shell.status("replace-keys") == Exit.REFUSED
+    assert shell.status("replace-keys") == ExitStatus.REFUSED
     assert disk.read("credentials.sealed") == before
     publish_format_level(HostDisk(data / "domain"), 3)
     assert shell.told("replace-keys", "--only", "sessions")["replaced"] == [
@@ -212,8 +212,8 @@ def test_older_principals_can_be_reinstated(shell: Shell, data: Path, tmp_path_f
     shell.told("replace-keys")
     assert shell.told("reinstate", str(backup)) == {"principals": 2}
     assert shell.told("list")[1]["access_keys"] == [key]
-    SealedCredentials(HostDisk(other / "authentication"), SystemRandomness()).create_root(AccountId("999999999999"))
-    assert shell.status("reinstate", str(other)) == Exit.REFUSED
+    CredentialStore(HostDisk(other / "authentication"), SystemRandomness()).create_root(AccountId("999999999999"))
+    assert shell.status("reinstate", str(other)) == ExitStatus.REFUSED
     assert len(shell.told("list")) == 2
 
 
@@ -224,14 +224,14 @@ def test_a_role_has_a_trust_policy_about_those_who_exist(shell: Shell, data: Pat
     statement = {"Effect": "Allow", "Principal": {"AWS": alice}, "Action": "sts:AssumeRole"}
     trust.write_text(json.dumps({"Statement": statement}, indent=2))
     put = ("put", "role/app", "--trust", str(trust), "--longest", "7200")
-    assert shell.status(*put) == Exit.REFUSED
+    assert shell.status(*put) == ExitStatus.REFUSED
     unique_id = shell.told("put", "user/alice")["unique_id"]
     shell.told(*put)
-    (_, _, app) = SealedCredentials(HostDisk(data / "authentication"), SystemRandomness()).register
+    (_, _, app) = CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).identities
     assert json.loads(app.trust)["Statement"]["Principal"] == {"AWS": unique_id}
     assert app.longest == 7_200
-    assert shell.status("put", "user/alice", "--trust", str(trust)) == Exit.REFUSED
-    assert shell.status(*put[:-1], "43201") == Exit.USAGE
+    assert shell.status("put", "user/alice", "--trust", str(trust)) == ExitStatus.REFUSED
+    assert shell.status(*put[:-1], "43201") == ExitStatus.USAGE
 
 
 def test_sessions_end_by_the_name_of_who_has_them(shell: Shell, data: Path) -> None:
@@ -240,7 +240,7 @@ def test_sessions_end_by_the_name_of_who_has_them(shell: Shell, data: Path) -> N
     credentials = [shell.told("session", name) for name in ("user/alice", "root", "root")]
 
     def works() -> list[bool]:
-        store = SealedCredentials(HostDisk(data / "authentication"), SystemRandomness())
+        store = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
         return [store.find(one["AccessKeyId"], one["SessionToken"].encode()) is not None for one in credentials]
 
     shell.told("end-sessions", "user/alice", "--before", "2020-01-01T00:00Z")
@@ -254,17 +254,17 @@ def test_sessions_end_by_the_name_of_who_has_them(shell: Shell, data: Path) -> N
 @pytest.mark.parametrize(
     ("name", "status"),
     [
-        ("https://login.example.com|alice", Exit.NOT_FOUND),
-        ("login.example.com|", Exit.NOT_FOUND),
-        ("AKIAAAAAAAAAAAAAAAAA", Exit.NOT_FOUND),
-        ("AROAAAAAAAAAAAAAAAAAA", Exit.NOT_FOUND),
-        ("ASIASHORT", Exit.USAGE),
+        ("https://login.example.com|alice", ExitStatus.NOT_FOUND),
+        ("login.example.com|", ExitStatus.NOT_FOUND),
+        ("AKIAAAAAAAAAAAAAAAAA", ExitStatus.NOT_FOUND),
+        ("AROAAAAAAAAAAAAAAAAAA", ExitStatus.NOT_FOUND),
+        ("ASIASHORT", ExitStatus.USAGE),
     ],
 )
-def test_ending_sessions_fails_for_a_name_that_no_session_can_have(name: str, status: Exit, shell: Shell) -> None:
+def test_ending_sessions_fails_for_a_name_that_no_session_can_have(name: str, status: ExitStatus, shell: Shell) -> None:
     assert shell.status("end-sessions", name) == status
 
 
 @pytest.mark.parametrize("time", ["yesterday", "2020-01-01T00:00", "9020-01-01T00:00Z"])
 def test_sessions_end_before_a_time_in_the_past(time: str, shell: Shell) -> None:
-    assert shell.status("end-sessions", "root", "--before", time) == Exit.USAGE
+    assert shell.status("end-sessions", "root", "--before", time) == ExitStatus.USAGE

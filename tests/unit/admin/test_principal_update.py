@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from keystead.admin import principal_update
+from keystead.admin.iam import update_principal
 from keystead.host.system import HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_format_level
 from tests.unit.admin.test_principal import ACCOUNT, Shell, data, shell  # noqa: F401, fixtures
 from tests.unit.services.authentication.test_web_identity import GITHUB, trust
@@ -43,12 +43,12 @@ def type_at_terminal(monkeypatch: pytest.MonkeyPatch, answer: str) -> None:
     typed = io.StringIO(f"{answer}\n")
     typed.isatty = lambda: True
     monkeypatch.setattr("sys.stdin", typed)
-    monkeypatch.setattr(principal_update, "is_interactive", lambda: True)
+    monkeypatch.setattr(update_principal, "is_interactive", lambda: True)
 
 
 def test_put_in_a_script_removes_and_prints_what_it_removed(guarded: Shell, capsys: pytest.CaptureFixture[str]) -> None:
     (policy,) = read_principal(guarded, "root")["policies"]
-    assert guarded.status("put", "root", "--default-key", "alias/general") == Exit.DONE
+    assert guarded.status("put", "root", "--default-key", "alias/general") == ExitStatus.DONE
     printed = capsys.readouterr()
     assert printed.out == f"arn:aws:iam::{ACCOUNT}:root\n"
     assert f"service control policy policy-1: {policy}" in printed.err
@@ -64,7 +64,11 @@ def test_put_on_a_terminal_asks_first(
     type_at_terminal(monkeypatch, answer)
     status = guarded.status("put", "root", "--default-key", "alias/general", *options)
     root = read_principal(guarded, "root")
-    assert (status != Exit.DONE, len(root["policies"]), root["default_key"] == "") == (bool(left), left, bool(left))
+    assert (status != ExitStatus.DONE, len(root["policies"]), root["default_key"] == "") == (
+        bool(left),
+        left,
+        bool(left),
+    )
 
 
 def test_put_asks_nothing_if_it_removes_nothing(
@@ -100,7 +104,7 @@ def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: P
 )
 def test_a_wrong_update_changes_nothing(guarded: Shell, arguments: tuple[str, ...]) -> None:
     before = guarded.told("list")
-    assert guarded.status("update", *arguments) != Exit.DONE
+    assert guarded.status("update", *arguments) != ExitStatus.DONE
     assert guarded.told("list") == before
 
 

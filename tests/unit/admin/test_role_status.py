@@ -8,18 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin import health, role_status, status
+from keystead.admin.status import health, host_status, service_checks
 from keystead.host import endpoint
-from keystead.transport import coordinator_client, monitoring
+from keystead.transport import monitoring
+from keystead.transport.clients import coordinator_client
 
 
 @pytest.fixture(autouse=True)
 def short_timeouts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing here ever answers."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(monitoring, "DEADLINE", 0.01)
-    monkeypatch.setattr(coordinator_client, "DEADLINE", 0.01)
-    monkeypatch.setattr(endpoint, "PATIENCE", 0.01)
+    monkeypatch.setattr(monitoring, "REPORT_TIMEOUT_SECONDS", 0.01)
+    monkeypatch.setattr(coordinator_client, "RESPONSE_TIMEOUT_SECONDS", 0.01)
+    monkeypatch.setattr(endpoint, "RESPONSE_TIMEOUT_SECONDS", 0.01)
     Path("run").mkdir()
 
 
@@ -43,7 +44,7 @@ def test_roles_that_were_added_by_hand_are_checked() -> None:
     Path("metrics.toml").write_text('port = 1\n[processes]\nstorage = "unix:storage.sock"\n')
     Path("fetcher.toml").write_text("no TOML")
     with listen_silently("storage.sock"):
-        (damaged, *problems), warnings = asyncio.run(role_status.check_configured_roles(Path()))
+        (damaged, *problems), warnings = asyncio.run(service_checks.check_configured_services(Path()))
     assert "fetcher.toml is not TOML" in damaged.what
     assert [problem.what for problem in problems] == [
         "keystead-storage runs, but does not answer in time",
@@ -62,7 +63,7 @@ def test_a_service_that_is_too_slow_is_not_said_to_be_stopped(tmp_path: Path, li
         if listening == "front end":
             front_end.listen()
         endpoint.write_endpoint(tmp_path, endpoint.Endpoint(f"http://127.0.0.1:{front_end.getsockname()[1]}", "r"))
-        report = asyncio.run(status._report(tmp_path))  # noqa: SLF001 - what is printed
+        report = asyncio.run(host_status._collect_status(tmp_path))  # noqa: SLF001 - what is printed
     expected = "the service does not run" if listening == "nothing" else "the service runs, but does not answer in time"
     assert (report.healthy, report.problems[0].what) == (False, expected)
 
@@ -77,4 +78,4 @@ def test_health_does_not_say_that_a_slow_role_is_stopped(capsys: pytest.CaptureF
 def test_only_modules_of_this_host_count_as_running() -> None:
     members = ["host-a-module-1", "host-a-module-2", "host-b-module-1", "module-1", "module-11"]
     with listen_silently("run/module-1.sock"):
-        assert role_status.find_running_modules(members, ["host-b"]) == {"host-a-module-1", "module-1"}
+        assert service_checks.find_running_modules(members, ["host-b"]) == {"host-a-module-1", "module-1"}

@@ -9,23 +9,23 @@ from threading import Event, Thread
 import msgspec
 import pytest
 
-from keystead.admin.rotation import print_rotation, rotation_report
-from keystead.cli.app import run
+from keystead.admin.domain.rotation import build_rotation_report, print_rotation
+from keystead.cli.app import run_cli
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.coordination import (
-    ANSWERS,
-    REQUESTS,
-    KeyCounts,
-    OrderRotation,
+    REQUEST_CODEC,
+    RESPONSE_CODEC,
+    DomainKeyCounts,
+    ErrorResponse,
     Request,
-    RequestRefused,
     RotationAction,
     RotationOrder,
     RotationStatus,
+    SubmitRotationOrder,
     verify_order,
 )
 from keystead.errors import RotationDenied
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.identifiers import DomainId
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.unix import UnixNetwork
@@ -67,16 +67,16 @@ class FakeCoordinator(ChannelHandler):
 
     def received(self, message: Buffer) -> None:
         """Answer a request."""
-        self._channel.send(ANSWERS.encode(self._answer(REQUESTS.decode(message))))
+        self._channel.send(RESPONSE_CODEC.encode(self._answer(REQUEST_CODEC.decode(message))))
 
     def closed(self) -> None:
         """Do nothing."""
 
-    def _answer(self, request: Request) -> RotationStatus | RequestRefused:
-        if isinstance(request, OrderRotation):
+    def _answer(self, request: Request) -> RotationStatus | ErrorResponse:
+        if isinstance(request, SubmitRotationOrder):
             FakeCoordinator.orders.append(verify_order(request, KEY.public))
             if self.denies:
-                return RequestRefused(RotationDenied.number, "no rotation is under way")
+                return ErrorResponse(RotationDenied.number, "no rotation is under way")
         return self.status
 
 
@@ -108,7 +108,7 @@ def data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 def keystead(*arguments: object) -> int:
     """Run a command."""
-    return run(["rotation", *(str(one) for one in arguments)])
+    return run_cli(["rotation", *(str(one) for one in arguments)])
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ def test_an_order_is_signed_for_this_rotation_and_moment(
 def test_a_denial_is_told(data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     """The error says what to do next."""
     monkeypatch.setattr(FakeCoordinator, "denies", True)
-    assert keystead("pause", "--data", data) == Exit.REFUSED
+    assert keystead("pause", "--data", data) == ExitStatus.REFUSED
     assert "no rotation is under way" in capsys.readouterr().err
 
 
@@ -155,7 +155,7 @@ def test_refusals_under_a_retired_domain_key_are_told(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Refused requests reveal forgotten keys while the domain key can still be reinstated."""
-    counts = (KeyCounts(bytes(16), 70, 3), KeyCounts(bytes([1]) * 16, 80, 0))
+    counts = (DomainKeyCounts(bytes(16), 70, 3), DomainKeyCounts(bytes([1]) * 16, 80, 0))
     monkeypatch.setattr(FakeCoordinator, "status", msgspec.structs.replace(STATUS, stage="retired", counts=counts))
     assert keystead("status", "--data", data) == 0
     (told,) = [line for line in capsys.readouterr().out.splitlines() if line.startswith("refused")]
@@ -177,7 +177,7 @@ def test_when_nothing_needs_the_old_domain_key_the_last_step_is_told(
 
 def test_an_order_is_answered_with_how_it_is_then(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """JSON output has the same."""
-    assert keystead("pause", "--data", data, "--json") == Exit.DONE
+    assert keystead("pause", "--data", data, "--json") == ExitStatus.DONE
     assert json.loads(capsys.readouterr().out)["stage"] == "resealing"
 
 
@@ -189,12 +189,14 @@ def test_following_ends_when_it_does_not_go_on(
 ) -> None:
     """The exit status says that somebody must act."""
     monkeypatch.setattr(FakeCoordinator, "status", msgspec.structs.replace(STATUS, **change))
-    assert keystead("status", "--data", data, "--follow") == (Exit.DONE if "left" in change else Exit.WAITING)
+    assert keystead("status", "--data", data, "--follow") == (
+        ExitStatus.DONE if "left" in change else ExitStatus.WAITING
+    )
     printed = capsys.readouterr().out
     assert ("paused" in printed, "module-2" in printed) == ("paused" in change, "trouble" in change)
 
 
 def test_without_any_rotation_the_first_step_is_told(capsys: pytest.CaptureFixture[str]) -> None:
     """The output only names the first command."""
-    print_rotation(rotation_report(NEVER))
+    print_rotation(build_rotation_report(NEVER))
     assert capsys.readouterr().out == "no domain key has been rotated yet; next: keystead rotation begin\n"

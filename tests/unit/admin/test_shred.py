@@ -7,17 +7,17 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from keystead.admin import shred as receipts
+from keystead.admin.domain import shred_receipts as receipts
 from keystead.admin.domain.documents import DomainSource
 from keystead.admin.domain.peers import HostPeers
-from keystead.admin.shred import verify_receipt
-from keystead.core.keys.receipt import BODY_CODEC, encode_receipt, sign_body
-from keystead.core.protocols.module_session.messages import ReceiptSigned, SignReceipt
+from keystead.admin.domain.shred_receipts import verify_receipt
+from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, encode_receipt, sign_receipt_body
+from keystead.core.protocols.module_session.messages import ReceiptResponse, SignReceipt
 from keystead.errors import NoDomain, NotShredded, OperatorError, PeerUnavailable, Refusal
 from keystead.host.system import HostDisk
 from tests.simulators.shredded_key import ShreddedKey
 
-Answers = Mapping[str, ReceiptSigned | Refusal | PeerUnavailable]
+Answers = Mapping[str, ReceiptResponse | Refusal | PeerUnavailable]
 
 
 class FakePeers(HostPeers):
@@ -27,11 +27,11 @@ class FakePeers(HostPeers):
         super().__init__(Path())
         self._answers = answers
 
-    def modules(self) -> list[str]:
+    def list_module_addresses(self) -> list[str]:
         """Return the addresses of the modules."""
         return list(self._answers)
 
-    def receipt(self, address: str, question: SignReceipt) -> ReceiptSigned:
+    def request_receipt_signature(self, address: str, request: SignReceipt) -> ReceiptResponse:
         """Return the answer of a module."""
         answer = self._answers[address]
         if isinstance(answer, Refusal | PeerUnavailable):
@@ -45,17 +45,17 @@ def story() -> ShreddedKey:
     return ShreddedKey().rotate()
 
 
-def signed(story: ShreddedKey, host: int) -> ReceiptSigned:
+def signed(story: ShreddedKey, host: int) -> ReceiptResponse:
     """Return the signature of a module."""
     answer = story.request_receipt(host)
-    assert isinstance(answer, ReceiptSigned)
+    assert isinstance(answer, ReceiptResponse)
     return answer
 
 
-def gathered(story: ShreddedKey, answers: Answers) -> dict[bytes, ReceiptSigned]:
+def gathered(story: ShreddedKey, answers: Answers) -> dict[bytes, ReceiptResponse]:
     """Gather the signatures of these modules."""
     question = SignReceipt(b"", {}, story.domain.operators["officer"].id, b"")
-    return receipts._signatures(story.domain.state, question, FakePeers(answers))  # noqa: SLF001 - what decides
+    return receipts._collect_signatures(story.domain.state, question, FakePeers(answers))  # noqa: SLF001 - what decides
 
 
 def test_a_module_that_is_no_member_does_not_spoil_a_receipt(story: ShreddedKey) -> None:
@@ -64,7 +64,7 @@ def test_a_module_that_is_no_member_does_not_spoil_a_receipt(story: ShreddedKey)
         story,
         {"1": signed(story, 0), "2": NoDomain("blank"), "3": signed(story, 1), "4": PeerUnavailable("down")},
     )
-    assert found.keys() == story.domain.state.active
+    assert found.keys() == story.domain.state.active_member_ids
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ def test_a_member_that_does_not_sign_is_told(story: ShreddedKey, other: Refusal 
 def test_a_signature_counts_for_whose_it_is(story: ShreddedKey) -> None:
     """A module at two addresses counts once, and an invalid signature never."""
     mine = signed(story, 0)
-    forged = ReceiptSigned(mine.body, bytes(len(mine.signature)))
+    forged = ReceiptResponse(mine.body, bytes(len(mine.signature)))
     for other in (mine, forged):
         with pytest.raises(OperatorError, match="did not sign"):
             gathered(story, {"1": mine, "2": other})
@@ -90,7 +90,7 @@ def test_members_at_different_versions_sign_no_common_receipt(story: ShreddedKey
     """Their lists of former holders of the domain key differ."""
     mine = signed(story, 0)
     with pytest.raises(OperatorError, match="different versions"):
-        receipts._common_body({b"1": mine, b"2": ReceiptSigned(mine.body + b"x", mine.signature)})  # noqa: SLF001 - likewise
+        receipts._combine_responses({b"1": mine, b"2": ReceiptResponse(mine.body + b"x", mine.signature)})  # noqa: SLF001 - likewise
 
 
 def test_a_receipt_is_verified_with_the_domains_documents_alone(
@@ -109,10 +109,12 @@ def test_a_receipt_is_verified_with_the_domains_documents_alone(
     assert told["key"].endswith(f":key/{story.key}")
     assert verify_receipt(where, receipt, as_json=False) == 0
     assert "does not protect against a copy of the disk" in capsys.readouterr().out
-    body = msgspec.structs.replace(BODY_CODEC.decode(signed(story, 0).body), given_up="us-west-2")
+    body = msgspec.structs.replace(RECEIPT_BODY_CODEC.decode(signed(story, 0).body), given_up="us-west-2")
     members = [host.module.identity for host in story.domain.hosts]
-    named = BODY_CODEC.encode(body)
-    receipt.write_bytes(encode_receipt(named, [sign_body(named, member.id, member.signing) for member in members]))
+    named = RECEIPT_BODY_CODEC.encode(body)
+    receipt.write_bytes(
+        encode_receipt(named, [sign_receipt_body(named, member.id, member.signing) for member in members])
+    )
     assert verify_receipt(where, receipt, as_json=False) == 0
     assert "the primary key in us-west-2 never confirmed" in capsys.readouterr().out
     receipt.write_bytes(story.receipt()[:-1])

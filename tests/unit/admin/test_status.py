@@ -6,19 +6,25 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin import status
-from keystead.admin.status import DomainReport, ModuleReport, ServiceStatus
+from keystead.admin.status import host_status
+from keystead.admin.status.host_status import DomainReport, ModuleReport, StatusReport
 from keystead.core import metrics
 from keystead.core.protocols import monitoring
-from keystead.host import roles
-from keystead.host.endpoint import ISOLATION, SEPARATED, Endpoint, working_parts, write_endpoint
+from keystead.host import service_names
+from keystead.host.endpoint import (
+    PER_SERVICE_ISOLATION,
+    SINGLE_USER_ISOLATION,
+    Endpoint,
+    fetch_component_health,
+    write_endpoint,
+)
 
 
 def test_a_trouble_is_shown_as_it_was_told(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Brackets in a message are not interpreted as markup."""
     monkeypatch.setenv("COLUMNS", "200")
     module = ModuleReport("module-1", "00" * 16, "unreachable", None, "[/red] no such [bold]file")
-    report = ServiceStatus(
+    report = StatusReport(
         healthy=False,
         endpoint="http://127.0.0.1:8080",
         region="eu-central-1",
@@ -30,7 +36,7 @@ def test_a_trouble_is_shown_as_it_was_told(capsys: pytest.CaptureFixture[str], m
         problems=[],
         warnings=[],
     )
-    status._print(report, Path())  # noqa: SLF001 - what prints
+    host_status._print_status(report, Path())  # noqa: SLF001 - what prints
     assert module.trouble in capsys.readouterr().out
 
 
@@ -42,38 +48,38 @@ def test_the_service_is_asked_where_it_listens(tmp_path: Path, monkeypatch: pyte
         asked.append((host, port))
         return {"modules": tls}
 
-    monkeypatch.setattr(status, "working_parts", working_parts)
+    monkeypatch.setattr(host_status, "fetch_component_health", working_parts)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run").mkdir()
     write_endpoint(tmp_path, Endpoint("https://keys.example.com:7600", "eu-central-1", "127.0.0.1"))
-    assert asyncio.run(status._report(tmp_path)).healthy  # noqa: SLF001 - what is printed
+    assert asyncio.run(host_status._collect_status(tmp_path)).healthy  # noqa: SLF001 - what is printed
     assert asked == [("127.0.0.1", 7600)]
 
 
 def test_clocks_that_differ_are_a_warning_where_proofs_fail() -> None:
     """From five seconds on."""
     others = [metrics.HOST_CLOCK_OFFSET.sample(ahead, name) for name, ahead in (("host-b", 4.9), ("host-c", -5.0))]
-    told = monitoring.Report("", (*others, metrics.DATABASE_CLOCK_OFFSET.sample(600.0)))
-    (warning,) = status.clock_warnings(told)
+    told = monitoring.MonitoringReport("", (*others, metrics.DATABASE_CLOCK_OFFSET.sample(600.0)))
+    (warning,) = host_status.find_clock_warnings(told)
     assert "that of host-c is 5 s behind, that of the database is 600 s ahead" in warning
-    assert status.clock_warnings(monitoring.Report("", tuple(others[:1]))) == []
+    assert host_status.find_clock_warnings(monitoring.MonitoringReport("", tuple(others[:1]))) == []
 
 
 def test_the_front_end_is_asked_wherever_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Under ``keystead up`` in the data directory; under a service manager where the coordinator is, too."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "run").mkdir()
-    address = status._monitoring_address  # noqa: SLF001 - what is asked
-    assert address(roles.CRYPTOGRAPHY) == "unix:run/cryptography.monitoring.sock"
+    address = host_status._find_monitoring_address  # noqa: SLF001 - what is asked
+    assert address(service_names.CRYPTOGRAPHY) == "unix:run/cryptography.monitoring.sock"
     (tmp_path / "run" / "coordinator.sock").symlink_to("/run/keystead/coordinator/socket")
-    assert address(roles.CRYPTOGRAPHY) == "unix:/run/keystead/cryptography/monitoring"
+    assert address(service_names.CRYPTOGRAPHY) == "unix:/run/keystead/cryptography/monitoring"
 
 
 def test_a_certificate_that_ends_soon_is_a_warning() -> None:
     """From two weeks on, like the alert."""
     day = 86_400
-    told = [monitoring.Report("", (metrics.CERTIFICATE_EXPIRES.sample(days * day),)) for days in (15, 14, -1)]
-    warnings = [" ".join(status.certificate_warnings(one, 0)) for one in told]
+    told = [monitoring.MonitoringReport("", (metrics.CERTIFICATE_EXPIRES.sample(days * day),)) for days in (15, 14, -1)]
+    warnings = [" ".join(host_status.find_certificate_warnings(one, 0)) for one in told]
     assert warnings[0] == ""
     assert "ends in 14 days" in warnings[1]
     assert "has ended" in warnings[2]
@@ -81,22 +87,22 @@ def test_a_certificate_that_ends_soon_is_a_warning() -> None:
 
 def test_other_hosts_that_need_care_are_named() -> None:
     """Nobody has to look at each host to know that all is well."""
-    told = monitoring.Report(
+    told = monitoring.MonitoringReport(
         "",
         (
             *(metrics.HOST_READY.sample(is_ready, host) for host, is_ready in (("host-b", True), ("host-c", False))),
             metrics.HOST_CERTIFICATE_EXPIRES.sample(3 * 86_400, "host-b"),
         ),
     )
-    (idle,), (ending,) = status.host_warnings(told), status.certificate_warnings(told, 0)
+    (idle,), (ending,) = host_status.find_host_warnings(told), host_status.find_certificate_warnings(told, 0)
     assert idle.startswith("host-c serves no clients")
     assert ending.startswith("the certificate of host-b ends in 3 days")
 
 
 def test_a_backup_that_cannot_be_restored_is_a_warning() -> None:
     """Nobody would know before the day that it is needed."""
-    can, cannot, unknown = (status.BackupReport(0, one) for one in (True, False, None))
-    assert [bool(status.backup_warnings(one, Path())) for one in (can, cannot, unknown, None)] == [
+    can, cannot, unknown = (host_status.BackupReport(0, one) for one in (True, False, None))
+    assert [bool(host_status.find_backup_warnings(one, Path())) for one in (can, cannot, unknown, None)] == [
         False,
         True,
         False,
@@ -106,10 +112,10 @@ def test_a_backup_that_cannot_be_restored_is_a_warning() -> None:
 
 def test_an_older_register_in_the_database_is_told() -> None:
     """So is a register with the one key of version 0.2."""
-    own, went_back = metrics.REGISTER_KEYS, metrics.REGISTER_WENT_BACK
+    own, went_back = metrics.IDENTITY_STORE_HAS_OWN_KEYS, metrics.IDENTITY_STORE_ROLLBACKS
     told = [(own.sample(1), went_back.sample(0)), (own.sample(1), went_back.sample(2)), (own.sample(0),)]
-    told.append((metrics.REGISTER_LACKS_KEY.sample(1),))
-    warnings = [status.register_warnings(monitoring.Report("", samples)) for samples in told]
+    told.append((metrics.IDENTITY_STORE_LACKS_KEY.sample(1),))
+    warnings = [host_status.find_identity_store_warnings(monitoring.MonitoringReport("", samples)) for samples in told]
     assert warnings[0] == []
     assert "older users" in " ".join(warnings[1])
     assert "replace-keys" in " ".join(warnings[2])
@@ -117,10 +123,10 @@ def test_an_older_register_in_the_database_is_told() -> None:
 
 
 def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
-    without, with_names = (monitoring.Report("", (metrics.IDENTITY_NAMES.sample(count),)) for count in (0, 1))
-    assert "Set names" in status.find_identity_name_warnings(without, SEPARATED)[0]
-    assert status.find_identity_name_warnings(with_names, SEPARATED) == []
-    assert status.find_identity_name_warnings(without, ISOLATION) == []
+    without, with_names = (monitoring.MonitoringReport("", (metrics.IDENTITY_NAMES.sample(count),)) for count in (0, 1))
+    assert "Set names" in host_status.find_identity_name_warnings(without, PER_SERVICE_ISOLATION)[0]
+    assert host_status.find_identity_name_warnings(with_names, PER_SERVICE_ISOLATION) == []
+    assert host_status.find_identity_name_warnings(without, SINGLE_USER_ISOLATION) == []
 
 
 def test_front_ends_of_the_first_version_are_understood() -> None:
@@ -134,17 +140,19 @@ def test_front_ends_of_the_first_version_are_understood() -> None:
 
     async def parts() -> Mapping[str, bool]:
         async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
-            return await working_parts("127.0.0.1", server.sockets[0].getsockname()[1], tls=False)
+            return await fetch_component_health("127.0.0.1", server.sockets[0].getsockname()[1], tls=False)
 
     assert asyncio.run(parts()) == {"modules": True}
 
 
 def test_one_of_several_processes_that_does_not_work_is_a_warning() -> None:
     """The others do its work. If there is only one, the problems tell."""
-    ready, waiting = monitoring.Report("", ()), monitoring.Report("not working: modules", ())
-    assert status.process_warnings({"cryptography": waiting}) == []
-    assert status.process_warnings({"cryptography": ready, "cryptography-2": ready}) == []
-    assert status.process_warnings({"cryptography": None, "cryptography-2": waiting, "cryptography-3": ready}) == [
+    ready, waiting = monitoring.MonitoringReport("", ()), monitoring.MonitoringReport("not working: modules", ())
+    assert host_status.find_process_warnings({"cryptography": waiting}) == []
+    assert host_status.find_process_warnings({"cryptography": ready, "cryptography-2": ready}) == []
+    assert host_status.find_process_warnings(
+        {"cryptography": None, "cryptography-2": waiting, "cryptography-3": ready}
+    ) == [
         "cryptography leaves its work to others: does not answer",
         "cryptography-2 leaves its work to others: not working: modules",
     ]
@@ -152,5 +160,5 @@ def test_one_of_several_processes_that_does_not_work_is_a_warning() -> None:
 
 def test_a_host_with_more_cores_than_modules_is_told_to_add_some() -> None:
     """Front ends follow the machine; only people add modules."""
-    assert status.module_warnings(1, 1) == status.module_warnings(4, 4) == []
-    assert "4 security modules and has 2" in status.module_warnings(4, 2)[0]
+    assert host_status.find_module_count_warnings(1, 1) == host_status.find_module_count_warnings(4, 4) == []
+    assert "4 security modules and has 2" in host_status.find_module_count_warnings(4, 2)[0]

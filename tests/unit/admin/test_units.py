@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin import units
+from keystead.admin.provision import systemd_units
 from keystead.errors import ForbiddenError, OperatorError
 
 
@@ -14,16 +14,16 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...
     """Have everything installed into a folder, and return the commands that are run."""
     commands: list[tuple[str, ...]] = []
     monkeypatch.setattr(sys, "prefix", "/opt/keystead-next")  # wherever the tests run
-    monkeypatch.setattr(units.os, "geteuid", lambda: 0)
-    monkeypatch.setattr(units, "FOLDER", tmp_path / "units")
-    monkeypatch.setattr(units, "_OTHERS", {name: tmp_path / name for name in units._OTHERS})  # noqa: SLF001
-    monkeypatch.setattr(units, "run", lambda *command: commands.append(command))
+    monkeypatch.setattr(systemd_units.os, "geteuid", lambda: 0)
+    monkeypatch.setattr(systemd_units, "UNIT_DIRECTORY", tmp_path / "units")
+    monkeypatch.setattr(systemd_units, "_SYSTEM_FILES", {name: tmp_path / name for name in systemd_units._SYSTEM_FILES})  # noqa: SLF001
+    monkeypatch.setattr(systemd_units, "run_command", lambda *command: commands.append(command))
     return commands
 
 
 def test_units_run_the_program_that_installs_them(host: list[tuple[str, ...]], tmp_path: Path) -> None:
     """And get their users and folders."""
-    units.install()
+    systemd_units.install_units()
     for path in set((tmp_path / "units").glob("*.service")) - {tmp_path / "units" / "keystead-database-server.service"}:
         assert f"\nExecStart={sys.prefix}/bin/keystead serve " in path.read_text()
     assert (tmp_path / "units" / "keystead.target").exists()
@@ -36,19 +36,19 @@ def test_units_run_the_program_that_installs_them(host: list[tuple[str, ...]], t
 @pytest.mark.usefixtures("host")
 def test_units_see_no_program_in_a_home_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """They would fail at each start."""
-    monkeypatch.setattr(sys, "prefix", str(units._HIDDEN[1] / "keystead"))  # noqa: SLF001
+    monkeypatch.setattr(sys, "prefix", str(systemd_units._HIDDEN_DIRECTORIES[1] / "keystead"))  # noqa: SLF001
     with pytest.raises(ForbiddenError, match="cannot access a program"):
-        units.install()
+        systemd_units.install_units()
     assert not (tmp_path / "units").exists()
 
 
 def test_a_command_that_fails_says_why() -> None:
     with pytest.raises(OperatorError, match="failed: no such unit"):
-        units.run("python3", "-c", "raise SystemExit('no such unit')")
+        systemd_units.run_command("python3", "-c", "raise SystemExit('no such unit')")
 
 
 def test_modules_that_the_target_does_not_know_are_started_too() -> None:
     """With their devices."""
     modules = ["module-1", "module-2", "module-3"]
-    assert units.of_host(modules, devices=False) == ["keystead.target", "keystead-module@3"]
-    assert units.of_host(modules, devices=True)[2:] == ["keystead-device@3"]
+    assert systemd_units.list_host_units(modules, devices=False) == ["keystead.target", "keystead-module@3"]
+    assert systemd_units.list_host_units(modules, devices=True)[2:] == ["keystead-device@3"]

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from keystead.admin.up import UpOptions, check_modules, make_plan
+from keystead.admin.provision.up import UpOptions, build_plan, check_root_slots
 from keystead.errors import ForbiddenError, OperatorError, UsageError
-from keystead.host.data_directory import REGIONS, DataDirectory, Installation
-from keystead.host.plan import Plan
-from keystead.host.roles import use_device
-from tests.certificates import for_localhost
+from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, Installation
+from keystead.host.plan import StartupPlan
+from keystead.host.service_names import write_device_file
+from tests.certificates import create_localhost_certificate
 
 
 def options(data: Path, **changed: Any) -> UpOptions:
@@ -36,8 +36,8 @@ def options(data: Path, **changed: Any) -> UpOptions:
 
 def regions(directory: DataDirectory, *asked: str) -> tuple[str, ...]:
     """Return the regions of a start with these options."""
-    plan = make_plan(directory, options(directory.path, regions=asked), 3, 7600)
-    assert Plan.read(plan.written()) == plan
+    plan = build_plan(directory, options(directory.path, regions=asked), 3, 7600)
+    assert StartupPlan.from_argument(plan.to_argument()) == plan
     return plan.regions
 
 
@@ -45,8 +45,8 @@ def completed(path: Path, region: str) -> DataDirectory:
     """Return a region's directory after a completed first start."""
     directory = DataDirectory(path)
     directory.prepare()
-    directory.begin()
-    directory.complete(Installation(account_id="123456789012", region=region, domain="ab" * 32))
+    directory.begin_first_start()
+    directory.complete_first_start(Installation(account_id="123456789012", region=region, domain="ab" * 32))
     return directory
 
 
@@ -60,7 +60,7 @@ def test_the_first_start_takes_the_regions_as_they_are_named(tmp_path: Path) -> 
 def test_later_starts_serve_what_is_there_and_what_comes(tmp_path: Path) -> None:
     """Existing regions need not be named. To add one, name the first region as well."""
     directory = completed(tmp_path, "eu-west-1")
-    completed(tmp_path / REGIONS / "us-east-1", "us-east-1")
+    completed(tmp_path / REGIONS_DIRECTORY / "us-east-1", "us-east-1")
     assert regions(directory) == regions(directory, "eu-west-1") == ("eu-west-1", "us-east-1")
     assert regions(directory, "eu-west-1", "ap-south-1") == ("eu-west-1", "us-east-1", "ap-south-1")
     with pytest.raises(OperatorError, match="created for region eu-west-1"):
@@ -82,7 +82,7 @@ ONE, OTHER = (f"postgresql://keystead@db.example/{name}" for name in ("one", "ot
 
 def databases(directory: DataDirectory, regions: tuple[str, ...], *urls: str) -> dict[str, str]:
     """Return the databases of the regions that a start with these options creates."""
-    plan = make_plan(directory, options(directory.path, regions=regions, databases=urls), 3, 7600)
+    plan = build_plan(directory, options(directory.path, regions=regions, databases=urls), 3, 7600)
     return dict(plan.repositories)
 
 
@@ -133,28 +133,28 @@ def test_clients_are_told_a_host_that_the_certificate_is_for(
     tmp_path: Path, host: str, names: list[x509.GeneralName], endpoint: str
 ) -> None:
     """With TLS the URL has a name from the certificate, and never an unspecified address."""
-    certificate, key = for_localhost(tmp_path, *names)
+    certificate, key = create_localhost_certificate(tmp_path, *names)
     chosen = options(tmp_path / "data", host=host, tls_cert=certificate, tls_key=key)
-    assert make_plan(DataDirectory(tmp_path / "data"), chosen, 3, 7600).endpoint == endpoint
+    assert build_plan(DataDirectory(tmp_path / "data"), chosen, 3, 7600).endpoint == endpoint
 
 
 def other_key(folder: Path) -> Path:
     """Return the key of another certificate."""
     folder.mkdir()
-    return for_localhost(folder)[1]
+    return create_localhost_certificate(folder)[1]
 
 
 UNUSABLE: dict[str, tuple[Callable[[Path], dict[str, Any]], str]] = {
     "a certificate that is none": (
-        lambda folder: dict.fromkeys(("tls_cert", "tls_key"), for_localhost(folder)[1]),
+        lambda folder: dict.fromkeys(("tls_cert", "tls_key"), create_localhost_certificate(folder)[1]),
         "they are not both PEM",
     ),
     "a key of another certificate": (
-        lambda folder: {"tls_cert": for_localhost(folder)[0], "tls_key": other_key(folder / "other")},
+        lambda folder: {"tls_cert": create_localhost_certificate(folder)[0], "tls_key": other_key(folder / "other")},
         "the key belongs to another certificate",
     ),
     "a root of trust that is none": (
-        lambda folder: {"attestation_roots": (for_localhost(folder)[1],)},
+        lambda folder: {"attestation_roots": (create_localhost_certificate(folder)[1],)},
         "the roots of trust cannot be used",
     ),
     "key stores with a typo": (lambda folder: {"key_stores": written(folder, "proxis = {}")}, "unknown field `proxis`"),
@@ -182,38 +182,38 @@ def test_a_file_that_no_role_could_use_is_refused_at_once(
 ) -> None:
     """The error does not appear later, in the log of a role."""
     with pytest.raises(OperatorError, match=problem):
-        make_plan(DataDirectory(tmp_path), options(tmp_path, **given(tmp_path)), 3, 7600)
+        build_plan(DataDirectory(tmp_path), options(tmp_path, **given(tmp_path)), 3, 7600)
 
 
 def test_a_certificate_is_followed_where_its_link_leads_later(tmp_path: Path) -> None:
     """Roles get the path of the link, because its target may change when the certificate is renewed."""
-    certificate, key = for_localhost(tmp_path)
+    certificate, key = create_localhost_certificate(tmp_path)
     link = tmp_path / "live.pem"
     link.symlink_to(certificate)
-    plan = make_plan(DataDirectory(tmp_path / "data"), options(tmp_path, tls_cert=link, tls_key=key), 3, 7600)
+    plan = build_plan(DataDirectory(tmp_path / "data"), options(tmp_path, tls_cert=link, tls_key=key), 3, 7600)
     assert plan.tls_cert == link
-    assert Plan.read(plan.written()) == plan
+    assert StartupPlan.from_argument(plan.to_argument()) == plan
 
 
 def test_a_restored_directory_without_any_root_slot_is_not_started(tmp_path: Path) -> None:
     """One module with a root slot is enough."""
     directory = completed(tmp_path, "eu-west-1")
-    plan = make_plan(directory, options(tmp_path), 3, 7600)
+    plan = build_plan(directory, options(tmp_path), 3, 7600)
     (tmp_path / "module-2").mkdir()
     with pytest.raises(OperatorError, match="no module of eu-west-1 has a root slot"):
-        check_modules(plan)
+        check_root_slots(plan)
     (tmp_path / "module-2" / "root-slot-1").touch()
-    check_modules(plan)
+    check_root_slots(plan)
 
 
 def test_a_missing_archive_stops_no_service(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Its disk may not be mounted yet. What can never be an archive is refused."""
     directory, place = DataDirectory(tmp_path), str(tmp_path / "archive")
-    plan = make_plan(directory, options(tmp_path, audit_archives=(place, "syslog+tls://logs.example")), 3, 7600)
+    plan = build_plan(directory, options(tmp_path, audit_archives=(place, "syslog+tls://logs.example")), 3, 7600)
     assert plan.audit_archives == (place, "syslog+tls://logs.example")
     assert f"until there is a directory {place}" in capfd.readouterr().err
     with pytest.raises(OperatorError, match="neither an archive nor a log collector"):
-        make_plan(directory, options(tmp_path, audit_archives=("https://logs.example",)), 3, 7600)
+        build_plan(directory, options(tmp_path, audit_archives=("https://logs.example",)), 3, 7600)
 
 
 def devices(folder: Path, number: int = 2) -> tuple[Path, ...]:
@@ -229,18 +229,18 @@ def devices(folder: Path, number: int = 2) -> tuple[Path, ...]:
 def test_each_module_of_the_first_start_gets_its_device(tmp_path: Path) -> None:
     """There are as many modules as files. Later starts may name them again."""
     directory, files = DataDirectory(tmp_path / "data"), devices(tmp_path, 3)
-    plan = make_plan(directory, options(directory.path, devices=files), 3, 7600)
+    plan = build_plan(directory, options(directory.path, devices=files), 3, 7600)
     assert (plan.modules, [one.token for one in plan.devices]) == (3, ["0", "1", "2"])
-    assert Plan.read(plan.written()).devices[0].pin_file == str(tmp_path / "pin")
+    assert StartupPlan.from_argument(plan.to_argument()).devices[0].pin_file == str(tmp_path / "pin")
     completed(directory.path, "us-east-1")
-    use_device(directory.path / "module-1", plan.devices[0])
-    assert make_plan(directory, options(directory.path, devices=files), 3, 7600).devices == plan.devices
+    write_device_file(directory.path / "module-1", plan.devices[0])
+    assert build_plan(directory, options(directory.path, devices=files), 3, 7600).devices == plan.devices
 
 
 def test_devices_are_refused_where_modules_would_not_use_them(tmp_path: Path) -> None:
     """A single one would leave the domain keys in the memory of the other module."""
     directory = completed(tmp_path / "data", "us-east-1")
     with pytest.raises(UsageError, match="at least two security modules"):
-        make_plan(directory, options(directory.path, devices=devices(tmp_path, 1)), 3, 7600)
+        build_plan(directory, options(directory.path, devices=devices(tmp_path, 1)), 3, 7600)
     with pytest.raises(ForbiddenError, match="without hardware security modules"):
-        make_plan(directory, options(directory.path, devices=devices(tmp_path)), 3, 7600)
+        build_plan(directory, options(directory.path, devices=devices(tmp_path)), 3, 7600)

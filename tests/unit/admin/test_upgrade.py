@@ -10,23 +10,23 @@ from threading import Event, Thread
 
 import pytest
 
-from keystead.admin.status import upgrade_warnings
-from keystead.cli.app import run
-from keystead.core.format_level import NEWEST
+from keystead.admin.status.host_status import find_upgrade_warnings
+from keystead.cli.app import run_cli
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.coordination import (
-    ANSWERS,
-    REQUESTS,
-    Answer,
+    REQUEST_CODEC,
+    RESPONSE_CODEC,
+    ErrorResponse,
     FormatLevelStatus,
     ProcessLevel,
     RaiseFormatLevel,
-    RequestRefused,
+    Response,
 )
 from keystead.errors import ProcessesTooOld
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.endpoint import ISOLATION, SEPARATED, Endpoint, write_endpoint
-from keystead.host.terminal import Exit
+from keystead.host.endpoint import PER_SERVICE_ISOLATION, SINGLE_USER_ISOLATION, Endpoint, write_endpoint
+from keystead.host.terminal import ExitStatus
 from keystead.transport.unix import UnixNetwork
 
 
@@ -34,8 +34,8 @@ class FakeCoordinator(ChannelHandler):
     """Raises the level once the module reads it."""
 
     level = 1
-    newest = NEWEST
-    module_reads = NEWEST
+    newest = NEWEST_LEVEL
+    module_reads = NEWEST_LEVEL
 
     def opened(self, channel: Channel) -> None:
         """Store the channel."""
@@ -43,18 +43,20 @@ class FakeCoordinator(ChannelHandler):
 
     def received(self, message: Buffer) -> None:
         """Answer a request."""
-        self._channel.send(ANSWERS.encode(self._answer(raises=isinstance(REQUESTS.decode(message), RaiseFormatLevel))))
+        self._channel.send(
+            RESPONSE_CODEC.encode(self._answer(raises=isinstance(REQUEST_CODEC.decode(message), RaiseFormatLevel)))
+        )
 
     def closed(self) -> None:
         """Do nothing."""
 
-    def _answer(self, *, raises: bool) -> Answer:
-        if raises and self.module_reads < NEWEST:
-            return RequestRefused(ProcessesTooOld.number, "the format level is not read by module-1")
+    def _answer(self, *, raises: bool) -> Response:
+        if raises and self.module_reads < NEWEST_LEVEL:
+            return ErrorResponse(ProcessesTooOld.number, "the format level is not read by module-1")
         if raises:
-            FakeCoordinator.level = NEWEST
+            FakeCoordinator.level = NEWEST_LEVEL
         module = ProcessLevel("module-1", self.module_reads)
-        return FormatLevelStatus(self.level, self.newest, (module,), (ProcessLevel("cryptography", NEWEST),))
+        return FormatLevelStatus(self.level, self.newest, (module,), (ProcessLevel("cryptography", NEWEST_LEVEL),))
 
 
 @pytest.fixture
@@ -91,40 +93,40 @@ class Terminal(io.StringIO):
 
 def upgrade(data: Path, *arguments: str) -> int:
     """Run a command."""
-    return run(["upgrade", *arguments, "--data", str(data)])
+    return run_cli(["upgrade", *arguments, "--data", str(data)])
 
 
 def test_the_way_back_closes_only_when_a_person_agrees(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Who asks without a terminal is told the cost, and what to add."""
-    assert upgrade(data, "status") == Exit.WAITING
+    assert upgrade(data, "status") == ExitStatus.WAITING
     assert "version 0.1.0 can still be started on this data" in capsys.readouterr().out
-    assert upgrade(data, "finish") == Exit.FAILED
+    assert upgrade(data, "finish") == ExitStatus.FAILED
     told = capsys.readouterr().err
     assert "loses all later changes" in told
     assert "keystead upgrade finish --yes" in told
     monkeypatch.setattr(sys, "stdin", Terminal("no\n"))
-    assert upgrade(data, "finish") == Exit.FAILED
+    assert upgrade(data, "finish") == ExitStatus.FAILED
     assert FakeCoordinator.level == 1
     monkeypatch.setattr(sys, "stdin", Terminal("yes\n"))
-    assert upgrade(data, "finish") == Exit.DONE
-    assert FakeCoordinator.level == NEWEST
-    assert upgrade(data, "status", "--json") == Exit.DONE
+    assert upgrade(data, "finish") == ExitStatus.DONE
+    assert FakeCoordinator.level == NEWEST_LEVEL
+    assert upgrade(data, "status", "--json") == ExitStatus.DONE
     assert json.loads(capsys.readouterr().out.partition("\n")[2])["finished"] is True
 
 
 @pytest.mark.usefixtures("data")
 def test_the_status_reminds_of_an_unfinished_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some requests are refused until then."""
-    assert asyncio.run(upgrade_warnings()) == ["an upgrade is not finished: see keystead upgrade status"]
-    monkeypatch.setattr(FakeCoordinator, "level", NEWEST)
-    assert asyncio.run(upgrade_warnings()) == []
+    assert asyncio.run(find_upgrade_warnings()) == ["an upgrade is not finished: see keystead upgrade status"]
+    monkeypatch.setattr(FakeCoordinator, "level", NEWEST_LEVEL)
+    assert asyncio.run(find_upgrade_warnings()) == []
 
 
 def test_nothing_is_undone_while_the_new_coordinator_runs(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """It would miss its tables."""
-    assert upgrade(data, "undo") == Exit.REFUSED
+    assert upgrade(data, "undo") == ExitStatus.REFUSED
     assert "stop it first" in capsys.readouterr().err
 
 
@@ -132,8 +134,8 @@ def test_additions_are_undone_beside_the_coordinator_of_the_version_before(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """It uses none of them. Here there is no database that could be changed."""
-    monkeypatch.setattr(FakeCoordinator, "newest", NEWEST - 1)
-    assert upgrade(data, "undo") != Exit.REFUSED
+    monkeypatch.setattr(FakeCoordinator, "newest", NEWEST_LEVEL - 1)
+    assert upgrade(data, "undo") != ExitStatus.REFUSED
     assert "stop it first" not in capsys.readouterr().err
 
 
@@ -142,18 +144,20 @@ def test_processes_of_the_old_version_are_named(
 ) -> None:
     """They have to be replaced first."""
     monkeypatch.setattr(FakeCoordinator, "module_reads", 1)
-    assert upgrade(data, "status") == Exit.WAITING
+    assert upgrade(data, "status") == ExitStatus.WAITING
     assert "next: start in this version: module-1\n" in capsys.readouterr().out
-    assert upgrade(data, "finish", "--yes") == Exit.REFUSED
+    assert upgrade(data, "finish", "--yes") == ExitStatus.REFUSED
     assert "not read by module-1" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("isolation", "noted"), [(ISOLATION, NEWEST), (SEPARATED, 0)])
+@pytest.mark.parametrize(("isolation", "noted"), [(SINGLE_USER_ISOLATION, NEWEST_LEVEL), (PER_SERVICE_ISOLATION, 0)])
 def test_older_versions_refuse_the_data_directory_afterwards(data: Path, isolation: str, noted: int) -> None:
     """Those of ``keystead up`` alone: it would run without its coordinator. Production hosts have no such command."""
-    DataDirectory(data).complete(Installation(account_id="123456789012", region="us-east-1", domain="ab" * 32))
+    DataDirectory(data).complete_first_start(
+        Installation(account_id="123456789012", region="us-east-1", domain="ab" * 32)
+    )
     write_endpoint(data, Endpoint("http://127.0.0.1:7600", "us-east-1", isolation=isolation))
-    assert upgrade(data, "finish", "--yes") == Exit.DONE
-    found = DataDirectory(data).installation()
+    assert upgrade(data, "finish", "--yes") == ExitStatus.DONE
+    found = DataDirectory(data).read_installation()
     assert found is not None
     assert found.format_level == noted

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from keystead.admin import web_console
-from keystead.admin.login.web import Answer
+from keystead.admin.login.http_requests import HttpResponse
 from keystead.admin.web_console import sessions
-from keystead.admin.web_console.profile import Profile
-from keystead.admin.web_console.server import LONGEST, OPERATIONS, Server
+from keystead.admin.web_console.profile import ProfileClient
+from keystead.admin.web_console.server import ALLOWED_OPERATIONS, MAX_BODY_BYTES, ConsoleServer
 from keystead.core.keys.specs import ALGORITHMS
 from keystead.core.operations.table import OPERATIONS as TABLE
 from keystead.errors import OperatorError, UnreachableError
@@ -29,14 +29,14 @@ class Console:
 
     def __init__(self):
         self.asked, self.links, self.clock = [], [], SettableClock()
-        self.server = Server(0, self)
-        self.server.sessions = sessions.Sessions(SeededRandomness(0, "console"), self.clock, self.links.append)
+        self.server = ConsoleServer(0, self)
+        self.server.sessions = sessions.SessionStore(SeededRandomness(0, "console"), self.clock, self.links.append)
 
     def call(self, operation, body):
         self.asked.append((operation, body))
         if body == b"away":
             raise UnreachableError("it does not answer", "look")
-        return Answer(400, b"<script>")
+        return HttpResponse(400, b"<script>")
 
     def send(self, path, secret="", body=b"{}", method="POST", **changed):
         """Send what the page sends, with other headers; None leaves one out."""
@@ -92,7 +92,7 @@ def test_a_request_without_an_answer_is_not_repeated(console):
         ({"Content-Length": None}, 400),
         ({"Content-Length": "-1"}, 400),
         ({"Content-Length": "9" * 5000}, 400),
-        ({"Content-Length": LONGEST + 1}, 400),
+        ({"Content-Length": MAX_BODY_BYTES + 1}, 400),
     ],
 )
 def test_what_is_not_from_the_page_is_refused(console, headers, status):
@@ -118,9 +118,9 @@ def test_a_link_works_once_and_its_second_use_ends_the_session(console):
 
 
 def test_sessions_end_with_time_and_number(console):
-    tokens = [console.session() for _ in range(sessions.MOST + 1)]
+    tokens = [console.session() for _ in range(sessions.MAX_SESSIONS + 1)]
     assert [console.send(DISABLE, token).status for token in tokens[:2]] == [401, 400]
-    console.clock.time += sessions.LIFETIME
+    console.clock.time += sessions.SESSION_LIFETIME_MS
     assert console.send(DISABLE, tokens[-1]).status == 401
 
 
@@ -147,12 +147,12 @@ def test_every_answer_keeps_other_pages_out(console, method, path, headers, stat
 def test_the_list_has_what_the_page_and_the_specification_name():
     """And nothing that uses a key."""
     named = re.findall(r'(?:call|ask|list)\(\s*"([\w.]+)"|operation: "([\w.]+)"', SCRIPTS)
-    assert {one or other for one, other in named} == OPERATIONS
+    assert {one or other for one, other in named} == ALLOWED_OPERATIONS
     rows = re.findall(
         r"^\| that (read|change) \| (.*) \|$", (Path(__file__).parents[3] / "spec/console.md").read_text(), re.MULTILINE
     )
     effects = {name: {"read": "reading"}.get(effect, effect) for effect, names in rows for name in names.split(", ")}
-    assert effects == {name: TABLE[name].effect for name in OPERATIONS}
+    assert effects == {name: TABLE[name].effect for name in ALLOWED_OPERATIONS}
 
 
 def test_the_page_offers_every_key_spec():
@@ -194,4 +194,4 @@ def test_a_profile_that_cannot_work_is_refused_before_any_request(tmp_path, monk
     }
     monkeypatch.setattr(os, "environ", variables)
     with pytest.raises(OperatorError, match=problem):
-        Profile(name)
+        ProfileClient(name)

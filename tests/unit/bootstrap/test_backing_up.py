@@ -13,25 +13,33 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from keystead.admin.backup import taking
-from keystead.admin.backup.archive import FORMAT, MANIFEST, Content, Manifest, describe_file, unpack, write_archive
+from keystead.admin.backup import create
+from keystead.admin.backup.archive import (
+    BACKUP_FORMAT_VERSION,
+    MANIFEST_FILE,
+    Manifest,
+    ManifestEntry,
+    describe_file,
+    unpack_archive,
+    write_archive,
+)
 from keystead.admin.backup.commands import (
     find_losses,
     inspect_backup,
     preview_restore,
-    restore,
     restore_backup,
+    restore_to_directory,
     take_backup,
     verify_backup,
 )
-from keystead.admin.backup.taking import take
+from keystead.admin.backup.create import create_backup
 from keystead.core.domain.change_request import AddDomainKey, DomainChange, DropDomainKey, RetireDomainKey
 from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.folders import write_new
+from keystead.host.safe_paths import write_new_file
 from keystead.host.system import HostDisk
-from keystead.persistence.domain_directory import Documents, publish_genesis
-from keystead.persistence.engine import opened
+from keystead.persistence.domain_directory import DomainDocuments, publish_genesis
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.rotations import SqlRotationRepository
 from keystead.persistence.sqlite import Connection, connect_to_read, upgrade
 from tests.simulators.memory_root_slots import MemorySlotDomain
@@ -46,7 +54,7 @@ def made(folder: Path, **changes: object) -> Manifest:
         (source / path).parent.mkdir(parents=True, exist_ok=True)
         (source / path).write_bytes(content)
     manifest = Manifest(
-        format=FORMAT,
+        format=BACKUP_FORMAT_VERSION,
         id="00" * 16,
         taken=1,
         domain="11" * 32,
@@ -64,7 +72,7 @@ def test_what_is_unpacked_is_what_was_written(tmp_path: Path) -> None:
     """Every file returns, for this user alone."""
     manifest = made(tmp_path)
     assert (tmp_path / "backup.tar").stat().st_mode & 0o777 == 0o600
-    assert unpack(tmp_path / "backup.tar", tmp_path / "target") == manifest
+    assert unpack_archive(tmp_path / "backup.tar", tmp_path / "target") == manifest
     for path, content in CONTENTS.items():
         assert (tmp_path / "target" / path).read_bytes() == content
         assert (tmp_path / "target" / path).stat().st_mode & 0o777 == 0o600
@@ -78,11 +86,11 @@ def test_every_changed_byte_of_content_is_found(tmp_path: Path) -> None:
     for place in (whole.index(b"gggg"), whole.index(b"rrrr") + 4000):
         damaged.write_bytes(whole[:place] + b"x" + whole[place + 1 :])
         with pytest.raises(OperatorError, match="damaged, or not a backup"):
-            unpack(damaged, tmp_path / f"target-{place}")
+            unpack_archive(damaged, tmp_path / f"target-{place}")
     for size in (0, 100, len(whole) // 2, whole.index(b"rrrr")):
         damaged.write_bytes(whole[:size])
         with pytest.raises(OperatorError, match="damaged, or not a backup"):
-            unpack(damaged, tmp_path / f"target-cut-{size}")
+            unpack_archive(damaged, tmp_path / f"target-cut-{size}")
 
 
 def test_a_backup_holds_nothing_more_than_it_says(tmp_path: Path) -> None:
@@ -91,12 +99,12 @@ def test_a_backup_holds_nothing_more_than_it_says(tmp_path: Path) -> None:
     with tarfile.open(tmp_path / "backup.tar", "a") as archive:
         archive.add(tmp_path / "source" / "repository.sqlite", "more")
     with pytest.raises(OperatorError, match="does not list"):
-        unpack(tmp_path / "backup.tar", tmp_path / "target")
+        unpack_archive(tmp_path / "backup.tar", tmp_path / "target")
     shutil.rmtree(tmp_path / "source")
     (tmp_path / "backup.tar").unlink()
-    made(tmp_path, format=FORMAT + 1)
+    made(tmp_path, format=BACKUP_FORMAT_VERSION + 1)
     with pytest.raises(OperatorError, match="does not support"):
-        unpack(tmp_path / "backup.tar", tmp_path / "target-2")
+        unpack_archive(tmp_path / "backup.tar", tmp_path / "target-2")
 
 
 def test_a_backup_begins_with_what_it_says_and_holds_all_of_it(tmp_path: Path) -> None:
@@ -105,15 +113,15 @@ def test_a_backup_begins_with_what_it_says_and_holds_all_of_it(tmp_path: Path) -
     with tarfile.open(tmp_path / "other.tar", "w") as archive:
         archive.add(tmp_path / "source" / "repository.sqlite", "repository.sqlite")
     with pytest.raises(OperatorError, match="does not begin with a manifest"):
-        unpack(tmp_path / "other.tar", tmp_path / "target")
+        unpack_archive(tmp_path / "other.tar", tmp_path / "target")
     said = msgspec.json.encode(manifest)
     with tarfile.open(tmp_path / "short.tar", "w") as archive:
-        first = tarfile.TarInfo(MANIFEST)
+        first = tarfile.TarInfo(MANIFEST_FILE)
         first.size = len(said)
         archive.addfile(first, io.BytesIO(said))
         archive.add(tmp_path / "source" / "domain" / "genesis", "domain/genesis")
     with pytest.raises(OperatorError, match=r"repository\.sqlite is missing"):
-        unpack(tmp_path / "short.tar", tmp_path / "target")
+        unpack_archive(tmp_path / "short.tar", tmp_path / "target")
 
 
 def test_no_path_leads_out_of_the_directory(tmp_path: Path) -> None:
@@ -126,24 +134,24 @@ def test_no_path_leads_out_of_the_directory(tmp_path: Path) -> None:
     write_archive(tmp_path / "backup.tar", msgspec.structs.replace(manifest, files=[hostile]), tmp_path / "source")
     outside.unlink()
     with pytest.raises(OperatorError, match="points outside"):
-        unpack(tmp_path / "backup.tar", tmp_path / "target")
+        unpack_archive(tmp_path / "backup.tar", tmp_path / "target")
     assert not outside.exists()
 
 
 def test_a_small_backup_fills_no_disk(tmp_path: Path) -> None:
     """Tar knows files with holes: a short archive would become as long as it says."""
     manifest, size = made(tmp_path), 2**20
-    said = msgspec.json.encode(msgspec.structs.replace(manifest, files=[Content("hole", size, "")]))
+    said = msgspec.json.encode(msgspec.structs.replace(manifest, files=[ManifestEntry("hole", size, "")]))
     with tarfile.open(tmp_path / "hostile.tar", "w", format=tarfile.PAX_FORMAT) as archive:
         for name, content, headers in (
-            (MANIFEST, said, {}),
+            (MANIFEST_FILE, said, {}),
             ("hole", b"", {"GNU.sparse.size": str(size), "GNU.sparse.map": f"{size},0"}),
         ):
             member = tarfile.TarInfo(name)
             member.size, member.pax_headers = len(content), headers
             archive.addfile(member, io.BytesIO(content))
     with pytest.raises(OperatorError, match="sparse file"):
-        unpack(tmp_path / "hostile.tar", tmp_path / "target")
+        unpack_archive(tmp_path / "hostile.tar", tmp_path / "target")
     assert not (tmp_path / "target").exists()
 
 
@@ -154,7 +162,7 @@ def test_a_header_fills_no_memory(tmp_path: Path, size: int) -> None:
     header.size, header.type = size, tarfile.XHDTYPE
     (tmp_path / "hostile.tar").write_bytes(header.tobuf(tarfile.GNU_FORMAT))
     with pytest.raises(OperatorError, match="too long"):
-        unpack(tmp_path / "hostile.tar", tmp_path / "target")
+        unpack_archive(tmp_path / "hostile.tar", tmp_path / "target")
 
 
 def test_a_backup_is_not_compared_with_another_domain(tmp_path: Path) -> None:
@@ -178,7 +186,7 @@ def founded(tmp_path: Path, domain: MemorySlotDomain) -> Path:
     publish_genesis(HostDisk(data / "domain", public=True), domain.genesis)
     upgrade(data / "repository.sqlite")
     decided = Installation(account_id="123456789012", region="us-east-1", domain=domain.state.domain.hex())
-    DataDirectory(data).complete(decided)
+    DataDirectory(data).complete_first_start(decided)
     (data / "module-1").mkdir()
     return data
 
@@ -207,20 +215,20 @@ def test_no_root_slots_are_promised_where_no_module_is(data: Path, tmp_path: Pat
     """As in the pod of a coordinator, whose modules have pods of their own."""
     (data / "module-1").rmdir()
     with pytest.raises(ForbiddenError, match="module-1, module-2 are not in"):
-        take(data, tmp_path / "keystead.backup", root_slots=True)
-    take(data, tmp_path / "keystead.backup", root_slots=False)
+        create_backup(data, tmp_path / "keystead.backup", root_slots=True)
+    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
 
 
 def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
     """When it was begun, and which domain keys it needs: it drops none of these."""
-    manifest, _ = take(data, tmp_path / "keystead.backup", root_slots=False)
+    manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     with closing(sqlite3.connect(data / "repository.sqlite")) as database, database:
         database.execute("INSERT INTO backups VALUES (x'01', ?, 0, ?)", (manifest.taken + 2, b"a" * 16 + b"b" * 16))
         database.execute("INSERT INTO backups VALUES (x'02', ?, 0, NULL)", (manifest.taken + 2,))
 
     async def known_needs() -> None:
-        async with opened(str(data / "repository.sqlite")) as database:
-            needs = SqlRotationRepository(database).domain_keys_of_backups
+        async with open_and_close(str(data / "repository.sqlite")) as database:
+            needs = SqlRotationRepository(database).list_backup_domain_keys
             assert sorted(await needs(manifest.taken - 1), key=len) == [frozenset(), frozenset({b"a" * 16, b"b" * 16})]
             assert await needs(manifest.taken + 1) == [frozenset({b"a" * 16, b"b" * 16})]
             assert await needs(manifest.taken + 2) == []
@@ -235,7 +243,7 @@ def test_a_backup_before_an_update_needs_no_newer_schema(data: Path, tmp_path: P
             database.execute(f"DROP TABLE {table}")
         database.execute("ALTER TABLE backups DROP COLUMN domain_keys")
         database.execute("UPDATE alembic_version SET version_num = '0006'")
-    take(data, tmp_path / "keystead.backup", root_slots=False)
+    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     with closing(sqlite3.connect(data / "repository.sqlite")) as database:
         assert database.execute("SELECT count(*) FROM backups").fetchone() == (1,)
 
@@ -249,11 +257,11 @@ class Rotated:
         self.domain = domain
         self.disk = HostDisk(data / "domain", public=True)
         self.change(AddDomainKey())
-        self.former = domain.state.newest
+        self.former = domain.state.newest_key_id
         self.change(AddDomainKey())
-        self.newest = domain.state.newest
+        self.newest = domain.state.newest_key_id
         self.change(RetireDomainKey(self.former))
-        domain.clock.time += domain.state.parameters.retirement
+        domain.clock.time += domain.state.parameters.retirement_ms
         self.change(DropDomainKey(self.former, domain.offers(self.former), ()))
 
     def change(self, change: DomainChange) -> None:
@@ -283,9 +291,9 @@ def test_what_a_shredded_key_left_behind_is_in_no_backups_way(rotated: Rotated, 
     """Its domain key was dropped so that nobody opens it; a backup of before, which names that too, is good still."""
     rotated.keep("shredded", rotated.newest, rotated.former)
     backup = tmp_path / "keystead.backup"
-    manifest, _ = take(rotated.data, backup, root_slots=False)
+    manifest, _ = create_backup(rotated.data, backup, root_slots=False)
     assert manifest.domain_keys == [rotated.newest.hex()]
-    unpack(backup, tmp_path / "unpacked")
+    unpack_archive(backup, tmp_path / "unpacked")
     both = sorted((rotated.newest.hex(), rotated.former.hex()))
     write_archive(tmp_path / "older", msgspec.structs.replace(manifest, domain_keys=both), tmp_path / "unpacked")
     older = inspect_backup(tmp_path / "older").manifest
@@ -295,20 +303,22 @@ def test_what_a_shredded_key_left_behind_is_in_no_backups_way(rotated: Rotated, 
 def test_a_domain_key_rotation_loses_no_keys_in_a_restore(rotated: Rotated, tmp_path: Path) -> None:
     """Neither a domain key that no record needs any more, nor one that was added after the backup, is a lost key."""
     rotated.change(AddDomainKey())
-    rotated.keep("key", rotated.domain.state.newest, rotated.domain.state.newest)
+    rotated.keep("key", rotated.domain.state.newest_key_id, rotated.domain.state.newest_key_id)
     backup = tmp_path / "keystead.backup"
-    take(rotated.data, backup, root_slots=False)
+    create_backup(rotated.data, backup, root_slots=False)
     assert preview_restore(backup, tmp_path / "restored", rotated.data).lost == ()
     rotated.change(AddDomainKey())
     with closing(sqlite3.connect(rotated.data / "repository.sqlite")) as database, database:
-        database.execute("UPDATE key_tokens SET domain_key = ?, token = 'rewrapped'", (rotated.domain.state.newest,))
+        database.execute(
+            "UPDATE key_tokens SET domain_key = ?, token = 'rewrapped'", (rotated.domain.state.newest_key_id,)
+        )
     lost = preview_restore(backup, tmp_path / "restored", rotated.data).lost
     assert lost == (f"version {rotated.domain.state.version} of the domain",)
 
 
 def test_key_material_that_was_added_after_the_backup_is_listed_as_lost(rotated: Rotated, tmp_path: Path) -> None:
     rotated.keep("key", rotated.newest, rotated.newest)
-    take(rotated.data, tmp_path / "keystead.backup", root_slots=False)
+    create_backup(rotated.data, tmp_path / "keystead.backup", root_slots=False)
     with closing(sqlite3.connect(rotated.data / "repository.sqlite")) as database, database:
         database.execute("INSERT INTO key_tokens VALUES ('key', 2, ?, 'token')", (rotated.newest,))
     summary = preview_restore(tmp_path / "keystead.backup", tmp_path / "restored", rotated.data)
@@ -327,8 +337,8 @@ def test_a_backup_in_which_the_domain_changed_is_copied_again(
             rotated.change(AddDomainKey())
         return connect_to_read(path)
 
-    monkeypatch.setattr(taking.sqlite, "connect_to_read", connect)
-    _, state = take(rotated.data, tmp_path / "keystead.backup", root_slots=False)
+    monkeypatch.setattr(create.sqlite, "connect_to_read", connect)
+    _, state = create_backup(rotated.data, tmp_path / "keystead.backup", root_slots=False)
     assert state.version == rotated.domain.state.version
     assert read.count(source) == 2
 
@@ -336,12 +346,12 @@ def test_a_backup_in_which_the_domain_changed_is_copied_again(
 def test_what_rests_under_a_domain_key_that_is_being_added_is_in_a_backup(rotated: Rotated, tmp_path: Path) -> None:
     """Members that have it seal under it, while another is waited for."""
     token = rotated.domain.propose(AddDomainKey())
-    Documents(rotated.disk).begin(token)
+    DomainDocuments(rotated.disk).begin(token)
     rotated.domain.install(token)
-    coming = rotated.domain.state.newest
+    coming = rotated.domain.state.newest_key_id
     rotated.keep("key", coming, coming)
-    manifest, state = take(rotated.data, tmp_path / "keystead.backup", root_slots=False)
-    assert (manifest.domain_keys, state.newest) == ([coming.hex()], rotated.newest)
+    manifest, state = create_backup(rotated.data, tmp_path / "keystead.backup", root_slots=False)
+    assert (manifest.domain_keys, state.newest_key_id) == ([coming.hex()], rotated.newest)
 
 
 def test_it_is_told_how_to_open_what_rests_under_a_retired_domain_key(
@@ -361,7 +371,7 @@ def test_a_backup_takes_the_place_of_no_file(data: Path, tmp_path: Path) -> None
     """Perhaps that is the last good one."""
     (tmp_path / "keystead.backup").write_bytes(b"another")
     with pytest.raises(OperatorError, match="there is already a file"):
-        take(data, tmp_path / "keystead.backup", root_slots=False)
+        create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     assert (tmp_path / "keystead.backup").read_bytes() == b"another"
 
 
@@ -369,7 +379,7 @@ def test_a_module_that_never_rests_is_not_copied_in_halves(data: Path, tmp_path:
     """Its file and its root slot belong together; here the file has other content whenever it is read."""
     (data / "module-1" / "module.sealed").symlink_to("/proc/sys/kernel/random/uuid")
     with pytest.raises(OperatorError, match="keeps changing"):
-        take(data, tmp_path / "keystead.backup", root_slots=False)
+        create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     assert [path.name for path in tmp_path.iterdir()] == ["data"]
 
 
@@ -377,22 +387,22 @@ def test_records_that_nothing_opens_any_more_are_no_backup(data: Path, tmp_path:
     """Who finds out only when he restores has lost them."""
     add_key(data, "key")
     with pytest.raises(OperatorError, match="dropped: 6464646464646464"):
-        take(data, tmp_path / "keystead.backup", root_slots=False)
+        create_backup(data, tmp_path / "keystead.backup", root_slots=False)
 
 
 def test_a_backup_that_says_another_version_than_it_proves_is_not_restored(data: Path, tmp_path: Path) -> None:
     """What it says of itself is not signed; the documents in it are."""
-    manifest, _ = take(data, tmp_path / "keystead.backup", root_slots=False)
-    unpack(tmp_path / "keystead.backup", tmp_path / "unpacked")
+    manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
+    unpack_archive(tmp_path / "keystead.backup", tmp_path / "unpacked")
     write_archive(tmp_path / "forged", msgspec.structs.replace(manifest, version=1), tmp_path / "unpacked")
     with pytest.raises(OperatorError, match="does not match its manifest"):
-        restore(tmp_path / "forged", tmp_path / "restored", None)
+        restore_to_directory(tmp_path / "forged", tmp_path / "restored", None)
     assert not (tmp_path / "restored").exists()
 
 
 def test_a_backup_is_compared_with_what_followed_it(data: Path, tmp_path: Path) -> None:
     """Not with an older copy; and if a domain key that it needs is gone from there, it must not bring it back."""
-    manifest, _ = take(data, tmp_path / "keystead.backup", root_slots=False)
+    manifest, _ = create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     assert find_losses(manifest, data) == []
     with pytest.raises(OperatorError, match="older than the backup"):
         find_losses(msgspec.structs.replace(manifest, version=1), data)
@@ -440,7 +450,7 @@ def test_audit_trails_are_in_no_backup(data: Path, tmp_path: Path) -> None:
     HostDisk(data / "events").write("index.sqlite", b"uses")
     backup = tmp_path / "keystead.backup"
     take_backup(data, backup, root_slots=False, as_json=False)
-    unpack(backup, tmp_path / "unpacked")
+    unpack_archive(backup, tmp_path / "unpacked")
     assert [path.name for path in (tmp_path / "unpacked" / "module-1").iterdir()] == ["module.sealed"]
     assert not (tmp_path / "unpacked" / "events").exists()
     assert not list((tmp_path / "unpacked" / "authentication").glob("trail-*"))
@@ -460,22 +470,22 @@ def full_disk() -> Iterator[None]:
 def test_a_full_disk_is_not_blamed_on_the_database(data: Path, tmp_path: Path) -> None:
     """Who backs up is told where room is missing, and nothing stays behind."""
     with full_disk(), pytest.raises(OperatorError, match=r"cannot write .*keystead\.backup"):
-        take(data, tmp_path / "keystead.backup", root_slots=False)
+        create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     assert [path.name for path in tmp_path.iterdir()] == ["data"]
 
 
 def test_no_half_of_a_file_stays_on_a_full_disk(tmp_path: Path) -> None:
     """The command can be given again once there is room."""
     with full_disk(), pytest.raises(OSError, match="File too large"):
-        write_new(tmp_path / "request", bytes(50_000))
+        write_new_file(tmp_path / "request", bytes(50_000))
     assert not list(tmp_path.iterdir())
 
 
 def test_a_full_disk_is_not_blamed_on_the_backup(data: Path, tmp_path: Path) -> None:
     """It is good, and may be the only one."""
-    take(data, tmp_path / "keystead.backup", root_slots=False)
+    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     with full_disk(), pytest.raises(OperatorError, match=r"cannot unpack .*: File too large"):
-        restore(tmp_path / "keystead.backup", tmp_path / "restored", None)
+        restore_to_directory(tmp_path / "keystead.backup", tmp_path / "restored", None)
     assert not (tmp_path / "restored").exists()
 
 
@@ -492,7 +502,7 @@ def add_key(data: Path, name: str) -> None:
 
 def test_lost_keys_are_named(data: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Who gives a directory up is told of every key that only it has, up to a hundred."""
-    take(data, tmp_path / "keystead.backup", root_slots=False)
+    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     for number in range(102):
         add_key(data, f"key-{number:03}")
     restore_backup(tmp_path / "keystead.backup", tmp_path / "restored", data, dry_run=True, as_json=False)
@@ -506,7 +516,7 @@ def test_lost_keys_are_named(data: Path, tmp_path: Path, capsys: pytest.CaptureF
 
 def test_no_folder_is_made_in_a_directory_that_was_mistyped(data: Path, tmp_path: Path) -> None:
     """A dry run does nothing, whatever it is given."""
-    take(data, tmp_path / "keystead.backup", root_slots=False)
+    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     with pytest.raises(OperatorError, match="failed verification"):
         preview_restore(tmp_path / "keystead.backup", tmp_path / "restored", tmp_path / "mistyped")
     assert not (tmp_path / "mistyped").exists()

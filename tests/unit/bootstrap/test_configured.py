@@ -6,25 +6,28 @@ from types import SimpleNamespace
 
 import pytest
 
-from keystead.bootstrap.configured import (
-    LOOK,
-    LOOK_AT_REGISTER,
-    follow_certificate,
-    follow_modules,
-    follow_register,
-    tcp_address,
-    use_in_each_region,
+from keystead.bootstrap.runtime.service_config import (
+    CONFIGURATION_POLL_INTERVAL_SECONDS,
+    IDENTITY_STORE_POLL_INTERVAL_SECONDS,
+    make_address_updater,
+    parse_tcp_address,
+    watch_certificate,
+    watch_identity_store,
+    watch_module_addresses,
 )
 from keystead.errors import OperatorError, SealError
-from keystead.host.configuration import dump
-from keystead.host.role_configuration import AuthenticationConfiguration, RegionOfDomain
+from keystead.host.config.schema import AuthenticationConfiguration, RegionConfiguration
+from keystead.host.config.toml_io import dump
 from keystead.identifiers import Region
 from tests.simulators.loop import simulate
 
 
 def written(path: Path, modules: list[str], remote: list[str]) -> None:
     """Write the configuration of an authentication service with these modules."""
-    regions = [RegionOfDomain("us-east-1", "d", "", modules, remote), RegionOfDomain("us-west-1", "e", "", ["unix:3"])]
+    regions = [
+        RegionConfiguration("us-east-1", "d", "", modules, remote),
+        RegionConfiguration("us-west-1", "e", "", ["unix:3"]),
+    ]
     configuration = AuthenticationConfiguration(directory="d", listen="unix:l", operator_key="k", regions=regions)
     path.write_text(dump(configuration))
 
@@ -34,22 +37,24 @@ def test_modules_are_read_again_and_a_wrong_file_is_complained_of_once(tmp_path:
     path = tmp_path / "authentication.toml"
     used: list[tuple[list[str], list[str]]] = []
     pool = SimpleNamespace(use=lambda modules, remote: used.append((modules, remote)))
-    use = use_in_each_region({Region("us-east-1"): pool})
+    use = make_address_updater({Region("us-east-1"): pool})
     complaints: list[str] = []
 
     async def story() -> None:
         written(path, ["unix:1"], [])
-        following = asyncio.create_task(follow_modules(path, AuthenticationConfiguration, use, complaints.append))
-        await asyncio.sleep(0.5 * LOOK)
+        following = asyncio.create_task(
+            watch_module_addresses(path, AuthenticationConfiguration, use, complaints.append)
+        )
+        await asyncio.sleep(0.5 * CONFIGURATION_POLL_INTERVAL_SECONDS)
         path.write_text("modules = [")
-        await asyncio.sleep(3 * LOOK)
+        await asyncio.sleep(3 * CONFIGURATION_POLL_INTERVAL_SECONDS)
         written(path, ["unix:1", "unix:2"], ["unix:other/1"])
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(CONFIGURATION_POLL_INTERVAL_SECONDS)
         path.write_text("modules = 3")
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(CONFIGURATION_POLL_INTERVAL_SECONDS)
         path.unlink()
         path.mkdir()  # cannot be opened as a file
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(CONFIGURATION_POLL_INTERVAL_SECONDS)
         following.cancel()
 
     simulate(story, 1)
@@ -69,8 +74,8 @@ def test_a_register_is_looked_at_again_and_trouble_is_complained_of_once() -> No
             raise outcome
 
     async def story() -> None:
-        following = asyncio.create_task(follow_register(refresh, complaints.append))
-        await asyncio.sleep(8 * LOOK_AT_REGISTER)
+        following = asyncio.create_task(watch_identity_store(refresh, complaints.append))
+        await asyncio.sleep(8 * IDENTITY_STORE_POLL_INTERVAL_SECONDS)
         following.cancel()
 
     simulate(story, 1)
@@ -90,8 +95,8 @@ def test_a_renewed_certificate_is_told_and_a_wrong_pair_is_complained_of_once() 
 
     async def story() -> None:
         certificate = SimpleNamespace(refresh=refresh)
-        following = asyncio.create_task(follow_certificate(certificate, lambda: told.append("renewed"), told.append))
-        await asyncio.sleep(8 * LOOK)
+        following = asyncio.create_task(watch_certificate(certificate, lambda: told.append("renewed"), told.append))
+        await asyncio.sleep(8 * CONFIGURATION_POLL_INTERVAL_SECONDS)
         following.cancel()
 
     simulate(story, 1)
@@ -102,9 +107,9 @@ def test_a_renewed_certificate_is_told_and_a_wrong_pair_is_complained_of_once() 
 def test_an_address_without_host_or_port_is_refused(text: str) -> None:
     """The error shows the format."""
     with pytest.raises(OperatorError, match="HOST:PORT"):
-        tcp_address(text)
+        parse_tcp_address(text)
 
 
 def test_an_address_of_ip_version_6_stands_in_brackets() -> None:
     """As in a URL."""
-    assert tcp_address("[2001:db8::1]:443") == ("2001:db8::1", 443)
+    assert parse_tcp_address("[2001:db8::1]:443") == ("2001:db8::1", 443)

@@ -8,19 +8,19 @@ from pathlib import Path
 import pytest
 
 from keystead.bootstrap.coordinator import serve
-from keystead.core.domain.installation import ChainPosition, Decision, Submission
+from keystead.core.domain.installation import ChainPosition, Submission, SubmissionDecision
 from keystead.core.domain.quorum import Rules
 from keystead.errors import OperatorError
-from keystead.host.configuration import dump
-from keystead.host.role_configuration import CoordinatorConfiguration
+from keystead.host.config.schema import CoordinatorConfiguration
+from keystead.host.config.toml_io import dump
 from keystead.identifiers import OperatorId
 from keystead.persistence.domain_tokens import SqlTokenRepository
-from keystead.persistence.engine import opened
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.sqlite import connect_to_read, upgrade
-from tests.simulators.parties import Parties, k_of, person
+from tests.simulators.parties import Parties, make_quorum_rule, person
 
 ADA = person("ada")
-PARTIES = Parties([ADA], ["module-1"], Rules(k_of(1, ADA)))
+PARTIES = Parties([ADA], ["module-1"], Rules(make_quorum_rule(1, ADA)))
 
 
 def configured(folder: Path, domain: str) -> Path:
@@ -65,7 +65,7 @@ def test_with_a_repository_that_is_damaged(tmp_path: Path) -> None:
     repository.write_bytes(b"no database" * 100)
     with pytest.raises(OperatorError, match="SQLITE_NOTADB") as damaged:
         serve(config)
-    assert (held.value.may_pass, damaged.value.may_pass) == (True, False)
+    assert (held.value.is_transient, damaged.value.is_transient) == (True, False)
 
 
 def test_with_a_repository_of_something_else(tmp_path: Path) -> None:
@@ -77,7 +77,7 @@ def test_with_a_repository_of_something_else(tmp_path: Path) -> None:
         position=ChainPosition(1, bytes(32)),
         predecessor=PARTIES.hash,
         submitter=OperatorId(bytes(16)),
-        decision=Decision.ACCEPTED,
+        decision=SubmissionDecision.ACCEPTED,
         decided=0,
     )
     upgrade(tmp_path / "repository.sqlite")
@@ -111,5 +111,5 @@ def _keep(path: Path, submission: Submission) -> None:
 
 
 async def _recorded(path: Path, submission: Submission) -> None:
-    async with opened(str(path)) as database:
-        await SqlTokenRepository(database).record(submission)
+    async with open_and_close(str(path)) as database:
+        await SqlTokenRepository(database).save_submission(submission)

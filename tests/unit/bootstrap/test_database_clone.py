@@ -6,7 +6,7 @@ import pytest
 
 from keystead.bootstrap import database_clone
 from keystead.services.database.former_data import list_copies
-from tests.postgresql import programs
+from tests.postgresql import find_program_directory
 
 
 @pytest.fixture
@@ -18,7 +18,12 @@ def data(tmp_path: Path) -> Path:
 
 def clone_from_nowhere(data: Path) -> int:
     """Run the program as Patroni does, with a socket at which nothing listens."""
-    arguments = [f"--datadir={data}", f"--programs={programs()}", f"--connstring=host={data.parent}", "--role=replica"]
+    arguments = [
+        f"--datadir={data}",
+        f"--programs={find_program_directory()}",
+        f"--connstring=host={data.parent}",
+        "--role=replica",
+    ]
     return database_clone.main(arguments)
 
 

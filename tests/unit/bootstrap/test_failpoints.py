@@ -8,14 +8,19 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 
-from keystead.bootstrap.serving import CHOICE, PERMISSION, REACHED, arm_from
-from keystead.core.failpoints import Step, arm, durable
+from keystead.bootstrap.runtime.process import (
+    ENABLE_FAILPOINTS_VARIABLE,
+    FAILPOINT_MESSAGE_PREFIX,
+    FAILPOINT_VARIABLE,
+    arm_failpoints,
+)
+from keystead.core.failpoints import Step, durable, set_failpoint_hook
 from keystead.errors import OperatorError
 
 SOME = "after-module-file"
 PROGRAM = """
 import os
-from keystead.bootstrap.serving import arm_from
+from keystead.bootstrap.runtime.process import arm_from
 from keystead.core.failpoints import Step, durable
 arm_from(os.environ)
 for step in [*Step, *Step]:
@@ -27,7 +32,7 @@ for step in [*Step, *Step]:
 @pytest.fixture(autouse=True)
 def _disarmed() -> Iterator[None]:
     yield
-    arm(None)
+    set_failpoint_hook(None)
 
 
 @pytest.mark.slow
@@ -35,10 +40,10 @@ def _disarmed() -> Iterator[None]:
     "environment",
     [
         {},
-        {CHOICE: f"{SOME}:kill"},
-        {PERMISSION: "1"},
-        {PERMISSION: "0", CHOICE: f"{SOME}:kill"},
-        {PERMISSION: "", CHOICE: f"{SOME}:kill"},
+        {FAILPOINT_VARIABLE: f"{SOME}:kill"},
+        {ENABLE_FAILPOINTS_VARIABLE: "1"},
+        {ENABLE_FAILPOINTS_VARIABLE: "0", FAILPOINT_VARIABLE: f"{SOME}:kill"},
+        {ENABLE_FAILPOINTS_VARIABLE: "", FAILPOINT_VARIABLE: f"{SOME}:kill"},
     ],
 )
 def test_without_both_variables_every_failpoint_is_inert(environment: Mapping[str, str]) -> None:
@@ -51,17 +56,17 @@ def test_without_both_variables_every_failpoint_is_inert(environment: Mapping[st
 @pytest.mark.parametrize("nth", ["", ":1", ":2"])
 def test_with_both_the_chosen_one_kills(nth: str) -> None:
     """The process dies at the nth pass, and prints the name of the failpoint first."""
-    environment = {PERMISSION: "1", CHOICE: f"{SOME}:kill{nth}"}
+    environment = {ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SOME}:kill{nth}"}
     ended = subprocess.run([sys.executable, "-c", PROGRAM], env=os.environ | environment, stderr=-1, check=False)
     assert ended.returncode == -signal.SIGKILL
-    assert ended.stderr.decode() == f"{REACHED}{SOME}\n"
+    assert ended.stderr.decode() == f"{FAILPOINT_MESSAGE_PREFIX}{SOME}\n"
 
 
 def test_of_several_places_the_first_that_is_reached_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Several failpoints may be named."""
     sent: list[signal.Signals] = []
     monkeypatch.setattr(signal, "raise_signal", sent.append)
-    arm_from({PERMISSION: "1", CHOICE: f"{SOME},before-stage:kill"})
+    arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SOME},before-stage:kill"})
     with durable(Step.FENCE):
         assert sent == []
     with durable(Step.STAGE):
@@ -72,7 +77,7 @@ def test_the_time_of_being_there_is_counted(monkeypatch: pytest.MonkeyPatch) -> 
     """Only the chosen failpoint counts, and it acts once."""
     sent: list[signal.Signals] = []
     monkeypatch.setattr(signal, "raise_signal", sent.append)
-    arm_from({PERMISSION: "1", CHOICE: f"{SOME}:stop:3"})
+    arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: f"{SOME}:stop:3"})
     seen = []
     for _ in range(5):
         with durable(Step.DECISION), durable(Step.MODULE_FILE):
@@ -97,4 +102,4 @@ def test_the_time_of_being_there_is_counted(monkeypatch: pytest.MonkeyPatch) -> 
 def test_what_names_no_failpoint_is_refused(chosen: str) -> None:
     """A misspelt name does not let a test pass."""
     with pytest.raises(OperatorError, match="does not name a failpoint"):
-        arm_from({PERMISSION: "1", CHOICE: chosen})
+        arm_failpoints({ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: chosen})

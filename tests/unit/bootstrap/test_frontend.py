@@ -9,8 +9,8 @@ import pytest
 
 from keystead.bootstrap.frontend import serve
 from keystead.errors import OperatorError
-from keystead.host.configuration import dump
-from keystead.host.role_configuration import CryptographyConfiguration, RegionOfKeys
+from keystead.host.config.schema import CryptographyConfiguration, KeyRegionConfiguration
+from keystead.host.config.toml_io import dump
 from keystead.persistence.engine import require_known_revision
 from keystead.persistence.sqlite import connect_to_write, upgrade
 from keystead.primitives.openssh import OperatorKey
@@ -29,9 +29,11 @@ def configuration(tmp_path: Path) -> CryptographyConfiguration:
     )
 
 
-def region(path: Path, **changed: Any) -> RegionOfKeys:
+def region(path: Path, **changed: Any) -> KeyRegionConfiguration:
     """Return a region whose domain and repository do not exist."""
-    told = RegionOfKeys("us-east-1", str(path / "domain"), "00" * 32, [], repository=str(path / "repository.sqlite"))
+    told = KeyRegionConfiguration(
+        "us-east-1", str(path / "domain"), "00" * 32, [], repository=str(path / "repository.sqlite")
+    )
     return msgspec.structs.replace(told, **changed)
 
 

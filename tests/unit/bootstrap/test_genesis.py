@@ -5,17 +5,17 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import Founder, found_domain, propose_first_key
+from keystead.bootstrap.supervisor.first_start import Founder, create_domain, propose_first_key
 from keystead.core.domain import genesis
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.quorum import KOfOperators, Rules
 from keystead.core.domain.state import Permission
-from keystead.core.domain.succession import accept
+from keystead.core.domain.succession import verify_successor
 from keystead.errors import NotPinned
 from keystead.identifiers import DomainId
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.security_module.server import ModuleHandler
-from keystead.transport.module_client import ModuleClient
+from keystead.transport.modules.module_client import ModuleClient
 from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.modules import ModuleDomain, ModuleHost
 from tests.simulators.network import SimNetwork
@@ -71,7 +71,7 @@ class Blank:
 
     async def found_domain(self, pin: Callable[[DomainId], None]) -> bytes:
         """Found the domain."""
-        return await found_domain(self.clients, self.founders, pin, self.domain.clock, self.dice)
+        return await create_domain(self.clients, self.founders, pin, self.domain.clock, self.dice)
 
 
 def at_the_beginning(story: Callable[[Blank], Awaitable[None]]) -> None:
@@ -93,9 +93,9 @@ def test_everyone_is_listed_and_has_signed() -> None:
         state = genesis.verify_genesis(encoded)
         assert {member.name for member in state.members} == {"module-1", "module-2"}
         assert {one.name: frozenset(one.permissions) for one in state.operators} == PERMISSIONS
-        assert state.rules == Rules(KOfOperators(2, tuple(sorted(state.operators_with(Permission.GOVERN)))))
+        assert state.rules == Rules(KOfOperators(2, tuple(sorted(state.get_operators_with(Permission.GOVERN)))))
         for host in blank.domain.hosts:
-            assert host.module.membership.current.state == state
+            assert host.module.membership.installed_domain.state == state
             assert host.pinned == state.domain
 
     at_the_beginning(story)
@@ -109,10 +109,10 @@ def test_the_first_key_is_asked_for_as_every_later_change() -> None:
         state = genesis.verify_genesis(encoded)
         clock = blank.domain.clock
         token = await propose_first_key(blank.clients["module-2"], encoded, blank.founders, clock, blank.dice)
-        successor = accept(state, state.domain, token, clock.now())
+        successor = verify_successor(state, state.domain, token, clock.now())
         assert successor.request.change == AddDomainKey()
         assert len(successor.state.domain_keys) == 1
-        assert [host.module.membership.current.state.version for host in blank.domain.hosts] == [0, 0]
+        assert [host.module.membership.installed_domain.state.version for host in blank.domain.hosts] == [0, 0]
 
     at_the_beginning(story)
 
@@ -123,6 +123,6 @@ def test_a_module_that_is_not_pinned_signs_nothing() -> None:
     async def story(blank: Blank) -> None:
         with pytest.raises(NotPinned):
             await blank.found_domain(lambda domain: None)
-        assert all(host.module.membership.blank for host in blank.domain.hosts)
+        assert all(host.module.membership.is_blank for host in blank.domain.hosts)
 
     at_the_beginning(story)

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.configured import tcp_address
-from keystead.bootstrap.runtime.trust_anchors import trusted_key
+from keystead.bootstrap.runtime.service_config import parse_tcp_address
+from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
 from keystead.errors import OperatorError
-from keystead.host.configuration import load
-from keystead.host.role_configuration import Backing
+from keystead.host.config.schema import KeyStoreBackends
+from keystead.host.config.toml_io import load
 from tests.simulators.parties import person
 
 GUIDE = Path(__file__).parents[3] / "docs" / "how-to" / "custom-key-stores.md"
@@ -20,8 +20,8 @@ def test_the_examples_of_the_guide_can_be_used(tmp_path: Path) -> None:
     examples = re.findall(r"^```toml\n(.*?)^```", GUIDE.read_text(), re.MULTILINE | re.DOTALL)
     file = tmp_path / "key-stores.toml"
     file.write_text("\n".join(examples))
-    backing = load(file, Backing)
-    assert [tcp_address(one) for one in backing.proxies.values()] == [("10.0.0.7", 443)]
+    backing = load(file, KeyStoreBackends)
+    assert [parse_tcp_address(one) for one in backing.proxies.values()] == [("10.0.0.7", 443)]
     assert [(one.token, one.user) for one in backing.clusters.values()] == [("payments", ""), ("hsm1", "kmsuser")]
 
 
@@ -29,7 +29,7 @@ def test_a_module_is_told_of_a_key_store_service_by_its_public_key(tmp_path: Pat
     """Any other file is refused."""
     key, file = person("key stores").key, tmp_path / "operator_key.pub"
     file.write_text(f"{key.public_line}\n")
-    assert trusted_key(file, "key_stores") == key.public
+    assert load_trusted_key(file, "key_stores") == key.public
     file.write_text("ssh-rsa AAAA\n")
     with pytest.raises(OperatorError, match="not the OpenSSH public key"):
-        trusted_key(file, "key_stores")
+        load_trusted_key(file, "key_stores")

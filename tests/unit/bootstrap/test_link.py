@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.link import _bound, serve
+from keystead.bootstrap.link import _bind_proxy_socket, serve
 from keystead.errors import ForbiddenError, OperatorError
-from keystead.host.configuration import dump
-from keystead.host.role_configuration import LinkConfiguration, LinkPeer
+from keystead.host.config.schema import LinkConfiguration, LinkPeer
+from keystead.host.config.toml_io import dump
 
 
 def configured(**changed: object) -> LinkConfiguration:
@@ -44,7 +44,7 @@ def test_a_name_stays_one_part_of_a_path(tmp_path: Path, changed: dict[str, obje
 def test_who_may_connect_reaches_the_socket(tmp_path: Path, changed: dict[str, object], modes: tuple[int, int]) -> None:
     """The folder lets in whom the socket lets in, and nobody else."""
     configuration = configured(sockets=f"unix:{tmp_path}/HOST/ROLE", **changed)
-    bound = _bound(configuration, "host-b", "module-1")
+    bound = _bind_proxy_socket(configuration, "host-b", "module-1")
     path = tmp_path / "host-b" / "module-1"
     assert (path.parent.stat().st_mode & 0o777, path.stat().st_mode & 0o777) == modes
     bound.socket.close()

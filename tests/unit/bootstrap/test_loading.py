@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap import RoleName
-from keystead.cli.app import command_line
+from keystead.bootstrap import ServiceName
+from keystead.cli.app import build_cli
 
 pytestmark = pytest.mark.slow
 
@@ -63,7 +63,7 @@ sys.argv[1:] = ["supervise", "no plan", "1", "again"]
 with suppress(ValueError):
     main()
 """)
-    assert "keystead.bootstrap.supervisor.recipe" in loaded
+    assert "keystead.bootstrap.supervisor.main" in loaded
     assert loaded & (OF_PEOPLE | {"cryptography", "keystead.bootstrap.supervisor.first_start"}) == set()
 
 
@@ -75,15 +75,15 @@ def test_a_role_loads_nothing_for_people(role: str) -> None:
 
     Those that every service starts send no HTTP requests, except for a coordinator with webhooks.
     """
-    loaded = loaded_by(f"import keystead.bootstrap.{RoleName(role).recipe}")
+    loaded = loaded_by(f"import keystead.bootstrap.{ServiceName(role).entry_point}")
     assert loaded & ({*OF_PEOPLE, "prometheus_client"} | UNNEEDED.get(role, set())) == set()
 
 
 def test_a_command_prepares_no_other_group() -> None:
     """To prepare all takes a tenth of the time of a command."""
-    assert {"domain", "status", "up"} <= command_line("domain").commands.keys()
-    assert not {"audit", "domain"} & command_line("status").commands.keys()
-    assert {"audit", "domain", "status"} <= command_line("unknown").commands.keys()
+    assert {"domain", "status", "up"} <= build_cli("domain").commands.keys()
+    assert not {"audit", "domain"} & build_cli("status").commands.keys()
+    assert {"audit", "domain", "status"} <= build_cli("unknown").commands.keys()
 
 
 def test_a_command_loads_nothing_of_the_others() -> None:
@@ -107,5 +107,5 @@ from keystead.__main__ import main
 sys.argv[1:] = ["status", "--json", "--data", "nowhere"]
 main()
 """)
-    assert "keystead.admin.status" in loaded
+    assert "keystead.admin.status.host_status" in loaded
     assert "rich.console" not in loaded

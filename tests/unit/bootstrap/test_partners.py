@@ -12,8 +12,8 @@ from keystead.bootstrap.runtime.trust_anchors import (
 )
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.errors import OperatorError
-from keystead.host.configuration import dump
-from keystead.host.role_configuration import PartnerDomain, PartnersConfiguration
+from keystead.host.config.schema import PartnerDomain, PartnersConfiguration
+from keystead.host.config.toml_io import dump
 from keystead.host.system import HostDisk
 from tests.simulators.loop import simulate
 from tests.simulators.modules import ModuleDomain

@@ -8,17 +8,17 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from keystead.admin.domain.modules import add_module, remove_module
 from keystead.admin.domain.peers import HostPeers
 from keystead.admin.domain.requests import RequestOptions
-from keystead.admin.module import add_module, remove_module
 from keystead.admin.recovery.commands import (
-    LEAST,
+    MIN_PASSPHRASE_LENGTH,
     begin_recovery,
     choose_passphrase,
     create_modules,
-    new_modules,
+    list_admitted_modules,
     read_passphrases,
-    recovery_member,
+    select_recovery_member,
 )
 from keystead.admin.recovery.member import RecoveryMember, create_member, open_member
 from keystead.core.domain.change_request import (
@@ -26,19 +26,19 @@ from keystead.core.domain.change_request import (
     AddDomainKey,
     AddMember,
     DomainChange,
-    Recover,
+    RecoverDomain,
     RenewHolder,
 )
 from keystead.core.domain.state import Member, MemberRole
-from keystead.core.protocols.module_session.messages import GREETING_CALL, encode_reply
+from keystead.core.protocols.module_session.messages import UNSOLICITED_CALL_NUMBER, encode_reply
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, PromiseBroken, UsageError
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import ModuleId
-from keystead.persistence.domain_directory import Documents, DomainDirectory, publish_genesis
+from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments, publish_genesis
 from keystead.primitives import sealing
 from keystead.primitives.secret import Secret
-from keystead.primitives.signatures import IdentityPublic
+from keystead.primitives.signatures import IdentityPublicKey
 from tests.simulators.modules import ModuleDomain
 
 pytestmark = pytest.mark.slow
@@ -54,7 +54,7 @@ class Place:
         self.domain.found()
         self.disk = HostDisk(folder / "domain", public=True)
         publish_genesis(self.disk, self.domain.genesis)
-        self.documents = Documents(self.disk)
+        self.documents = DomainDocuments(self.disk)
         self.change(AddDomainKey())
         with create_member(self.medium, self.view, passphrase()) as member:
             self.member = self.listed(member, MemberRole.RECOVERY)
@@ -75,8 +75,10 @@ class Place:
 
     def listed(self, member: RecoveryMember, role: MemberRole) -> Member:
         """Return the member as a request lists it."""
-        said = member.identity()
-        return Member.of("recovery", IdentityPublic(said.ed25519, said.mldsa65), said.sealing, said.slot, role)
+        said = member.get_public_identity()
+        return Member.from_public_keys(
+            "recovery", IdentityPublicKey(said.ed25519, said.mldsa65), said.sealing, said.slot, role
+        )
 
 
 def passphrase(text: str = "six words that dice have chosen") -> Secret:
@@ -87,7 +89,7 @@ def passphrase(text: str = "six words that dice have chosen") -> Secret:
 @pytest.fixture(autouse=True)
 def _quick_passphrases(monkeypatch: pytest.MonkeyPatch) -> None:
     """Derive keys from passphrases with little memory: these tests open a medium dozens of times."""
-    monkeypatch.setattr(sealing, "_KIBIBYTES", 32)
+    monkeypatch.setattr(sealing, "_ARGON2_MEMORY_KIB", 32)
 
 
 @pytest.fixture
@@ -101,7 +103,7 @@ def test_it_follows_whatever_happened_while_it_was_away(place: Place) -> None:
     place.change(AddDomainKey())
     place.change(AddDomainKey())
     with open_member(place.medium, place.view, passphrase()) as member:
-        assert member.offer().offer
+        assert member.create_offer().offer
     with (
         pytest.raises(ForbiddenError, match="passphrase is wrong"),
         open_member(place.medium, place.view, passphrase("another")),
@@ -113,10 +115,10 @@ def test_an_older_copy_of_the_medium_takes_over_nothing(place: Place, tmp_path: 
     """After a renewal only the medium with the new sealing key can continue."""
     shutil.copytree(place.medium, tmp_path / "copy")
     with open_member(place.medium, place.view, passphrase()) as member:
-        offer = member.offer().offer
+        offer = member.create_offer().offer
     place.change(RenewHolder(offer))
     with open_member(place.medium, place.view, passphrase()) as member:
-        assert member.attestation().attestation
+        assert member.attest_destruction().attestation
     with pytest.raises(ForbiddenError, match="older copy"), open_member(tmp_path / "copy", place.view, passphrase()):
         pass
 
@@ -144,7 +146,7 @@ class Taken(Exception):
     """The disk was removed."""
 
 
-class Interrupted(Documents):
+class Interrupted(DomainDocuments):
     """Documents on a disk that is removed before or after a write."""
 
     def __init__(self, place: Place, when: str) -> None:
@@ -172,19 +174,19 @@ def test_an_interrupted_recovery_goes_on(place: Place, when: str) -> None:
     """The same command completes the recovery after a power failure at any step, and new modules follow."""
     added = [host.member for host in ModuleDomain(2, seed=7).hosts]
     members = (msgspec.structs.replace(place.member, role=MemberRole.ACTIVE), *added)
-    request = Recover(tuple(sorted(members, key=lambda one: one.id)))
+    request = RecoverDomain(tuple(sorted(members, key=lambda one: one.id)))
     approved = APPROVED_CODEC.decode(place.domain.approved(request))
     version = place.domain.state.version
     with pytest.raises(Taken), open_member(place.medium, place.view, passphrase()) as member:
-        member.succeed(approved, Interrupted(place, when))
+        member.install_request(approved, Interrupted(place, when))
     with open_member(place.medium, place.view, passphrase()) as member:
         if when == "before it is published":  # already promised
             with pytest.raises(PromiseBroken):
-                member.succeed(APPROVED_CODEC.decode(place.domain.approved(request)), place.documents)
+                member.install_request(APPROVED_CODEC.decode(place.domain.approved(request)), place.documents)
         if when:
-            assert member.succeed(approved, place.documents) == version + 1
+            assert member.install_request(approved, place.documents) == version + 1
     assert place.view.state.version == version + 1
-    assert place.view.state.active == {one.id for one in members}
+    assert place.view.state.active_member_ids == {one.id for one in members}
 
 
 def test_a_medium_is_never_overwritten(place: Place, tmp_path: Path) -> None:
@@ -200,8 +202,8 @@ def test_a_medium_is_never_overwritten(place: Place, tmp_path: Path) -> None:
 def test_the_passphrase_is_one_line_of_a_file(tmp_path: Path) -> None:
     """A new passphrase must be long. Without a file or a terminal there is an error."""
     file = tmp_path / "passphrase"
-    file.write_text("x" * (LEAST - 1) + "\n")
-    assert [bytes(one.view) for one in read_passphrases(file)] == [b"x" * (LEAST - 1)]
+    file.write_text("x" * (MIN_PASSPHRASE_LENGTH - 1) + "\n")
+    assert [bytes(one.view) for one in read_passphrases(file)] == [b"x" * (MIN_PASSPHRASE_LENGTH - 1)]
     with pytest.raises(ForbiddenError, match="fewer than"):
         choose_passphrase(file)
     with pytest.raises(NotFoundError):
@@ -215,25 +217,25 @@ def test_requests_take_what_a_member_said_from_a_file(place: Place, tmp_path: Pa
     """The member's identity can add it, and is refused for other requests."""
     said = tmp_path / "recovery.identity"
     with open_member(place.medium, place.view, passphrase()) as member:
-        said.write_bytes(encode_reply(GREETING_CALL, member.identity()))
+        said.write_bytes(encode_reply(UNSOLICITED_CALL_NUMBER, member.get_public_identity()))
     peers = HostPeers(tmp_path)
-    assert peers.member(f"file:{said}", "recovery").id == place.member.id
+    assert peers.fetch_member(f"file:{said}", "recovery").id == place.member.id
     with pytest.raises(FormatError):
-        peers.offer(f"file:{said}")
+        peers.fetch_offer(f"file:{said}")
 
 
 def test_who_takes_over_is_named_where_there_is_a_choice(place: Place) -> None:
     """A single recovery member needs no name. It becomes active."""
     state = place.domain.state
-    assert recovery_member(state, None) == msgspec.structs.replace(place.member, role=MemberRole.ACTIVE)
+    assert select_recovery_member(state, None) == msgspec.structs.replace(place.member, role=MemberRole.ACTIVE)
     with pytest.raises(NotFoundError, match="no such recovery member"):
-        recovery_member(state, "module-1")
+        select_recovery_member(state, "module-1")
     several = msgspec.structs.replace(
         state, members=tuple(msgspec.structs.replace(one, role=MemberRole.RECOVERY) for one in state.members)
     )
     with pytest.raises(ForbiddenError, match="several"):
-        recovery_member(several, None)
-    assert recovery_member(several, "module-1").name == "module-1"
+        select_recovery_member(several, None)
+    assert select_recovery_member(several, "module-1").name == "module-1"
 
 
 def test_new_modules_are_made_once_and_must_be_here(place: Place, tmp_path: Path) -> None:
@@ -245,15 +247,15 @@ def test_new_modules_are_made_once_and_must_be_here(place: Place, tmp_path: Path
     members = tuple(
         sorted((msgspec.structs.replace(place.member, role=MemberRole.ACTIVE), *made_here), key=lambda one: one.id)
     )
-    approved = APPROVED_CODEC.decode(place.domain.approved(Recover(members)))
-    assert new_modules(data, state, approved) == ["module-3", "module-4"]
+    approved = APPROVED_CODEC.decode(place.domain.approved(RecoverDomain(members)))
+    assert list_admitted_modules(data, state, approved) == ["module-3", "module-4"]
     with pytest.raises(NotFoundError, match="there is no module-3"):
-        new_modules(tmp_path, state, approved)
+        list_admitted_modules(tmp_path, state, approved)
     with pytest.raises(ForbiddenError, match="not a recovery"):
-        new_modules(data, state, APPROVED_CODEC.decode(place.domain.approved(AddDomainKey())))
+        list_admitted_modules(data, state, APPROVED_CODEC.decode(place.domain.approved(AddDomainKey())))
 
 
-OPTIONS = RequestOptions(output=Path("request"), lifetime=60, sign_with=(), as_json=False)
+OPTIONS = RequestOptions(output=Path("request"), lifetime_ms=60, sign_with=(), as_json=False)
 
 
 @pytest.fixture
@@ -262,7 +264,7 @@ def region(place: Place, tmp_path: Path) -> Path:
     region = tmp_path / "data" / "regions" / "us-east-1"
     shutil.copytree(tmp_path / "domain", region / "domain")
     decided = Installation(account_id="123456789012", region="us-east-1", domain=place.domain.state.domain.hex())
-    DataDirectory(region).complete(decided)
+    DataDirectory(region).complete_first_start(decided)
     return region
 
 

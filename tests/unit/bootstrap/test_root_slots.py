@@ -6,17 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.security_module import root_slot
+from keystead.bootstrap.security_module import open_root_slot
 from keystead.core.domain.state import SlotKind
 from keystead.core.protocols import device
 from keystead.errors import OperatorError, UsageError
-from keystead.host.role_configuration import ModuleConfiguration
+from keystead.host.config.schema import ModuleConfiguration
 from keystead.host.system import HostClock, HostDisk
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.state.root_slot import RootSlot
 from keystead.services.security_module.state.store import open_state_store
-from tests.simulators.devices import answering, message
+from tests.simulators.devices import add_length_prefix, serve_responses
 from tests.simulators.modules import LogLines
 
 DICE = SystemRandomness()
@@ -34,8 +34,8 @@ class Awaited(LogLines):
         """Read a line of the log."""
         super().write(line)
         answers = device.PublicKey(b""), device.RootSecrets(())
-        prepared = [message(device.ANSWERS.encode(answer)) for answer in answers]
-        self._served.enter_context(answering(self._socket, [*prepared]))
+        prepared = [add_length_prefix(device.RESPONSE_CODEC.encode(answer)) for answer in answers]
+        self._served.enter_context(serve_responses(self._socket, [*prepared]))
 
     def close(self) -> None:
         """Wait until the module has its answer."""
@@ -67,7 +67,7 @@ def slot(
 ) -> AbstractAsyncContextManager[RootSlot]:
     """Return a module's root slot, which also keeps the secrets of others."""
     event_log = EventLog(lines or LogLines(), HostClock())
-    return root_slot(configured(folder, name, **more), HostDisk(folder / name), DICE, event_log)
+    return open_root_slot(configured(folder, name, **more), HostDisk(folder / name), DICE, event_log)
 
 
 def test_modules_that_begin_together_keep_each_other_s_secrets(tmp_path: Path) -> None:

@@ -8,22 +8,22 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from keystead.admin.domain.changes import operator_change
+from keystead.admin.domain.changes import build_operator_change
 from keystead.admin.domain.files import read_signatures
-from keystead.admin.domain.signing import load_key, signed_with_file
-from keystead.admin.policy import _grants
-from keystead.admin.principal import read_policy
+from keystead.admin.domain.signing import load_key, sign_with_key_file
+from keystead.admin.iam.explain_policy import _read_grants
+from keystead.admin.iam.principals import read_policy
 from keystead.admin.recovery.commands import choose_passphrase, read_passphrases
-from keystead.bootstrap.configured import operator_identity
-from keystead.bootstrap.key_stores import _text as certificates
-from keystead.bootstrap.runtime.trust_anchors import trusted_key
-from keystead.bootstrap.security_module import _pinned
-from keystead.core.domain.change_request import NAMESPACE
+from keystead.bootstrap.key_stores import _read_certificates as certificates
+from keystead.bootstrap.runtime.service_config import load_operator_identity
+from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
+from keystead.bootstrap.security_module import _read_pinned_domain_id
+from keystead.core.domain.change_request import SSHSIG_NAMESPACE
 from keystead.core.policy.document import PolicyKind
-from keystead.core.policy.key_policy import default_policy
+from keystead.core.policy.key_policy import build_default_policy
 from keystead.core.text import decode_text
 from keystead.errors import FormatError, OperatorError
-from keystead.host.configuration import load
+from keystead.host.config.toml_io import load
 from keystead.host.endpoint import read_credentials
 from keystead.identifiers import AccountId
 from keystead.primitives.openssh import OperatorKey, armor
@@ -57,17 +57,17 @@ class Account(msgspec.Struct, forbid_unknown_fields=True):
 
 
 READERS: dict[str, tuple[str, Callable[[Path], object]]] = {
-    "policy": (default_policy(AccountId("123456789012")), lambda file: read_policy(file, PolicyKind.KEY)[1]),
-    "grants": (GRANTS, _grants),
+    "policy": (build_default_policy(AccountId("123456789012")), lambda file: read_policy(file, PolicyKind.KEY)[1]),
+    "grants": (GRANTS, _read_grants),
     "configuration": ('account = "1"\nregions = ["a",\n"b"]\n', lambda file: load(file, Account)),
-    "public key": (f"{ADA.public_line}\n", lambda file: operator_change("Ada", file, ["govern"])),
-    "key of a service": (f"{ADA.public_line}\n", partial(trusted_key, field="key_stores")),
+    "public key": (f"{ADA.public_line}\n", lambda file: build_operator_change("Ada", file, ["govern"])),
+    "key of a service": (f"{ADA.public_line}\n", partial(load_trusted_key, field="key_stores")),
     "private key": (ADA.dump().decode(), lambda file: load_key(file).public),
-    "key that signs": (ADA.dump().decode(), lambda file: signed_with_file(file, b"request")),
-    "key of a role": (ADA.dump().decode(), lambda file: operator_identity(str(file)).operator),
-    "signature": (armor(ADA.sign(NAMESPACE, b"request")), lambda file: read_signatures([file])),
+    "key that signs": (ADA.dump().decode(), lambda file: sign_with_key_file(file, b"request")),
+    "key of a role": (ADA.dump().decode(), lambda file: load_operator_identity(str(file)).operator),
+    "signature": (armor(ADA.sign(SSHSIG_NAMESPACE, b"request")), lambda file: read_signatures([file])),
     "certificates": ("-----BEGIN CERTIFICATE-----\n", lambda file: certificates(file).splitlines()),
-    "pin": (f"{'ab' * 32}\n", _pinned),
+    "pin": (f"{'ab' * 32}\n", _read_pinned_domain_id),
     "passphrase": ("six words that dice have chosen\n", lambda file: said(*read_passphrases(file))[0]),
     "new passphrase": ("six words that dice have chosen\n", lambda file: said(choose_passphrase(file))),
     "credentials": ('{"access_key_id": "a", "secret_access_key": "s"}', lambda file: read_credentials(file.parent)),
@@ -113,7 +113,7 @@ def test_a_blank_between_the_parts_of_a_public_key_is_a_blank(tmp_path: Path) ->
     """Lines copied from a web page may contain other kinds of spaces."""
     file = tmp_path / "ada.pub"
     file.write_text(ADA.public_line.replace(" ", "\u00a0"))
-    assert operator_change("Ada", file, []).operator.public == ADA.public
+    assert build_operator_change("Ada", file, []).operator.public == ADA.public
 
 
 def test_what_is_no_text_is_refused_by_its_place() -> None:

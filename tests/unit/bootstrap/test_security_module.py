@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.security_module import attestation
+from keystead.bootstrap.security_module import load_attestation_verifier
 from keystead.core.operations.recipients import NoTrustedRoots
 from keystead.errors import OperatorError
 from keystead.primitives.randomness import SystemRandomness
@@ -15,7 +15,7 @@ NOW = 1_790_000_000_000
 
 def test_without_a_root_nothing_is_believed() -> None:
     """This is the default."""
-    assert isinstance(attestation([], SystemRandomness()), NoTrustedRoots)
+    assert isinstance(load_attestation_verifier([], SystemRandomness()), NoTrustedRoots)
 
 
 def test_roots_of_several_files_are_believed(tmp_path: Path) -> None:
@@ -25,16 +25,16 @@ def test_roots_of_several_files_are_believed(tmp_path: Path) -> None:
         file = tmp_path / f"{number}.pem"
         file.write_bytes(platform.root.pem)
         files.append(str(file))
-    believed = attestation(files, SystemRandomness())
+    believed = load_attestation_verifier(files, SystemRandomness())
     for platform in platforms:
-        assert believed.attested(platform.document(NOW), NOW).conditions
+        assert believed.verify_document(platform.document(NOW), NOW).conditions
 
 
 def test_what_is_wrong_is_told(tmp_path: Path) -> None:
     """Missing files and files without certificates are reported."""
     with pytest.raises(OperatorError, match="cannot read the root of trust nowhere"):
-        attestation(["nowhere"], SystemRandomness())
+        load_attestation_verifier(["nowhere"], SystemRandomness())
     empty = tmp_path / "empty.pem"
     empty.write_text("nothing")
     with pytest.raises(OperatorError, match="the roots of trust cannot be used: not certificates in PEM"):
-        attestation([str(empty)], SystemRandomness())
+        load_attestation_verifier([str(empty)], SystemRandomness())

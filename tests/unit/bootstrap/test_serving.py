@@ -6,10 +6,10 @@ import resource
 
 import pytest
 
-from keystead.bootstrap import serving
-from keystead.bootstrap.serving import MOST_DESCRIPTORS, allow_descriptors
+from keystead.bootstrap.runtime import process
+from keystead.bootstrap.runtime.process import MAX_FILE_DESCRIPTORS, raise_file_descriptor_limit
 from keystead.errors import OperatorError
-from keystead.transport.http.parsing import Limits
+from keystead.transport.http.parsing import HttpLimits
 
 
 def test_a_role_may_open_what_the_host_allows_but_not_without_end() -> None:
@@ -17,17 +17,17 @@ def test_a_role_may_open_what_the_host_allows_but_not_without_end() -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (256, before[1]))
     try:
-        allow_descriptors()
+        raise_file_descriptor_limit()
         allowed = resource.getrlimit(resource.RLIMIT_NOFILE)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, before)
-    assert allowed == (min(before[1], MOST_DESCRIPTORS) if before[1] >= 0 else MOST_DESCRIPTORS, before[1])
-    assert 2 * Limits().connections == MOST_DESCRIPTORS
+    assert allowed == (min(before[1], MAX_FILE_DESCRIPTORS) if before[1] >= 0 else MAX_FILE_DESCRIPTORS, before[1])
+    assert 2 * HttpLimits().max_connections == MAX_FILE_DESCRIPTORS
 
 
 def test_a_problem_that_ends_a_role_is_told_as_such(monkeypatch: pytest.MonkeyPatch) -> None:
     """Not as a group of exceptions, which a role's tasks raise, and which nobody would understand."""
-    monkeypatch.setattr(serving, "_tune_garbage_collector", lambda: None)
+    monkeypatch.setattr(process, "_tune_garbage_collector", lambda: None)
 
     async def role() -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -35,7 +35,7 @@ def test_a_problem_that_ends_a_role_is_told_as_such(monkeypatch: pytest.MonkeyPa
             raise OperatorError("the address is in use", "choose another one")
 
     with pytest.raises(OperatorError, match="in use"):
-        serving.run(role())
+        process.run_event_loop(role())
 
 
 def test_garbage_is_collected_once_a_role_runs() -> None:
@@ -47,7 +47,7 @@ def test_garbage_is_collected_once_a_role_runs() -> None:
 
     gc.disable()
     try:
-        serving.run(role())
+        process.run_event_loop(role())
     finally:
         gc.set_threshold(*thresholds)
         gc.enable()

@@ -8,11 +8,11 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from keystead.bootstrap.several import REFUSED
+from keystead.bootstrap.runtime.prefork import STARTUP_FAILURE_EXIT_STATUS
 
 PROGRAM = """
 import os, signal, sys
-from keystead.bootstrap.several import processes
+from keystead.bootstrap.runtime.prefork import processes
 number = processes(3, "test")
 {act}
 os.write(1, b"%d %d\\n" % (number, os.getpid()))
@@ -67,4 +67,4 @@ def test_the_others_end_with_their_parent() -> None:
 def test_all_end_if_one_cannot_even_start() -> None:
     """Then whoever started them is told, as if there were only one."""
     with family("if number == 2: sys.exit(1)") as parent:
-        assert parent.wait(30) == REFUSED
+        assert parent.wait(30) == STARTUP_FAILURE_EXIT_STATUS

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 from textwrap import dedent
 
-from keystead.bootstrap.serving import TURN
+from keystead.bootstrap.runtime.process import SCHEDULER_SLICE_NS
 
 SLICES_SINCE = (6, 12)
 """The first Linux version with a slice for each process."""
@@ -17,7 +17,7 @@ def after(statement: str) -> list[str]:
     told = dedent(
         """
         import ctypes, os, platform, struct, sys
-        from keystead.bootstrap.serving import request_long_slices
+        from keystead.bootstrap.runtime.process import request_long_slices
         def tell():
             room = ctypes.create_string_buffer(56)
             number = {"x86_64": 315, "aarch64": 275}[platform.machine()]
@@ -38,7 +38,7 @@ def after(statement: str) -> list[str]:
 def test_turns_are_longer_and_nothing_else_changes() -> None:
     """Niceness and policy do not change; child processes inherit the slice."""
     release = tuple(int(part) for part in Path("/proc/sys/kernel/osrelease").read_text().split(".")[:2])
-    turn = TURN if release >= SLICES_SINCE else 0
+    turn = SCHEDULER_SLICE_NS if release >= SLICES_SINCE else 0
     assert after("os.nice(3); assert request_long_slices()") == [f"{os.nice(0) + 3} 0 {turn}"] * 2
 
 

@@ -7,17 +7,17 @@ from urllib.request import urlopen
 
 import pytest
 
-from keystead.bootstrap.watched import watched
+from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.core import metrics
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.simulated_host import SettableClock
 
 
-async def _report() -> Report:
-    return Report("", (metrics.CONNECTIONS.sample(3),))
+async def _report() -> MonitoringReport:
+    return MonitoringReport("", (metrics.CONNECTIONS.sample(3),))
 
 
 def free_port() -> int:
@@ -32,8 +32,8 @@ def test_metrics_are_served_at_socket_and_port_until_the_role_ends(tmp_path: Pat
     """With those that every process has."""
     address, port = f"unix:{tmp_path}/monitoring", free_port()
 
-    async def script() -> tuple[Report, str]:
-        async with watched(_report, SettableClock(5_000), address, port):
+    async def script() -> tuple[MonitoringReport, str]:
+        async with serve_monitoring(_report, SettableClock(5_000), address, port):
             read = await asyncio.to_thread(lambda: urlopen(f"http://127.0.0.1:{port}/metrics").read().decode())
             return await read_report(UnixNetwork(), address), read
 
@@ -51,7 +51,7 @@ def test_a_port_that_is_taken_is_told(tmp_path: Path) -> None:
     address = f"unix:{tmp_path}/monitoring"
 
     async def script(port: int) -> None:
-        async with watched(_report, SettableClock(), address, port):
+        async with serve_monitoring(_report, SettableClock(), address, port):
             raise AssertionError
 
     with socket.socket() as taken:

@@ -4,25 +4,34 @@ from collections.abc import Callable
 
 import pytest
 
-from keystead.core.database_hosts import Host, Member, Step, accepted, member_name, member_url, next_step, trusted
+from keystead.core.database_hosts import (
+    AcceptedHost,
+    EtcdMember,
+    MembershipChange,
+    accept_introduction,
+    format_member_name,
+    format_member_url,
+    list_trusted_hosts,
+    plan_membership_change,
+)
 from keystead.core.protocols.introductions import CLIENT_USER, SERVER_USER
 from keystead.errors import Refusal
 from keystead.primitives import certificates, pinned_certificates
-from tests.simulators.database_hosts import SimulatedHost, domain_of
+from tests.simulators.database_hosts import SimulatedHost, make_domain_state
 
 A, B, C = map(SimulatedHost, ("host-a", "host-b", "host-c"))
-ALL, WITHOUT_C = domain_of(A, B, C), domain_of(A, B)
+ALL, WITHOUT_C = make_domain_state(A, B, C), make_domain_state(A, B)
 
 
-def host(one: SimulatedHost) -> Host:
+def host(one: SimulatedHost) -> AcceptedHost:
     """Return a host as others accept it."""
-    return accepted(one.signed(), one.name, ALL, ())
+    return accept_introduction(one.signed(), one.name, ALL, ())
 
 
-def member(one: SimulatedHost, *, has_run: bool = True, is_learner: bool = False) -> Member:
+def member(one: SimulatedHost, *, has_run: bool = True, is_learner: bool = False) -> EtcdMember:
     """Return the member of a host."""
-    name = member_name(one.introduction) if has_run else ""
-    return Member(ord(one.name[-1]), name, member_url(one.introduction), is_learner)
+    name = format_member_name(one.introduction) if has_run else ""
+    return EtcdMember(ord(one.name[-1]), name, format_member_url(one.introduction), is_learner)
 
 
 def certificate(user: str, of: SimulatedHost = B) -> bytes:
@@ -31,7 +40,7 @@ def certificate(user: str, of: SimulatedHost = B) -> bytes:
 
 
 def test_a_host_of_the_domain_is_accepted() -> None:
-    assert accepted(B.signed(), "host-b", ALL, [A.introduction]).introduction == B.introduction
+    assert accept_introduction(B.signed(), "host-b", ALL, [A.introduction]).introduction == B.introduction
 
 
 FORGERIES: dict[str, Callable[[], bytes]] = {
@@ -47,7 +56,7 @@ FORGERIES: dict[str, Callable[[], bytes]] = {
     "with clients that are servers": lambda: B.signed(client_certificate=certificate(SERVER_USER)),
     "with the organization of another host": lambda: B.signed(client_certificate=certificate(CLIENT_USER, A)),
     "with two certificates in one": lambda: B.signed(server_certificate=certificate(SERVER_USER) * 2),
-    "with an authority": lambda: B.signed(server_certificate=certificates.self_signed([SERVER_USER], 0)[0]),
+    "with an authority": lambda: B.signed(server_certificate=certificates.create_self_signed([SERVER_USER], 0)[0]),
     "with no certificate": lambda: B.signed(server_certificate=b"stops every etcd"),
 }
 
@@ -55,39 +64,43 @@ FORGERIES: dict[str, Callable[[], bytes]] = {
 @pytest.mark.parametrize("name", FORGERIES)
 def test_a_false_introduction_is_refused(name: str) -> None:
     with pytest.raises(Refusal):
-        accepted(FORGERIES[name](), "host-b", ALL, [A.introduction])
+        accept_introduction(FORGERIES[name](), "host-b", ALL, [A.introduction])
 
 
 def test_a_host_without_a_link_in_the_domain_is_refused() -> None:
     with pytest.raises(Refusal):
-        accepted(B.signed(name="host-d"), "host-d", ALL, ())
+        accept_introduction(B.signed(name="host-d"), "host-d", ALL, ())
 
 
 def test_a_host_is_added_while_it_answers_and_one_after_the_other() -> None:
     hosts, both = [host(B), host(C)], {"host-b", "host-c"}
-    assert next_step([member(A)], hosts, ALL, ()) is None
-    assert next_step([member(A)], hosts, ALL, {"host-c"}) == Step("add", C.introduction)
+    assert plan_membership_change([member(A)], hosts, ALL, ()) is None
+    assert plan_membership_change([member(A)], hosts, ALL, {"host-c"}) == MembershipChange("add", C.introduction)
     learner = member(C, has_run=False, is_learner=True)
-    assert next_step([member(A), learner], hosts, ALL, both) == Step("promote", C.introduction, learner.id)
-    assert next_step([member(A), member(C)], hosts, ALL, both) == Step("add", B.introduction)
-    assert next_step([member(A), member(B), member(C)], hosts, ALL, both) is None
+    assert plan_membership_change([member(A), learner], hosts, ALL, both) == MembershipChange(
+        "promote", C.introduction, learner.id
+    )
+    assert plan_membership_change([member(A), member(C)], hosts, ALL, both) == MembershipChange("add", B.introduction)
+    assert plan_membership_change([member(A), member(B), member(C)], hosts, ALL, both) is None
 
 
 def test_a_host_that_has_left_is_trusted_until_etcd_has_removed_it_and_is_not_added_again() -> None:
     hosts, members = [host(B), host(C)], [member(A), member(B), member(C)]
-    assert next_step(members, hosts, WITHOUT_C, ()) == Step("remove", C.introduction, member(C).id)
-    assert trusted(members, hosts, WITHOUT_C) == hosts
-    assert trusted(members[:2], hosts, WITHOUT_C) == [host(B)]
-    assert next_step(members[:2], hosts, WITHOUT_C, {"host-c"}) is None
+    assert plan_membership_change(members, hosts, WITHOUT_C, ()) == MembershipChange(
+        "remove", C.introduction, member(C).id
+    )
+    assert list_trusted_hosts(members, hosts, WITHOUT_C) == hosts
+    assert list_trusted_hosts(members[:2], hosts, WITHOUT_C) == [host(B)]
+    assert plan_membership_change(members[:2], hosts, WITHOUT_C, {"host-c"}) is None
 
 
 def test_a_host_that_was_away_removes_no_member_that_it_does_not_know() -> None:
     """Also not the successor of a host that it knows, at the same address."""
     successor = member(SimulatedHost("host-c"))
-    assert next_step([member(A), member(B), member(C)], [host(B)], WITHOUT_C, ()) is None
-    assert next_step([member(A), member(B), successor], [host(B), host(C)], WITHOUT_C, ()) is None
+    assert plan_membership_change([member(A), member(B), member(C)], [host(B)], WITHOUT_C, ()) is None
+    assert plan_membership_change([member(A), member(B), successor], [host(B), host(C)], WITHOUT_C, ()) is None
 
 
 @pytest.mark.parametrize("role", ["link", "coordinator"])
 def test_a_host_stays_when_the_key_of_one_service_is_replaced(role: str) -> None:
-    assert not host(C).has_left(domain_of(A, B, SimulatedHost("host-c", **{role: getattr(C, role)})))
+    assert not host(C).has_left(make_domain_state(A, B, SimulatedHost("host-c", **{role: getattr(C, role)})))

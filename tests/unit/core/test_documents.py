@@ -11,7 +11,7 @@ from keystead.core.domain import change_request
 from keystead.errors import FormatError
 
 DEPTH = 40
-HEAD = cbor2.dumps(change_request.PURPOSE) + cbor2.dumps(1) + cbor2.dumps(bytes(32)) * 2
+HEAD = cbor2.dumps(change_request.DOCUMENT_PURPOSE) + cbor2.dumps(1) + cbor2.dumps(bytes(32)) * 2
 TAIL = cbor2.dumps(1) + cbor2.dumps(bytes(16))
 
 
@@ -33,9 +33,9 @@ def test_shared_values_are_refused_before_they_are_expanded() -> None:
 def test_the_size_limit_is_checked_before_decoding(monkeypatch: pytest.MonkeyPatch) -> None:
     """The content does not matter."""
     encoded = b"\x87" + HEAD + b"\x81\x01" + TAIL
-    monkeypatch.setattr(document, "LIMIT", len(encoded))
+    monkeypatch.setattr(document, "MAX_DOCUMENT_BYTES", len(encoded))
     assert change_request.CODEC.encode(change_request.CODEC.decode(encoded)) == encoded
-    monkeypatch.setattr(document, "LIMIT", len(encoded) - 1)
+    monkeypatch.setattr(document, "MAX_DOCUMENT_BYTES", len(encoded) - 1)
     with pytest.raises(FormatError, match="too long"):
         change_request.CODEC.decode(encoded)
 
@@ -50,7 +50,7 @@ def test_a_document_is_bound_to_purpose_and_version(head: list[object]) -> None:
 
 def test_the_number_of_parts_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Four million empty lists in 4 MB would keep a module busy for seconds."""
-    monkeypatch.setattr(cbor, "MAX_READS", 100)
+    monkeypatch.setattr(cbor, "MAX_CBOR_READS", 100)
     assert cbor.load_cbor(cbor2.dumps([[]] * 90), "a list") == [[]] * 90
     with pytest.raises(FormatError):
         cbor.load_cbor(cbor2.dumps([[]] * 110), "a list")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import keystead
-from keystead.core.failpoints import FAILPOINTS, Failpoint, Side, Step, arm, durable
+from keystead.core.failpoints import FAILPOINTS, Failpoint, Side, Step, durable, set_failpoint_hook
 
 SOURCE = Path(keystead.__file__).parent
 REPOSITORIES = [
@@ -72,15 +72,15 @@ def test_every_sync_of_a_running_role_is_a_step() -> None:
     assert syncing == {
         "host/system.py",
         "host/data_directory.py",
-        "host/open_folders.py",
+        "host/open_directories.py",
         "host/synchronous_files.py",
         "admin/backup/archive.py",
-        "admin/backup/taking.py",
-        "admin/database_users.py",
-        "admin/own_database.py",
-        "admin/placing.py",
-        "admin/production_host.py",
-        "admin/service_files.py",
+        "admin/backup/create.py",
+        "admin/provision/database_users.py",
+        "admin/provision/database_setup.py",
+        "admin/provision/install_files.py",
+        "admin/provision/production_host.py",
+        "admin/provision/service_files.py",
         "bootstrap/database_clone.py",
     }
 
@@ -88,13 +88,13 @@ def test_every_sync_of_a_running_role_is_a_step() -> None:
 def test_a_step_has_a_failpoint_on_each_side() -> None:
     """They are reached in order, and the second one is skipped if the step fails."""
     seen: list[Failpoint] = []
-    arm(seen.append)
+    set_failpoint_hook(seen.append)
     try:
         with durable(Step.STAGE):
             assert seen == [Failpoint(Side.BEFORE, Step.STAGE)]
         with pytest.raises(OSError, match="full"), durable(Step.FENCE):
             raise OSError("full")
     finally:
-        arm(None)
+        set_failpoint_hook(None)
     assert [str(point) for point in seen] == ["before-stage", "after-stage", "before-fence"]
     assert len(FAILPOINTS) == 2 * len(Step)

@@ -2,7 +2,14 @@
 
 import pytest
 
-from keystead.core.format_level import NEWEST, OLDEST, VERSIONS, PermittedLevel, first_revision, level_of_revision
+from keystead.core.format_level import (
+    NEWEST_LEVEL,
+    OLDEST_LEVEL,
+    VERSION_BY_LEVEL,
+    PermittedLevel,
+    get_first_revision,
+    get_revision_level,
+)
 from keystead.errors import NeedsHigherLevel, NotReady
 
 
@@ -11,13 +18,15 @@ from keystead.errors import NeedsHigherLevel, NotReady
 )
 def test_the_oldest_usable_revision_has_the_level(revision: str, level: int) -> None:
     """Version 0.1.0 knows the revisions up to 0006, 0.2.0 those up to 0008, 0.3.0 those up to 0009."""
-    assert level_of_revision(revision) == level
+    assert get_revision_level(revision) == level
 
 
 def test_every_level_has_a_version_and_a_first_revision() -> None:
     """Commands name the version, and raising the level needs the revision."""
-    assert list(VERSIONS) == list(range(OLDEST, NEWEST + 1))
-    assert [level_of_revision(first_revision(level)) for level in VERSIONS if level > OLDEST] == list(VERSIONS)[1:]
+    assert list(VERSION_BY_LEVEL) == list(range(OLDEST_LEVEL, NEWEST_LEVEL + 1))
+    assert [
+        get_revision_level(get_first_revision(level)) for level in VERSION_BY_LEVEL if level > OLDEST_LEVEL
+    ] == list(VERSION_BY_LEVEL)[1:]
 
 
 def test_a_module_writes_new_forms_only_once_it_is_told() -> None:
@@ -25,9 +34,9 @@ def test_a_module_writes_new_forms_only_once_it_is_told() -> None:
     permitted = PermittedLevel()
     with pytest.raises(NotReady):
         permitted.require(2)
-    permitted.use(1)
+    permitted.raise_to(1)
     with pytest.raises(NeedsHigherLevel):
         permitted.require(2)
-    permitted.use(2)
-    permitted.use(1)
+    permitted.raise_to(2)
+    permitted.raise_to(1)
     permitted.require(2)

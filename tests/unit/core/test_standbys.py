@@ -2,35 +2,35 @@
 
 import pytest
 
-from keystead.core.standbys import SILENCE, Position, Servers
+from keystead.core.standbys import SERVER_TIMEOUT_SECONDS, ServerTracker, WalPosition
 
 LONGEST = 59.0
 
 
-def primary(offset: int, timeline: int = 1) -> Position:
+def primary(offset: int, timeline: int = 1) -> WalPosition:
     """The answer of a primary."""
-    return Position(is_primary=True, offset=offset, timeline=timeline)
+    return WalPosition(is_primary=True, offset=offset, timeline=timeline)
 
 
-def standby(offset: int, timeline: int | None = 1) -> Position:
+def standby(offset: int, timeline: int | None = 1) -> WalPosition:
     """The answer of a standby."""
-    return Position(is_primary=False, offset=offset, timeline=timeline)
+    return WalPosition(is_primary=False, offset=offset, timeline=timeline)
 
 
-def after(*answers: tuple[float, str, Position]) -> list[str]:
+def after(*answers: tuple[float, str, WalPosition]) -> list[str]:
     """Return what may be read at the time of the last of these answers."""
-    servers = Servers(LONGEST)
+    servers = ServerTracker(LONGEST)
     for time, name, position in answers:
-        servers.note(name, position, time, time)
-    return servers.readable(answers[-1][0])
+        servers.record_position(name, position, time, time)
+    return servers.list_readable_standbys(answers[-1][0])
 
 
 COMPLETE = ((0.0, "a", primary(100)), (0.0, "b", standby(100)))
 
 
 def test_a_standby_is_read_only_once_the_primary_is_silent() -> None:
-    assert after(*COMPLETE, (SILENCE / 2, "b", standby(100))) == []
-    assert after(*COMPLETE, (SILENCE, "b", standby(100, None))) == ["b"]
+    assert after(*COMPLETE, (SERVER_TIMEOUT_SECONDS / 2, "b", standby(100))) == []
+    assert after(*COMPLETE, (SERVER_TIMEOUT_SECONDS, "b", standby(100, None))) == ["b"]
 
 
 def test_a_standby_is_read_no_more_when_any_server_is_a_primary_again() -> None:
@@ -43,10 +43,10 @@ def test_the_time_ends_although_the_standby_answers_and_advances() -> None:
 
 
 def test_the_time_begins_when_the_primary_was_asked_and_not_when_it_answered() -> None:
-    servers = Servers(LONGEST)
-    servers.note("a", primary(100), 0, 30)
-    servers.note("b", standby(100), LONGEST, LONGEST)
-    assert servers.readable(LONGEST) == []
+    servers = ServerTracker(LONGEST)
+    servers.record_position("a", primary(100), 0, 30)
+    servers.record_position("b", standby(100), LONGEST, LONGEST)
+    assert servers.list_readable_standbys(LONGEST) == []
 
 
 def test_a_standby_that_lagged_has_less_time_left() -> None:
@@ -56,7 +56,7 @@ def test_a_standby_that_lagged_has_less_time_left() -> None:
 
 
 @pytest.mark.parametrize("position", [standby(99), standby(500, 2), standby(500, None)])
-def test_a_standby_that_was_never_complete_is_not_read(position: Position) -> None:
+def test_a_standby_that_was_never_complete_is_not_read(position: WalPosition) -> None:
     """A former primary may be further ahead on a timeline that was given up."""
     assert after((0, "a", primary(100)), (5, "b", position)) == []
 
@@ -76,7 +76,7 @@ def test_the_standby_that_is_furthest_ahead_comes_first_and_a_silent_one_not_at_
 
 
 def test_of_two_primaries_the_one_that_has_taken_over_comes_first() -> None:
-    servers = Servers(LONGEST)
-    servers.note("a", primary(900), 0, 0)
-    servers.note("b", primary(100, 2), 0, 0)
-    assert servers.primaries(0) == ["b", "a"]
+    servers = ServerTracker(LONGEST)
+    servers.record_position("a", primary(900), 0, 0)
+    servers.record_position("b", primary(100, 2), 0, 0)
+    assert servers.list_primaries(0) == ["b", "a"]

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from keystead.errors import OperatorError
-from keystead.host.configuration import dump, load
+from keystead.host.config.toml_io import dump, load
 
 
 class Example(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

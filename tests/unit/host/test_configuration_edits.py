@@ -4,9 +4,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from keystead.host.configuration import decode
-from keystead.host.configuration_edits import edit_text
-from keystead.host.role_configuration import CryptographyConfiguration, MetricsConfiguration
+from keystead.host.config.schema import CryptographyConfiguration, MetricsConfiguration
+from keystead.host.config.toml_edits import edit_text
+from keystead.host.config.toml_io import decode
 
 REGION = 'region = "r"\ndomain_directory = "d"\ndomain = "ab"\nmodules = []\nrepository = "keys.sqlite"\n'
 FRONT_END = f"""# Ask Ada before you change this.

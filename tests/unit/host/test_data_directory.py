@@ -6,11 +6,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from keystead.bootstrap.supervisor.first_start import key_of_service
-from keystead.core.format_level import NEWEST
+from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.errors import ForbiddenError, OperatorError
-from keystead.host.data_directory import DataDirectory, Installation, check_choices, places, service_directory
-from keystead.host.roles import KEY_STORES, STORAGE, operator_key_file
+from keystead.host.data_directory import (
+    DataDirectory,
+    Installation,
+    check_account_and_regions,
+    find_top_directory,
+    list_region_directories,
+)
+from keystead.host.service_names import KEY_STORES, STORAGE, locate_operator_key
 from tests.simulators.simulated_host import SeededRandomness
 
 DECIDED = Installation(account_id="123456789012", region="eu-central-1", domain="ab" * 32)
@@ -82,9 +88,9 @@ def test_a_path_that_cannot_be_a_directory_is_told(tmp_path: Path) -> None:
 def test_the_first_start_is_complete_once_recorded(tmp_path: Path) -> None:
     """The choices can be read after the first start, and not before."""
     directory = prepared(tmp_path)
-    assert directory.installation() is None
-    directory.complete(DECIDED)
-    assert directory.installation() == DECIDED
+    assert directory.read_installation() is None
+    directory.complete_first_start(DECIDED)
+    assert directory.read_installation() == DECIDED
 
 
 def test_what_an_interrupted_first_start_left_is_removed(tmp_path: Path) -> None:
@@ -92,39 +98,39 @@ def test_what_an_interrupted_first_start_left_is_removed(tmp_path: Path) -> None
     directory = prepared(tmp_path)
     os.close(directory.lock())
     for _ in range(2):
-        directory.begin()
+        directory.begin_first_start()
         assert sorted(entry.name for entry in directory.path.iterdir()) == ["installation.toml.new", "lock"]
         for module in ("module-1", "module-12"):
             (directory.path / module).mkdir()
             (directory.path / module / "identity").write_text("")
         (directory.path / "repository.sqlite").write_text("")
-    directory.complete(DECIDED)
+    directory.complete_first_start(DECIDED)
     assert not (directory.path / "installation.toml.new").exists()
 
 
 def test_everything_that_a_first_start_may_make_is_removed(tmp_path: Path) -> None:
     """This includes a key store service in each region, the storage service, and further regions."""
     directory = prepared(tmp_path)
-    first, further = places(("eu-central-1", "us-east-1"))
+    first, further = list_region_directories(("eu-central-1", "us-east-1"))
     for _ in range(2):
         for place in (first, further):
             region = DataDirectory(directory.path / place.directory)
             region.prepare()
-            region.begin()
+            region.begin_first_start()
             for role in (KEY_STORES, STORAGE):
-                key_of_service(region.path / operator_key_file(role), role, SeededRandomness(0, "key"))
+                load_or_create_operator_key(region.path / locate_operator_key(role), role, SeededRandomness(0, "key"))
 
 
 def test_a_region_with_keys_is_no_remainder_of_a_first_start(tmp_path: Path) -> None:
     """A region that was restored after an interrupted first start is kept."""
     directory = prepared(tmp_path)
-    directory.begin()
-    restored = DataDirectory(directory.path / places(("eu-central-1", "us-east-1"))[1].directory)
+    directory.begin_first_start()
+    restored = DataDirectory(directory.path / list_region_directories(("eu-central-1", "us-east-1"))[1].directory)
     restored.prepare()
-    restored.complete(DECIDED)
+    restored.complete_first_start(DECIDED)
     with pytest.raises(OperatorError, match="regions"):
-        directory.begin()
-    assert restored.installation() == DECIDED
+        directory.begin_first_start()
+    assert restored.read_installation() == DECIDED
 
 
 @pytest.mark.parametrize("stranger", ["thesis.tex", "run"])
@@ -134,30 +140,30 @@ def test_a_directory_of_something_else_is_left_alone(tmp_path: Path, stranger: s
     (directory.path / stranger).mkdir()
     for _ in range(2):
         with pytest.raises(OperatorError, match=stranger):
-            directory.begin()
+            directory.begin_first_start()
     assert (directory.path / stranger).is_dir()
 
 
 def test_a_stranger_beside_an_interrupted_first_start_is_left_alone(tmp_path: Path) -> None:
     """Neither the foreign file nor anything else is removed."""
     directory = prepared(tmp_path)
-    directory.begin()
+    directory.begin_first_start()
     (directory.path / "module-1").mkdir()
     (directory.path / "thesis.tex").write_text("")
     with pytest.raises(OperatorError, match=r"thesis\.tex"):
-        directory.begin()
+        directory.begin_first_start()
     assert (directory.path / "module-1").is_dir()
 
 
 def test_keys_without_the_record_of_their_first_start_are_left_alone(tmp_path: Path) -> None:
     """If only the record of the first start is lost, the keys stay, and the error says what to restore."""
     directory = prepared(tmp_path)
-    directory.begin()
+    directory.begin_first_start()
     (directory.path / "repository.sqlite").write_text("keys")
-    directory.complete(DECIDED)
+    directory.complete_first_start(DECIDED)
     (directory.path / "installation.toml").unlink()
     with pytest.raises(OperatorError, match=r"restore installation\.toml"):
-        directory.begin()
+        directory.begin_first_start()
     assert (directory.path / "repository.sqlite").read_text() == "keys"
 
 
@@ -167,8 +173,8 @@ def test_keys_without_the_record_of_their_first_start_are_left_alone(tmp_path: P
 def test_accounts_and_regions_have_a_form(account: str, region: str) -> None:
     """Malformed accounts and regions are refused at the start."""
     with pytest.raises(OperatorError):
-        check_choices(account, ("us-east-1", region))
-    check_choices("123456789012", ("us-east-1", "on-our-premises-1"))
+        check_account_and_regions(account, ("us-east-1", region))
+    check_account_and_regions("123456789012", ("us-east-1", "on-our-premises-1"))
 
 
 @pytest.mark.parametrize(
@@ -177,34 +183,34 @@ def test_accounts_and_regions_have_a_form(account: str, region: str) -> None:
 def test_a_region_of_another_partition_is_refused(region: str) -> None:
     """ARNs in other partitions start differently."""
     with pytest.raises(OperatorError, match=f"'{region}' is not a region of the partition aws"):
-        check_choices("123456789012", (region,))
+        check_account_and_regions("123456789012", (region,))
 
 
 def test_further_regions_are_those_that_are_complete(tmp_path: Path) -> None:
     """A region with an interrupted first start is not listed."""
     directory = prepared(tmp_path)
-    first, *others = places(("eu-central-1", "us-east-1", "ap-south-1", "eu-west-1"))
+    first, *others = list_region_directories(("eu-central-1", "us-east-1", "ap-south-1", "eu-west-1"))
     assert (first.directory, first.is_first) == (Path(), True)
     for place in others:
         region = DataDirectory(directory.path / place.directory)
         region.prepare()
-        region.begin()
+        region.begin_first_start()
         if place.region != "ap-south-1":
-            region.complete(DECIDED)
-    assert directory.further_regions() == ("eu-west-1", "us-east-1")
+            region.complete_first_start(DECIDED)
+    assert directory.list_additional_regions() == ("eu-west-1", "us-east-1")
 
 
 def test_a_region_is_served_from_the_directory_that_it_is_in(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Any other directory is served itself."""
-    region = tmp_path / places(("eu-central-1", "us-east-1"))[1].directory
+    region = tmp_path / list_region_directories(("eu-central-1", "us-east-1"))[1].directory
     region.mkdir(parents=True)
     monkeypatch.chdir(region.parent)
-    assert service_directory(Path("us-east-1")) == service_directory(region) == tmp_path
-    assert service_directory(tmp_path) == tmp_path
+    assert find_top_directory(Path("us-east-1")) == find_top_directory(region) == tmp_path
+    assert find_top_directory(tmp_path) == tmp_path
 
 
 def test_the_data_of_a_newer_version_is_refused(tmp_path: Path) -> None:
     """Its coordinator would not start, and the other roles would go on without it."""
-    DataDirectory(tmp_path).complete(replace(DECIDED, format_level=NEWEST + 1))
+    DataDirectory(tmp_path).complete_first_start(replace(DECIDED, format_level=NEWEST_LEVEL + 1))
     with pytest.raises(ForbiddenError, match="a newer version"):
-        DataDirectory(tmp_path).installation()
+        DataDirectory(tmp_path).read_installation()

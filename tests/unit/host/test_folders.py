@@ -6,20 +6,20 @@ from pathlib import Path
 
 import pytest
 
-from keystead.admin.backup import taking
-from keystead.admin.backup.commands import inspect_backup, restore, take_backup
-from keystead.admin.backup.taking import take
-from keystead.admin.domain.signing import submitting_key
-from keystead.admin.operator import generate_key
+from keystead.admin.backup import create
+from keystead.admin.backup.commands import inspect_backup, restore_to_directory, take_backup
+from keystead.admin.backup.create import create_backup
+from keystead.admin.domain.operators import generate_key
+from keystead.admin.domain.signing import load_submitter_key
 from keystead.errors import ForbiddenError
-from keystead.host.folders import Trusted, as_owner, private, read_regular
+from keystead.host.safe_paths import TrustedOwners, format_runuser_prefix, read_regular_file, resolve_private_directory
 from keystead.host.system import HostDisk
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from tests.unit.bootstrap.test_backing_up import data as data  # noqa: PLC0414  # a fixture
 
 BEN, ADA, ROOT = 1001, 1002, 0
-TRUSTED = Trusted({ROOT, BEN}, {ROOT, BEN})
+TRUSTED = TrustedOwners({ROOT, BEN}, {ROOT, BEN})
 
 
 def strange(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -51,23 +51,23 @@ def folder_of(user: int, group: int, mode: int) -> os.stat_result:
 )
 def test_who_can_replace_what_is_in_a_folder(user: int, group: int, mode: int, objection: str) -> None:
     """The owner can, and whoever may write to the folder, unless its sticky bit is set."""
-    assert TRUSTED.objection(folder_of(user, group, mode)) == objection
+    assert TRUSTED.explain_risk(folder_of(user, group, mode)) == objection
 
 
 def test_a_folder_is_as_safe_as_those_above_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The owner of a parent folder could replace the whole path."""
     folder = tmp_path / "theirs" / "ours"
     folder.mkdir(parents=True)
-    assert private(folder) == folder.resolve()
+    assert resolve_private_directory(folder) == folder.resolve()
     strange(folder.parent, monkeypatch)
     with pytest.raises(ForbiddenError, match="another user's"):
-        private(folder)
+        resolve_private_directory(folder)
 
 
 def test_root_is_told_how_to_become_the_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert as_owner(tmp_path) == as_owner(tmp_path / "missing") == ""
+    assert format_runuser_prefix(tmp_path) == format_runuser_prefix(tmp_path / "missing") == ""
     monkeypatch.setattr("os.geteuid", lambda: tmp_path.stat().st_uid + 1)
-    assert as_owner(tmp_path) == f"runuser -u {tmp_path.owner()} -- "
+    assert format_runuser_prefix(tmp_path) == f"runuser -u {tmp_path.owner()} -- "
 
 
 def test_a_link_is_judged_by_where_it_leads(tmp_path: Path) -> None:
@@ -76,7 +76,7 @@ def test_a_link_is_judged_by_where_it_leads(tmp_path: Path) -> None:
     (tmp_path / "open").chmod(0o777)
     (tmp_path / "link").symlink_to(tmp_path / "open")
     with pytest.raises(ForbiddenError, match="every user"):
-        private(tmp_path / "link")
+        resolve_private_directory(tmp_path / "link")
 
 
 def test_no_backup_is_unpacked_where_another_user_could_change_it(
@@ -85,13 +85,13 @@ def test_no_backup_is_unpacked_where_another_user_could_change_it(
     """And no file is left."""
     theirs, backup = tmp_path / "theirs", tmp_path / "keystead.backup"
     theirs.mkdir()
-    take(data, backup, root_slots=False)
+    create_backup(data, backup, root_slots=False)
     (theirs / "copy").write_bytes(backup.read_bytes())
     strange(theirs, monkeypatch)
     with pytest.raises(ForbiddenError, match="could be replaced there"):
         inspect_backup(theirs / "copy")
     with pytest.raises(ForbiddenError, match="could be replaced there"):
-        restore(backup, theirs / "restored", None)
+        restore_to_directory(backup, theirs / "restored", None)
     assert [path.name for path in theirs.iterdir()] == ["copy"]
 
 
@@ -102,8 +102,8 @@ def test_a_backup_can_be_written_to_another_users_folder(
     theirs, seen = tmp_path / "theirs", []
     theirs.mkdir()
     strange(theirs, monkeypatch)
-    monkeypatch.setattr(taking, "gettempdir", lambda: str(tmp_path))
-    monkeypatch.setattr(taking, "unpack", lambda *_: seen.extend(theirs.iterdir()))
+    monkeypatch.setattr(create, "gettempdir", lambda: str(tmp_path))
+    monkeypatch.setattr(create, "unpack_archive", lambda *_: seen.extend(theirs.iterdir()))
     take_backup(data, theirs / "keystead.backup", root_slots=False, as_json=False)
     assert "others can delete or replace it" in capsys.readouterr().err
     assert not seen
@@ -121,10 +121,10 @@ def test_no_backup_follows_a_link_in_another_users_folder(
     (theirs / "backups").symlink_to(effective)
     strange(theirs, monkeypatch)
     with pytest.raises(ForbiddenError, match="is a link"):
-        take(data, theirs / "backups" / "keystead.backup", root_slots=False)
+        create_backup(data, theirs / "backups" / "keystead.backup", root_slots=False)
     (theirs / "keystead.backup").symlink_to(effective / "new")
     with pytest.raises(ForbiddenError, match="already a file"):
-        take(data, theirs / "keystead.backup", root_slots=False)
+        create_backup(data, theirs / "keystead.backup", root_slots=False)
     assert not list(effective.iterdir())
 
 
@@ -144,12 +144,14 @@ def test_a_backup_follows_no_link_of_another_user(data: Path, tmp_path: Path, mo
     for place in (data / "notes", data / "module-1" / "notes"):
         place.parent.mkdir(exist_ok=True)
         place.symlink_to(tmp_path / "secret")
-        assert read_regular(place) == b"of root"  # a link of one's own is good
+        assert read_regular_file(place) == b"of root"  # a link of one's own is good
         with monkeypatch.context() as patch:
             strange(place, patch)
-            patch.setattr(taking, "private", Path.resolve)  # whose the backup's own folder is does not matter here
+            patch.setattr(
+                create, "resolve_private_directory", Path.resolve
+            )  # whose the backup's own folder is does not matter here
             with pytest.raises(ForbiddenError, match="link that another user made"):
-                taking.take(data, tmp_path / "keystead.backup", root_slots=True)
+                create.create_backup(data, tmp_path / "keystead.backup", root_slots=True)
         place.unlink()
 
 
@@ -160,10 +162,10 @@ def test_no_key_is_used_through_a_link_that_a_role_made(tmp_path: Path, monkeypa
     placed = tmp_path / "data" / "coordinator" / "operator_key"
     placed.parent.mkdir(parents=True)
     placed.symlink_to(tmp_path / "ada")
-    assert submitting_key(tmp_path / "data", None).public == key.public  # a link of one's own is good
+    assert load_submitter_key(tmp_path / "data", None).public == key.public  # a link of one's own is good
     strange(placed, monkeypatch)
     with pytest.raises(ForbiddenError, match="link that another user made"):
-        submitting_key(tmp_path / "data", None)
+        load_submitter_key(tmp_path / "data", None)
 
 
 def test_a_file_is_never_written_through_what_lies_there(tmp_path: Path) -> None:
@@ -194,7 +196,7 @@ def test_who_reads_makes_no_folder(tmp_path: Path) -> None:
 def test_a_file_beside_the_backup_is_left_alone(data: Path, tmp_path: Path) -> None:
     """Only files that the command created are removed."""
     (tmp_path / "keystead.backup.new").write_bytes(b"of somebody")
-    take(data, tmp_path / "keystead.backup", root_slots=False)
+    create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     assert (tmp_path / "keystead.backup.new").read_bytes() == b"of somebody"
 
 
@@ -210,5 +212,5 @@ def test_a_folder_that_becomes_a_link_is_not_followed(tmp_path: Path, monkeypatc
         theirs.symlink_to(secret)
         return True
 
-    monkeypatch.setattr(taking, "_is_copied", replace)
-    assert taking._contents(tmp_path / "module-1") == {Path("notes/file"): b"theirs"}  # noqa: SLF001 - a race
+    monkeypatch.setattr(create, "_is_included_file", replace)
+    assert create._read_files(tmp_path / "module-1") == {Path("notes/file"): b"theirs"}  # noqa: SLF001 - a race

@@ -3,40 +3,40 @@
 import pytest
 
 from keystead.errors import OperatorError
-from keystead.host.listener import bind, check_exposure
+from keystead.host.listener import bind_listener, require_tls_unless_loopback
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "192.0.2.1", "example.com"])  # noqa: S104
 def test_plain_http_stays_on_loopback(host: str) -> None:
     """Without TLS such an address is refused; with TLS it is allowed."""
     with pytest.raises(OperatorError, match="needs TLS"):
-        check_exposure(host, tls=False)
-    check_exposure(host, tls=True)
+        require_tls_unless_loopback(host, tls=False)
+    require_tls_unless_loopback(host, tls=True)
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.53", "::1", "localhost"])
 def test_loopback_needs_no_tls(host: str) -> None:
     """Loopback addresses may use plain HTTP."""
-    check_exposure(host, tls=False)
+    require_tls_unless_loopback(host, tls=False)
 
 
 def test_a_taken_port_is_told() -> None:
     """The error names the port."""
-    with bind("127.0.0.1", 0) as first:
+    with bind_listener("127.0.0.1", 0) as first:
         port = first.getsockname()[1]
         with pytest.raises(OperatorError, match=f"port {port} on 127.0.0.1 is taken"):
-            bind("127.0.0.1", port)
+            bind_listener("127.0.0.1", port)
 
 
 def test_a_port_that_a_killed_service_still_holds_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its processes end within moments."""
-    former = bind("127.0.0.1", 0)
+    former = bind_listener("127.0.0.1", 0)
     monkeypatch.setattr("time.sleep", lambda _: former.close())
-    with bind("127.0.0.1", former.getsockname()[1], patience=60):
+    with bind_listener("127.0.0.1", former.getsockname()[1], timeout_seconds=60):
         assert former.fileno() < 0
 
 
 def test_an_address_of_another_host_is_told() -> None:
     """The error names the address."""
     with pytest.raises(OperatorError, match="cannot listen"):
-        bind("192.0.2.1", 0)
+        bind_listener("192.0.2.1", 0)

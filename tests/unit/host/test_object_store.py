@@ -13,7 +13,7 @@ import pytest
 
 from keystead.errors import NotFoundError
 from keystead.host import object_store
-from keystead.host.data_directory import OBJECT_STORE
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.object_store import is_s3_port_healthy
 from keystead.host.synchronous_files import is_synchronous
 from keystead.host.system import HostClock
@@ -37,7 +37,7 @@ def test_the_error_has_the_command(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(sys, "prefix", str(tmp_path / "environment"))
     monkeypatch.setattr(sysconfig, "get_path", lambda _: str(tmp_path))
     with pytest.raises(NotFoundError) as refused:
-        object_store.program()
+        object_store.find_weed_program()
     assert re.search(command.format(folder=re.escape(str(tmp_path))), refused.value.next_step)
 
 
@@ -46,9 +46,9 @@ def test_it_sends_no_statistics_and_gets_no_variables_of_the_user(
 ) -> None:
     """By default it sends some after a while. Variables such as WEED_GRPC_CA would change its configuration."""
     monkeypatch.chdir(tmp_path)
-    role = object_store.prepare(BUILD, object_store.free_ports(tmp_path), 0, SystemRandomness())
+    role = object_store.prepare_object_store(BUILD, object_store.choose_ports(tmp_path), 0, SystemRandomness())
     assert "-master.telemetry=false" in role.arguments
-    assert role.environment == {"HOME": str(tmp_path / OBJECT_STORE)}
+    assert role.environment == {"HOME": str(tmp_path / OBJECT_STORE_DIRECTORY)}
 
 
 def test_options_that_an_older_build_does_not_know_are_left_out(
@@ -56,7 +56,7 @@ def test_options_that_an_older_build_does_not_know_are_left_out(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     build = WeedBuild("/opt/weed", unknown_options=("-s3.port.lance",))
-    role = object_store.prepare(build, object_store.free_ports(tmp_path), 0, SystemRandomness())
+    role = object_store.prepare_object_store(build, object_store.choose_ports(tmp_path), 0, SystemRandomness())
     assert role.arguments[0] == "/opt/weed"
     assert "-s3.port.lance=0" not in role.arguments
     assert "-s3.port.iceberg=0" in role.arguments
@@ -65,10 +65,10 @@ def test_options_that_an_older_build_does_not_know_are_left_out(
 def test_folders_of_an_older_version_become_synchronous(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the temporary folder's file system cannot do that, there has to be a warning instead."""
     monkeypatch.chdir(tmp_path)
-    names = OBJECT_STORE / "objects" / "names"
+    names = OBJECT_STORE_DIRECTORY / "objects" / "names"
     names.mkdir(parents=True)
     assert "a power cut can lose" in object_store.check_durability()
-    object_store.prepare(BUILD, object_store.free_ports(tmp_path), 0, SystemRandomness())
+    object_store.prepare_object_store(BUILD, object_store.choose_ports(tmp_path), 0, SystemRandomness())
     Path("reference").mkdir()
     subprocess.run(["chattr", "+S", "reference"], capture_output=True, check=False)
     assert is_synchronous(names) == is_synchronous(Path("reference")) == (not object_store.check_durability())
@@ -77,17 +77,17 @@ def test_folders_of_an_older_version_become_synchronous(tmp_path: Path, monkeypa
 def test_its_record_of_changes_does_not_grow_for_ever(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By default nothing removes what it writes down for each change of an object."""
     monkeypatch.chdir(tmp_path)
-    object_store.prepare(BUILD, object_store.free_ports(tmp_path), 0, SystemRandomness())
-    settings = tomllib.loads((tmp_path / OBJECT_STORE / "master.toml").read_text())
+    object_store.prepare_object_store(BUILD, object_store.choose_ports(tmp_path), 0, SystemRandomness())
+    settings = tomllib.loads((tmp_path / OBJECT_STORE_DIRECTORY / "master.toml").read_text())
     assert settings["master"]["maintenance"]["scripts"].startswith("fs.log.purge ")
 
 
 def test_it_carries_out_lifecycle_rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """By default nothing does, but for objects that were stored at once under the simplest rule."""
     monkeypatch.chdir(tmp_path)
-    ports = object_store.free_ports(tmp_path)
-    object_store.prepare(BUILD, ports, 0, SystemRandomness())
-    settings = tomllib.loads((tmp_path / OBJECT_STORE / "master.toml").read_text())
+    ports = object_store.choose_ports(tmp_path)
+    object_store.prepare_object_store(BUILD, ports, 0, SystemRandomness())
+    settings = tomllib.loads((tmp_path / OBJECT_STORE_DIRECTORY / "master.toml").read_text())
     commands = settings["master"]["maintenance"]["scripts"].splitlines()
     assert any(one.startswith("s3.lifecycle.") and one.endswith(f" 127.0.0.1:{ports[1]}") for one in commands)
 
@@ -95,8 +95,8 @@ def test_it_carries_out_lifecycle_rules(tmp_path: Path, monkeypatch: pytest.Monk
 def test_a_start_waits_until_objects_can_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The S3 port answers while the part that has the objects is still unknown to the others."""
     monkeypatch.chdir(tmp_path)
-    ports = object_store.free_ports(tmp_path)
-    object_store.prepare(BUILD, ports, HostClock().now(), SystemRandomness())
+    ports = object_store.choose_ports(tmp_path)
+    object_store.prepare_object_store(BUILD, ports, HostClock().now(), SystemRandomness())
     asked = []
 
     async def healthy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -111,14 +111,14 @@ def test_a_start_waits_until_objects_can_be_read(tmp_path: Path, monkeypatch: py
         writer.close()
 
     async def start() -> None:
-        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=OBJECT_STORE / "certificate.pem")
-        context.load_cert_chain(OBJECT_STORE / "certificate.pem", OBJECT_STORE / "key.pem")
+        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=OBJECT_STORE_DIRECTORY / "certificate.pem")
+        context.load_cert_chain(OBJECT_STORE_DIRECTORY / "certificate.pem", OBJECT_STORE_DIRECTORY / "key.pem")
         context.verify_mode = ssl.CERT_REQUIRED
         async with (
             await asyncio.start_server(healthy, "127.0.0.1", ports[0]),
             await asyncio.start_server(master, "127.0.0.1", ports[4], ssl=context),
         ):
-            await object_store.until_usable(ports)
+            await object_store.wait_until_usable(ports)
 
     asyncio.run(start())
     assert [request.split()[1] for request in asked] == [b"/dir/status"] * 2

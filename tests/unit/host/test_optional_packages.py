@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from keystead.host.optional_packages import installation
-from keystead.host.traces import missing_packages
+from keystead.host.optional_packages import format_install_command
+from keystead.host.traces import check_packages
 
 WANTED = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
 
@@ -15,19 +15,19 @@ def test_a_hint_never_names_keystead_with_an_extra(tmp_path: Path, monkeypatch: 
     """An index may have a stranger's package of that name."""
     monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
     (tmp_path / ".venv").mkdir()
-    assert installation("s3", "boto3").endswith("-m pip install boto3")
+    assert format_install_command("s3", "boto3").endswith("-m pip install boto3")
     (tmp_path / ".venv" / "pipx_metadata.json").touch()
-    assert installation("s3", "boto3") == "pipx inject keystead boto3"
+    assert format_install_command("s3", "boto3") == "pipx inject keystead boto3"
     (tmp_path / "requirements").mkdir()
     (tmp_path / "requirements" / "s3.lock").touch()
-    assert installation("s3", "boto3").endswith(f"--require-hashes -r {tmp_path}/requirements/s3.lock")
+    assert format_install_command("s3", "boto3").endswith(f"--require-hashes -r {tmp_path}/requirements/s3.lock")
     source = Path(__file__).parents[3] / "src"
     assert [path for path in source.rglob("*.py") if "install keystead[" in path.read_text()] == []
 
 
 def test_traces_that_cannot_be_sent_are_told_at_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert missing_packages(WANTED) == ""
+    assert check_packages(WANTED) == ""
     for name in ("opentelemetry.sdk", "opentelemetry"):
         monkeypatch.setitem(sys.modules, name, None)
-        assert "OpenTelemetry is not installed: run" in missing_packages(WANTED)
-        assert missing_packages({}) == ""
+        assert "OpenTelemetry is not installed: run" in check_packages(WANTED)
+        assert check_packages({}) == ""

@@ -6,14 +6,22 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from keystead.host.configuration import dump
-from keystead.host.other_hosts import LISTED, OtherHost, OtherHosts, listed, load_role, with_hosts, without_hosts
-from keystead.host.production import Choices, configurations
-from keystead.host.role_configuration import LinkPeer
+from keystead.host.config.other_hosts import (
+    LINK_HOSTS_FILE,
+    OtherHost,
+    OtherHosts,
+    add_other_hosts,
+    exclude_hosts,
+    load_with_other_hosts,
+    read_hosts_from_link,
+)
+from keystead.host.config.production import ProductionSettings, build_configurations
+from keystead.host.config.schema import LinkPeer
+from keystead.host.config.toml_io import dump
 
 OTHERS = OtherHosts("unix:/run/link/HOST/ROLE", [OtherHost("host-b", "host-b.example:7601", ["module-1", "module-2"])])
 MODULES = ["unix:/run/link/host-b/module-1", "unix:/run/link/host-b/module-2"]
-CHOICES = Choices(domain="00", region="eu-central-1", modules={"module-1": False}, name="host-a")
+CHOICES = ProductionSettings(domain="00", region="eu-central-1", modules={"module-1": False}, name="host-a")
 AUTHENTICATION = ["unix:/run/link/host-b/authentication"]
 
 
@@ -21,11 +29,11 @@ AUTHENTICATION = ["unix:/run/link/host-b/authentication"]
 def roles(tmp_path: Path) -> dict[str, msgspec.Struct]:
     """Return the configuration of each role, as the role reads it."""
     (tmp_path / "hosts.toml").write_text(dump(OTHERS))
-    found = configurations(CHOICES)
+    found = build_configurations(CHOICES)
     for name, one in found.items():
         text = dump(one).replace("/etc/keystead", str(tmp_path))
         (tmp_path / f"{name}.toml").write_text(text)
-    return {name: load_role(tmp_path / f"{name}.toml", type(one)) for name, one in found.items()}
+    return {name: load_with_other_hosts(tmp_path / f"{name}.toml", type(one)) for name, one in found.items()}
 
 
 def test_each_role_uses_what_it_needs_of_the_other_hosts(roles: dict[str, msgspec.Struct]) -> None:
@@ -49,45 +57,47 @@ def test_each_role_uses_what_it_needs_of_the_other_hosts(roles: dict[str, msgspe
 
 def test_a_region_with_key_stores_uses_whichever_service_works() -> None:
     """One without any has none on other hosts either."""
-    front_end = configurations(CHOICES)["cryptography"]
+    front_end = build_configurations(CHOICES)["cryptography"]
     (region,) = front_end.regions  # type: ignore[attr-defined]
     with_own = msgspec.structs.replace(region, key_stores="unix:own")
     for one, expected in ((region, []), (with_own, ["unix:/run/link/host-b/keystores"])):
-        found = with_hosts(msgspec.structs.replace(front_end, regions=[one]), OTHERS)
+        found = add_other_hosts(msgspec.structs.replace(front_end, regions=[one]), OTHERS)
         assert found.regions[0].remote_key_stores == expected  # type: ignore[attr-defined]
 
 
 def test_a_front_end_asks_the_event_readers_of_all_hosts() -> None:
     """If its own host has one."""
-    (region,) = configurations(msgspec.structs.replace(CHOICES, events=True))["cryptography"].regions  # type: ignore[attr-defined]
-    front_end = configurations(CHOICES)["cryptography"]
+    (region,) = build_configurations(msgspec.structs.replace(CHOICES, events=True))["cryptography"].regions  # type: ignore[attr-defined]
+    front_end = build_configurations(CHOICES)["cryptography"]
     for one, expected in ((region, ["unix:/run/link/host-b/events"]), (front_end.regions[0], [])):  # type: ignore[attr-defined]
-        found = with_hosts(msgspec.structs.replace(front_end, regions=[one]), OTHERS)
+        found = add_other_hosts(msgspec.structs.replace(front_end, regions=[one]), OTHERS)
         assert found.regions[0].remote_events == expected  # type: ignore[attr-defined]
 
 
 def test_a_host_without_others_needs_no_file(tmp_path: Path) -> None:
     """It is written when the first one joins."""
-    coordinator = configurations(Choices(domain="00", region="eu-central-1", modules={}, name="host-a"))["coordinator"]
+    coordinator = build_configurations(
+        ProductionSettings(domain="00", region="eu-central-1", modules={}, name="host-a")
+    )["coordinator"]
     (tmp_path / "role.toml").write_text(dump(coordinator).replace("/etc/keystead", str(tmp_path)))
-    assert load_role(tmp_path / "role.toml", type(coordinator)).others == {}  # type: ignore[attr-defined]
+    assert load_with_other_hosts(tmp_path / "role.toml", type(coordinator)).others == {}  # type: ignore[attr-defined]
 
 
 def test_nobody_keeps_roles_waiting_with_the_list_of_hosts(tmp_path: Path) -> None:
     """The coordinator and the link can write where every role reads it."""
-    os.mkfifo(tmp_path / LISTED)
-    assert listed(tmp_path) is None
-    writing = os.open(tmp_path / LISTED, os.O_RDWR)
-    assert listed(tmp_path) is None
+    os.mkfifo(tmp_path / LINK_HOSTS_FILE)
+    assert read_hosts_from_link(tmp_path) is None
+    writing = os.open(tmp_path / LINK_HOSTS_FILE, os.O_RDWR)
+    assert read_hosts_from_link(tmp_path) is None
     os.close(writing)
 
 
 def test_a_front_end_can_do_without_a_host() -> None:
     """It goes on with the services of its own host, and of all others."""
     more = msgspec.structs.replace(OTHERS, hosts=[*OTHERS.hosts, OtherHost("host-c", "c:1", ["module-1"])])
-    front_end = with_hosts(configurations(CHOICES)["cryptography"], more)
-    left = without_hosts(front_end, {"host-b"})  # type: ignore[arg-type]
+    front_end = add_other_hosts(build_configurations(CHOICES)["cryptography"], more)
+    left = exclude_hosts(front_end, {"host-b"})  # type: ignore[arg-type]
     assert left.regions[0].remote_modules == ["unix:/run/link/host-c/module-1"]
     assert left.remote_authentication == ["unix:/run/link/host-c/authentication"]
     assert left.regions[0].modules
-    assert without_hosts(left, {"host-x"}) == left
+    assert exclude_hosts(left, {"host-x"}) == left

@@ -4,39 +4,41 @@ from math import inf
 
 import pytest
 
-from keystead.core.operations.quotas import KEY_STORE
-from keystead.core.operations.table import QUOTAS
+from keystead.core.operations.quotas import KEY_STORE_QUOTA
+from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.errors import OperatorError
-from keystead.host.request_quotas import rates, read, shared_rate
+from keystead.host.config.request_quotas import compute_rates, compute_shared_rate, parse_options
 
 
 def test_nothing_chosen_is_the_default() -> None:
     """The documented rates apply."""
-    assert rates(read([])) == QUOTAS
+    assert compute_rates(parse_options([])) == REQUEST_QUOTAS
 
 
 def test_what_is_named_goes_before_all() -> None:
     """The order of the options does not matter."""
-    chosen = rates(read(["CreateKey=0.5", "all=inf"]))
-    assert chosen == rates(read(["all=inf", "CreateKey=0.5"]))
+    chosen = compute_rates(parse_options(["CreateKey=0.5", "all=inf"]))
+    assert chosen == compute_rates(parse_options(["all=inf", "CreateKey=0.5"]))
     assert chosen.pop("CreateKey") == 0.5
     assert set(chosen.values()) == {inf}
-    assert chosen.keys() | {"CreateKey"} == QUOTAS.keys()
+    assert chosen.keys() | {"CreateKey"} == REQUEST_QUOTAS.keys()
 
 
 def test_several_front_ends_share_the_rates() -> None:
     """Each allows its part, and no limit stays none."""
-    assert rates({"CreateKey": 6.0}, 3) == {name: rate / 3 for name, rate in (QUOTAS | {"CreateKey": 6.0}).items()}
-    assert set(rates({"all": inf}, 3).values()) == {inf}
+    assert compute_rates({"CreateKey": 6.0}, 3) == {
+        name: rate / 3 for name, rate in (REQUEST_QUOTAS | {"CreateKey": 6.0}).items()
+    }
+    assert set(compute_rates({"all": inf}, 3).values()) == {inf}
 
 
 def test_a_shared_quota_has_the_same_rate_by_itself() -> None:
     """For a process that counts only one."""
-    for options in ([], ["CreateKey=20"], ["all=7"], ["all=7", f"{KEY_STORE}=3"]):
-        chosen = read(options)
-        assert shared_rate(chosen, KEY_STORE) == rates(chosen)[KEY_STORE]
+    for options in ([], ["CreateKey=20"], ["all=7"], ["all=7", f"{KEY_STORE_QUOTA}=3"]):
+        chosen = parse_options(options)
+        assert compute_shared_rate(chosen, KEY_STORE_QUOTA) == compute_rates(chosen)[KEY_STORE_QUOTA]
     with pytest.raises(OperatorError, match="there is no request quota Encrypt"):
-        shared_rate({"Encrypt": 5.0}, KEY_STORE)
+        compute_shared_rate({"Encrypt": 5.0}, KEY_STORE_QUOTA)
 
 
 PROBLEMS = {
@@ -54,5 +56,5 @@ PROBLEMS = {
 def test_what_is_wrong_is_told(option: str, problem: str) -> None:
     """The error names the quota, and the page that lists them."""
     with pytest.raises(OperatorError, match=problem) as told:
-        read([option])
+        parse_options([option])
     assert "docs/reference/request-quotas.md" in told.value.next_step

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from keystead.errors import OperatorError
-from keystead.host.roles import ROSTER, new_module_name, read_roster, write_roster
+from keystead.host.service_names import ROSTER_FILE, choose_new_module_name, read_roster, write_roster
 
 
 def test_without_a_roster_the_modules_are_those_of_the_first_start(tmp_path: Path) -> None:
@@ -29,7 +29,7 @@ def test_a_name_that_left_a_directory_behind_is_not_given_again(tmp_path: Path) 
     """A new module never gets the files of a former one."""
     (tmp_path / "module-7").mkdir()
     (tmp_path / "module-12.old").mkdir()
-    assert new_module_name(tmp_path) == "module-8"
+    assert choose_new_module_name(tmp_path) == "module-8"
     write_roster(tmp_path, ["module-9"])
-    assert new_module_name(tmp_path) == "module-10"
-    assert ROSTER in {path.name for path in tmp_path.iterdir()}
+    assert choose_new_module_name(tmp_path) == "module-10"
+    assert ROSTER_FILE in {path.name for path in tmp_path.iterdir()}

@@ -5,17 +5,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from keystead.bootstrap import RoleName
-from keystead.host import production, supervised
-from keystead.host.configuring import SERVICES, SINGLE_SERVICES
-from keystead.host.data_directory import DataDirectory, Place
-from keystead.host.plan import IdentityEndpoint, Plan
+from keystead.bootstrap import ServiceName
+from keystead.host.config import production, supervised
+from keystead.host.config.service_table import SERVICES, SINGLE_SERVICES
+from keystead.host.data_directory import DataDirectory, RegionDirectory
+from keystead.host.plan import IdentityEndpoint, StartupPlan
 
 SYSTEMD = Path(__file__).parents[3] / "deploy" / "systemd"
 
 
 def test_every_service_has_an_entry_point() -> None:
-    assert set(SERVICES) == set(RoleName)
+    assert set(SERVICES) == set(ServiceName)
 
 
 def test_every_service_has_a_unit_and_a_user() -> None:
@@ -28,30 +28,34 @@ def test_every_service_has_a_unit_and_a_user() -> None:
 
 def test_every_enabling_setting_exists_in_production() -> None:
     """A misspelled name would disable the service without an error."""
-    assert all(hasattr(production.Choices, service.enabled_by) for service in SINGLE_SERVICES if service.enabled_by)
+    assert all(
+        hasattr(production.ProductionSettings, service.enabled_by) for service in SINGLE_SERVICES if service.enabled_by
+    )
 
 
 def test_no_two_users_or_groups_share_an_id() -> None:
-    assert len(set(production.NUMBERS.values())) == len(production.NUMBERS)
+    assert len(set(production.CONTAINER_IDS.values())) == len(production.CONTAINER_IDS)
 
 
 def test_a_repeated_first_start_removes_the_state_of_every_service(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
-    directory.begin()
+    directory.begin_first_start()
     for service in SINGLE_SERVICES:
         if service.has_state:
             (tmp_path / service.name).mkdir()
-    directory.begin()
+    directory.begin_first_start()
     assert not any(path.is_dir() for path in tmp_path.iterdir())
 
 
 def test_up_starts_the_enabled_services_in_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    plan = Plan(data="", known_as="localhost", listener=3, regions=(), account_id="", audit_archives=("/archive",))
+    plan = StartupPlan(
+        data="", known_as="localhost", listener=3, regions=(), account_id="", audit_archives=("/archive",)
+    )
     plan = replace(plan, events=True, identity=IdentityEndpoint(7690, 4), metrics_port=9464)
-    places = Place("us-east-1", Path()), Place("eu-west-1", Path("regions/eu-west-1"))
-    processes = supervised.prepare_services(plan, [supervised.Served(place, "ab" * 32, ()) for place in places])
-    assert [(process.name, process.socket, process.inherited) for process in processes] == [
+    places = RegionDirectory("us-east-1", Path()), RegionDirectory("eu-west-1", Path("regions/eu-west-1"))
+    processes = supervised.prepare_services(plan, [supervised.RegionSpec(place, "ab" * 32, ()) for place in places])
+    assert [(process.name, process.socket, process.inherited_descriptors) for process in processes] == [
         ("audit", None, ()),
         ("events", Path("run/events.sock"), ()),
         ("eu-west-1/audit", None, ()),

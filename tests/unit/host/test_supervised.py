@@ -11,17 +11,17 @@ import pytest
 from msgspec import inspect
 from msgspec.structs import replace
 
-from keystead.host import role_configuration, supervised
-from keystead.host.configuration import dump, load
-from keystead.host.configuring import SERVICES, Settings
-from keystead.host.data_directory import Place
-from keystead.host.kept_settings import find_editable_fields
-from keystead.host.plan import IdentityEndpoint, Plan
-from keystead.host.role_configuration import CoordinatorConfiguration, DeviceConfiguration, ModuleConfiguration
-from keystead.host.roles import DEVICE_FILE
-from keystead.host.supervised import Served, coordinator_role, module_roles
+from keystead.host.config import schema, supervised
+from keystead.host.config.operator_edits import find_editable_fields
+from keystead.host.config.schema import CoordinatorConfiguration, DeviceConfiguration, ModuleConfiguration
+from keystead.host.config.service_table import SERVICES, HostSettings
+from keystead.host.config.supervised import RegionSpec, prepare_coordinator, prepare_module
+from keystead.host.config.toml_io import dump, load
+from keystead.host.data_directory import RegionDirectory
+from keystead.host.plan import IdentityEndpoint, StartupPlan
+from keystead.host.service_names import DEVICE_FILE
 
-PLAIN = Plan(data="", known_as="localhost", listener=3, regions=(), account_id="")
+PLAIN = StartupPlan(data="", known_as="localhost", listener=3, regions=(), account_id="")
 WITH_EVERY_OPTION = replace(
     PLAIN,
     known_as="keys.example",
@@ -43,16 +43,16 @@ WITH_EVERY_OPTION = replace(
 ONLY_IN_PRODUCTION = {"strict", "name", "address"}
 
 
-def write_all(plan: Plan, database: str | None = None) -> dict[str, Any]:
+def write_all(plan: StartupPlan, database: str | None = None) -> dict[str, Any]:
     """Write the configuration of every role as a start does, and return it by role."""
-    served = Served(Place("eu-west-1", Path()), "ab" * 32, ("module-1", "module-2"), database)
+    served = RegionSpec(RegionDirectory("eu-west-1", Path()), "ab" * 32, ("module-1", "module-2"), database)
     for name in served.modules:
         Path(name).mkdir(exist_ok=True)
     Path("module-1", DEVICE_FILE).write_text('library = "a"\ntoken = "b"\npin_file = "c"\ndomain_keys = true\n')
-    Path("module-2", role_configuration.SLOT_NAME).touch()
+    Path("module-2", schema.SLOT_NAME_FILE).touch()
     for name in served.modules:
-        module_roles(name, plan, served.place)
-    coordinator_role(served)
+        prepare_module(name, plan, served.location)
+    prepare_coordinator(served)
     storage = SimpleNamespace(port=2, listener=4, object_store_ports=(3,))
     supervised.prepare_services(
         replace(plan, storage=storage, identity=IdentityEndpoint(4, 5), metrics_port=5), [served]
@@ -108,7 +108,9 @@ def edit_all(table: Any, untouched: set[tuple[type, str]]) -> Any:
 
 def test_the_tests_here_use_every_option() -> None:
     """Add a new setting to WITH_EVERY_OPTION, and mark the fields that it sets as SetByUp."""
-    unused = {name for name, value in Settings().settings().items() if getattr(WITH_EVERY_OPTION, name) == value}
+    unused = {
+        name for name, value in HostSettings().to_settings_dict().items() if getattr(WITH_EVERY_OPTION, name) == value
+    }
     assert unused == ONLY_IN_PRODUCTION
 
 
@@ -137,16 +139,16 @@ def test_what_was_set_by_hand_stays(
 ) -> None:
     """Only in a file that cannot be read, it is lost, with a message: keys must be usable after a restart."""
     monkeypatch.chdir(tmp_path)
-    served = Served(Place("eu-west-1", Path()), "ab" * 32, ("module-1",), None)
-    coordinator_role(served)
+    served = RegionSpec(RegionDirectory("eu-west-1", Path()), "ab" * 32, ("module-1",), None)
+    prepare_coordinator(served)
     file = tmp_path / "run" / "coordinator.toml"
     webhook = "https://hooks.example/keystead"
     file.write_text(f'notify = ["{webhook}"]\nrotation_age = 86400\n{file.read_text()}')
-    coordinator_role(replace(served, modules=("module-1", "module-2")))
+    prepare_coordinator(replace(served, modules=("module-1", "module-2")))
     found = load(file, CoordinatorConfiguration)
     assert (found.notify, found.rotation_age, len(found.modules)) == ([webhook], 86400, 2)
     file.write_text(file.read_text().replace("rotation_age = 86400", 'rotation_age = "a day"'))
-    coordinator_role(served)
+    prepare_coordinator(served)
     assert "rotation_age" in capfd.readouterr().err
     assert load(file, CoordinatorConfiguration).modules == ["unix:run/module-1.sock"]
 
@@ -154,13 +156,13 @@ def test_what_was_set_by_hand_stays(
 def test_a_module_with_a_device_has_a_device_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is started first, and the module knows its address."""
     monkeypatch.chdir(tmp_path)
-    place = Place("eu-west-1", Path())
-    plan = Plan(data="", known_as="", listener=0, regions=(), account_id="")
-    (alone,) = module_roles("module-1", plan, place)
+    place = RegionDirectory("eu-west-1", Path())
+    plan = StartupPlan(data="", known_as="", listener=0, regions=(), account_id="")
+    (alone,) = prepare_module("module-1", plan, place)
     assert alone.name == "module-1"
     (tmp_path / "module-3").mkdir()
     (tmp_path / "module-3" / DEVICE_FILE).write_text('library = "hsm.so"\ntoken = "keys"\npin_file = "pin"\n')
-    device, module = module_roles("module-3", plan, place)
+    device, module = prepare_module("module-3", plan, place)
     assert (device.name, module.name) == ("device-3", "module-3")
     configured = load(tmp_path / "run" / "module-3.toml", ModuleConfiguration)
     assert configured.root_slot == "pkcs11"

@@ -15,7 +15,7 @@ import pytest
 
 from keystead.core.ports import FileUnchanged
 from keystead.errors import NotWrittenDown, OperatorError
-from keystead.host.system import HostClock, HostDisk, HostLog, demanded
+from keystead.host.system import HostClock, HostDisk, HostLog, read_cpu_demand_seconds
 
 
 def test_a_file_is_replaced_and_removed(tmp_path: Path) -> None:
@@ -147,10 +147,10 @@ def test_the_clock_counts_milliseconds() -> None:
 
 def test_work_shows_in_what_a_process_demands() -> None:
     """The test's time limit ends it otherwise."""
-    before = demanded()
-    while demanded() == before:
+    before = read_cpu_demand_seconds()
+    while read_cpu_demand_seconds() == before:
         pass
-    assert demanded() > before
+    assert read_cpu_demand_seconds() > before
 
 
 def test_a_log_grows_from_file_to_file(tmp_path: Path) -> None:

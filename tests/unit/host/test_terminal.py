@@ -66,9 +66,9 @@ def test_a_person_is_told_where_he_sees_it(
     """On the terminal, because AWS clients hide standard error; there, if there is no terminal."""
     seen = tmp_path / "tty"
     monkeypatch.setattr(terminal, "_TERMINAL", seen)
-    assert terminal.tell_person("open the page", "https://idp.example/\x1b[2J")
+    assert terminal.print_to_terminal("open the page", "https://idp.example/\x1b[2J")
     assert seen.read_text() == "keystead: open the page\n  https://idp.example/\\u001b[2J\n"
     assert capsys.readouterr().err == ""
     monkeypatch.setattr(terminal, "_TERMINAL", tmp_path)
-    assert not terminal.tell_person("open the page")
+    assert not terminal.print_to_terminal("open the page")
     assert capsys.readouterr().err == "keystead: open the page\n"

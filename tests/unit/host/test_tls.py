@@ -9,14 +9,14 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from keystead.errors import OperatorError
-from keystead.host.listener import Certificate
-from tests.certificates import for_localhost
+from keystead.host.listener import ReloadableCertificate
+from tests.certificates import create_localhost_certificate
 
 
 def pair(folder: Path) -> tuple[Path, Path]:
     """Create another certificate and its key."""
     folder.mkdir()
-    return for_localhost(folder)
+    return create_localhost_certificate(folder)
 
 
 def seen(server: ssl.SSLContext, name: str | None) -> str:
@@ -40,7 +40,7 @@ def test_a_certificate_tells_when_it_expires(tmp_path: Path) -> None:
     """Monitoring warns before that."""
     files = pair(tmp_path / "new")
     begin = datetime(2020, 1, 1, tzinfo=UTC)
-    assert Certificate(*map(str, files)).expires() == (begin + timedelta(days=36500)).timestamp()
+    assert ReloadableCertificate(*map(str, files)).read_expiry_time() == (begin + timedelta(days=36500)).timestamp()
 
 
 def test_a_renewed_certificate_is_served(tmp_path: Path) -> None:
@@ -49,7 +49,7 @@ def test_a_renewed_certificate_is_served(tmp_path: Path) -> None:
     for found in old:
         (tmp_path / found.name).symlink_to(found)
     files = [tmp_path / found.name for found in old]
-    certificate = Certificate(*map(str, files))
+    certificate = ReloadableCertificate(*map(str, files))
 
     def switch(file: Path, to: Path) -> None:
         file.unlink()
@@ -73,7 +73,7 @@ def test_a_renewed_certificate_is_served(tmp_path: Path) -> None:
 def test_a_certificate_that_was_written_over_is_served(tmp_path: Path) -> None:
     """Some tools copy the new pair over the old one."""
     files = pair(tmp_path / "served")
-    certificate = Certificate(*map(str, files))
+    certificate = ReloadableCertificate(*map(str, files))
     for new, file in zip(pair(tmp_path / "new"), files, strict=True):
         shutil.copyfile(new, file)
     assert certificate.refresh()
@@ -87,4 +87,4 @@ def test_a_key_with_a_passphrase_is_refused_without_asking(tmp_path: Path) -> No
     encryption = serialization.BestAvailableEncryption(b"secret")
     key.write_bytes(private.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption))
     with pytest.raises(OperatorError, match="has a passphrase; save it without a passphrase: openssl pkey"):
-        Certificate(str(certificate), str(key))
+        ReloadableCertificate(str(certificate), str(key))

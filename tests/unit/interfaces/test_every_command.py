@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from typer.core import TyperArgument, TyperCommand, TyperGroup, TyperOption
 
-from keystead.cli.app import command_line, run
+from keystead.cli.app import build_cli, run_cli
 from keystead.errors import OperatorError
-from keystead.host.terminal import EXIT_STATUSES, MEANINGS, Exit
-from keystead.transport import module_client
+from keystead.host.terminal import EXIT_STATUS_DESCRIPTIONS, EXIT_STATUSES, ExitStatus
+from keystead.transport.modules import module_client
 
 Path_ = tuple[str, ...]
 RUNNING = {("up",), ("serve",)}
@@ -29,120 +29,123 @@ def walked(command: object, *path: str) -> Iterator[tuple[Path_, TyperCommand | 
             yield from walked(inner, *path, name)
 
 
-EVERY: Mapping[Path_, TyperCommand | TyperGroup] = dict(walked(command_line()))
+EVERY: Mapping[Path_, TyperCommand | TyperGroup] = dict(walked(build_cli()))
 LEAVES = [path for path, command in EVERY.items() if not isinstance(command, TyperGroup)] + [("backup",)]
 
-FAILURES: Mapping[str, tuple[tuple[str, ...], Exit]] = {
-    "up": (("--host", "192.0.2.1"), Exit.REFUSED),
-    "init": (("--operator-key", "key", "--host", "192.0.2.1"), Exit.REFUSED),
-    "join": (("none.json", "--name", "host-b", "--address", "host-b:7601"), Exit.NOT_FOUND),
-    "host invite": (("new.json", "--address", "host-a:7601", "--root", "nowhere"), Exit.NOT_FOUND),
-    "host accept": (("none.json", "--root", "nowhere"), Exit.NOT_FOUND),
-    "host password": (("none", "--root", "nowhere"), Exit.NOT_FOUND),
-    "host cores": (("4", "--root", "nowhere"), Exit.NOT_FOUND),
+FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
+    "up": (("--host", "192.0.2.1"), ExitStatus.REFUSED),
+    "init": (("--operator-key", "key", "--host", "192.0.2.1"), ExitStatus.REFUSED),
+    "join": (("none.json", "--name", "host-b", "--address", "host-b:7601"), ExitStatus.NOT_FOUND),
+    "host invite": (("new.json", "--address", "host-a:7601", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host accept": (("none.json", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host password": (("none", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host cores": (("4", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service storage": (
         ("--object-store", "https://s3.example", "--object-store-credentials", "none", "--root", "nowhere"),
-        Exit.NOT_FOUND,
+        ExitStatus.NOT_FOUND,
     ),
-    "host add-service identity": (("--root", "nowhere"), Exit.NOT_FOUND),
-    "host add-service events": (("--root", "nowhere"), Exit.NOT_FOUND),
-    "host add-service fetcher": (("--issuer-host", "issuer.example", "--root", "nowhere"), Exit.NOT_FOUND),
-    "host add-service audit": (("--audit-archive", "/archive", "--root", "nowhere"), Exit.NOT_FOUND),
-    "host add-service keystores": (("--root", "nowhere"), Exit.NOT_FOUND),
-    "env": (NOWHERE, Exit.NOT_FOUND),
-    "console": (("--profile", "of-nobody"), Exit.NOT_FOUND),
-    "client-model": (("--directory", "taken"), Exit.FAILED),
-    "signer": (("--register", "alice", *NOWHERE), Exit.NOT_FOUND),
-    "status": (NOWHERE, Exit.NOT_FOUND),
-    "health": (("--config", "none.toml"), Exit.NOT_FOUND),
-    "identify": (("unix:nobody.sock",), Exit.UNREACHABLE),
-    "restore": (("none.backup", *NOWHERE), Exit.NOT_FOUND),
-    "objects check-store": (("--object-store", "http://127.0.0.1", "--credentials", "none"), Exit.FAILED),
+    "host add-service identity": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host add-service events": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host add-service fetcher": (("--issuer-host", "issuer.example", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host add-service audit": (("--audit-archive", "/archive", "--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host add-service keystores": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "env": (NOWHERE, ExitStatus.NOT_FOUND),
+    "console": (("--profile", "of-nobody"), ExitStatus.NOT_FOUND),
+    "client-model": (("--directory", "taken"), ExitStatus.FAILED),
+    "signer": (("--register", "alice", *NOWHERE), ExitStatus.NOT_FOUND),
+    "status": (NOWHERE, ExitStatus.NOT_FOUND),
+    "health": (("--config", "none.toml"), ExitStatus.NOT_FOUND),
+    "identify": (("unix:nobody.sock",), ExitStatus.UNREACHABLE),
+    "restore": (("none.backup", *NOWHERE), ExitStatus.NOT_FOUND),
+    "objects check-store": (("--object-store", "http://127.0.0.1", "--credentials", "none"), ExitStatus.FAILED),
     "objects decrypt": (
         ("s3://documents/plans", "plans", "--object-store", "http://127.0.0.1", "--credentials", "none"),
-        Exit.FAILED,
+        ExitStatus.FAILED,
     ),
-    "objects rewrap": (("documents",), Exit.USAGE),
-    "usage": (NOWHERE, Exit.NOT_FOUND),
-    "serve": (("module", "--config", "none.toml"), Exit.FAILED),
-    "domain show": (NOWHERE, Exit.NOT_FOUND),
-    "domain status": (NOWHERE, Exit.NOT_FOUND),
-    "domain history": (NOWHERE, Exit.NOT_FOUND),
-    "domain install": (("none.approved", *NOWHERE), Exit.NOT_FOUND),
-    "domain request add-domain-key": ((), Exit.NOT_FOUND),
-    "domain request retire-domain-key": (("00",), Exit.NOT_FOUND),
-    "domain request reinstate-domain-key": (("00",), Exit.NOT_FOUND),
-    "domain request drop-domain-key": (("00",), Exit.NOT_FOUND),
-    "domain request add-module": (("module-3", "unix:nobody.sock"), Exit.NOT_FOUND),
-    "domain request add-host": (("none.json",), Exit.NOT_FOUND),
-    "domain request remove-host": (("host-b",), Exit.NOT_FOUND),
-    "domain request remove-module": (("module-3",), Exit.NOT_FOUND),
-    "domain request add-operator": (("ada", "none.pub"), Exit.NOT_FOUND),
-    "domain request remove-operator": (("ada",), Exit.NOT_FOUND),
-    "domain request change-rules": (("--constitutional", "1 of (ada)"), Exit.NOT_FOUND),
-    "domain request change-parameters": (("--retirement", "soon"), Exit.USAGE),
-    "domain request renew-holder": (("unix:nobody.sock",), Exit.NOT_FOUND),
-    "domain request record-destruction": (("unix:nobody.sock",), Exit.NOT_FOUND),
-    "domain request abandon": ((), Exit.NOT_FOUND),
-    "domain request set-attributes": (("module-1", "place=frankfurt"), Exit.NOT_FOUND),
-    "domain request demand-attributes": (("modules", "place=frankfurt"), Exit.NOT_FOUND),
-    "domain request discard-damaged": (("11111111-1111-8111-8111-111111111111",), Exit.NOT_FOUND),
-    "domain request recover": (("module-1",), Exit.NOT_FOUND),
-    "operator show": (("none.request", *NOWHERE), Exit.NOT_FOUND),
-    "operator sign": (("none.request", "--key", "none"), Exit.NOT_FOUND),
-    "operator gather": (("none.request", "none.sig", *NOWHERE), Exit.NOT_FOUND),
-    "operator keygen": (("taken",), Exit.REFUSED),
+    "objects rewrap": (("documents",), ExitStatus.USAGE),
+    "usage": (NOWHERE, ExitStatus.NOT_FOUND),
+    "serve": (("module", "--config", "none.toml"), ExitStatus.FAILED),
+    "domain show": (NOWHERE, ExitStatus.NOT_FOUND),
+    "domain status": (NOWHERE, ExitStatus.NOT_FOUND),
+    "domain history": (NOWHERE, ExitStatus.NOT_FOUND),
+    "domain install": (("none.approved", *NOWHERE), ExitStatus.NOT_FOUND),
+    "domain request add-domain-key": ((), ExitStatus.NOT_FOUND),
+    "domain request retire-domain-key": (("00",), ExitStatus.NOT_FOUND),
+    "domain request reinstate-domain-key": (("00",), ExitStatus.NOT_FOUND),
+    "domain request drop-domain-key": (("00",), ExitStatus.NOT_FOUND),
+    "domain request add-module": (("module-3", "unix:nobody.sock"), ExitStatus.NOT_FOUND),
+    "domain request add-host": (("none.json",), ExitStatus.NOT_FOUND),
+    "domain request remove-host": (("host-b",), ExitStatus.NOT_FOUND),
+    "domain request remove-module": (("module-3",), ExitStatus.NOT_FOUND),
+    "domain request add-operator": (("ada", "none.pub"), ExitStatus.NOT_FOUND),
+    "domain request remove-operator": (("ada",), ExitStatus.NOT_FOUND),
+    "domain request change-rules": (("--constitutional", "1 of (ada)"), ExitStatus.NOT_FOUND),
+    "domain request change-parameters": (("--retirement", "soon"), ExitStatus.USAGE),
+    "domain request renew-holder": (("unix:nobody.sock",), ExitStatus.NOT_FOUND),
+    "domain request record-destruction": (("unix:nobody.sock",), ExitStatus.NOT_FOUND),
+    "domain request abandon": ((), ExitStatus.NOT_FOUND),
+    "domain request set-attributes": (("module-1", "place=frankfurt"), ExitStatus.NOT_FOUND),
+    "domain request demand-attributes": (("modules", "place=frankfurt"), ExitStatus.NOT_FOUND),
+    "domain request discard-damaged": (("11111111-1111-8111-8111-111111111111",), ExitStatus.NOT_FOUND),
+    "domain request recover": (("module-1",), ExitStatus.NOT_FOUND),
+    "operator show": (("none.request", *NOWHERE), ExitStatus.NOT_FOUND),
+    "operator sign": (("none.request", "--key", "none"), ExitStatus.NOT_FOUND),
+    "operator gather": (("none.request", "none.sig", *NOWHERE), ExitStatus.NOT_FOUND),
+    "operator keygen": (("taken",), ExitStatus.REFUSED),
     "login": (
         ("arn:aws:iam::111122223333:role/app", "--issuer", "nowhere", "--client-id", "cli", "--url", "nowhere"),
-        Exit.REFUSED,
+        ExitStatus.REFUSED,
     ),
-    "module add": (NOWHERE, Exit.NOT_FOUND),
-    "module remove": (("module-1", *NOWHERE), Exit.NOT_FOUND),
+    "module add": (NOWHERE, ExitStatus.NOT_FOUND),
+    "module remove": (("module-1", *NOWHERE), ExitStatus.NOT_FOUND),
     "policy explain": (
         ("none.json", "--principal", "arn:aws:iam::111122223333:user/ada", "--action", "kms:Decrypt"),
-        Exit.NOT_FOUND,
+        ExitStatus.NOT_FOUND,
     ),
-    "principal put": (("user/ada", *NOWHERE), Exit.NOT_FOUND),
-    "principal update": (("user/ada", "--tag", "team=red", *NOWHERE), Exit.NOT_FOUND),
-    "principal key": (("user/ada", *NOWHERE), Exit.NOT_FOUND),
-    "principal session": (("role/app", "--name", "ada", *NOWHERE), Exit.NOT_FOUND),
-    "principal end-sessions": (("user/ada", *NOWHERE), Exit.NOT_FOUND),
-    "principal revoke": (("AKIANOBODY", *NOWHERE), Exit.NOT_FOUND),
-    "principal remove": (("user/ada", *NOWHERE), Exit.NOT_FOUND),
-    "principal issuer put": (("issuer.example", "--keys", "none.json", "--audience", "a", *NOWHERE), Exit.NOT_FOUND),
-    "principal issuer remove": (("issuer.example", *NOWHERE), Exit.NOT_FOUND),
-    "principal issuer list": (NOWHERE, Exit.NOT_FOUND),
-    "principal list": (NOWHERE, Exit.NOT_FOUND),
-    "principal check": (NOWHERE, Exit.NOT_FOUND),
-    "principal replace-keys": (NOWHERE, Exit.NOT_FOUND),
-    "principal reinstate": (("restored", *NOWHERE), Exit.NOT_FOUND),
-    "shred receipt": (("00000000-0000-4000-8000-000000000000", *NOWHERE), Exit.NOT_FOUND),
-    "shred verify": (("none.receipt", *NOWHERE), Exit.NOT_FOUND),
-    "repository move": (("postgresql://localhost/keys", *NOWHERE), Exit.NOT_FOUND),
-    "repository losses": (NOWHERE, Exit.NOT_FOUND),
-    "repository recover": (NOWHERE, Exit.NOT_FOUND),
-    "repository accept-loss": (("--yes", *NOWHERE), Exit.NOT_FOUND),
-    "rotation status": (NOWHERE, Exit.NOT_FOUND),
-    "rotation throttle": (("7", *NOWHERE), Exit.NOT_FOUND),
-    "rotation begin": (NOWHERE, Exit.NOT_FOUND),
-    "rotation pause": (NOWHERE, Exit.NOT_FOUND),
-    "rotation resume": (NOWHERE, Exit.NOT_FOUND),
-    "rotation abort": (NOWHERE, Exit.NOT_FOUND),
-    "rotation waive-backup": (NOWHERE, Exit.NOT_FOUND),
-    "upgrade status": (NOWHERE, Exit.NOT_FOUND),
-    "upgrade host": ((), Exit.NOT_FOUND),
-    "upgrade finish": (NOWHERE, Exit.NOT_FOUND),
-    "upgrade undo": (NOWHERE, Exit.NOT_FOUND),
-    "recovery make": (("medium", *NOWHERE), Exit.NOT_FOUND),
-    "recovery offer": (("medium", *NOWHERE), Exit.NOT_FOUND),
-    "recovery attest": (("medium", *NOWHERE), Exit.NOT_FOUND),
-    "recovery begin": (NOWHERE, Exit.NOT_FOUND),
-    "recovery finish": (("none.approved", "medium", *NOWHERE), Exit.NOT_FOUND),
-    "audit show": (NOWHERE, Exit.NOT_FOUND),
-    "audit verify": (("--trail", "nowhere"), Exit.NOT_FOUND),
-    "backup": ((), Exit.USAGE),
-    "backup continuous": (("--off", *NOWHERE), Exit.NOT_FOUND),
-    "backup verify": (("none.backup",), Exit.NOT_FOUND),
+    "principal put": (("user/ada", *NOWHERE), ExitStatus.NOT_FOUND),
+    "principal update": (("user/ada", "--tag", "team=red", *NOWHERE), ExitStatus.NOT_FOUND),
+    "principal key": (("user/ada", *NOWHERE), ExitStatus.NOT_FOUND),
+    "principal session": (("role/app", "--name", "ada", *NOWHERE), ExitStatus.NOT_FOUND),
+    "principal end-sessions": (("user/ada", *NOWHERE), ExitStatus.NOT_FOUND),
+    "principal revoke": (("AKIANOBODY", *NOWHERE), ExitStatus.NOT_FOUND),
+    "principal remove": (("user/ada", *NOWHERE), ExitStatus.NOT_FOUND),
+    "principal issuer put": (
+        ("issuer.example", "--keys", "none.json", "--audience", "a", *NOWHERE),
+        ExitStatus.NOT_FOUND,
+    ),
+    "principal issuer remove": (("issuer.example", *NOWHERE), ExitStatus.NOT_FOUND),
+    "principal issuer list": (NOWHERE, ExitStatus.NOT_FOUND),
+    "principal list": (NOWHERE, ExitStatus.NOT_FOUND),
+    "principal check": (NOWHERE, ExitStatus.NOT_FOUND),
+    "principal replace-keys": (NOWHERE, ExitStatus.NOT_FOUND),
+    "principal reinstate": (("restored", *NOWHERE), ExitStatus.NOT_FOUND),
+    "shred receipt": (("00000000-0000-4000-8000-000000000000", *NOWHERE), ExitStatus.NOT_FOUND),
+    "shred verify": (("none.receipt", *NOWHERE), ExitStatus.NOT_FOUND),
+    "repository move": (("postgresql://localhost/keys", *NOWHERE), ExitStatus.NOT_FOUND),
+    "repository losses": (NOWHERE, ExitStatus.NOT_FOUND),
+    "repository recover": (NOWHERE, ExitStatus.NOT_FOUND),
+    "repository accept-loss": (("--yes", *NOWHERE), ExitStatus.NOT_FOUND),
+    "rotation status": (NOWHERE, ExitStatus.NOT_FOUND),
+    "rotation throttle": (("7", *NOWHERE), ExitStatus.NOT_FOUND),
+    "rotation begin": (NOWHERE, ExitStatus.NOT_FOUND),
+    "rotation pause": (NOWHERE, ExitStatus.NOT_FOUND),
+    "rotation resume": (NOWHERE, ExitStatus.NOT_FOUND),
+    "rotation abort": (NOWHERE, ExitStatus.NOT_FOUND),
+    "rotation waive-backup": (NOWHERE, ExitStatus.NOT_FOUND),
+    "upgrade status": (NOWHERE, ExitStatus.NOT_FOUND),
+    "upgrade host": ((), ExitStatus.NOT_FOUND),
+    "upgrade finish": (NOWHERE, ExitStatus.NOT_FOUND),
+    "upgrade undo": (NOWHERE, ExitStatus.NOT_FOUND),
+    "recovery make": (("medium", *NOWHERE), ExitStatus.NOT_FOUND),
+    "recovery offer": (("medium", *NOWHERE), ExitStatus.NOT_FOUND),
+    "recovery attest": (("medium", *NOWHERE), ExitStatus.NOT_FOUND),
+    "recovery begin": (NOWHERE, ExitStatus.NOT_FOUND),
+    "recovery finish": (("none.approved", "medium", *NOWHERE), ExitStatus.NOT_FOUND),
+    "audit show": (NOWHERE, ExitStatus.NOT_FOUND),
+    "audit verify": (("--trail", "nowhere"), ExitStatus.NOT_FOUND),
+    "backup": ((), ExitStatus.USAGE),
+    "backup continuous": (("--off", *NOWHERE), ExitStatus.NOT_FOUND),
+    "backup verify": (("none.backup",), ExitStatus.NOT_FOUND),
 }
 """One failing call of each command without a service, and its exit status."""
 
@@ -152,7 +155,7 @@ def empty(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Start in a directory with one file, whose name is taken; do not wait long for absent modules."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "taken").touch()
-    monkeypatch.setattr(module_client, "CALL_DEADLINE", 0.01)
+    monkeypatch.setattr(module_client, "CALL_TIMEOUT_SECONDS", 0.01)
 
 
 @pytest.mark.parametrize("path", EVERY, ids=" ".join)
@@ -168,9 +171,9 @@ def test_every_command_option_and_argument_is_explained(path: Path_) -> None:
 @pytest.mark.parametrize("path", EVERY, ids=" ".join)
 def test_every_command_has_help_by_its_short_name(path: Path_, capsys: pytest.CaptureFixture[str]) -> None:
     """``-h`` prints the same as ``--help``."""
-    assert run([*path, "-h"]) == 0
+    assert run_cli([*path, "-h"]) == 0
     helped = capsys.readouterr().out
-    assert run([*path, "--help"]) == 0
+    assert run_cli([*path, "--help"]) == 0
     assert helped == capsys.readouterr().out
     assert "Usage: " in helped
 
@@ -193,7 +196,7 @@ def test_what_another_user_keeps_to_himself_is_told(
 
     (tmp_path / "run").mkdir()
     monkeypatch.setattr(Path, "read_bytes", refused)
-    assert run(["env", "--data", str(tmp_path)]) == Exit.NOT_FOUND
+    assert run_cli(["env", "--data", str(tmp_path)]) == ExitStatus.NOT_FOUND
     told = capsys.readouterr().err
     assert f"Permission denied: {tmp_path / 'run' / 'endpoint.json'}" in told
     assert "as the owner of that file" in told
@@ -211,7 +214,7 @@ def test_every_error_ends_with_what_to_do_next(command: str, capsys: pytest.Capt
     words = command.split()
     if words[:2] == ["domain", "request"]:
         words[2:2] = NOWHERE
-    assert run([*words, *arguments]) == ending
+    assert run_cli([*words, *arguments]) == ending
     printed = capsys.readouterr()
     assert printed.out == ""
     told = printed.err.removeprefix("keystead: ").rstrip("\n")
@@ -225,20 +228,20 @@ def test_every_error_ends_with_what_to_do_next(command: str, capsys: pytest.Capt
 @pytest.mark.parametrize("path", LEAVES, ids=" ".join)
 def test_an_option_that_is_not_there_is_a_wrong_usage(path: Path_, capsys: pytest.CaptureFixture[str]) -> None:
     """An unknown option is reported before anything is done."""
-    assert run([*path, "--no-such-option"]) == Exit.USAGE
+    assert run_cli([*path, "--no-such-option"]) == ExitStatus.USAGE
     assert "--no-such-option" in capsys.readouterr().err
 
 
 def test_one_table_says_how_commands_end() -> None:
     """Each exit status has a meaning, and each kind of error its own status."""
-    assert set(MEANINGS) == set(Exit)
+    assert set(EXIT_STATUS_DESCRIPTIONS) == set(ExitStatus)
     assert set(EXIT_STATUSES) == {OperatorError, *OperatorError.__subclasses__()}
     assert len(set(EXIT_STATUSES.values())) == len(EXIT_STATUSES)
 
 
 def test_json_is_the_only_thing_on_standard_output(capsys: pytest.CaptureFixture[str]) -> None:
     """Messages for people go to standard error."""
-    assert run(["operator", "keygen", "key", "--comment", "ada", "--json"]) == Exit.DONE
+    assert run_cli(["operator", "keygen", "key", "--comment", "ada", "--json"]) == ExitStatus.DONE
     printed = capsys.readouterr()
     report = json.loads(printed.out)
     assert (report["key"], report["public"]) == ("key", Path("key.pub").read_text().strip())

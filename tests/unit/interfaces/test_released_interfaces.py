@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from tools.describe_interfaces import interfaces
+from tools.describe_interfaces import describe_interfaces
 
 RELEASED = sorted((Path(__file__).parents[2] / "releases").glob("*/interfaces.json"))
-TODAY = interfaces()
+TODAY = describe_interfaces()
 Parts = Mapping[str, str]
 
 

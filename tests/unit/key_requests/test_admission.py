@@ -3,26 +3,35 @@
 import asyncio
 import json
 
-from keystead.core.operations.table import QUOTAS
+from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.protocols.authentication import AuthenticatedRequest
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, Region
-from tests.unit.services.frontend.fakes import ACCOUNT, KEY, PROOF, REGION, TYPE, Answer, FrontEnd, stating
+from tests.unit.services.frontend.fakes import (
+    ACCOUNT,
+    CONTENT_TYPE,
+    KEY,
+    PROOF,
+    REGION,
+    ClientResponse,
+    FrontEnd,
+    make_proof,
+)
 
 BODY = json.dumps({"KeyId": KEY}).encode()
 
 
 def front_end(**rates: float) -> FrontEnd:
     """Return a front end with some rates."""
-    return FrontEnd(rates={**QUOTAS, **rates})
+    return FrontEnd(rates={**REQUEST_QUOTAS, **rates})
 
 
-async def describe(at: FrontEnd) -> Answer:
+async def describe(at: FrontEnd) -> ClientResponse:
     """Ask for a key's description."""
     return await at.call("DescribeKey", BODY)
 
 
-def throttled(answer: Answer) -> bool:
+def throttled(answer: ClientResponse) -> bool:
     """Whether an answer is the service's own to one request too many."""
     if answer.status == 200:
         return False
@@ -54,10 +63,10 @@ def test_a_request_without_a_key_comes_with_the_default_key() -> None:
     async def script() -> None:
         at = front_end()
         await at.with_key()
-        at.authentication.authenticated = AuthenticatedRequest(stating(default_key=KEY), b"voucher", ACCOUNT, REGION)
-        headers = {"X-Amz-Target": "Keystead.Encrypt", "Content-Type": TYPE}
+        at.authentication.authenticated = AuthenticatedRequest(make_proof(default_key=KEY), b"voucher", ACCOUNT, REGION)
+        headers = {"X-Amz-Target": "Keystead.Encrypt", "Content-Type": CONTENT_TYPE}
         assert (await at.call("", b'{"Plaintext": "eA=="}', headers=headers)).status == 200
-        ((item,), stored) = at.modules.asked, await at.repository.record(KEY)
+        ((item,), stored) = at.modules.asked, await at.repository.get_record(KEY)
         assert stored is not None
         assert [record.head for record in item.keys] == [stored.head]
 

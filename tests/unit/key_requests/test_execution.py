@@ -12,17 +12,33 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from keystead.core.keys.record import AliasChange, Change
-from keystead.core.operations.table import QUOTAS
-from keystead.core.protocols.module_session.work import MAX_KEY_STORE_REQUESTS, NOT_READY, UNFINISHED, Item, Outcome
+from keystead.core.operations.table import REQUEST_QUOTAS
+from keystead.core.protocols.module_session.work import (
+    MAX_KEY_STORE_REQUESTS,
+    NOT_READY_CODE,
+    UNFINISHED_CODE,
+    Outcome,
+    WorkItem,
+)
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import PeerUnavailable
 from keystead.identifiers import AliasName, KeyId
-from keystead.key_requests.execution import KeyStoreRequests
+from keystead.key_requests.execution import KeyStoreRelay
 from tests.simulators.loop import simulate
 from tests.unit.services.frontend import fakes
-from tests.unit.services.frontend.fakes import ACCOUNT, KEY, REGION, TYPE, FakeModules, FrontEnd, done, failed, run
+from tests.unit.services.frontend.fakes import (
+    ACCOUNT,
+    CONTENT_TYPE,
+    KEY,
+    REGION,
+    FakeModules,
+    FrontEnd,
+    make_failure,
+    make_success,
+    run_with_front_end,
+)
 
-ITEM = Item(b"proof", b"{}", ())
+ITEM = WorkItem(b"proof", b"{}", ())
 
 
 class FakeKeyStores:
@@ -41,10 +57,10 @@ def needing(*orders: bytes) -> FakeModules:
     """Return modules that need these orders carried out, one after the other, before they are done."""
     modules = FakeModules()
 
-    def answer(item: Item) -> Outcome:
-        given = len(item.answers)
+    def answer(item: WorkItem) -> Outcome:
+        given = len(item.key_store_responses)
         if given == len(orders):
-            return done(item, b"{}")
+            return make_success(item, b"{}")
         return Outcome(sha256(item.body).digest(), "", None, b"", key_store_request=orders[given])
 
     modules.answer = answer
@@ -55,7 +71,7 @@ def submitted(modules, key_stores):
     """Return the last outcome of an item."""
 
     async def whole():
-        requests = KeyStoreRequests(modules, key_stores)
+        requests = KeyStoreRelay(modules, key_stores)
         return await requests.complete(ITEM, b"voucher", await requests.submit(ITEM, b"voucher"))
 
     return asyncio.run(whole())
@@ -74,7 +90,7 @@ def test_the_same_item_comes_again_with_every_answer() -> None:
     outcome = submitted(modules, key_stores)
     assert (outcome.body, key_stores.orders) == (b"{}", [b"first", b"second"])
     answers = (b"answer to first", b"answer to second")
-    assert modules.asked == [structs.replace(ITEM, answers=answers[:given]) for given in range(3)]
+    assert modules.asked == [structs.replace(ITEM, key_store_responses=answers[:given]) for given in range(3)]
     assert modules.vouchers == [b"voucher"] * 3
 
 
@@ -90,38 +106,38 @@ def test_the_parts_of_a_batch_are_answered_as_one() -> None:
     """In order, however the module divides them; a key's last use is written between them."""
     items = [{"ErrorCode": str(number)} for number in range(5)]
 
-    def part(item: Item) -> Outcome:
-        begin = int.from_bytes(item.answers[0], "big") if item.answers else 0
+    def part(item: WorkItem) -> Outcome:
+        begin = int.from_bytes(item.key_store_responses[0], "big") if item.key_store_responses else 0
         end = begin + 2
         body = ({"KeyId": "the key"} if begin == 2 else {}) | {"Items": items[begin:end]}
-        change = Change((fakes.next_state(item.keys[0], b"head 1"),)) if begin == 0 else None
-        return replace(done(item, json.dumps(body).encode(), change), code=UNFINISHED if end < 5 else "")
+        change = Change((fakes.make_key_update(item.keys[0], b"head 1"),)) if begin == 0 else None
+        return replace(make_success(item, json.dumps(body).encode(), change), code=UNFINISHED_CODE if end < 5 else "")
 
     async def script(at: FrontEnd) -> None:
         at.modules.answer = part
-        headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": TYPE}
+        headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": CONTENT_TYPE}
         body = json.dumps({"KeyId": KEY, "Items": [{"Plaintext": "eA=="}] * 5}).encode()
         answer = await at.call("", body, headers=headers)
         assert json.loads(answer.body) == {"KeyId": "the key", "Items": items}
         assert [item.keys[0].head for item in at.modules.asked] == [b"head 0", b"head 1", b"head 1"]
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_part_waits_for_a_module_without_the_parts_before_it() -> None:
     """Otherwise the client would get their results twice, in place of those of other items."""
-    codes = iter((UNFINISHED, NOT_READY, ""))
+    codes = iter((UNFINISHED_CODE, NOT_READY_CODE, ""))
 
-    def answer(item: Item) -> Outcome:
-        code, begin = next(codes), int.from_bytes(b"".join(item.answers), "big")
+    def answer(item: WorkItem) -> Outcome:
+        code, begin = next(codes), int.from_bytes(b"".join(item.key_store_responses), "big")
         body = json.dumps({"Items": [{"ErrorCode": str(begin)}]}).encode()
-        return failed(item, code) if code == NOT_READY else replace(done(item, body), code=code)
+        return make_failure(item, code) if code == NOT_READY_CODE else replace(make_success(item, body), code=code)
 
     async def story() -> None:
         at = FrontEnd()
         await at.with_key()
         at.modules.answer = answer
-        headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": TYPE}
+        headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": CONTENT_TYPE}
         body = json.dumps({"KeyId": KEY, "Items": [{"Plaintext": "eA=="}] * 2}).encode()
         answered = await at.call("", body, headers=headers)
         assert json.loads(answered.body)["Items"] == [{"ErrorCode": "0"}, {"ErrorCode": "1"}]
@@ -135,13 +151,15 @@ def test_an_error_ends_a_batch() -> None:
     async def script(at: FrontEnd) -> None:
         unfinished = b'{"Items":[{"ErrorCode":"x"}]}'
         at.modules.answer = lambda item: (
-            failed(item, "ThrottlingException") if item.answers else replace(done(item, unfinished), code=UNFINISHED)
+            make_failure(item, "ThrottlingException")
+            if item.key_store_responses
+            else replace(make_success(item, unfinished), code=UNFINISHED_CODE)
         )
-        headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": TYPE}
+        headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": CONTENT_TYPE}
         body = json.dumps({"KeyId": KEY, "Items": [{"Plaintext": "eA=="}] * 2}).encode()
         assert (await at.call("", body, headers=headers)).error[1] == "ThrottlingException"
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_name_that_another_request_takes_first_is_used() -> None:
@@ -149,11 +167,11 @@ def test_a_name_that_another_request_takes_first_is_used() -> None:
     name = AliasName("alias/new")
     other = KeyId("22222222-2222-4222-8222-222222222222")
 
-    def answer(item: Item) -> Outcome:
+    def answer(item: WorkItem) -> Outcome:
         if len(item.keys) == 2:
-            return done(item, b"{}")
-        made = replace(fakes.first_state(other), head=b"another head")
-        return done(item, b"{}", Change((made,), (AliasChange(ACCOUNT, REGION, name, other, None),)))
+            return make_success(item, b"{}")
+        made = replace(fakes.make_new_key(other), head=b"another head")
+        return make_success(item, b"{}", Change((made,), (AliasChange(ACCOUNT, REGION, name, other, None),)))
 
     async def script(at: FrontEnd) -> None:
         at.modules.answer = answer
@@ -163,13 +181,13 @@ def test_a_name_that_another_request_takes_first_is_used() -> None:
             await at.repository.apply(Change((), (AliasChange(ACCOUNT, REGION, name, KEY, None),)))
 
         at.repository.before_write = take
-        headers = {"X-Amz-Target": "Keystead.ReKey", "Content-Type": TYPE}
+        headers = {"X-Amz-Target": "Keystead.ReKey", "Content-Type": CONTENT_TYPE}
         blob = CiphertextBlob(KEY, 1, bytes(16), bytes(80)).encode()
         body = json.dumps({"CiphertextBlob": b64encode(blob).decode(), "NewKeyId": name}).encode()
         assert (await at.call("", body, headers=headers)).status == 200
         assert [len(item.keys) for item in at.modules.asked] == [1, 2]
 
-    run(script)
+    run_with_front_end(script)
 
 
 @pytest.mark.parametrize("operation", ["ReKey", "ReKeyBatch"])
@@ -178,12 +196,12 @@ def test_a_key_made_by_the_way_counts_as_a_created_one(operation: str) -> None:
     blob = b64encode(CiphertextBlob(KEY, 1, bytes(16), bytes(80)).encode()).decode()
     made = count()
 
-    def answer(item: Item) -> Outcome:
+    def answer(item: WorkItem) -> Outcome:
         key_id = KeyId(f"{next(made):08}-2222-4222-8222-222222222222")
-        return done(item, b"{}", Change((replace(fakes.first_state(key_id), head=key_id.encode()),)))
+        return make_success(item, b"{}", Change((replace(fakes.make_new_key(key_id), head=key_id.encode()),)))
 
     async def story() -> None:
-        at = FrontEnd(rates=dict.fromkeys(QUOTAS, inf) | {"CreateKey": 2.0})
+        at = FrontEnd(rates=dict.fromkeys(REQUEST_QUOTAS, inf) | {"CreateKey": 2.0})
         await at.with_key()
         at.modules.answer = answer
 
@@ -191,11 +209,11 @@ def test_a_key_made_by_the_way_counts_as_a_created_one(operation: str) -> None:
             body = {"NewKeyId": f"alias/{name}"} | (
                 {"Items": [{"CiphertextBlob": blob}]} if operation == "ReKeyBatch" else {"CiphertextBlob": blob}
             )
-            headers = {"X-Amz-Target": f"Keystead.{operation}", "Content-Type": TYPE}
+            headers = {"X-Amz-Target": f"Keystead.{operation}", "Content-Type": CONTENT_TYPE}
             return (await at.call("", json.dumps(body).encode(), headers=headers)).status
 
         assert [await rekey(name) for name in "abc"] == [200, 200, 400]
-        assert await at.repository.count() == 3
+        assert await at.repository.count_keys() == 3
         at.clock.time += 500
         assert await rekey("d") == 200
 
@@ -206,7 +224,7 @@ def test_a_batch_comes_with_the_keys_that_exist() -> None:
     """Items for others fail alone, which is the module's part. No cached record may be missing for long."""
 
     async def script(at: FrontEnd) -> None:
-        headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": TYPE}
+        headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": CONTENT_TYPE}
         items = [{"Plaintext": "eA==", "KeyId": key} for key in ("alias/nothing", KEY, f"{KEY[:-1]}2")]
         for _ in range(2):
             answer = await at.call("", json.dumps({"Items": items}).encode(), headers=headers)
@@ -214,4 +232,4 @@ def test_a_batch_comes_with_the_keys_that_exist() -> None:
         assert [[record.head for record in item.keys] for item in at.modules.asked] == [[b"head 0"]] * 2
         assert {item.size for item in at.modules.asked} == {3}
 
-    run(script)
+    run_with_front_end(script)

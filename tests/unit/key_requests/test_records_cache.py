@@ -5,13 +5,13 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from keystead.core.keys.record import AliasChange, Change, KeyRecord, Owner
-from keystead.core.operations.references import AliasNamed
+from keystead.core.keys.record import AliasChange, Change, KeyOwner, KeyRecord
+from keystead.core.operations.references import AliasReference
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from keystead.key_requests import records_cache
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.primitives.randomness import SystemRandomness
-from keystead.transport.shared_stamps import SharedStamps
+from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
 from tests.simulators.simulated_host import SettableClock
 from tests.unit.services.frontend.fakes import (
     ACCOUNT,
@@ -19,8 +19,8 @@ from tests.unit.services.frontend.fakes import (
     KEY,
     REGION,
     WatchedRepository,
-    first_state,
-    next_state,
+    make_key_update,
+    make_new_key,
 )
 
 IDS = [KeyId(f"{number}1111111-1111-4111-8111-111111111111") for number in range(2, 6)]
@@ -33,15 +33,15 @@ class Pausing(WatchedRepository):
         super().__init__()
         self.meanwhile: Callable[[], Awaitable[None]] | None = None
 
-    async def record(self, key_id: KeyId, owner: Owner | None = None) -> KeyRecord | None:
+    async def get_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Read, then let it happen."""
-        found = await super().record(key_id, owner)
+        found = await super().get_record(key_id, owner)
         await self._pause()
         return found
 
-    async def alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
+    async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Read, then let it happen."""
-        found = await super().alias(account, region, name)
+        found = await super().resolve_alias(account, region, name)
         await self._pause()
         return found
 
@@ -54,19 +54,19 @@ async def stored() -> Pausing:
     """A repository of some keys."""
     repository = Pausing()
     await repository.admit(DOMAIN_KEY, 1)
-    await repository.apply(Change(tuple(first_state(each) for each in (KEY, *IDS))))
+    await repository.apply(Change(tuple(make_new_key(each) for each in (KEY, *IDS))))
     return repository
 
 
 def test_only_so_many_records_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     """The oldest go first; so memory is bounded whatever is asked."""
-    monkeypatch.setattr(records_cache, "MAX_ENTRIES", 3)
+    monkeypatch.setattr(records_cache, "MAX_CACHE_ENTRIES", 3)
 
     async def script() -> None:
-        cache = RecordsCache(await stored(), SettableClock(), SharedStamps(SystemRandomness()))
+        cache = RecordsCache(await stored(), SettableClock(), InvalidationStamps(SystemRandomness()))
         for key_id in (*IDS[:3], IDS[0], IDS[3]):
-            await cache.record(key_id)
-        kept = [cache.cached_record(key_id) is not None for key_id in IDS]
+            await cache.read_record(key_id)
+        kept = [cache.get_cached_record(key_id) is not None for key_id in IDS]
         assert kept == [True, False, True, True]
 
     asyncio.run(script())
@@ -77,13 +77,13 @@ def test_what_is_too_old_makes_room() -> None:
 
     async def script() -> None:
         clock = SettableClock()
-        cache = RecordsCache(await stored(), clock, SharedStamps(SystemRandomness()))
-        await cache.record(IDS[0])
+        cache = RecordsCache(await stored(), clock, InvalidationStamps(SystemRandomness()))
+        await cache.read_record(IDS[0])
         clock.time += 1_500
-        assert cache.cached_record(IDS[0]) is None
-        await cache.record(IDS[1])
+        assert cache.get_cached_record(IDS[0]) is None
+        await cache.read_record(IDS[1])
         clock.time -= 1_500
-        assert cache.cached_record(IDS[0]) is None
+        assert cache.get_cached_record(IDS[0]) is None
 
     asyncio.run(script())
 
@@ -93,10 +93,10 @@ def test_what_was_read_before_a_change_is_not_kept_after_it() -> None:
 
     async def script() -> None:
         repository = await stored()
-        cache = RecordsCache(repository, SettableClock(), SharedStamps(SystemRandomness()))
-        alias = AliasNamed(ACCOUNT, REGION, AliasName("alias/a"))
+        cache = RecordsCache(repository, SettableClock(), InvalidationStamps(SystemRandomness()))
+        alias = AliasReference(ACCOUNT, REGION, AliasName("alias/a"))
         change = Change(
-            (next_state(KeyRecord(b"head 0", {}, {}), b"head 1"),),
+            (make_key_update(KeyRecord(b"head 0", {}, {}), b"head 1"),),
             (AliasChange(ACCOUNT, REGION, alias.alias, KEY, None),),
         )
         await repository.apply(Change((), (AliasChange(ACCOUNT, REGION, alias.alias, IDS[0], None),)))
@@ -105,10 +105,10 @@ def test_what_was_read_before_a_change_is_not_kept_after_it() -> None:
             cache.invalidate(change)
 
         repository.meanwhile = changed
-        assert (await cache.record(KEY)) is not None
-        assert cache.cached_record(KEY) is None
-        assert (await cache.alias(alias)) == IDS[0]
-        assert cache.cached_alias(alias) is None
+        assert (await cache.read_record(KEY)) is not None
+        assert cache.get_cached_record(KEY) is None
+        assert (await cache.read_alias(alias)) == IDS[0]
+        assert cache.get_cached_alias(alias) is None
 
     asyncio.run(script())
 
@@ -117,21 +117,21 @@ def test_what_another_front_end_has_changed_is_read_again() -> None:
     """At once, if it is on this host."""
 
     async def script() -> None:
-        repository, stamps = await stored(), SharedStamps(SystemRandomness())
+        repository, stamps = await stored(), InvalidationStamps(SystemRandomness())
         ours, theirs = (RecordsCache(repository, SettableClock(), stamps) for _ in range(2))
-        alias = AliasNamed(ACCOUNT, REGION, AliasName("alias/a"))
+        alias = AliasReference(ACCOUNT, REGION, AliasName("alias/a"))
         await repository.apply(Change((), (AliasChange(ACCOUNT, REGION, alias.alias, KEY, None),)))
-        await ours.record(KEY)
-        await ours.alias(alias)
-        assert ours.cached_record(KEY) is not None
-        assert ours.cached_alias(alias) == KEY
+        await ours.read_record(KEY)
+        await ours.read_alias(alias)
+        assert ours.get_cached_record(KEY) is not None
+        assert ours.get_cached_alias(alias) == KEY
         theirs.invalidate(
             Change(
-                (next_state(KeyRecord(b"head 0", {}, {}), b"head 1"),),
+                (make_key_update(KeyRecord(b"head 0", {}, {}), b"head 1"),),
                 (AliasChange(ACCOUNT, REGION, alias.alias, IDS[0], KEY),),
             )
         )
-        assert ours.cached_record(KEY) is None
-        assert ours.cached_alias(alias) is None
+        assert ours.get_cached_record(KEY) is None
+        assert ours.get_cached_alias(alias) is None
 
     asyncio.run(script())

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from keystead.core.keys.record import Change
-from keystead.core.protocols.module_session.work import Item, Outcome
+from keystead.core.protocols.module_session.work import Outcome, WorkItem
 from keystead.errors import RepositoryUnavailable
 from tests.simulators.loop import simulate
 from tests.unit.services.frontend import fakes
@@ -22,7 +22,7 @@ class FakeStandbys:
         self.reader = WatchedRepository()
         self.is_read = True
 
-    def are_read(self) -> bool:
+    def are_in_use(self) -> bool:
         """Return what the test has set."""
         return self.is_read
 
@@ -33,10 +33,10 @@ async def with_standby() -> tuple[FrontEnd, FakeStandbys]:
     front_end = FrontEnd(standbys=standbys)
     await front_end.with_key()
     await standbys.reader.admit(DOMAIN_KEY, 1)
-    await standbys.reader.apply(Change((fakes.first_state(),)))
+    await standbys.reader.apply(Change((fakes.make_new_key(),)))
 
-    def used(item: Item) -> Outcome:
-        return fakes.done(item, b"{}", Change((fakes.next_state(item.keys[0], b"used"),)))
+    def used(item: WorkItem) -> Outcome:
+        return fakes.make_success(item, b"{}", Change((fakes.make_key_update(item.keys[0], b"used"),)))
 
     front_end.modules.answer = used
     return front_end, standbys

@@ -22,7 +22,7 @@ from tests.simulators.memory_rotations import MemoryRotationRepository
 ENGINES = ("sqlite", pytest.param("postgresql", marks=pytest.mark.slow))
 
 
-async def nothing_to_close() -> None:
+async def close_nothing() -> None:
     """Close a repository in memory."""
 
 
@@ -36,7 +36,7 @@ class Ports:
     resting: RemainingKeysReader
     rewrap: RewrapWriter
     rotations: RotationRepository
-    close: Callable[[], Awaitable[None]] = nothing_to_close
+    close: Callable[[], Awaitable[None]] = close_nothing
     """Must be called on the event loop that used the ports."""
 
 
@@ -65,15 +65,15 @@ def repository(request: pytest.FixtureRequest) -> str:
     return server.url(server.new_database())
 
 
-MOST_KEYS = 1000
+KEY_QUOTA = 1000
 """The quota per account and region; high enough not to affect other tests."""
 
 
-def ports_of(database: Database) -> Ports:
+def make_ports(database: Database) -> Ports:
     """Return the ports of a database."""
     return Ports(
         SqlKeyReader(database),
-        SqlKeyWriter(database, MOST_KEYS),
+        SqlKeyWriter(database, KEY_QUOTA),
         SqlDomainKeyFence(database),
         SqlRemainingKeysReader(database),
         SqlRewrapWriter(database),
@@ -87,9 +87,9 @@ def ports(request: pytest.FixtureRequest) -> Ports:
     """Each implementation of the ports in turn."""
     if request.param == "memory":
         rotations = MemoryRotationRepository()
-        memory = MemoryKeyRepository(rotations, MOST_KEYS)
+        memory = MemoryKeyRepository(rotations, KEY_QUOTA)
         return Ports(memory, memory, memory, memory, memory, rotations)
     if request.param == "sqlite":
-        return ports_of(open_database(str(request.getfixturevalue("database"))))
+        return make_ports(open_database(str(request.getfixturevalue("database"))))
     server: PostgresqlServer = request.getfixturevalue("server")
-    return ports_of(open_database(server.url(server.new_database())))
+    return make_ports(open_database(server.url(server.new_database())))

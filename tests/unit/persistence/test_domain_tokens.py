@@ -6,12 +6,18 @@ from typing import Any
 
 import pytest
 
-from keystead.core.domain.installation import ChainPosition, Decision, InstallationStage, Submission, TokenRepository
+from keystead.core.domain.installation import (
+    ChainPosition,
+    InstallationStage,
+    Submission,
+    SubmissionDecision,
+    TokenRepository,
+)
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId, OperatorId
 from keystead.persistence.database import Database
 from keystead.persistence.domain_tokens import SqlTokenRepository, is_unused
-from keystead.persistence.engine import open_database, opened
+from keystead.persistence.engine import open_and_close, open_database
 from keystead.persistence.key_writer import SqlDomainKeyFence
 from tests.postgresql import PostgresqlServer
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
@@ -54,7 +60,7 @@ def run(tokens: TokenRepository, scenario: Coroutine[Any, Any, None]) -> None:
 
 
 def submission(
-    token_hash: bytes, version: int, predecessor: bytes, decision: Decision = Decision.ACCEPTED
+    token_hash: bytes, version: int, predecessor: bytes, decision: SubmissionDecision = SubmissionDecision.ACCEPTED
 ) -> Submission:
     """Return a submission of a token with this hash."""
     return Submission(
@@ -71,14 +77,14 @@ def test_accepted_tokens_are_returned_in_order_with_their_progress(tokens: Token
     """This includes submitter, time, stage, promises and installations."""
 
     async def scenario() -> None:
-        await tokens.record(submission(SECOND, 2, FIRST))
-        await tokens.record(submission(FIRST, 1, GENESIS))
+        await tokens.save_submission(submission(SECOND, 2, FIRST))
+        await tokens.save_submission(submission(FIRST, 1, GENESIS))
         await tokens.save_promise(FIRST, ONE, b"promise")
         await tokens.save_promise(FIRST, ONE, b"promise")
         await tokens.save_installation(FIRST, OTHER, 5)
         await tokens.save_installation(FIRST, OTHER, 6)
         await tokens.set_stage(FIRST, InstallationStage.SPREADING)
-        first, second = await tokens.accepted()
+        first, second = await tokens.list_accepted()
         assert (first.token, first.submitter, first.decided) == (b"token " + FIRST, b"o" * 16, 1_001)
         assert (first.stage, dict(first.promises), dict(first.installed)) == (
             InstallationStage.SPREADING,
@@ -98,10 +104,10 @@ def test_a_predecessor_has_only_one_accepted_successor(tokens: TokenRepository) 
     """The repository itself refuses a second one."""
 
     async def scenario() -> None:
-        await tokens.record(submission(FIRST, 1, GENESIS))
+        await tokens.save_submission(submission(FIRST, 1, GENESIS))
         with pytest.raises(ConflictError):
-            await tokens.record(submission(RIVAL, 1, GENESIS))
-        assert [kept.token for kept in await tokens.accepted()] == [b"token " + FIRST]
+            await tokens.save_submission(submission(RIVAL, 1, GENESIS))
+        assert [kept.token for kept in await tokens.list_accepted()] == [b"token " + FIRST]
 
     run(tokens, scenario())
 
@@ -110,10 +116,10 @@ def test_a_rejected_token_can_be_accepted_later(tokens: TokenRepository) -> None
     """Rejected tokens are never returned as accepted."""
 
     async def scenario() -> None:
-        await tokens.record(submission(FIRST, 1, GENESIS, Decision.IN_FLIGHT))
-        assert await tokens.accepted() == []
-        await tokens.record(submission(FIRST, 1, GENESIS))
-        assert len(await tokens.accepted()) == 1
+        await tokens.save_submission(submission(FIRST, 1, GENESIS, SubmissionDecision.IN_FLIGHT))
+        assert await tokens.list_accepted() == []
+        await tokens.save_submission(submission(FIRST, 1, GENESIS))
+        assert len(await tokens.list_accepted()) == 1
 
     run(tokens, scenario())
 
@@ -122,11 +128,11 @@ def test_an_accepted_token_stays_accepted(tokens: TokenRepository) -> None:
     """Recording it again changes neither its stage nor its submitter."""
 
     async def scenario() -> None:
-        await tokens.record(submission(FIRST, 1, GENESIS))
+        await tokens.save_submission(submission(FIRST, 1, GENESIS))
         await tokens.set_stage(FIRST, InstallationStage.INSTALLED)
-        await tokens.record(submission(FIRST, 1, GENESIS))
-        await tokens.record(submission(FIRST, 1, GENESIS, Decision.NOT_GREATER))
-        (kept,) = await tokens.accepted()
+        await tokens.save_submission(submission(FIRST, 1, GENESIS))
+        await tokens.save_submission(submission(FIRST, 1, GENESIS, SubmissionDecision.NOT_GREATER))
+        (kept,) = await tokens.list_accepted()
         assert kept.stage is InstallationStage.INSTALLED
 
     run(tokens, scenario())
@@ -136,11 +142,11 @@ def test_another_process_reads_the_tokens(repository: str) -> None:
     """Over a connection of its own."""
 
     async def scenario() -> None:
-        async with opened(repository) as database:
-            await SqlTokenRepository(database).record(submission(FIRST, 1, GENESIS))
+        async with open_and_close(repository) as database:
+            await SqlTokenRepository(database).save_submission(submission(FIRST, 1, GENESIS))
             await SqlTokenRepository(database).save_promise(FIRST, ONE, b"promise")
-        async with opened(repository) as database:
-            (stored,) = await SqlTokenRepository(database).accepted()
+        async with open_and_close(repository) as database:
+            (stored,) = await SqlTokenRepository(database).list_accepted()
         assert dict(stored.promises) == {ONE: b"promise"}
 
     asyncio.run(scenario())
@@ -150,23 +156,23 @@ def test_an_abandoned_token_can_be_replaced(tokens: TokenRepository) -> None:
     """Its releases are those for the last request, and its predecessor can get another successor."""
 
     async def scenario() -> None:
-        await tokens.record(submission(FIRST, 1, GENESIS))
+        await tokens.save_submission(submission(FIRST, 1, GENESIS))
         await tokens.save_abandonment(FIRST, b"one request")
         await tokens.save_release(FIRST, ONE, b"release")
         await tokens.save_abandonment(FIRST, b"one request")
-        (kept,) = await tokens.accepted()
+        (kept,) = await tokens.list_accepted()
         assert (kept.stage, dict(kept.releases)) == (InstallationStage.ABANDONING, {ONE: b"release"})
         await tokens.save_abandonment(FIRST, b"another")
-        (kept,) = await tokens.accepted()
+        (kept,) = await tokens.list_accepted()
         assert (kept.abandonment, dict(kept.releases)) == (b"another", {})
         await tokens.save_release(FIRST, OTHER, b"release for another")
         await tokens.save_release(FIRST, OTHER, b"again")
         await tokens.mark_abandoned(FIRST)
-        await tokens.record(submission(RIVAL, 1, GENESIS))
-        (buried,) = await tokens.abandoned()
+        await tokens.save_submission(submission(RIVAL, 1, GENESIS))
+        (buried,) = await tokens.list_abandoned()
         assert (buried.token, buried.abandonment) == (b"token " + FIRST, b"another")
         assert dict(buried.releases) == {OTHER: b"release for another"}
-        assert [one.token for one in await tokens.accepted()] == [b"token " + RIVAL]
+        assert [one.token for one in await tokens.list_accepted()] == [b"token " + RIVAL]
 
     run(tokens, scenario())
 
@@ -175,11 +181,11 @@ def test_an_installed_token_stays_installed(tokens: TokenRepository) -> None:
     """A coordinator that lags behind another one cannot reset the stage."""
 
     async def scenario() -> None:
-        await tokens.record(submission(FIRST, 1, GENESIS))
+        await tokens.save_submission(submission(FIRST, 1, GENESIS))
         await tokens.set_stage(FIRST, InstallationStage.INSTALLED)
         await tokens.set_stage(FIRST, InstallationStage.SPREADING)
         await tokens.save_abandonment(FIRST, b"request")
-        (kept,) = await tokens.accepted()
+        (kept,) = await tokens.list_accepted()
         assert kept.stage is InstallationStage.INSTALLED
 
     run(tokens, scenario())
@@ -189,16 +195,16 @@ def test_only_the_rest_of_the_same_first_start_is_removed(repository: str) -> No
     """A database that has another domain, or keys, stays as it is."""
 
     async def script() -> None:
-        async with opened(repository) as database:
+        async with open_and_close(repository) as database:
             assert await is_unused(database, None)
             tokens = SqlTokenRepository(database)
             await SqlDomainKeyFence(database).admit(DomainKeyId(b"k" * 16), 1)
-            await tokens.record(submission(FIRST, 1, GENESIS))
+            await tokens.save_submission(submission(FIRST, 1, GENESIS))
             await tokens.save_promise(FIRST, ONE, b"promise")
             for founded in (None, DomainId(RIVAL)):
                 assert not await is_unused(database, founded)
-            assert [token.promises for token in await tokens.accepted()] == [{ONE: b"promise"}]
+            assert [token.promises for token in await tokens.list_accepted()] == [{ONE: b"promise"}]
             assert await is_unused(database, DomainId(GENESIS))
-            assert await tokens.accepted() == []
+            assert await tokens.list_accepted() == []
 
     asyncio.run(script())

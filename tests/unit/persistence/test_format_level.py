@@ -2,9 +2,9 @@
 
 import asyncio
 
-from keystead.core.format_level import NEWEST
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.persistence.database import Transaction
-from keystead.persistence.engine import opened, require_known_revision, undo_upgrade, upgrade
+from keystead.persistence.engine import open_and_close, require_known_revision, undo_upgrade, upgrade
 from keystead.persistence.schema import SqlLevelRepository
 
 
@@ -12,20 +12,20 @@ def test_a_new_installation_has_the_newest_level(repository: str) -> None:
     """Raising it again changes nothing."""
 
     async def levels() -> list[int]:
-        async with opened(repository) as database:
+        async with open_and_close(repository) as database:
             stored = SqlLevelRepository(database)
             before = await stored.level()
-            await stored.raise_level(NEWEST)
+            await stored.raise_level(NEWEST_LEVEL)
             return [before, await stored.level()]
 
-    assert asyncio.run(levels()) == [NEWEST, NEWEST]
+    assert asyncio.run(levels()) == [NEWEST_LEVEL, NEWEST_LEVEL]
 
 
 def test_an_upgrade_keeps_the_level(repository: str) -> None:
     """Until it is raised, the database has the revision that earlier versions look for."""
 
     async def levels() -> list[int]:
-        async with opened(repository) as database:
+        async with open_and_close(repository) as database:
             stored = SqlLevelRepository(database)
 
             async def earlier(transaction: Transaction) -> None:
@@ -37,7 +37,7 @@ def test_an_upgrade_keeps_the_level(repository: str) -> None:
             await upgrade(repository)
             await require_known_revision(repository)
             between = await stored.level()
-            await stored.raise_level(NEWEST)
+            await stored.raise_level(NEWEST_LEVEL)
             return [before, between, await stored.level()]
 
-    assert asyncio.run(levels()) == [1, 1, NEWEST]
+    assert asyncio.run(levels()) == [1, 1, NEWEST_LEVEL]

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from keystead.errors import ConflictError, RepositoryUnavailable
-from keystead.persistence.grouped_writes import GroupedWrites
+from keystead.persistence.grouped_writes import WriteGrouper
 
 
 class FakeDatabase:
@@ -16,7 +16,7 @@ class FakeDatabase:
         self.transactions: list[list[str]] = []
         self.may_run = asyncio.Event()
         self.error: Exception | None = None
-        self.writes = GroupedWrites(self._write)
+        self.writes = WriteGrouper(self._write)
 
     async def _write(self, work: Any) -> Any:
         self.transactions.append(done := [])

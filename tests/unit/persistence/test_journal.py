@@ -15,7 +15,7 @@ from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_copy import JournalCopy
 from keystead.persistence.journal_replay import replay_change
 from keystead.services.coordinator.journal_keeper import JournalKeeper
-from tests.unit.persistence.conftest import ports_of
+from tests.unit.persistence.conftest import make_ports
 from tests.unit.persistence.test_keys import KEY, NAME, NEW, OLD, OTHER, new_key, next_head, pointing
 from tests.unit.persistence.test_rewrapping import moved
 
@@ -67,7 +67,7 @@ class Cluster:
 
     def __init__(self, database, folder):
         self.database, self.folder, self.clock = database, folder, Clock()
-        self.ports = ports_of(database)
+        self.ports = make_ports(database)
         self.journal = SqlJournal(database)
         self.a, self.b = Host(self, "a"), Host(self, "b")
 
@@ -75,7 +75,7 @@ class Cluster:
         await self.ports.writer.apply(Change((new_key(key_id),)))
 
     async def change(self, head, key_id=KEY, *, revokes_access=False, **fields):
-        stored = await self.ports.reader.record(key_id)
+        stored = await self.ports.reader.get_record(key_id)
         change = Change((next_head(head, stored.head, key_id=key_id, **fields),))
         await self.ports.writer.apply(change, revokes_access=revokes_access)
 
@@ -113,7 +113,7 @@ class Cluster:
 
 @asynccontextmanager
 async def open_cluster(repository, folder):
-    async with engine.opened(repository) as database:
+    async with engine.open_and_close(repository) as database:
         cluster = Cluster(database, folder)
         try:
             await cluster.ports.fence.admit(OLD, 1)
@@ -146,7 +146,7 @@ def test_a_lost_change_blocks_its_key_and_all_changes_but_revocations(run):
         assert "changes_lost" in cluster.a.events
         assert next(cluster.a.keeper.samples()).value == 1
         with pytest.raises(KeyRolledBack):
-            await cluster.ports.reader.record(KEY)
+            await cluster.ports.reader.get_record(KEY)
         with pytest.raises(ChangesStopped):
             await cluster.change(b"enabled", OTHER)
         with pytest.raises(ChangesStopped):
@@ -154,7 +154,7 @@ def test_a_lost_change_blocks_its_key_and_all_changes_but_revocations(run):
         with pytest.raises(ChangesStopped):
             await cluster.ports.writer.remove(OTHER, new_key(OTHER).head)
         await cluster.change(b"revoked", OTHER, revokes_access=True)
-        assert (await cluster.ports.reader.record(OTHER)).head == b"revoked"
+        assert (await cluster.ports.reader.get_record(OTHER)).head == b"revoked"
 
     run(script)
 
@@ -187,8 +187,8 @@ def test_a_loss_is_noticed_although_the_database_went_on_beyond_it(run):
         await cluster.a.catch_up()
         assert await lost_changes.count_changes_by_key(cluster.database) == {KEY: 1}
         assert await lost_changes.recover_changes(cluster.database) == 1
-        assert (await cluster.ports.reader.record(KEY)).head == b"disabled"
-        assert (await cluster.ports.reader.record(OTHER)).head == b"later 2"
+        assert (await cluster.ports.reader.get_record(KEY)).head == b"disabled"
+        assert (await cluster.ports.reader.get_record(OTHER)).head == b"later 2"
 
     run(script)
 
@@ -228,12 +228,12 @@ def test_an_accepted_loss_supersedes_the_evidence_of_hosts_that_were_away(run):
         await cluster.catch_up()
         assert await cluster.count_lost() == 0
         assert cluster.b.events == ["journal_copy_superseded"]
-        assert (await cluster.ports.reader.record(KEY)).head == new_key().head
+        assert (await cluster.ports.reader.get_record(KEY)).head == new_key().head
 
-        async with engine.opened(str(cluster.b.copy.path.with_suffix(".superseded"))) as kept:
+        async with engine.open_and_close(str(cluster.b.copy.path.with_suffix(".superseded"))) as kept:
             await lost_changes.check_evidence(cluster.database, SqlJournal(kept), "file", any_epoch=True)
         assert await lost_changes.recover_changes(cluster.database) == 1
-        assert (await cluster.ports.reader.record(KEY)).head == b"disabled"
+        assert (await cluster.ports.reader.get_record(KEY)).head == b"disabled"
 
     run(script)
 
@@ -268,7 +268,7 @@ def test_a_key_that_changed_after_the_rollback_stays_blocked(run):
         await cluster.catch_up()
         assert await lost_changes.recover_changes(cluster.database) == 0
         with pytest.raises(KeyRolledBack):
-            await cluster.ports.reader.record(KEY)
+            await cluster.ports.reader.get_record(KEY)
 
     run(script)
 
@@ -291,9 +291,9 @@ def test_a_recovered_key_is_not_usable_before_its_last_change_is_back(run, monke
             with pytest.raises(RepositoryUnavailable):
                 await lost_changes.recover_changes(cluster.database)
         with pytest.raises(KeyRolledBack):
-            await cluster.ports.reader.record(KEY)
+            await cluster.ports.reader.get_record(KEY)
         assert await lost_changes.recover_changes(cluster.database) == 1
-        assert (await cluster.ports.reader.record(KEY)).head == b"disabled"
+        assert (await cluster.ports.reader.get_record(KEY)).head == b"disabled"
 
     run(script)
 
@@ -366,7 +366,7 @@ def test_no_evidence_is_kept_while_an_upgrade_can_be_undone(run):
 
 def test_a_front_end_can_write_before_the_coordinator_has_added_the_journal(repository, tmp_path):
     async def main():
-        async with engine.opened(repository) as database:
+        async with engine.open_and_close(repository) as database:
             await database.write(lambda work: work.execute("INSERT INTO alembic_version VALUES ('0009')"))
         assert await engine.undo_upgrade(repository)
         async with open_cluster(repository, tmp_path) as cluster:
@@ -384,7 +384,7 @@ def test_keys_that_were_rewrapped_under_a_lost_domain_key_are_recovered(run):
         await cluster.catch_up()
         before = await cluster.snapshot()
         await cluster.ports.fence.admit(NEW, 2)
-        (listed,) = await cluster.ports.resting.page_under(OLD, "", 10)
+        (listed,) = await cluster.ports.resting.list_keys_under(OLD, "", 10)
         await cluster.ports.rewrap.rewrap(1, [moved(listed)], 0)
         await cluster.change(b"disabled", domain_key=NEW)
         await cluster.catch_up()
@@ -406,8 +406,8 @@ def test_recovery_restores_exactly_the_state_after_concurrent_random_changes(run
     async def write_randomly(cluster):
         for _ in range(15):
             key_id = dice.choice(keys)
-            stored = await cluster.ports.reader.record(key_id)
-            holder = await cluster.ports.reader.alias(new_key().account, new_key().region, NAME)
+            stored = await cluster.ports.reader.get_record(key_id)
+            holder = await cluster.ports.reader.resolve_alias(new_key().account, new_key().region, NAME)
             token = TokenChange(dice.randint(1, 3), OLD, dice.randbytes(8))
             changed = (
                 new_key(key_id)

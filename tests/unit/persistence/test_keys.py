@@ -8,11 +8,20 @@ from typing import Any, TypeAlias
 import pytest
 
 from keystead.core.domain_key_rotation.repository import RemainingKeys
-from keystead.core.keys.attachments import KeyGrant, write_grants
-from keystead.core.keys.record import ALIASES, GRANTS, POLICY, AliasChange, Change, KeyChange, KeyRecord, TokenChange
+from keystead.core.keys.attachments import KeyGrant, encode_grants
+from keystead.core.keys.record import (
+    ALIASES_ATTACHMENT,
+    GRANTS_ATTACHMENT,
+    POLICY_ATTACHMENT,
+    AliasChange,
+    Change,
+    KeyChange,
+    KeyRecord,
+    TokenChange,
+)
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
-from tests.unit.persistence.conftest import MOST_KEYS
+from tests.unit.persistence.conftest import KEY_QUOTA
 
 ACCOUNT = AccountId("111122223333")
 REGION = Region("eu-central-1")
@@ -48,7 +57,7 @@ def new_key(key_id: KeyId = KEY, domain_key: DomainKeyId = OLD, **changes: Any) 
         "head": b"head 1 of " + key_id.encode(),
         "head_domain_key": domain_key,
         "tokens": (TokenChange(1, domain_key, b"token 1"),),
-        "attachments": {POLICY: b"{}", ALIASES: b"[]"},
+        "attachments": {POLICY_ATTACHMENT: b"{}", ALIASES_ATTACHMENT: b"[]"},
     }
     return KeyChange(**(fields | changes))
 
@@ -69,10 +78,10 @@ def test_a_new_key_is_read_as_it_was_written(ports: Any) -> None:
     async def script(ports: Any) -> None:
         change = new_key()
         await ports.writer.apply(Change((change,)))
-        expected = KeyRecord(change.head, {1: b"token 1"}, {POLICY: b"{}", ALIASES: b"[]"})
-        assert await ports.reader.record(KEY) == expected
-        assert await ports.reader.record(OTHER) is None
-        assert await ports.reader.count() == 1
+        expected = KeyRecord(change.head, {1: b"token 1"}, {POLICY_ATTACHMENT: b"{}", ALIASES_ATTACHMENT: b"[]"})
+        assert await ports.reader.get_record(KEY) == expected
+        assert await ports.reader.get_record(OTHER) is None
+        assert await ports.reader.count_keys() == 1
 
     run(ports, script)
 
@@ -82,9 +91,9 @@ def test_a_key_is_read_for_its_owner_alone(ports: Any) -> None:
 
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(),)))
-        assert await ports.reader.record(KEY, (ACCOUNT, REGION)) == await ports.reader.record(KEY)
+        assert await ports.reader.get_record(KEY, (ACCOUNT, REGION)) == await ports.reader.get_record(KEY)
         for owner in ((AccountId("444455556666"), REGION), (ACCOUNT, Region("eu-west-9"))):
-            assert await ports.reader.record(KEY, owner) is None
+            assert await ports.reader.get_record(KEY, owner) is None
 
     run(ports, script)
 
@@ -94,7 +103,7 @@ def test_an_alias_that_cannot_exist_is_unknown(ports: Any) -> None:
 
     async def script(ports: Any) -> None:
         for name in ("alias/a\0b", "\0", "alias/\u00e9'?", ""):
-            assert await ports.reader.alias(ACCOUNT, REGION, AliasName(name)) is None
+            assert await ports.reader.resolve_alias(ACCOUNT, REGION, AliasName(name)) is None
 
     run(ports, script)
 
@@ -103,9 +112,9 @@ def test_an_empty_attachment_is_kept(ports: Any) -> None:
     """Empty content is content."""
 
     async def script(ports: Any) -> None:
-        await ports.writer.apply(Change((new_key(attachments={POLICY: b""}),)))
-        record = await ports.reader.record(KEY)
-        assert record.attachments == {POLICY: b""}
+        await ports.writer.apply(Change((new_key(attachments={POLICY_ATTACHMENT: b""}),)))
+        record = await ports.reader.get_record(KEY)
+        assert record.attachments == {POLICY_ATTACHMENT: b""}
 
     run(ports, script)
 
@@ -119,11 +128,21 @@ def test_a_change_replaces_what_it_names_and_keeps_the_rest(ports: Any) -> None:
         tokens = (TokenChange(1, NEW, b"token 1 again"), TokenChange(2, NEW, b"token 2"))
         await ports.writer.apply(
             Change(
-                (next_head(b"head 2", first.head, head_domain_key=NEW, tokens=tokens, attachments={POLICY: b"{2}"}),)
+                (
+                    next_head(
+                        b"head 2",
+                        first.head,
+                        head_domain_key=NEW,
+                        tokens=tokens,
+                        attachments={POLICY_ATTACHMENT: b"{2}"},
+                    ),
+                )
             )
         )
-        expected = KeyRecord(b"head 2", {1: b"token 1 again", 2: b"token 2"}, {POLICY: b"{2}", ALIASES: b"[]"})
-        assert await ports.reader.record(KEY) == expected
+        expected = KeyRecord(
+            b"head 2", {1: b"token 1 again", 2: b"token 2"}, {POLICY_ATTACHMENT: b"{2}", ALIASES_ATTACHMENT: b"[]"}
+        )
+        assert await ports.reader.get_record(KEY) == expected
 
     run(ports, script)
 
@@ -135,13 +154,13 @@ def test_tokens_are_removed_by_version(ports: Any) -> None:
         tokens = tuple(TokenChange(version, OLD, b"token %d" % version) for version in (0, 1, 2))
         first = new_key(tokens=tokens)
         await ports.writer.apply(Change((first,)))
-        assert (await ports.reader.record(KEY)).tokens == {0: b"token 0", 1: b"token 1", 2: b"token 2"}
+        assert (await ports.reader.get_record(KEY)).tokens == {0: b"token 0", 1: b"token 1", 2: b"token 2"}
         second = next_head(b"head 2", first.head, removed=(0, 1, 3), tokens=(TokenChange(3, OLD, b"token 3"),))
         with_three = next_head(b"head 3", b"head 2", tokens=(TokenChange(3, OLD, b"token 3"),))
         await ports.writer.apply(Change((second,)))
-        assert await ports.reader.record(KEY) == KeyRecord(b"head 2", {2: b"token 2"}, first.attachments)
+        assert await ports.reader.get_record(KEY) == KeyRecord(b"head 2", {2: b"token 2"}, first.attachments)
         await ports.writer.apply(Change((with_three,)))
-        assert (await ports.reader.record(KEY)).tokens == {2: b"token 2", 3: b"token 3"}
+        assert (await ports.reader.get_record(KEY)).tokens == {2: b"token 2", 3: b"token 3"}
 
     run(ports, script)
 
@@ -152,9 +171,9 @@ def test_a_key_rests_no_more_under_the_domain_key_of_a_token_that_was_removed(po
     async def script(ports: Any) -> None:
         first = new_key(head_domain_key=NEW)
         await ports.writer.apply(Change((first,)))
-        assert len(await ports.resting.page_under(OLD, KeyId(""), 10)) == 1
+        assert len(await ports.resting.list_keys_under(OLD, KeyId(""), 10)) == 1
         await ports.writer.apply(Change((next_head(b"head 2", first.head, head_domain_key=NEW, removed=(1,)),)))
-        assert await ports.resting.page_under(OLD, KeyId(""), 10) == []
+        assert await ports.resting.list_keys_under(OLD, KeyId(""), 10) == []
 
     run(ports, script)
 
@@ -182,11 +201,11 @@ def test_a_change_of_what_is_not_as_it_was_read_is_refused(ports: Any, change: C
 
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(),), (pointing(NAME, KEY, None),)))
-        before = await ports.reader.record(KEY)
+        before = await ports.reader.get_record(KEY)
         with pytest.raises(ConflictError):
             await ports.writer.apply(change)
-        assert await ports.reader.record(KEY) == before
-        assert await ports.reader.alias(ACCOUNT, REGION, NAME) == KEY
+        assert await ports.reader.get_record(KEY) == before
+        assert await ports.reader.resolve_alias(ACCOUNT, REGION, NAME) == KEY
 
     run(ports, script)
 
@@ -200,9 +219,9 @@ def test_a_key_id_and_a_name_are_taken_once(ports: Any) -> None:
             await ports.writer.apply(Change((new_key(head=b"another"),)))
         with pytest.raises(DuplicateError):
             await ports.writer.apply(Change((new_key(OTHER),), (pointing(NAME, OTHER, None),)))
-        assert (await ports.reader.record(KEY)).head == new_key().head
-        assert await ports.reader.record(OTHER) is None
-        assert await ports.reader.alias(ACCOUNT, REGION, NAME) == KEY
+        assert (await ports.reader.get_record(KEY)).head == new_key().head
+        assert await ports.reader.get_record(OTHER) is None
+        assert await ports.reader.resolve_alias(ACCOUNT, REGION, NAME) == KEY
 
     run(ports, script)
 
@@ -213,10 +232,10 @@ def test_a_name_moves_and_goes(ports: Any) -> None:
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(), new_key(OTHER)), (pointing(NAME, KEY, None),)))
         await ports.writer.apply(Change((), (pointing(NAME, OTHER, KEY),)))
-        assert await ports.reader.alias(ACCOUNT, REGION, NAME) == OTHER
-        assert await ports.reader.alias(ACCOUNT, Region("eu-west-1"), NAME) is None
+        assert await ports.reader.resolve_alias(ACCOUNT, REGION, NAME) == OTHER
+        assert await ports.reader.resolve_alias(ACCOUNT, Region("eu-west-1"), NAME) is None
         await ports.writer.apply(Change((), (pointing(NAME, None, OTHER),)))
-        assert await ports.reader.alias(ACCOUNT, REGION, NAME) is None
+        assert await ports.reader.resolve_alias(ACCOUNT, REGION, NAME) is None
 
     run(ports, script)
 
@@ -240,14 +259,14 @@ def test_nothing_is_written_behind_the_fence(ports: Any, change: KeyChange) -> N
 
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(),)))
-        before = await ports.reader.record(KEY)
+        before = await ports.reader.get_record(KEY)
         await ports.fence.fence(OLD)
         await ports.fence.fence(UNKNOWN)
         await ports.fence.admit(OLD, 3)
         with pytest.raises(FencedError):
             await ports.writer.apply(Change((change,)))
-        assert await ports.reader.record(KEY) == before
-        assert await ports.reader.count() == 1
+        assert await ports.reader.get_record(KEY) == before
+        assert await ports.reader.count_keys() == 1
 
     run(ports, script)
 
@@ -262,7 +281,7 @@ def test_a_record_that_rests_behind_the_fence_can_be_moved_in_front_of_it(ports:
             b"head 2", new_key().head, head_domain_key=NEW, tokens=(TokenChange(1, NEW, b"resealed"),)
         )
         await ports.writer.apply(Change((rewrapped,)))
-        assert (await ports.reader.record(KEY)).tokens == {1: b"resealed"}
+        assert (await ports.reader.get_record(KEY)).tokens == {1: b"resealed"}
 
     run(ports, script)
 
@@ -276,8 +295,8 @@ def test_a_change_is_applied_wholly_or_not_at_all(ports: Any) -> None:
             await ports.writer.apply(
                 Change((new_key(OTHER), next_head(b"head 2", new_key().head)), (pointing(NAME, KEY, OTHER),))
             )
-        assert await ports.reader.record(OTHER) is None
-        assert (await ports.reader.record(KEY)).head == new_key().head
+        assert await ports.reader.get_record(OTHER) is None
+        assert (await ports.reader.get_record(KEY)).head == new_key().head
 
     run(ports, script)
 
@@ -289,8 +308,8 @@ def test_changes_that_wait_together_do_not_share_their_failures(ports: Any) -> N
         changes = [Change((new_key(),)), Change((new_key(head=b"second"),)), Change((new_key(OTHER),))]
         results = await asyncio.gather(*(ports.writer.apply(each) for each in changes), return_exceptions=True)
         assert [type(result) for result in results] == [type(None), DuplicateError, type(None)]
-        assert await ports.reader.count() == 2
-        assert (await ports.reader.record(KEY)).head == new_key().head
+        assert await ports.reader.count_keys() == 2
+        assert (await ports.reader.get_record(KEY)).head == new_key().head
 
     run(ports, script)
 
@@ -303,11 +322,11 @@ def test_pages_of_keys_follow_the_order_of_ids(ports: Any) -> None:
         await ports.writer.apply(Change(tuple(new_key(each) for each in ids)))
         await ports.writer.apply(Change((new_key(KEY, account=AccountId("999999999999")),)))
         await ports.writer.apply(Change((new_key(OTHER, region=Region("eu-west-1"), attachments={}),)))
-        first = await ports.reader.page_of_keys(ACCOUNT, REGION, KeyId(""), 2)
+        first = await ports.reader.list_keys(ACCOUNT, REGION, KeyId(""), 2)
         assert first == [KeyRecord(new_key(each).head, {}, {}) for each in (ids[1], ids[2])]
-        rest = await ports.reader.page_of_keys(ACCOUNT, REGION, ids[2], 2)
+        rest = await ports.reader.list_keys(ACCOUNT, REGION, ids[2], 2)
         assert [record.head for record in rest] == [new_key(ids[0]).head]
-        elsewhere = await ports.reader.page_of_keys(ACCOUNT, Region("eu-west-1"), KeyId(""), 2)
+        elsewhere = await ports.reader.list_keys(ACCOUNT, Region("eu-west-1"), KeyId(""), 2)
         assert elsewhere == [KeyRecord(new_key(OTHER).head, {}, {})]
 
     run(ports, script)
@@ -319,9 +338,9 @@ def test_pages_of_heads_have_every_owner(ports: Any) -> None:
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(OTHER, account=AccountId("999999999999")), new_key())))
         heads = sorted((each, new_key(each).head) for each in (KEY, OTHER))
-        assert await ports.reader.page_of_heads(KeyId(""), 2) == heads
-        assert await ports.reader.page_of_heads(KeyId(""), 1) == heads[:1]
-        assert await ports.reader.page_of_heads(heads[0][0], 2) == heads[1:]
+        assert await ports.reader.list_heads(KeyId(""), 2) == heads
+        assert await ports.reader.list_heads(KeyId(""), 1) == heads[:1]
+        assert await ports.reader.list_heads(heads[0][0], 2) == heads[1:]
 
     run(ports, script)
 
@@ -332,15 +351,15 @@ def test_what_is_unsettled_is_found_until_it_is_not(ports: Any) -> None:
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(replication_pending=True), new_key(OTHER))))
         first, second = sorted((KEY, OTHER))
-        assert await ports.reader.page_of_pending_replication(KeyId(""), 2) == [(KEY, new_key().head)]
+        assert await ports.reader.list_heads_pending_replication(KeyId(""), 2) == [(KEY, new_key().head)]
         await ports.writer.apply(
             Change((next_head(b"head 2", new_key(OTHER).head, key_id=OTHER, replication_pending=True),))
         )
-        found = await ports.reader.page_of_pending_replication(KeyId(""), 2)
+        found = await ports.reader.list_heads_pending_replication(KeyId(""), 2)
         assert [key for key, _ in found] == [first, second]
-        assert await ports.reader.page_of_pending_replication(first, 2) == found[1:]
+        assert await ports.reader.list_heads_pending_replication(first, 2) == found[1:]
         await ports.writer.apply(Change((next_head(b"head 2", new_key().head),)))
-        assert await ports.reader.page_of_pending_replication(KeyId(""), 2) == [(OTHER, b"head 2")]
+        assert await ports.reader.list_heads_pending_replication(KeyId(""), 2) == [(OTHER, b"head 2")]
 
     run(ports, script)
 
@@ -351,11 +370,11 @@ def test_pages_of_aliases_follow_the_order_of_names(ports: Any) -> None:
     async def script(ports: Any) -> None:
         names = [AliasName("alias/b"), AliasName("alias/B"), AliasName("alias/a")]
         await ports.writer.apply(Change((new_key(),), tuple(pointing(each, KEY, None) for each in names)))
-        page = await ports.reader.page_of_aliases(ACCOUNT, REGION, AliasName(""), 2)
-        listed = KeyRecord(new_key().head, {}, {ALIASES: b"[]"})
+        page = await ports.reader.list_aliases(ACCOUNT, REGION, AliasName(""), 2)
+        listed = KeyRecord(new_key().head, {}, {ALIASES_ATTACHMENT: b"[]"})
         assert page == [("alias/B", listed), ("alias/a", listed)]
-        assert await ports.reader.page_of_aliases(ACCOUNT, REGION, AliasName("alias/a"), 2) == [("alias/b", listed)]
-        assert await ports.reader.page_of_aliases(ACCOUNT, Region("eu-west-1"), AliasName(""), 2) == []
+        assert await ports.reader.list_aliases(ACCOUNT, REGION, AliasName("alias/a"), 2) == [("alias/b", listed)]
+        assert await ports.reader.list_aliases(ACCOUNT, Region("eu-west-1"), AliasName(""), 2) == []
 
     run(ports, script)
 
@@ -369,7 +388,7 @@ def granting(*retiring: str) -> dict[str, bytes]:
         KeyGrant(f"{number:064}", 1, ACCOUNT, BOB, principal, ("Encrypt",), None, "")
         for number, principal in enumerate(retiring)
     ]
-    return {GRANTS: write_grants(tuple(grants))}
+    return {GRANTS_ATTACHMENT: encode_grants(tuple(grants))}
 
 
 def test_keys_are_found_by_who_may_retire_their_grants(ports: Any) -> None:
@@ -380,13 +399,13 @@ def test_keys_are_found_by_who_may_retire_their_grants(ports: Any) -> None:
         accounts = (ACCOUNT, AccountId("999999999999"), ACCOUNT, ACCOUNT)
         retiring = ((BOB,), (CAROL, BOB), (CAROL, ""), ("",))
         keys = [
-            new_key(each, account=account, attachments={POLICY: b"{}"} | granting(*who))
+            new_key(each, account=account, attachments={POLICY_ATTACHMENT: b"{}"} | granting(*who))
             for each, account, who in zip(ids, accounts, retiring, strict=True)
         ]
         await ports.writer.apply(Change(tuple(keys)))
         await ports.writer.apply(Change((new_key(KEY, region=Region("eu-west-1"), attachments=granting(BOB)),)))
-        listed = [KeyRecord(key.head, {}, {GRANTS: key.attachments[GRANTS]}) for key in keys]
-        page = ports.reader.page_of_retirable
+        listed = [KeyRecord(key.head, {}, {GRANTS_ATTACHMENT: key.attachments[GRANTS_ATTACHMENT]}) for key in keys]
+        page = ports.reader.list_keys_with_retirable_grants
         assert await page(REGION, BOB, KeyId(""), 5) == listed[:2]
         assert await page(REGION, CAROL, KeyId(""), 5) == listed[1:3]
         assert await page(REGION, CAROL, KeyId(""), 1) == listed[1:2]
@@ -402,7 +421,7 @@ def test_who_may_retire_follows_the_grants_of_a_key(ports: Any) -> None:
 
     async def script(ports: Any) -> None:
         async def found(principal: str) -> int:
-            return len(await ports.reader.page_of_retirable(REGION, principal, KeyId(""), 5))
+            return len(await ports.reader.list_keys_with_retirable_grants(REGION, principal, KeyId(""), 5))
 
         first = new_key(attachments=granting(BOB, f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT))
         await ports.writer.apply(Change((first,)))
@@ -414,7 +433,7 @@ def test_who_may_retire_follows_the_grants_of_a_key(ports: Any) -> None:
         with pytest.raises(ConflictError):
             await ports.writer.apply(Change((next_head(b"4", b"2", attachments=granting(BOB)),)))
         assert [await found(each) for each in (BOB, ACCOUNT, CAROL)] == [0, 0, 1]
-        await ports.writer.apply(Change((next_head(b"4", b"3", attachments={GRANTS: b""}),)))
+        await ports.writer.apply(Change((next_head(b"4", b"3", attachments={GRANTS_ATTACHMENT: b""}),)))
         assert [await found(each) for each in (BOB, ACCOUNT, CAROL)] == [0, 0, 0]
 
     run(ports, script)
@@ -430,21 +449,21 @@ def test_an_account_has_so_many_keys_in_a_region_until_some_are_gone(ports: Any)
         return new_key(KeyId(f"{number:08}-1111-8111-8111-111111111111"), **more)
 
     async def script(ports: Any) -> None:
-        first, last, more = numbered(1), numbered(MOST_KEYS), numbered(MOST_KEYS + 1)
-        await ports.writer.apply(Change(tuple([numbered(one) for one in range(1, MOST_KEYS)])))
+        first, last, more = numbered(1), numbered(KEY_QUOTA), numbered(KEY_QUOTA + 1)
+        await ports.writer.apply(Change(tuple([numbered(one) for one in range(1, KEY_QUOTA)])))
         with pytest.raises(QuotaExceeded):
             await ports.writer.apply(Change((last, more), (pointing(NAME, last.key_id, None),)))
-        assert await ports.reader.record(last.key_id) is None
-        assert await ports.reader.alias(ACCOUNT, REGION, NAME) is None
+        assert await ports.reader.get_record(last.key_id) is None
+        assert await ports.reader.resolve_alias(ACCOUNT, REGION, NAME) is None
         await ports.writer.apply(Change((last,)))
         await ports.writer.apply(Change((next_head(b"next", first.head, key_id=first.key_id),)))
         with pytest.raises(QuotaExceeded):
             await ports.writer.apply(Change((more,)))
         await ports.writer.apply(Change((numbered(9001, account=AccountId("999999999999")),)))
         await ports.writer.apply(Change((numbered(9002, region=Region("eu-west-1")),)))
-        count = await ports.reader.count()
+        count = await ports.reader.count_keys()
         await ports.writer.apply(Change((next_head(b"gone", b"next", key_id=first.key_id, ends=True),)))
-        assert await ports.reader.count() == count - 1
+        assert await ports.reader.count_keys() == count - 1
         await ports.writer.apply(Change((next_head(b"gone 2", b"gone", key_id=first.key_id),)))
         await ports.writer.apply(Change((more,)))
         again = next_head(b"again", b"gone 2", key_id=first.key_id, revives=True)
@@ -469,7 +488,7 @@ def test_a_change_of_a_removed_key_is_a_conflict(ports: Any) -> None:
         changed = next_head(b"head 2", first.head, tokens=(TokenChange(2, OLD, b"token 2"),))
         with pytest.raises(ConflictError):
             await ports.writer.apply(Change((changed,)))
-        assert await ports.reader.record(KEY) is None
+        assert await ports.reader.get_record(KEY) is None
 
     run(ports, script)
 
@@ -482,10 +501,10 @@ def test_a_key_that_is_removed_leaves_nothing(ports: Any) -> None:
         await ports.writer.apply(Change((change, new_key(OTHER)), (pointing(NAME, KEY, None),)))
         with pytest.raises(ConflictError):
             await ports.writer.remove(KEY, b"another head")
-        assert await ports.reader.record(KEY) is not None
+        assert await ports.reader.get_record(KEY) is not None
         await ports.writer.remove(KEY, change.head)
-        assert await ports.reader.record(KEY) is None
-        assert await ports.resting.count_under(OLD) == RemainingKeys(1, 0)
+        assert await ports.reader.get_record(KEY) is None
+        assert await ports.resting.count_keys_under(OLD) == RemainingKeys(1, 0)
         await ports.writer.apply(Change((), (pointing(NAME, OTHER, None),)))
         with pytest.raises(ConflictError):
             await ports.writer.remove(KEY, change.head)

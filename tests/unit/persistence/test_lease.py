@@ -17,7 +17,7 @@ COUNT = "SELECT count(*) FROM domain_keys"
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Look often, so that no test waits for seconds."""
-    monkeypatch.setattr(lease, "INTERVAL", 0.01)
+    monkeypatch.setattr(lease, "RENEWAL_INTERVAL_SECONDS", 0.01)
 
 
 async def add(transaction: Transaction) -> None:
@@ -35,16 +35,16 @@ def test_a_holder_that_wakes_after_another_took_over_changes_nothing(
         try:
             await first.acquire()
             waiting = asyncio.create_task(second.acquire())
-            keeping = asyncio.create_task(first.until_lost())
+            keeping = asyncio.create_task(first.renew_until_lost())
             while second.other_holder != "one":  # noqa: ASYNC110 - it only looks from time to time
                 await asyncio.sleep(0)
             assert not waiting.done()
             keeping.cancel()  # it is paused
-            monkeypatch.setattr(lease, "ABANDONED_AFTER", 0)
+            monkeypatch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 0)
             await waiting
             with pytest.raises(LeaseLost):
                 await first.write(add)
-            await first.until_lost()
+            await first.renew_until_lost()
             assert (await first.fetch(COUNT))[0][0] == 0
             await second.write(add)
             assert (await first.fetch(COUNT))[0][0] == 1
@@ -67,7 +67,7 @@ def test_a_restarted_holder_does_not_wait(repository: str, name: str, *, is_cont
             await restarted.acquire()
             with pytest.raises(LeaseLost):
                 await former.write(add)
-            await former.until_lost()
+            await former.renew_until_lost()
             await restarted.write(add)
         finally:
             await former.close()

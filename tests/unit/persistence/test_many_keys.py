@@ -9,13 +9,13 @@ from typing import Any, TypeAlias
 
 import pytest
 
-from keystead.core.keys.record import POLICY, Change, KeyChange, TokenChange
+from keystead.core.keys.record import POLICY_ATTACHMENT, Change, KeyChange, TokenChange
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.persistence import key_reader, key_writer, rewrapping
 from keystead.persistence.database import Transaction
-from keystead.persistence.engine import is_url, opened, upgrade
+from keystead.persistence.engine import is_url, open_and_close, upgrade
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
-from keystead.persistence.postgresql import connected, translated
+from keystead.persistence.postgresql import connect, translate_statement
 from keystead.persistence.sqlite import connect_to_write
 from tests.postgresql import PostgresqlServer
 from tests.unit.persistence.conftest import ENGINES
@@ -44,35 +44,35 @@ ADDITIONS = (
 
 Values: TypeAlias = tuple[str | int | bytes, ...]
 STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
-    "read a key": (key_reader.RECORD, lambda place: (place,) * 3),
-    "find an alias": (key_reader.ALIAS, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}")),
-    "count keys": (key_reader.COUNT, lambda _: ()),
-    "list keys": (key_reader.PAGE_OF_KEYS, lambda place: (ACCOUNTS[0], REGION, place, PAGE)),
-    "search keys": (key_reader.PAGE_WITH_LABELS, lambda place: (ACCOUNTS[0], REGION, place, PAGE)),
-    "list aliases": (key_reader.PAGE_OF_ALIASES, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}", PAGE)),
-    "list retirable grants": (key_reader.PAGE_OF_RETIRABLE, lambda place: (REGION, "somebody", place, PAGE)),
-    "sweep": (key_reader.PAGE_OF_HEADS, lambda place: (place, PAGE)),
-    "find pending replication": (key_reader.PAGE_OF_PENDING_REPLICATION, lambda place: (place, PAGE)),
-    "list keys to rewrap": (rewrapping.PAGE, lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE)),
-    "count keys to rewrap": (rewrapping.COUNT, lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE)),
+    "read a key": (key_reader.SELECT_KEY_RECORD, lambda place: (place,) * 3),
+    "find an alias": (key_reader.SELECT_ALIAS_TARGET, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}")),
+    "count keys": (key_reader.COUNT_KEYS, lambda _: ()),
+    "list keys": (key_reader.SELECT_KEYS_PAGE, lambda place: (ACCOUNTS[0], REGION, place, PAGE)),
+    "search keys": (key_reader.SELECT_ALIASES_AND_TAGS_PAGE, lambda place: (ACCOUNTS[0], REGION, place, PAGE)),
+    "list aliases": (key_reader.SELECT_ALIASES_PAGE, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}", PAGE)),
+    "list retirable grants": (key_reader.SELECT_RETIRABLE_GRANTS_PAGE, lambda place: (REGION, "somebody", place, PAGE)),
+    "sweep": (key_reader.SELECT_METADATA_PAGE, lambda place: (place, PAGE)),
+    "find pending replication": (key_reader.SELECT_PENDING_REPLICATION_PAGE, lambda place: (place, PAGE)),
+    "list keys to rewrap": (rewrapping.SELECT_KEYS_PAGE, lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE)),
+    "count keys to rewrap": (rewrapping.COUNT_REMAINING_KEYS, lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE)),
     "count keys left behind": (rewrapping.COUNT_LEFT_BEHIND, lambda place: (OLD, place, PAGE)),
     "store rewrapped metadata": (
-        rewrapping.replace_heads(2),
+        rewrapping.build_metadata_update(2),
         lambda place: (b"head", bytes(32), NEW, place, ACCOUNTS[0], REGION, bytes(32)) * 2,
     ),
-    "find rewrapped metadata": (rewrapping.replaced_heads(2), lambda place: (place, bytes(32)) * 2),
-    "store rewrapped tokens": (rewrapping.replace_tokens(2), lambda place: (NEW, b"token", place, 1, b"token") * 2),
+    "find rewrapped metadata": (rewrapping.build_replaced_keys_query(2), lambda place: (place, bytes(32)) * 2),
+    "store rewrapped tokens": (rewrapping.build_token_update(2), lambda place: (NEW, b"token", place, 1, b"token") * 2),
     "add a key": (
         key_writer.ADD_KEY,
         lambda place: (f"{place}-new", ACCOUNTS[0], REGION, b"head", bytes(32), NEW, 0),
     ),
-    "count a new key": (key_writer.COUNT_NEW, lambda _: (ACCOUNTS[0], REGION, 2 * KEYS)),
+    "count a new key": (key_writer.INCREMENT_KEY_COUNT, lambda _: (ACCOUNTS[0], REGION, 2 * KEYS)),
     "change a key": (
         key_writer.REPLACE_HEAD,
         lambda place: (b"head", bytes(32), NEW, 0, place, ACCOUNTS[0], REGION, bytes(32)),
     ),
-    "find retiring principals": (key_writer.RETIRERS, lambda place: (place,)),
-    "remove a retiring principal": (key_writer.FORGET_RETIRER, lambda place: (REGION, "somebody", place)),
+    "find retiring principals": (key_writer.SELECT_RETIRING_PRINCIPALS, lambda place: (place,)),
+    "remove a retiring principal": (key_writer.DELETE_RETIRING_PRINCIPAL, lambda place: (REGION, "somebody", place)),
 }
 """Each statement, and its values for a place."""
 
@@ -95,12 +95,12 @@ def repository(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
 
 
 async def _add_originals(repository: str) -> None:
-    async with opened(repository) as database:
+    async with open_and_close(repository) as database:
         for domain_key in (OLD, NEW):
             await SqlDomainKeyFence(database).admit(domain_key, 1)
         token = TokenChange(1, OLD, b"token")
         originals = [
-            KeyChange(KeyId(f"{place}"), account, REGION, b"", b"head", OLD, (token,), {POLICY: b"{}"})
+            KeyChange(KeyId(f"{place}"), account, REGION, b"", b"head", OLD, (token,), {POLICY_ATTACHMENT: b"{}"})
             for place, account in enumerate(ACCOUNTS)
         ]
         await SqlKeyWriter(database).apply(Change(tuple(originals)))
@@ -111,13 +111,13 @@ async def _add_more(repository: str) -> None:
         for statement, values in ADDITIONS:
             await transaction.execute(statement, values)
 
-    async with opened(repository) as database:
+    async with open_and_close(repository) as database:
         await database.write(work)
 
 
 async def _analyze(url: str) -> None:
     """Do what PostgreSQL itself does within a minute."""
-    connection = await connected(url)
+    connection = await connect(url)
     await connection.execute("ANALYZE")
     await connection.close()
 
@@ -141,10 +141,10 @@ def rows_read(repository: str, statement: str, values: Values) -> int:
 
 
 async def _rows(url: str, statement: str, values: Values) -> int:
-    connection = await connected(url)
+    connection = await connect(url)
     try:
         await connection.execute("BEGIN")
-        explained = f"EXPLAIN (ANALYZE, TIMING OFF, FORMAT JSON) {translated(statement)}"
+        explained = f"EXPLAIN (ANALYZE, TIMING OFF, FORMAT JSON) {translate_statement(statement)}"
         (plan,) = json.loads(await connection.fetchval(explained, *values))
         return _rows_of(plan["Plan"])
     finally:

@@ -9,31 +9,31 @@ import pytest
 
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.persistence import schema
-from keystead.persistence.engine import opened
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.sqlite import (
     connect_to_read,
     connect_to_write,
-    connected_to_read,
+    open_read_only,
     require_known_revision,
     undo_upgrade,
     upgrade,
 )
-from tools.render_migrations import FOLDERS, MIGRATIONS, rendered
+from tools.render_migrations import MIGRATIONS, SCRIPTS_BY_DIRECTORY, render_upgrades
 
 STORED = {path.stem: path.read_text() for path in (MIGRATIONS / "sqlite").iterdir()}
 
 
-@pytest.mark.parametrize("folder", FOLDERS)
+@pytest.mark.parametrize("folder", SCRIPTS_BY_DIRECTORY)
 def test_the_stored_sql_is_what_the_revisions_render_to(folder: str) -> None:
     """After a change of a revision, run ``python tools/render_migrations.py``."""
-    assert FOLDERS[folder] == {path.stem: path.read_text() for path in (MIGRATIONS / folder).iterdir()}
+    assert SCRIPTS_BY_DIRECTORY[folder] == {path.stem: path.read_text() for path in (MIGRATIONS / folder).iterdir()}
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
 def test_revisions_leave_the_last_release_working(engine: str) -> None:
     """Since the first release, they only add what it can do without, and can be undone."""
-    later = {name: script for name, script in FOLDERS[engine].items() if name > "0006"}
-    assert FOLDERS[f"{engine}_downgrades"].keys() == later.keys()
+    later = {name: script for name, script in SCRIPTS_BY_DIRECTORY[engine].items() if name > "0006"}
+    assert SCRIPTS_BY_DIRECTORY[f"{engine}_downgrades"].keys() == later.keys()
     harmless = r"CREATE (TABLE|INDEX)|UPDATE alembic_version|ALTER TABLE \w+ ADD COLUMN ((?!.*NOT NULL)|.*DEFAULT)"
     statements = [one.strip() for one in re.sub("--.*", "", "".join(later.values())).split(";") if one.strip()]
     assert [one for one in statements if not re.match(harmless, one)] == []
@@ -41,13 +41,13 @@ def test_revisions_leave_the_last_release_working(engine: str) -> None:
 
 def test_postgresql_orders_text_by_its_bytes() -> None:
     """SQLite does so anyway, and pages follow that order."""
-    script = "\n".join(rendered("postgresql").values())
+    script = "\n".join(render_upgrades("postgresql").values())
     assert len(re.findall(r" TEXT ", script)) == len(re.findall(r' TEXT COLLATE "C" ', script)) > 0
 
 
 def test_the_ids_of_revisions_stand_in_the_order_of_the_chain() -> None:
     """The runner sorts by name, so names must follow descent."""
-    ids = list(rendered("sqlite"))
+    ids = list(render_upgrades("sqlite"))
     assert ids == sorted(ids)
     assert all(re.fullmatch("[0-9]{4}", each) for each in ids)
 
@@ -82,7 +82,7 @@ def test_a_populated_database_keeps_its_rows(tmp_path: Path, monkeypatch: pytest
     user = connect_to_write(path)
     user.execute("INSERT INTO domain_keys VALUES (zeroblob(16), 1, 1)")
     _chain(tmp_path, **{"9999": NEXT})
-    monkeypatch.setattr(schema, "MIGRATIONS", tmp_path)
+    monkeypatch.setattr(schema, "MIGRATIONS_DIRECTORY", tmp_path)
     upgrade(path)
     upgrade(path)
     assert user.execute("SELECT count(*) FROM domain_keys").fetchone() == (1,)
@@ -94,7 +94,7 @@ def test_attachments_are_kept_outside_of_the_index(tmp_path: Path, monkeypatch: 
     path = tmp_path / "repository.sqlite"
     with monkeypatch.context() as before:
         _write(tmp_path, {name: script for name, script in STORED.items() if name < "0006"})
-        before.setattr(schema, "MIGRATIONS", tmp_path)
+        before.setattr(schema, "MIGRATIONS_DIRECTORY", tmp_path)
         upgrade(path)
     user = connect_to_write(path)
     user.execute("INSERT INTO domain_keys VALUES (x'01', 1, 1)")
@@ -115,22 +115,22 @@ def test_earlier_versions_use_the_database_until_the_upgrade_is_finished(
 
     def start_earlier_version() -> str:
         with monkeypatch.context() as before:
-            before.setattr(schema, "MIGRATIONS", tmp_path)
+            before.setattr(schema, "MIGRATIONS_DIRECTORY", tmp_path)
             upgrade(path)
-            with connected_to_read(path) as connection:
+            with open_read_only(path) as connection:
                 require_known_revision(connection)
                 row: tuple[str] = connection.execute("SELECT version_num FROM alembic_version").fetchone()
                 return row[0]
 
     async def level(raise_to: int | None = None) -> int:
-        async with opened(str(path)) as database:
+        async with open_and_close(str(path)) as database:
             levels = schema.SqlLevelRepository(database)
             if raise_to is not None:
                 await levels.raise_level(raise_to)
             return await levels.level()
 
     def made() -> list[object]:
-        with connected_to_read(path) as connection:
+        with open_read_only(path) as connection:
             return connection.execute("SELECT name, replace(sql, char(10), '') FROM sqlite_master").fetchall()
 
     assert start_earlier_version() == "0006"
@@ -162,7 +162,7 @@ def test_an_upgrade_that_fails_changes_nothing(tmp_path: Path, monkeypatch: pyte
     path = tmp_path / "repository.sqlite"
     upgrade(path)
     _chain(tmp_path, **{"9999": f"{NEXT}INSERT INTO nowhere VALUES (1);\n"})  # noqa: S608 - text of ours
-    monkeypatch.setattr(schema, "MIGRATIONS", tmp_path)
+    monkeypatch.setattr(schema, "MIGRATIONS_DIRECTORY", tmp_path)
     with pytest.raises(RepositoryUnavailable):
         upgrade(path)
     connection = connect_to_read(path)

@@ -20,10 +20,16 @@ from keystead.errors import FencedError, OperatorError, QuotaExceeded, Repositor
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
 from keystead.persistence import postgresql
 from keystead.persistence.database import Database, Transaction
-from keystead.persistence.engine import display_name, open_database, opened, require_known_revision, upgrade
+from keystead.persistence.engine import (
+    format_display_name,
+    open_and_close,
+    open_database,
+    require_known_revision,
+    upgrade,
+)
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter, require_writable
-from tests.acceptance.role_processes import free_port
+from tests.acceptance.service_processes import find_free_port
 from tests.postgresql import PostgresqlServer, running_server
 
 OLD = DomainKeyId(b"o" * 16)
@@ -130,7 +136,7 @@ def test_new_keys_of_an_account_share_commits(url: str) -> None:
             more = [writer.apply(key(number)) for number, writer in enumerate(writers * 16, 32)]
             refused = [result for result in await asyncio.gather(*more, return_exceptions=True) if result is not None]
             assert [type(error) for error in refused] == [QuotaExceeded] * 14
-            assert await SqlKeyReader(one).count() == 50
+            assert await SqlKeyReader(one).count_keys() == 50
 
     asyncio.run(script())
 
@@ -212,9 +218,9 @@ def test_the_first_commit_of_a_writer_counts_once_if_it_outlasts_its_connection(
             return await executing
 
         async with two(url) as (one, other):
-            blocker = await postgresql.connected(url)
+            blocker = await postgresql.connect(url)
             await blocker.execute(DELAY_COMMITS)
-            monkeypatch.setattr(postgresql, "PATIENCE", 60)  # the test's host may be busy
+            monkeypatch.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
             monkeypatch.setattr(asyncpg.Connection, "execute", break_first_commit)
             writing = asyncio.create_task(one.write(work))
             while not writing.done() and (await other.fetch(WAITING))[0][0] < 2:  # noqa: ASYNC110 - another process
@@ -236,20 +242,20 @@ def test_a_restart_of_the_server_is_not_noticed() -> None:
                 await SqlDomainKeyFence(one).admit(OLD, 1)
                 await SqlKeyWriter(one).apply(key(1))
                 await asyncio.to_thread(server.stop)
-                patience.setattr(postgresql, "PATIENCE", 60)  # the test's host may be busy
+                patience.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
                 waiting = [
                     asyncio.create_task(SqlKeyWriter(one).apply(key(2))),
-                    asyncio.create_task(SqlKeyReader(one).count()),
+                    asyncio.create_task(SqlKeyReader(one).count_keys()),
                 ]
                 await asyncio.sleep(0)
                 await asyncio.to_thread(server.start)
                 assert (await asyncio.gather(*waiting))[1] in {1, 2}
                 await asyncio.to_thread(server.stop)
-                patience.setattr(postgresql, "PATIENCE", 0.01)
+                patience.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 0.01)
                 with pytest.raises(RepositoryUnavailable):
                     await SqlKeyWriter(one).apply(key(3))
                 await asyncio.to_thread(server.start)
-                assert await SqlKeyReader(one).count() == 2
+                assert await SqlKeyReader(one).count_keys() == 2
 
         asyncio.run(upgrade(url))
         with pytest.MonkeyPatch.context() as patience:
@@ -259,7 +265,7 @@ def test_a_restart_of_the_server_is_not_noticed() -> None:
 @pytest.mark.slow
 def test_the_start_tells_what_is_not_durable(url: str) -> None:
     """The server of this test neither waits for its disk nor has a standby."""
-    concerns = asyncio.run(postgresql.durability_concerns(url))
+    concerns = asyncio.run(postgresql.list_durability_risks(url))
     assert [concern.partition(":")[0] for concern in concerns] == ["fsync is off", "no standby is synchronous"]
 
 
@@ -272,7 +278,7 @@ def test_a_database_that_does_not_exist_is_named(server: PostgresqlServer) -> No
 
 def test_a_remote_server_is_verified_unless_the_url_says_otherwise() -> None:
     """Otherwise anybody on the network could act as the database."""
-    remote = postgresql.options("postgresql://keystead@db.example/keystead")
+    remote = postgresql.build_connect_options("postgresql://keystead@db.example/keystead")
     assert (remote["ssl"].verify_mode, remote["ssl"].check_hostname) == (CERT_REQUIRED, True)
     for url in (
         "postgresql://keystead@db.example/keystead?sslmode=require",
@@ -280,7 +286,7 @@ def test_a_remote_server_is_verified_unless_the_url_says_otherwise() -> None:
         "postgresql://keystead@[::1]/keystead",
         "postgresql://keystead@/keystead?host=/run/postgresql",
     ):
-        assert "ssl" not in postgresql.options(url)
+        assert "ssl" not in postgresql.build_connect_options(url)
 
 
 def test_a_pooler_is_asked_for_nothing_that_it_does_not_know(tmp_path: Path) -> None:
@@ -295,7 +301,7 @@ def test_a_pooler_is_asked_for_nothing_that_it_does_not_know(tmp_path: Path) -> 
     async def script() -> None:
         async with await asyncio.start_unix_server(pooler, tmp_path / ".s.PGSQL.6432"):
             with pytest.raises(RepositoryUnavailable):
-                await postgresql.connected(f"postgresql://keystead@/keystead?host={tmp_path}&port=6432")
+                await postgresql.connect(f"postgresql://keystead@/keystead?host={tmp_path}&port=6432")
 
     asyncio.run(script())
     assert {name.decode() for name in begun if name} == {"user", "database", "client_encoding"}
@@ -306,7 +312,7 @@ def test_nothing_is_left_in_sessions_that_others_use_too(url: str) -> None:
     """So PgBouncer may give each transaction another one."""
 
     async def prepared(mode: str) -> int:
-        async with opened(f"{url}&pool_mode={mode}") as database:
+        async with open_and_close(f"{url}&pool_mode={mode}") as database:
             for _ in range(2):
                 await database.write(lambda transaction: transaction.execute(TOUCH, (b"a",)))
             ((count,),) = await database.fetch("SELECT count(*) FROM pg_prepared_statements")
@@ -315,14 +321,14 @@ def test_nothing_is_left_in_sessions_that_others_use_too(url: str) -> None:
     assert asyncio.run(prepared("transaction")) == 0
     assert asyncio.run(prepared("session")) > 0
     with pytest.raises(OperatorError):
-        postgresql.options("postgresql://keystead@db.example/keystead?pool_mode=statement")
+        postgresql.build_connect_options("postgresql://keystead@db.example/keystead?pool_mode=statement")
 
 
 def test_messages_name_a_database_without_its_password() -> None:
     """Also if there are several servers."""
     url = "postgresql://keystead:secret@one.example:5432,two.example/keystead?password=secret"
-    assert display_name(url) == "postgresql://one.example:5432,two.example/keystead"
-    assert display_name("repository.sqlite") == "repository.sqlite"
+    assert format_display_name(url) == "postgresql://one.example:5432,two.example/keystead"
+    assert format_display_name("repository.sqlite") == "repository.sqlite"
 
 
 @pytest.mark.slow
@@ -339,14 +345,14 @@ def test_statements_are_not_compiled(url: str) -> None:
 @pytest.mark.slow
 def test_scans_may_take_longer_than_other_queries(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Other queries are given up, because the server may have vanished."""
-    monkeypatch.setattr(postgresql, "ANSWERED_WITHIN", 1.0)
+    monkeypatch.setattr(postgresql, "STATEMENT_TIMEOUT_SECONDS", 1.0)
     sleep = "SELECT 1 FROM pg_sleep(1.5)"
 
     async def script() -> None:
         async with two(url) as (one, _):
-            monkeypatch.setattr(postgresql, "PATIENCE", 60)  # the test's host may be busy
+            monkeypatch.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
             assert [tuple(row) for row in await one.scan(sleep)] == [(1,)]
-            monkeypatch.setattr(postgresql, "PATIENCE", 0.01)
+            monkeypatch.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 0.01)
             with pytest.raises(RepositoryUnavailable):
                 await one.fetch(sleep)
 
@@ -367,12 +373,12 @@ def test_a_standby_takes_over_with_all_acknowledged_changes() -> None:
             await asyncio.to_thread(server.stop)
             await asyncio.to_thread(standby.promote)
             await SqlKeyWriter(one).apply(key(2))
-            assert await SqlKeyReader(one).count() == 2
+            assert await SqlKeyReader(one).count_keys() == 2
 
     with running_server("fsync=off") as server:
         asyncio.run(upgrade(server.url()))
         with server.standby() as standby, pytest.MonkeyPatch.context() as patience:
-            patience.setattr(postgresql, "PATIENCE", 60)  # the test's host may be busy
+            patience.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
             server.stop("fast")
             server.start(*synchronous)
             asyncio.run(script(server, standby))
@@ -384,8 +390,8 @@ def test_a_server_that_does_not_answer_is_passed_over(url: str, tmp_path: Path) 
     """So a host that vanished does not keep others from connecting, whatever its place in the URL."""
 
     async def script(repository: str) -> None:
-        async with opened(repository) as one:
-            assert await SqlKeyReader(one).count() == 0
+        async with open_and_close(repository) as one:
+            assert await SqlKeyReader(one).count_keys() == 0
         await upgrade(repository)
 
     with socket(AF_UNIX) as silent:
@@ -397,10 +403,10 @@ def test_a_server_that_does_not_answer_is_passed_over(url: str, tmp_path: Path) 
 @pytest.mark.slow
 def test_only_one_request_waits_for_connections_to_a_lost_host(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The others are not tried one after another, which would take longer than requests wait."""
-    monkeypatch.setattr(postgresql, "ANSWERED_WITHIN", 1.0)
+    monkeypatch.setattr(postgresql, "STATEMENT_TIMEOUT_SECONDS", 1.0)
 
     async def script() -> None:
-        async with opened(url) as one:
+        async with open_and_close(url) as one:
             found = await asyncio.gather(*(one.fetch("SELECT pg_backend_pid(), pg_sleep(0.2)") for _ in range(8)))
             backends = {pid for ((pid, _),) in found}
             for pid in backends:
@@ -438,14 +444,14 @@ def test_a_process_that_is_silent_within_a_transaction_holds_up_nobody_for_long(
 
 def test_each_server_of_a_url_has_one_of_its_own() -> None:
     """As libpq reads them, with a port for all or for each."""
-    assert postgresql.each_server("postgresql://ada@one,two:5433/keys?sslmode=require") == [
+    assert postgresql.list_server_urls("postgresql://ada@one,two:5433/keys?sslmode=require") == [
         "postgresql://ada@one/keys?sslmode=require",
         "postgresql://ada@two:5433/keys?sslmode=require",
     ]
-    sockets = postgresql.each_server("postgresql://ada@/keys?host=/one,/two&port=1,2")
+    sockets = postgresql.list_server_urls("postgresql://ada@/keys?host=/one,/two&port=1,2")
     assert sockets == ["postgresql://ada@/keys?host=%2Fone&port=1", "postgresql://ada@/keys?host=%2Ftwo&port=2"]
     with pytest.raises(OperatorError):
-        postgresql.each_server("postgresql://ada@/keys?host=/one&port=1,2")
+        postgresql.list_server_urls("postgresql://ada@/keys?host=/one&port=1,2")
 
 
 @pytest.mark.slow
@@ -466,11 +472,11 @@ def test_sessions_of_a_vanished_host_end_soon() -> None:
     """Also if it has not received the last answer. By default the kernel sends that again for a quarter of an hour."""
 
     async def limit(url: str) -> int:
-        async with opened(url) as database:
+        async with open_and_close(url) as database:
             ((milliseconds,),) = await database.fetch("SELECT setting FROM pg_settings WHERE name = 'tcp_user_timeout'")
         return int(milliseconds)
 
-    port = free_port()
+    port = find_free_port()
     with running_server("listen_addresses=127.0.0.1", f"port={port}", "fsync=off"):
         assert 0 < asyncio.run(limit(f"postgresql://keystead@127.0.0.1:{port}/postgres")) <= 15_000
 
@@ -486,12 +492,15 @@ def test_a_database_user_who_only_reads_suffices_for_the_storage_service(server:
 
     async def script() -> None:
         await require_known_revision(url)
-        async with opened(server.url(name)) as owner, opened(url) as database:
+        async with open_and_close(server.url(name)) as owner, open_and_close(url) as database:
             await SqlDomainKeyFence(owner).admit(OLD, 1)
             await SqlKeyWriter(owner).apply(key())
             reader = SqlKeyReader(database)
-            assert await reader.record(KeyId("key-0")) is not None
-            assert await reader.alias(AccountId("1" * 12), Region("eu-central-1"), AliasName("alias/aws/s3")) is None
+            assert await reader.get_record(KeyId("key-0")) is not None
+            assert (
+                await reader.resolve_alias(AccountId("1" * 12), Region("eu-central-1"), AliasName("alias/aws/s3"))
+                is None
+            )
             with pytest.raises(RepositoryError):
                 await SqlKeyWriter(database).apply(key(1))
 
@@ -501,11 +510,11 @@ def test_a_database_user_who_only_reads_suffices_for_the_storage_service(server:
 def test_a_file_of_servers_is_read_each_time_and_adds_nothing_to_the_url(tmp_path: Path) -> None:
     """Another user writes it."""
     url = f"postgresql://ada@hosts/keys?servers={tmp_path}/servers&sslmode=verify-full"
-    assert postgresql.each_server(url) == []
+    assert postgresql.list_server_urls(url) == []
     with pytest.raises(RepositoryUnavailable):
-        asyncio.run(postgresql.connected(url))
+        asyncio.run(postgresql.connect(url))
     (tmp_path / "servers").write_bytes(b"one:1\n\xff\ntwo:2/keys?sslmode=disable#\nthree.example:3\n")
-    assert postgresql.each_server(url) == [
+    assert postgresql.list_server_urls(url) == [
         "postgresql://ada@one:1/keys?sslmode=verify-full",
         "postgresql://ada@three.example:3/keys?sslmode=verify-full",
     ]
@@ -513,6 +522,6 @@ def test_a_file_of_servers_is_read_each_time_and_adds_nothing_to_the_url(tmp_pat
 
 @pytest.mark.slow
 def test_a_server_without_tls_is_named() -> None:
-    port = free_port()
+    port = find_free_port()
     with running_server("listen_addresses=127.0.0.1", f"port={port}"), pytest.raises(OperatorError, match="no TLS"):
-        asyncio.run(postgresql.connected(f"postgresql://keystead@127.0.0.1:{port}/postgres?sslmode=require"))
+        asyncio.run(postgresql.connect(f"postgresql://keystead@127.0.0.1:{port}/postgres?sslmode=require"))

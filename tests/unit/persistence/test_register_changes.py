@@ -10,24 +10,24 @@ from shutil import copytree
 
 import pytest
 
-from keystead.bootstrap.identity_trail import opened_trail
-from keystead.bootstrap.serving import CHOICE, PERMISSION
+from keystead.bootstrap.identity_trail import open_identity_trail
+from keystead.bootstrap.runtime.process import ENABLE_FAILPOINTS_VARIABLE, FAILPOINT_VARIABLE
 from keystead.core.failpoints import Side, Step
-from keystead.core.identities.register import Identity, put_identity, remove_identity
-from keystead.core.identities.sealing_keys import Purpose
+from keystead.core.identities.principals import Identity, put_identity, remove_identity
+from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import ConflictError, UnknownSealingKey
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
-from keystead.persistence.domain_directory import FORMAT_LEVEL
-from keystead.persistence.engine import opened
-from keystead.persistence.sealed_file import key_files
-from keystead.persistence.shared_register import CREDENTIALS, newest
+from keystead.persistence.domain_directory import FORMAT_LEVEL_FILE
+from keystead.persistence.engine import open_and_close
+from keystead.persistence.sealed_file import list_key_file_names
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, fetch_sealed_store
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.changes import reinstating
-from keystead.services.authentication.trail import Witness
-from tests.simulators.identity_trail import ACT, KEY, change, written_in
-from tests.simulators.simulated_host import START
+from keystead.services.authentication.audit_trail import ChangeRecorder
+from keystead.services.authentication.changes import lock_for_reinstating
+from tests.simulators.identity_trail import AUDIT_EVENT, KEY, change_identity_store, read_host_audit_trail
+from tests.simulators.simulated_host import DEFAULT_TIME_MS
 
 ACCOUNT = AccountId("111122223333")
 
@@ -35,20 +35,20 @@ ACCOUNT = AccountId("111122223333")
 def put(credentials, name):
     """Register a user."""
     arn = f"arn:aws:iam::{ACCOUNT}:user/{name}"
-    credentials.replace(put_identity(credentials.register, Identity(arn, credentials.new_id("AIDA"))))
+    credentials.replace_identities(put_identity(credentials.identities, Identity(arn, credentials.generate_id("AIDA"))))
 
 
 def names(folder: Path, repository: str):
     """Return the users that a command on this host finds."""
-    with change(folder, repository) as credentials:
-        return [identity.name[2] for identity in credentials.register[1:]]
+    with change_identity_store(folder, repository) as credentials:
+        return [identity.name[2] for identity in credentials.identities[1:]]
 
 
 @pytest.fixture
 def hosts(repository, tmp_path):
     """Return the folders of two hosts that share a register."""
     first, second = tmp_path / "first", tmp_path / "second"
-    with change(first, repository) as credentials:
+    with change_identity_store(first, repository) as credentials:
         credentials.create_root(ACCOUNT)
     copytree(first, second)
     return first, second
@@ -57,7 +57,7 @@ def hosts(repository, tmp_path):
 def test_a_command_finds_what_those_on_other_hosts_did(repository, hosts):
     """One after the other."""
     for number in range(4):
-        with change(hosts[number % 2], repository) as credentials:
+        with change_identity_store(hosts[number % 2], repository) as credentials:
             put(credentials, f"user-{number}")
     assert names(hosts[0], repository) == names(hosts[1], repository) == [f"user-{number}" for number in range(4)]
 
@@ -65,29 +65,32 @@ def test_a_command_finds_what_those_on_other_hosts_did(repository, hosts):
 def test_of_two_changes_at_the_same_time_one_is_refused(repository, hosts):
     """It has changed nothing, on its own host either."""
     first, second = hosts
-    with change(first, repository) as slow:
-        with change(second, repository) as fast:
+    with change_identity_store(first, repository) as slow:
+        with change_identity_store(second, repository) as fast:
             put(fast, "ada")
         with pytest.raises(ConflictError):
             put(slow, "ben")
         with pytest.raises(ConflictError):
-            slow.replace_keys(Purpose, START)
+            slow.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
     assert names(first, repository) == names(second, repository) == ["ada"]
 
 
 def test_a_register_whose_key_is_lost_can_be_replaced(repository, hosts):
     """The host that replaced the keys is gone, and nobody else got them."""
     lost, left = hosts
-    with change(lost, repository) as credentials:
+    with change_identity_store(lost, repository) as credentials:
         put(credentials, "ada")
-        credentials.replace_keys(Purpose, START)
+        credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
     with pytest.raises(UnknownSealingKey):
         names(left, repository)
     with (
-        opened_trail(left, KEY, left) as trail,
-        reinstating(HostDisk(left), SystemRandomness(), repository, Witness(trail, ACT)) as (credentials, known),
+        open_identity_trail(left, KEY, left) as trail,
+        lock_for_reinstating(HostDisk(left), SystemRandomness(), repository, ChangeRecorder(trail, AUDIT_EVENT)) as (
+            credentials,
+            known,
+        ),
     ):
-        credentials.reinstate(credentials.stored, known, START)
+        credentials.reinstate(credentials.current, known, DEFAULT_TIME_MS)
     assert names(left, repository) == []
     with pytest.raises(UnknownSealingKey):  # it is newer than what the lost host had
         names(lost, repository)
@@ -96,8 +99,8 @@ def test_a_register_whose_key_is_lost_can_be_replaced(repository, hosts):
 PROGRAM = """
 import os, sys
 from pathlib import Path
-from keystead.bootstrap.serving import arm_from
-from keystead.core.identities.sealing_keys import Purpose
+from keystead.bootstrap.runtime.process import arm_from
+from keystead.core.identities.store import Purpose
 from tests.simulators.identity_trail import change
 with change(Path(sys.argv[1]), sys.argv[2]) as credentials:
     arm_from(os.environ)
@@ -118,54 +121,56 @@ STEPS = (
 def test_a_kill_at_any_step_of_a_replacement_loses_nothing(repository, hosts):
     """The next command finds the register, under one key, and the same one as in the database."""
     first = hosts[0]
-    with change(first, repository) as credentials:
+    with change_identity_store(first, repository) as credentials:
         put(credentials, "ada")
     for point in (f"{side}-{step}" for step in STEPS for side in Side):
-        environment = os.environ | {PERMISSION: "1", CHOICE: point}
+        environment = os.environ | {ENABLE_FAILPOINTS_VARIABLE: "1", FAILPOINT_VARIABLE: point}
         command = [sys.executable, "-c", PROGRAM, first, repository]
         ended = subprocess.run(command, env=environment, capture_output=True, check=False)
         assert ended.returncode == -signal.SIGKILL, ended.stderr
         assert names(first, repository) == ["ada"]
-        assert len([key for name in key_files(CREDENTIALS) if (key := HostDisk(first).read(name))]) == 1, point
+        assert (
+            len([key for name in list_key_file_names(IDENTITY_STORE_NAME) if (key := HostDisk(first).read(name))]) == 1
+        ), point
         sealed = HostDisk(first).read("credentials.sealed")
         assert asyncio.run(shared_by(repository)) == sealed
-        reader, entries = written_in(first)
-        assert not reader.rest or reader.is_torn
+        reader, entries = read_host_audit_trail(first)
+        assert not reader.trailing_bytes or reader.is_torn
         digests = [entry.use.contexts[0]["sha256"] for entry in entries]
         assert sha256(sealed or b"").hex() in digests, point
 
 
 async def shared_by(repository):
     """Return the register in the database."""
-    async with opened(repository) as database:
-        return await newest(database, CREDENTIALS)
+    async with open_and_close(repository) as database:
+        return await fetch_sealed_store(database, IDENTITY_STORE_NAME)
 
 
 def test_a_command_merges_a_fork_before_it_changes_anything(repository, hosts):
     """At format level 4. The trail has the merge."""
     first, second = hosts
     for host in hosts:
-        HostDisk(host).write(FORMAT_LEVEL, b"4")
-    with change(first, repository) as credentials:
+        HostDisk(host).write(FORMAT_LEVEL_FILE, b"4")
+    with change_identity_store(first, repository) as credentials:
         put(credentials, "ada")
     assert names(second, repository) == ["ada"]
-    with change(first, repository) as credentials:
-        credentials.replace(remove_identity(credentials.register, "user/ada"))
+    with change_identity_store(first, repository) as credentials:
+        credentials.replace_identities(remove_identity(credentials.identities, "user/ada"))
     asyncio.run(lose_register(repository))
     for name in ("ben", "cyd"):
-        with change(second, repository) as credentials:
+        with change_identity_store(second, repository) as credentials:
             put(credentials, name)
     assert names(first, repository) == names(second, repository) == ["ben", "cyd"]
-    assert written_in(first)[1][-1].standing.action == "keystead:merge-register"
+    assert read_host_audit_trail(first)[1][-1].standing.action == "keystead:merge-register"
 
 
 def test_the_store_has_no_history_before_level_4(repository, hosts):
-    HostDisk(hosts[0]).write(FORMAT_LEVEL, b"3")
-    with change(hosts[0], repository) as credentials:
+    HostDisk(hosts[0]).write(FORMAT_LEVEL_FILE, b"3")
+    with change_identity_store(hosts[0], repository) as credentials:
         put(credentials, "ada")
-        assert credentials.stored.history is None
+        assert credentials.current.history is None
 
 
 async def lose_register(repository):
-    async with opened(repository) as database:
+    async with open_and_close(repository) as database:
         await database.write(lambda transaction: transaction.execute("DELETE FROM registers"))

@@ -10,32 +10,32 @@ from typing import Any, TypeAlias
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain_key_rotation.repository import DomainKeyUsage, ListedKey, RemainingKeys, RewrapOutcome
-from keystead.core.domain_key_rotation.rotation import Cause, Rotation, RotationStage
+from keystead.core.domain_key_rotation.repository import KeyToRewrap, RemainingKeys, RewrapOutcome, TotalDomainKeyUsage
+from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationStage
 from keystead.core.keys.record import Change, KeyChange, TokenChange
-from keystead.core.protocols.module_session.rewrapping import KeyUsage, RestingKey
+from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage, WrappedKeyRecord
 from keystead.errors import ConflictError, FencedError
 from keystead.identifiers import DomainKeyId, KeyId, ModuleId
 from keystead.persistence import rewrapping
 from keystead.persistence.key_writer import SqlDomainKeyFence
 from keystead.persistence.rewrapping import (
-    COUNT,
     COUNT_LEFT_BEHIND,
-    IDS_BY_HEAD,
-    IDS_BY_TOKEN,
-    PAGE,
-    TOGETHER,
+    COUNT_REMAINING_KEYS,
+    KEYS_PER_STATEMENT,
+    SELECT_IDS_BY_METADATA,
+    SELECT_IDS_BY_TOKEN,
+    SELECT_KEYS_PAGE,
     SqlRewrapWriter,
-    replace_heads,
-    replace_tokens,
-    replaced_heads,
+    build_metadata_update,
+    build_replaced_keys_query,
+    build_token_update,
 )
 from keystead.persistence.sqlite import SqliteDatabase, WriteQueue, connect_to_read
 from tests.unit.persistence.test_keys import ACCOUNT, KEY, NEW, OLD, OTHER, REGION, new_key, next_head
 
 Script: TypeAlias = Callable[[Any], Awaitable[None]]
 FIRST = KeyId("")
-ROTATION = Rotation(number=1, cause=Cause.ORDER, begun=5, old=(OLD,))
+ROTATION = Rotation(number=1, cause=RotationCause.ORDER, begun=5, old=(OLD,))
 MODULE = ModuleId(bytes(16))
 
 
@@ -54,7 +54,7 @@ def run(ports: Any, script: Script) -> None:
     asyncio.run(_run())
 
 
-def moved(listed: ListedKey, *, left_behind: bool = False) -> RewrapOutcome:
+def moved(listed: KeyToRewrap, *, left_behind: bool = False) -> RewrapOutcome:
     """A listed key after rewrapping by a module."""
     head = b"new " + listed.resting.head
     tokens = () if left_behind else tuple(TokenChange(n, NEW, b"new " + t) for n, t in listed.resting.tokens.items())
@@ -62,9 +62,11 @@ def moved(listed: ListedKey, *, left_behind: bool = False) -> RewrapOutcome:
     return RewrapOutcome(listed, KeyChange(listed.key_id, ACCOUNT, REGION, replaces, head, NEW, tokens), left_behind)
 
 
-def listed(change: KeyChange) -> ListedKey:
+def listed(change: KeyChange) -> KeyToRewrap:
     """A key as it is listed after this change made it."""
-    return ListedKey(change.key_id, RestingKey(change.head, {token.version: token.token for token in change.tokens}))
+    return KeyToRewrap(
+        change.key_id, WrappedKeyRecord(change.head, {token.version: token.token for token in change.tokens})
+    )
 
 
 def test_the_list_has_each_key_under_the_old_domain_key_in_order(ports: Any) -> None:
@@ -73,12 +75,12 @@ def test_the_list_has_each_key_under_the_old_domain_key_in_order(ports: Any) -> 
     async def script(ports: Any) -> None:
         keys = [new_key(KeyId(f"{number:08x}-1111-8111-8111-111111111111")) for number in range(5)]
         await ports.writer.apply(Change((*reversed(keys), new_key(OTHER, NEW))))
-        first = await ports.resting.page_under(OLD, FIRST, 3)
+        first = await ports.resting.list_keys_under(OLD, FIRST, 3)
         assert first == [listed(key) for key in keys[:3]]
-        assert await ports.resting.page_under(OLD, first[-1].key_id, 3) == [listed(key) for key in keys[3:]]
-        assert await ports.resting.page_under(OLD, keys[-1].key_id, 3) == []
-        assert await ports.resting.count_under(OLD) == RemainingKeys(5, 0)
-        assert await ports.resting.count_under(NEW) == RemainingKeys(1, 0)
+        assert await ports.resting.list_keys_under(OLD, first[-1].key_id, 3) == [listed(key) for key in keys[3:]]
+        assert await ports.resting.list_keys_under(OLD, keys[-1].key_id, 3) == []
+        assert await ports.resting.count_keys_under(OLD) == RemainingKeys(5, 0)
+        assert await ports.resting.count_keys_under(NEW) == RemainingKeys(1, 0)
 
     run(ports, script)
 
@@ -89,11 +91,11 @@ def test_a_key_is_listed_as_long_as_any_of_its_tokens_is_there(ports: Any) -> No
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(),)))
         await ports.writer.apply(Change((next_head(b"head 2", new_key().head, head_domain_key=NEW),)))
-        (one,) = await ports.resting.page_under(OLD, FIRST, 9)
-        assert one == ListedKey(KEY, RestingKey(b"head 2", {1: b"token 1"}))
-        assert await ports.resting.count_under(OLD) == RemainingKeys(1, 0)
+        (one,) = await ports.resting.list_keys_under(OLD, FIRST, 9)
+        assert one == KeyToRewrap(KEY, WrappedKeyRecord(b"head 2", {1: b"token 1"}))
+        assert await ports.resting.count_keys_under(OLD) == RemainingKeys(1, 0)
         assert (await ports.rewrap.rewrap(1, [moved(one)], 7)).replaced == 1
-        assert await ports.resting.count_under(OLD) == RemainingKeys(0, 0)
+        assert await ports.resting.count_keys_under(OLD) == RemainingKeys(0, 0)
 
     run(ports, script)
 
@@ -103,14 +105,14 @@ def test_what_was_sealed_anew_takes_the_place_of_what_was_listed(ports: Any) -> 
 
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(replication_pending=True), new_key(OTHER))))
-        batch = [moved(one) for one in await ports.resting.page_under(OLD, FIRST, 9)]
+        batch = [moved(one) for one in await ports.resting.list_keys_under(OLD, FIRST, 9)]
         assert (await ports.rewrap.rewrap(1, batch, 7)).replaced == 2
-        record = await ports.reader.record(KEY)
+        record = await ports.reader.get_record(KEY)
         assert (record.head, record.tokens) == (b"new " + new_key().head, {1: b"new token 1"})
         assert record.attachments == new_key().attachments
-        assert await ports.reader.page_of_pending_replication(FIRST, 9) == [(KEY, record.head)]
-        assert await ports.resting.page_under(OLD, FIRST, 9) == []
-        rotation = await ports.rotations.newest()
+        assert await ports.reader.list_heads_pending_replication(FIRST, 9) == [(KEY, record.head)]
+        assert await ports.resting.list_keys_under(OLD, FIRST, 9) == []
+        rotation = await ports.rotations.get_latest()
         assert (rotation.rewrapped, rotation.last_rewrap) == (2, 7)
 
     run(ports, script)
@@ -121,12 +123,12 @@ def test_a_key_that_was_changed_since_is_passed_over(ports: Any) -> None:
 
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(), new_key(OTHER))))
-        batch = [moved(one) for one in await ports.resting.page_under(OLD, FIRST, 9)]
+        batch = [moved(one) for one in await ports.resting.list_keys_under(OLD, FIRST, 9)]
         await ports.writer.apply(Change((next_head(b"head 2", new_key().head),)))
         assert (await ports.rewrap.rewrap(1, batch, 7)).replaced == 1
-        record = await ports.reader.record(KEY)
+        record = await ports.reader.get_record(KEY)
         assert (record.head, record.tokens) == (b"head 2", {1: b"token 1"})
-        assert [one.key_id for one in await ports.resting.page_under(OLD, FIRST, 9)] == [KEY]
+        assert [one.key_id for one in await ports.resting.list_keys_under(OLD, FIRST, 9)] == [KEY]
 
     run(ports, script)
 
@@ -135,21 +137,21 @@ def test_of_a_batch_of_any_size_exactly_those_are_replaced_that_are_as_they_were
     """Also where a batch takes several statements; what a customer changed meanwhile stays as he changed it."""
 
     async def script(ports: Any) -> None:
-        count = 2 * TOGETHER + 3
+        count = 2 * KEYS_PER_STATEMENT + 3
         keys = [new_key(KeyId(f"{number:08x}-1111-8111-8111-111111111111")) for number in range(count)]
         for key in keys:
             await ports.writer.apply(Change((key,)))
-        batch = [moved(one) for one in await ports.resting.page_under(OLD, FIRST, count)]
-        changed = [keys[0], keys[TOGETHER], keys[-1]]
+        batch = [moved(one) for one in await ports.resting.list_keys_under(OLD, FIRST, count)]
+        changed = [keys[0], keys[KEYS_PER_STATEMENT], keys[-1]]
         for key in changed:
             await ports.writer.apply(Change((replace(next_head(b"head 2", key.head), key_id=key.key_id),)))
         assert (await ports.rewrap.rewrap(1, batch, 7)).replaced == count - 3
-        left = await ports.resting.page_under(OLD, FIRST, count)
+        left = await ports.resting.list_keys_under(OLD, FIRST, count)
         assert [one.key_id for one in left] == [key.key_id for key in changed]
         assert {one.resting.head for one in left} == {b"head 2"}
-        record = await ports.reader.record(keys[1].key_id)
+        record = await ports.reader.get_record(keys[1].key_id)
         assert (record.head, record.tokens) == (b"new " + keys[1].head, {1: b"new " + keys[1].tokens[0].token})
-        assert (await ports.rotations.newest()).rewrapped == count - 3
+        assert (await ports.rotations.get_latest()).rewrapped == count - 3
 
     run(ports, script)
 
@@ -159,19 +161,19 @@ def test_a_token_that_is_not_the_one_that_was_listed_undoes_all(ports: Any) -> N
 
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(), new_key(OTHER))))
-        one, other = await ports.resting.page_under(OLD, FIRST, 9)
-        lying = ListedKey(other.key_id, replace(other.resting, tokens={1: b"another"}))
+        one, other = await ports.resting.list_keys_under(OLD, FIRST, 9)
+        lying = KeyToRewrap(other.key_id, replace(other.resting, tokens={1: b"another"}))
         with pytest.raises(ConflictError):
             await ports.rewrap.rewrap(1, [moved(one), moved(lying)], 7)
-        assert await ports.resting.page_under(OLD, FIRST, 9) == [one, other]
-        assert (await ports.rotations.newest()).rewrapped == 0
+        assert await ports.resting.list_keys_under(OLD, FIRST, 9) == [one, other]
+        assert (await ports.rotations.get_latest()).rewrapped == 0
 
     run(ports, script)
 
 
 def test_a_batch_tells_whether_others_wait(database: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Somebody else who wants to write, while the batch is written."""
-    wait, another = WriteQueue.waiting, ExitStack()
+    wait, another = WriteQueue.take_turn, ExitStack()
 
     @contextmanager
     def wait_before_another(queue: WriteQueue) -> Iterator[None]:
@@ -184,7 +186,7 @@ def test_a_batch_tells_whether_others_wait(database: Path, monkeypatch: pytest.M
         await SqlDomainKeyFence(used).admit(NEW, 2)
         rewrap = SqlRewrapWriter(used)
         alone = await rewrap.rewrap(1, (), 7)
-        monkeypatch.setattr(WriteQueue, "waiting", wait_before_another)
+        monkeypatch.setattr(WriteQueue, "take_turn", wait_before_another)
         among_others = await rewrap.rewrap(1, (), 7)
         another.close()
         await used.close()
@@ -198,11 +200,11 @@ def test_nothing_is_sealed_anew_under_a_domain_key_that_is_fenced(ports: Any) ->
 
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(),)))
-        batch = [moved(one) for one in await ports.resting.page_under(OLD, FIRST, 9)]
+        batch = [moved(one) for one in await ports.resting.list_keys_under(OLD, FIRST, 9)]
         await ports.fence.fence(NEW)
         with pytest.raises(FencedError):
             await ports.rewrap.rewrap(1, batch, 7)
-        assert len(await ports.resting.page_under(OLD, FIRST, 9)) == 1
+        assert len(await ports.resting.list_keys_under(OLD, FIRST, 9)) == 1
 
     run(ports, script)
 
@@ -212,18 +214,18 @@ def test_a_key_left_behind_is_listed_no_more_until_it_is_changed(ports: Any) -> 
 
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(), new_key(OTHER))))
-        one, other = await ports.resting.page_under(OLD, FIRST, 9)
+        one, other = await ports.resting.list_keys_under(OLD, FIRST, 9)
         assert (await ports.rewrap.rewrap(1, [moved(one, left_behind=True)], 7)).replaced == 1
-        assert await ports.resting.page_under(OLD, FIRST, 9) == [other]
-        assert await ports.resting.count_under(OLD) == RemainingKeys(1, 1)
-        record = await ports.reader.record(KEY)
+        assert await ports.resting.list_keys_under(OLD, FIRST, 9) == [other]
+        assert await ports.resting.count_keys_under(OLD) == RemainingKeys(1, 1)
+        record = await ports.reader.get_record(KEY)
         assert record.tokens == {1: b"token 1"}
         await ports.writer.apply(Change((next_head(b"head 3", record.head, head_domain_key=NEW),)))
-        (again, _) = await ports.resting.page_under(OLD, FIRST, 9)
-        assert again == ListedKey(KEY, RestingKey(b"head 3", {1: b"token 1"}))
-        assert await ports.resting.count_under(OLD) == RemainingKeys(2, 0)
+        (again, _) = await ports.resting.list_keys_under(OLD, FIRST, 9)
+        assert again == KeyToRewrap(KEY, WrappedKeyRecord(b"head 3", {1: b"token 1"}))
+        assert await ports.resting.count_keys_under(OLD) == RemainingKeys(2, 0)
         await ports.rewrap.rewrap(1, [RewrapOutcome(again, None, left_behind=True)], 8)
-        assert await ports.resting.count_under(OLD) == RemainingKeys(1, 1)
+        assert await ports.resting.count_keys_under(OLD) == RemainingKeys(1, 1)
 
     run(ports, script)
 
@@ -235,13 +237,13 @@ def test_keys_are_counted_in_portions(ports: Any, monkeypatch: pytest.MonkeyPatc
         ids = [KeyId(f"{number}0000000-0000-8000-8000-000000000000") for number in range(8)]
         await ports.writer.apply(Change(tuple(new_key(each) for each in ids)))
         for together in (3, 4, 8, 9):
-            monkeypatch.setattr(rewrapping, "COUNTED_TOGETHER", together)
-            assert await ports.resting.count_under(OLD) == RemainingKeys(8, 0)
-        listed = await ports.resting.page_under(OLD, FIRST, 4)
+            monkeypatch.setattr(rewrapping, "COUNT_BATCH_KEYS", together)
+            assert await ports.resting.count_keys_under(OLD) == RemainingKeys(8, 0)
+        listed = await ports.resting.list_keys_under(OLD, FIRST, 4)
         await ports.rewrap.rewrap(1, [moved(one, left_behind=True) for one in listed], 7)
         for together in (1, 2, 3, 4):
-            monkeypatch.setattr(rewrapping, "COUNTED_TOGETHER", together)
-            assert await ports.resting.count_under(OLD) == RemainingKeys(4, 4)
+            monkeypatch.setattr(rewrapping, "COUNT_BATCH_KEYS", together)
+            assert await ports.resting.count_keys_under(OLD) == RemainingKeys(4, 4)
 
     run(ports, script)
 
@@ -254,11 +256,11 @@ def test_one_rotation_is_open_at_a_time(ports: Any) -> None:
             await ports.rotations.begin(ROTATION)
         with pytest.raises(ConflictError):
             await ports.rotations.begin(replace(ROTATION, number=2))
-        await ports.rotations.keep(replace(ROTATION, stage=RotationStage.ABORTED))
+        await ports.rotations.update(replace(ROTATION, stage=RotationStage.ABORTED))
         with pytest.raises(ConflictError):
             await ports.rotations.begin(ROTATION)
         await ports.rotations.begin(replace(ROTATION, number=2, old=(OLD, NEW)))
-        assert await ports.rotations.newest() == replace(ROTATION, number=2, old=(OLD, NEW))
+        assert await ports.rotations.get_latest() == replace(ROTATION, number=2, old=(OLD, NEW))
 
     run(ports, script)
 
@@ -270,10 +272,10 @@ def test_a_rotation_is_kept_as_it_is(ports: Any) -> None:
         changed = replace(
             ROTATION, stage=RotationStage.RETIRED, paused=True, limit=8, orders=3, waived=True, retired=9, rewrapped=0
         )
-        kept = await ports.rotations.keep(changed)
-        assert kept == replace(changed, revision=1) == await ports.rotations.newest()
+        kept = await ports.rotations.update(changed)
+        assert kept == replace(changed, revision=1) == await ports.rotations.get_latest()
         with pytest.raises(ConflictError):
-            await ports.rotations.keep(changed)
+            await ports.rotations.update(changed)
 
     run(ports, script)
 
@@ -283,11 +285,11 @@ def test_how_much_was_sealed_anew_does_not_compete_with_orders(ports: Any) -> No
 
     async def script(ports: Any) -> None:
         await ports.writer.apply(Change((new_key(),)))
-        batch = [moved(one) for one in await ports.resting.page_under(OLD, FIRST, 9)]
-        before = await ports.rotations.newest()
+        batch = [moved(one) for one in await ports.resting.list_keys_under(OLD, FIRST, 9)]
+        before = await ports.rotations.get_latest()
         await ports.rewrap.rewrap(1, batch, 7)
-        await ports.rotations.keep(replace(before, paused=True))
-        rotation = await ports.rotations.newest()
+        await ports.rotations.update(replace(before, paused=True))
+        rotation = await ports.rotations.get_latest()
         assert (rotation.paused, rotation.rewrapped) == (True, 1)
 
     run(ports, script)
@@ -297,15 +299,15 @@ def test_operations_of_all_modules_and_starts_are_added_up(ports: Any) -> None:
     """Repeated reports count once; a lower number than before is false or late, and ignored."""
 
     async def script(ports: Any) -> None:
-        count = ports.rotations.count
-        await count(MODULE, b"a" * 16, [KeyUsage(OLD, 5, 0), KeyUsage(NEW, 1, 0)])
-        await count(MODULE, b"a" * 16, [KeyUsage(OLD, 7, 2)])
-        await count(MODULE, b"a" * 16, [KeyUsage(OLD, 7, 3)])
-        await count(MODULE, b"a" * 16, [KeyUsage(OLD, 6, 3)])
-        await count(MODULE, b"a" * 16, [KeyUsage(OLD, 8, 2)])
-        await count(MODULE, b"b" * 16, [KeyUsage(OLD, 10, 0)])
-        await count(ModuleId(b"m" * 16), b"a" * 16, [KeyUsage(OLD, 100, 1)])
-        assert await ports.rotations.usage() == {OLD: DomainKeyUsage(117, 4), NEW: DomainKeyUsage(1, 0)}
+        count = ports.rotations.record_usage
+        await count(MODULE, b"a" * 16, [DomainKeyUsage(OLD, 5, 0), DomainKeyUsage(NEW, 1, 0)])
+        await count(MODULE, b"a" * 16, [DomainKeyUsage(OLD, 7, 2)])
+        await count(MODULE, b"a" * 16, [DomainKeyUsage(OLD, 7, 3)])
+        await count(MODULE, b"a" * 16, [DomainKeyUsage(OLD, 6, 3)])
+        await count(MODULE, b"a" * 16, [DomainKeyUsage(OLD, 8, 2)])
+        await count(MODULE, b"b" * 16, [DomainKeyUsage(OLD, 10, 0)])
+        await count(ModuleId(b"m" * 16), b"a" * 16, [DomainKeyUsage(OLD, 100, 1)])
+        assert await ports.rotations.get_usage() == {OLD: TotalDomainKeyUsage(117, 4), NEW: TotalDomainKeyUsage(1, 0)}
 
     run(ports, script)
 
@@ -315,9 +317,9 @@ def test_when_a_domain_key_was_added_is_known(ports: Any) -> None:
 
     async def script(ports: Any) -> None:
         await ports.fence.admit(NEW, 99)
-        assert await ports.rotations.added(NEW) == 2
-        assert await ports.rotations.added(DomainKeyId(bytes(16))) == 0
-        assert await ports.rotations.domain_keys_of_backups(0) == []
+        assert await ports.rotations.get_admission_time(NEW) == 2
+        assert await ports.rotations.get_admission_time(DomainKeyId(bytes(16))) == 0
+        assert await ports.rotations.list_backup_domain_keys(0) == []
 
     run(ports, script)
 
@@ -325,14 +327,14 @@ def test_when_a_domain_key_was_added_is_known(ports: Any) -> None:
 @pytest.mark.parametrize(
     ("statement", "values"),
     [
-        (IDS_BY_HEAD, 3),
-        (IDS_BY_TOKEN, 3),
-        (PAGE, 7),
-        (COUNT, 7),
+        (SELECT_IDS_BY_METADATA, 3),
+        (SELECT_IDS_BY_TOKEN, 3),
+        (SELECT_KEYS_PAGE, 7),
+        (COUNT_REMAINING_KEYS, 7),
         (COUNT_LEFT_BEHIND, 3),
-        (replace_heads(2), 14),
-        (replaced_heads(2), 4),
-        (replace_tokens(2), 10),
+        (build_metadata_update(2), 14),
+        (build_replaced_keys_query(2), 4),
+        (build_token_update(2), 10),
     ],
 )
 def test_every_statement_of_a_rotation_is_served_by_an_index(database: Path, statement: str, values: int) -> None:

@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 
 from keystead.errors import SealError, UnknownSealingKey
-from keystead.persistence.sealed_file import SealedFile, key_files, opened
+from keystead.persistence.sealed_file import SealedFile, list_key_file_names, unseal_file
 from keystead.primitives.labels import Label
 from tests.simulators.simulated_host import MemoryDisk, PowerCut, SeededRandomness
 
@@ -27,7 +27,7 @@ def disk_with(content, *, keyed=True):
 
 def keys_on(disk):
     """Return the keys that somebody who reads the disk finds."""
-    return {content for name in key_files(NAME) if (content := disk.read(name))}
+    return {content for name in list_key_file_names(NAME) if (content := disk.read(name))}
 
 
 @pytest.mark.parametrize("keyed", [True, False], ids=["format 3", "format 1"])
@@ -43,12 +43,12 @@ def test_a_replaced_key_is_gone_and_opens_nothing(keyed):
         assert len(keys_on(disk)) == 1
         assert not keys_on(disk) & former
         assert file_on(disk).read() == AFTER
-        assert file.generation_of(file.sealed) == (generation if keyed else generation - 1)
+        assert file.parse_generation(file.sealed) == (generation if keyed else generation - 1)
         stolen = MemoryDisk(SeededRandomness(0, "thief"))
         for name, content in copy.items():
             stolen.write(name, content)
         with pytest.raises(UnknownSealingKey):
-            file_on(stolen).opened(file.sealed)
+            file_on(stolen).unseal(file.sealed)
 
 
 @pytest.mark.parametrize("keyed", [True, False], ids=["format 3", "format 1"])
@@ -65,7 +65,7 @@ def test_an_interrupted_replacement_leaves_a_file_that_opens(keyed):
             break
         again = file_on(disk, 3)
         assert again.read() in (BEFORE, AFTER)
-        again.forget_former_key()
+        again.destroy_old_key()
         assert len(keys_on(disk)) == 1
         assert file_on(disk).read() in (BEFORE, AFTER)
         again.save_under_new_key(AFTER)
@@ -87,7 +87,7 @@ def test_a_file_that_was_published_alone_opens_after_a_kill():
         file.save_under_new_key(AFTER)
     again = file_on(disk, 3)
     assert again.read() == BEFORE
-    again.put(published[0])
+    again.replace_from_peer(published[0])
     assert file_on(disk).read() == AFTER
     assert len(keys_on(disk)) == 1
 
@@ -101,7 +101,7 @@ def test_a_file_from_another_host_comes_with_its_key():
         disk = disk_with(BEFORE)
         disk.cut_power_at(cut)
         try:
-            file_on(disk, 2).put(theirs.sealed, theirs.key)
+            file_on(disk, 2).replace_from_peer(theirs.sealed, theirs.key)
         except PowerCut:
             assert file_on(disk).read() in (BEFORE, AFTER)
         else:
@@ -109,7 +109,7 @@ def test_a_file_from_another_host_comes_with_its_key():
     assert file_on(disk).read() == AFTER
     unchanged = disk.snapshot()
     with pytest.raises(SealError):
-        file_on(disk).put(theirs.sealed, file_on(disk_with(BEFORE)).key)
+        file_on(disk).replace_from_peer(theirs.sealed, file_on(disk_with(BEFORE)).key)
     assert disk.snapshot() == unchanged
 
 
@@ -132,7 +132,7 @@ def test_existing_files_keep_the_format_that_earlier_versions_read():
     assert disk.read(f"{NAME}.sealed")[:1] == b"\x01"
     file_on(disk).save(AFTER)
     assert disk.read(f"{NAME}.sealed")[:1] == b"\x01"
-    assert opened(disk.read(f"{NAME}.sealed"), file_on(disk).key, Label.CREDENTIALS) == AFTER
+    assert unseal_file(disk.read(f"{NAME}.sealed"), file_on(disk).key, Label.CREDENTIALS) == AFTER
     file_on(disk).save_under_new_key(AFTER)
     assert disk.read(f"{NAME}.sealed")[:1] == b"\x03"
 

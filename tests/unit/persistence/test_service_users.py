@@ -9,15 +9,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from keystead.core.keys.attachments import write_grants
-from keystead.core.keys.record import GRANTS, AliasChange, Change
+from keystead.core.keys.attachments import encode_grants
+from keystead.core.keys.record import GRANTS_ATTACHMENT, AliasChange, Change
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence import engine, postgresql, schema, service_users
 from keystead.persistence.database import Database
 from keystead.persistence.domain_progress import SqlDomainProgress
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
-from keystead.persistence.shared_register import CREDENTIALS, SharedRegister
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, SharedStore
 from keystead.services.database.grants import GrantKeeper
 from tests.postgresql import PostgresqlServer, running_server
 from tests.unit.persistence.test_keys import ACCOUNT, KEY, NAME, OLD, REGION, new_key, next_head
@@ -27,17 +27,17 @@ COORDINATOR_TABLES = {"domain_abandonments", "domain_releases", "domain_key_usag
 
 def test_each_table_is_granted_or_known_to_be_the_coordinators() -> None:
     """A new table needs its row in ``service_users.GRANTS`` if another service uses it."""
-    scripts = "".join(revision.script for revision in schema.revisions("postgresql"))
-    granted = {table for rights in service_users.GRANTS.values() for table in rights}
+    scripts = "".join(revision.script for revision in schema.load_revisions("postgresql"))
+    granted = {table for rights in service_users.PRIVILEGES_BY_SERVICE.values() for table in rights}
     assert set(re.findall(r"CREATE TABLE (\w+)", scripts)) - granted - COORDINATOR_TABLES == set()
 
 
 def test_a_role_logs_in_as_its_own_user_once_the_agent_says_so(tmp_path: Path) -> None:
     (tmp_path / "addresses").write_text("host-a:7602\n")
     url = f"postgresql://keystead@hosts/keystead?servers={tmp_path}/addresses&sslcert=/state/storage/database.pem"
-    assert postgresql.each_server(url)[0].startswith("postgresql://keystead@host-a:7602/")
+    assert postgresql.list_server_urls(url)[0].startswith("postgresql://keystead@host-a:7602/")
     (tmp_path / service_users.ACTIVE_MARKER).touch()
-    (server,) = postgresql.each_server(url)
+    (server,) = postgresql.list_server_urls(url)
     assert server.startswith("postgresql://keystead_storage@host-a:7602/")
     assert server.count("users%2Fstorage.pem") == 2
     assert "database.pem" not in server
@@ -46,7 +46,7 @@ def test_a_role_logs_in_as_its_own_user_once_the_agent_says_so(tmp_path: Path) -
 @asynccontextmanager
 async def log_in(server: PostgresqlServer, role: str) -> AsyncIterator[Database]:
     user = service_users.format_user_name(role)
-    async with engine.opened(server.url().replace("keystead@", f"{user}@")) as database:
+    async with engine.open_and_close(server.url().replace("keystead@", f"{user}@")) as database:
         yield database
 
 
@@ -54,7 +54,7 @@ async def log_in(server: PostgresqlServer, role: str) -> AsyncIterator[Database]
 def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
     async def check(server: PostgresqlServer) -> None:
         await engine.upgrade(server.url())
-        async with engine.opened(f"{server.url()}&search_path=pg_catalog") as superuser:
+        async with engine.open_and_close(f"{server.url()}&search_path=pg_catalog") as superuser:
             grants = GrantKeeper(superuser)
             assert not await grants.has_grants()
             assert [await grants.renew(), await grants.renew(), await grants.has_grants()] == [True, False, True]
@@ -67,11 +67,11 @@ def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
         async with log_in(server, "cryptography") as database:
             await use_as_front_end(database)
         async with log_in(server, "storage") as database:
-            assert await SqlKeyReader(database).record(KEY) is not None
+            assert await SqlKeyReader(database).get_record(KEY) is not None
         for role in ("authentication", "keystores"):
             async with log_in(server, role) as database:
-                await SharedRegister(database, CREDENTIALS, SimpleNamespace()).publish(b"sealed", 1, force=True)
-        for role in service_users.GRANTS:
+                await SharedStore(database, IDENTITY_STORE_NAME, SimpleNamespace()).publish(b"sealed", 1, force=True)
+        for role in service_users.PRIVILEGES_BY_SERVICE:
             async with log_in(server, role) as database:
                 for statement in ("TRUNCATE keys CASCADE", "DELETE FROM keys", "UPDATE domain_keys SET writable = 1"):
                     with pytest.raises(RepositoryUnavailable, match="InsufficientPrivilege"):
@@ -84,11 +84,16 @@ def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
 async def use_as_front_end(database: Database) -> None:
     writer, first = SqlKeyWriter(database), new_key()
     await writer.apply(Change((first,), (AliasChange(ACCOUNT, REGION, NAME, KEY, None),)))
-    second = next_head(b"head 2", first.head, attachments={GRANTS: write_grants(())}, removed=(1,))
+    second = next_head(b"head 2", first.head, attachments={GRANTS_ATTACHMENT: encode_grants(())}, removed=(1,))
     await writer.apply(Change((second,), (AliasChange(ACCOUNT, REGION, NAME, None, KEY),)))
     progress = SqlDomainProgress(database)
-    await asyncio.gather(progress.versions(1), progress.installed(), progress.rotation(), progress.last_backup())
-    await progress.backlog(SimpleNamespace(old=[OLD], last_rewrap=0))
+    await asyncio.gather(
+        progress.list_versions(1),
+        progress.read_installed_versions(),
+        progress.read_last_rotation(),
+        progress.read_last_backup(),
+    )
+    await progress.read_backlog(SimpleNamespace(old=[OLD], last_rewrap=0))
 
 
 @pytest.mark.slow
@@ -99,6 +104,6 @@ def test_a_standby_that_lacks_the_user_does_not_hide_the_primary() -> None:
         url = f"postgresql://newcomer@/postgres?host={standby.directory},{primary.directory}"
 
         async def connect() -> None:
-            await (await postgresql.connected(url)).close()
+            await (await postgresql.connect(url)).close()
 
         asyncio.run(connect())

@@ -11,13 +11,13 @@ from keystead.errors import ConflictError, RepositoryError, SealError, StateMism
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
 from keystead.persistence.database import Database
-from keystead.persistence.engine import opened
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.lease import Lease
 from keystead.persistence.sealed_file import SealedFile
-from keystead.persistence.shared_register import CREDENTIALS, PUT, SharedRegister
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, UPSERT_STORE_IF_NEWER, SharedStore
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.credentials import CredentialStore
 from tests.postgresql import PostgresqlServer
 
 NAME = "users"
@@ -42,7 +42,7 @@ def run(repository: str, script: Callable[[Database], Awaitable[None]]) -> None:
     """Run a script with the database."""
 
     async def _run() -> None:
-        async with opened(repository) as database:
+        async with open_and_close(repository) as database:
             await script(database)
 
     asyncio.run(_run())
@@ -52,7 +52,7 @@ def test_each_host_gets_what_another_one_changed(repository: str, hosts: tuple[S
     """The first host's register is shared when it first meets the database."""
 
     async def script(database: Database) -> None:
-        one, other = (SharedRegister(database, NAME, file) for file in hosts)
+        one, other = (SharedStore(database, NAME, file) for file in hosts)
         await one.synchronize()
         await other.synchronize()
         assert hosts[1].changed  # so that its service reads it
@@ -67,15 +67,15 @@ def test_each_host_gets_what_another_one_changed(repository: str, hosts: tuple[S
 
 def test_a_running_service_knows_the_access_keys_of_other_hosts(repository: str, tmp_path: Path) -> None:
     """It loads the register that it got from the database, as it does after a command on its own host."""
-    first = SealedCredentials(HostDisk(tmp_path / "first"), SystemRandomness())
+    first = CredentialStore(HostDisk(tmp_path / "first"), SystemRandomness())
     (tmp_path / "second").mkdir()
     copy(tmp_path / "first" / "credentials.key", tmp_path / "second")
-    second = SealedCredentials(HostDisk(tmp_path / "second"), SystemRandomness())
+    second = CredentialStore(HostDisk(tmp_path / "second"), SystemRandomness())
     access_key_id, _ = first.create_root(AccountId("111122223333"))
 
     async def script(database: Database) -> None:
         for credentials in (first, second):
-            await SharedRegister(database, CREDENTIALS, credentials.file).synchronize()
+            await SharedStore(database, IDENTITY_STORE_NAME, credentials.file).synchronize()
         second.refresh()
         assert second.find(access_key_id, None) is not None
 
@@ -86,14 +86,14 @@ def test_a_database_that_was_rolled_back_revives_nothing(repository: str, hosts:
     """A host that remembers the newer register keeps it, and stores it again."""
 
     async def script(database: Database) -> None:
-        one, other = (SharedRegister(database, NAME, file) for file in hosts)
+        one, other = (SharedStore(database, NAME, file) for file in hosts)
         await one.synchronize()
         old = hosts[0].sealed
         hosts[0].save(b"nobody")
         await one.synchronize()
         await other.synchronize()
         await database.write(lambda transaction: transaction.execute("DELETE FROM registers"))
-        await database.write(lambda transaction: transaction.execute(PUT, (NAME, 9, old)))
+        await database.write(lambda transaction: transaction.execute(UPSERT_STORE_IF_NEWER, (NAME, 9, old)))
         await database.write(lambda transaction: transaction.execute("UPDATE registers SET generation = 1"))
         await other.synchronize()
         assert hosts[1].read() == b"nobody"
@@ -107,11 +107,11 @@ def test_a_register_that_nobody_sealed_is_refused(repository: str, hosts: tuple[
     """So is one whose generation was raised."""
 
     async def script(database: Database) -> None:
-        shared = SharedRegister(database, NAME, hosts[0])
+        shared = SharedStore(database, NAME, hosts[0])
         await shared.synchronize()
         sealed = hosts[0].sealed or b""
         raised = sealed[:1] + (7).to_bytes(8, "big") + sealed[9:]
-        await database.write(lambda transaction: transaction.execute(PUT, (NAME, 7, raised)))
+        await database.write(lambda transaction: transaction.execute(UPSERT_STORE_IF_NEWER, (NAME, 7, raised)))
         with pytest.raises(SealError):
             await shared.synchronize()
         assert hosts[0].read() == b"ada"
@@ -123,7 +123,7 @@ def test_of_two_changes_at_the_same_time_one_wins(repository: str, hosts: tuple[
     """The other is reported, and undone when the command is repeated."""
 
     async def script(database: Database) -> None:
-        one, other = (SharedRegister(database, NAME, file) for file in hosts)
+        one, other = (SharedStore(database, NAME, file) for file in hosts)
         await one.synchronize()
         await other.synchronize()
         hosts[0].save(b"ada, ben")
@@ -143,14 +143,14 @@ def test_a_writer_that_was_overtaken_learns_of_it(
     """Another host stored its register between the look and the write."""
 
     async def script(database: Database) -> None:
-        shared = SharedRegister(database, NAME, hosts[0])
+        shared = SharedStore(database, NAME, hosts[0])
         await shared.synchronize()
         hosts[0].save(b"ada, ben")
         fetch = database.fetch
 
         async def overtaken(*arguments: object) -> object:
             rows = await fetch(*arguments)
-            await database.write(lambda transaction: transaction.execute(PUT, (NAME, 5, b"newer")))
+            await database.write(lambda transaction: transaction.execute(UPSERT_STORE_IF_NEWER, (NAME, 5, b"newer")))
             return rows
 
         monkeypatch.setattr(database, "fetch", overtaken)
@@ -170,7 +170,7 @@ def test_a_database_user_for_the_register_alone_suffices(
     server.query("GRANT SELECT, INSERT, UPDATE ON registers, writers TO keystead_users", name)
 
     async def script(database: Database) -> None:
-        one, other = (SharedRegister(database, NAME, file) for file in hosts)
+        one, other = (SharedStore(database, NAME, file) for file in hosts)
         await one.synchronize()
         await other.synchronize()
         assert hosts[1].read() == b"ada"
@@ -193,7 +193,7 @@ def test_a_key_store_service_needs_little_of_the_database(
         for number, file in enumerate(hosts):
             lease = Lease(database, NAME, f"host {number}", is_contended=False)
             await lease.acquire()
-            await SharedRegister(lease, NAME, file).synchronize()
+            await SharedStore(lease, NAME, file).synchronize()
         assert hosts[1].read() == b"ada"
         with pytest.raises(RepositoryError):
             await database.fetch("SELECT * FROM keys")

@@ -20,7 +20,7 @@ from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Regio
 from keystead.persistence import key_reader as sqlite_reading
 from keystead.persistence import key_writer as sqlite_writing
 from keystead.persistence import sqlite as sql
-from keystead.persistence.engine import opened
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
 from keystead.persistence.sqlite import SqliteDatabase, connect_to_read
@@ -59,7 +59,9 @@ def test_every_statement_is_served_by_an_index(database: Path, statement: str) -
 def test_what_is_unsettled_is_found_without_passing_the_rest(database: Path) -> None:
     """Its index has nothing else."""
     connection = connect_to_read(database)
-    plan = connection.execute(f"EXPLAIN QUERY PLAN {sqlite_reading.PAGE_OF_PENDING_REPLICATION}", ("", 1)).fetchall()
+    plan = connection.execute(
+        f"EXPLAIN QUERY PLAN {sqlite_reading.SELECT_PENDING_REPLICATION_PAGE}", ("", 1)
+    ).fetchall()
     assert [step for *_, step in plan] == ["SEARCH keys USING INDEX unsettled_keys (key_id>?)"]
 
 
@@ -85,7 +87,7 @@ def test_a_database_that_is_not_there_is_unavailable(tmp_path: Path) -> None:
         connect_to_read(missing)
 
     async def write() -> None:
-        async with opened(str(missing)) as keys:
+        async with open_and_close(str(missing)) as keys:
             with pytest.raises(RepositoryUnavailable, match="SQLITE_CANTOPEN"):
                 await SqlKeyWriter(keys).apply(key())
 
@@ -97,7 +99,7 @@ def test_a_locked_database_is_unavailable_and_then_serves_again(
     database: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A writer that waits for another process gives up in time, and works when that one is gone."""
-    monkeypatch.setattr(sql, "WRITE_TIMEOUT", 0.01)
+    monkeypatch.setattr(sql, "WRITE_TIMEOUT_SECONDS", 0.01)
 
     async def script() -> None:
         keys = SqliteDatabase(database)
@@ -140,9 +142,9 @@ def test_a_full_disk_is_unavailable_changes_nothing_and_heals(database: Path) ->
             await SqlDomainKeyFence(keys).admit(DOMAIN_KEY, 1)
             with full_disk(64 * 1024), pytest.raises(RepositoryUnavailable):
                 await writer.apply(key(token=bytes(1024 * 1024)))
-            assert await reader.count() == 0
+            assert await reader.count_keys() == 0
             await writer.apply(key())
-            assert await reader.count() == 1
+            assert await reader.count_keys() == 1
         finally:
             await keys.close()
 
@@ -198,7 +200,7 @@ def test_a_value_of_another_type_is_refused(database: Path, edit: str) -> None:
         await SqlKeyWriter(keys).apply(key())
         await keys.writer_thread.submit(lambda connection: connection.execute(edit).close())
         with pytest.raises(RecordError):
-            await SqlKeyReader(keys).record(KEY)
+            await SqlKeyReader(keys).get_record(KEY)
         await keys.close()
 
     asyncio.run(script())
@@ -220,7 +222,7 @@ def test_an_alias_of_another_type_is_refused(database: Path) -> None:
             ].clear()
         )
         with pytest.raises(RecordError):
-            await SqlKeyReader(keys).alias(ACCOUNT, REGION, AliasName("alias/a"))
+            await SqlKeyReader(keys).resolve_alias(ACCOUNT, REGION, AliasName("alias/a"))
         await keys.close()
 
     asyncio.run(script())
@@ -232,10 +234,10 @@ def test_what_callers_are_told_holds_no_value(database: Path) -> None:
     async def script() -> None:
         keys = SqliteDatabase(database)
         reader = SqlKeyReader(keys)
-        assert await reader.count() == 0
+        assert await reader.count_keys() == 0
         os.truncate(database, 100)
         with pytest.raises(RepositoryUnavailable) as caught:
-            await reader.record(KeyId("secret"))
+            await reader.get_record(KeyId("secret"))
         assert "secret" not in str(caught.value)
         assert caught.value.__suppress_context__
 
@@ -266,7 +268,7 @@ def test_who_may_not_write_reads_what_others_write() -> None:
     async def script(path: Path, reader: Popen[str]) -> None:
         assert reader.stdin is not None
         assert reader.stdout is not None
-        async with opened(str(path)) as database:
+        async with open_and_close(str(path)) as database:
             await SqlDomainKeyFence(database).admit(DOMAIN_KEY, 1)
             for file in path.parent.iterdir():
                 file.chmod(0o444)

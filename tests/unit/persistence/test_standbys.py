@@ -9,7 +9,7 @@ import pytest
 from keystead.errors import RepositoryUnavailable
 from keystead.host.system import HostClock
 from keystead.persistence import postgresql
-from keystead.persistence.engine import open_database, open_standbys, opened
+from keystead.persistence.engine import open_and_close, open_database, open_standbys
 from keystead.persistence.standbys import PostgresqlStandbys
 from tests.postgresql import PostgresqlServer, running_server
 
@@ -36,7 +36,7 @@ async def until(holds: Callable[[], bool]) -> None:
 @asynccontextmanager
 async def followed(url: str, clock: HostClock) -> AsyncIterator[PostgresqlStandbys]:
     """Follow the servers within the block."""
-    async with opened(url) as database:
+    async with open_and_close(url) as database:
         standbys = open_standbys(url, database, database, clock, LONGEST)
         assert standbys is not None
         running = asyncio.create_task(standbys.run(lambda _: None))
@@ -50,7 +50,7 @@ async def followed(url: str, clock: HostClock) -> AsyncIterator[PostgresqlStandb
 async def reads_standby(standbys: PostgresqlStandbys) -> bool:
     """Return whether a standby answers a query."""
     ((is_standby,),) = await standbys.fetch(WHO)
-    assert standbys.are_read() or not is_standby
+    assert standbys.are_in_use() or not is_standby
     return bool(is_standby)
 
 
@@ -63,22 +63,22 @@ def test_a_standby_is_read_for_a_while_until_it_takes_over(monkeypatch: pytest.M
         clock = SkippingClock()
         async with followed(url, clock) as standbys, followed(url.replace("keystead@", "blind@"), clock) as blind:
             assert not await reads_standby(blind)
-            while not standbys.are_read():  # until it was seen to be complete
+            while not standbys.are_in_use():  # until it was seen to be complete
                 await asyncio.sleep(0.5)
                 with server.frozen():
-                    await asyncio.wait((asyncio.create_task(until(standbys.are_read)),), timeout=3)
+                    await asyncio.wait((asyncio.create_task(until(standbys.are_in_use)),), timeout=3)
             with server.frozen():
                 assert await reads_standby(standbys)
-                assert not blind.are_read()
+                assert not blind.are_in_use()
                 clock.skipped = LONGEST
                 with monkeypatch.context() as impatient, pytest.raises(RepositoryUnavailable):  # noqa: PT012
-                    impatient.setattr(postgresql, "PATIENCE", 0.01)
+                    impatient.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 0.01)
                     await standbys.fetch(WHO)
                 await asyncio.to_thread(standby.promote)
                 assert not await reads_standby(standbys)
             server.stop()
 
-    monkeypatch.setattr(postgresql, "PATIENCE", 60)  # the test's host may be busy
+    monkeypatch.setattr(postgresql, "RETRY_TIMEOUT_SECONDS", 60)  # the test's host may be busy
     with running_server() as server:
         server.query("CREATE USER blind")
         with server.standby() as standby:

@@ -13,8 +13,8 @@ import pytest
 from keystead.errors import ConflictError, RepositoryUnavailable
 from keystead.persistence import sqlite as sql
 from keystead.persistence.sqlite import (
-    MAX_GROUP,
-    MAX_LOG,
+    MAX_WAL_BYTES,
+    MAX_WRITES_PER_TRANSACTION,
     Connection,
     WriteQueue,
     WriterThread,
@@ -74,14 +74,14 @@ def test_what_waits_together_is_committed_together(database: Path) -> None:
         try:
             held = thread.submit(first)
             await holding.has_begun()
-            waiting = [thread.submit(partial(add, number)) for number in range(MAX_GROUP + 1)]
+            waiting = [thread.submit(partial(add, number)) for number in range(MAX_WRITES_PER_TRANSACTION + 1)]
             holding.proceed.set()
             await asyncio.gather(held, *waiting)
         finally:
             thread.close()
 
     asyncio.run(script())
-    assert numbers(database) == list(range(MAX_GROUP + 1))
+    assert numbers(database) == list(range(MAX_WRITES_PER_TRANSACTION + 1))
     assert statements.count("COMMIT") == 3
 
 
@@ -176,7 +176,7 @@ def test_who_no_longer_waits_is_not_told(database: Path) -> None:
 
 def fill(connection: Connection) -> None:
     """Write a third of the size that leads to a checkpoint."""
-    connection.execute("INSERT INTO domain_keys VALUES (randomblob(?), 1, 1)", (MAX_LOG // 3,))
+    connection.execute("INSERT INTO domain_keys VALUES (randomblob(?), 1, 1)", (MAX_WAL_BYTES // 3,))
 
 
 def test_nobody_can_commit_during_a_checkpoint(database: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -207,8 +207,8 @@ def test_nobody_can_commit_during_a_checkpoint(database: Path, monkeypatch: pyte
     monkeypatch.setattr(sql, "connect_to_write", connect)
     asyncio.run(script())
     assert set(outcomes) == {"SQLITE_BUSY"}
-    assert Path(f"{database}-wal").stat().st_size < 2 * MAX_LOG  # and checkpoints run often enough
-    assert database.stat().st_size > 2 * MAX_LOG
+    assert Path(f"{database}-wal").stat().st_size < 2 * MAX_WAL_BYTES  # and checkpoints run often enough
+    assert database.stat().st_size > 2 * MAX_WAL_BYTES
 
 
 def test_what_a_savepoint_copies_stays_in_memory(database: Path) -> None:
@@ -242,7 +242,7 @@ def test_connections_run_no_automatic_checkpoints(database: Path) -> None:
 def test_only_one_process_at_a_time_waits_for_the_lock_of_sqlite(database: Path) -> None:
     """The others queue for the folder, so that of many writers none is left until its time is up."""
     folder = os.open(database.parent, os.O_RDONLY)
-    with WriteQueue(database).waiting(), pytest.raises(BlockingIOError):
+    with WriteQueue(database).take_turn(), pytest.raises(BlockingIOError):
         fcntl.flock(folder, fcntl.LOCK_SH | fcntl.LOCK_NB)
     fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
     os.close(folder)

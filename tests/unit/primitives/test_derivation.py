@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import LONGEST, derive, derive_block, prepare_key
+from keystead.primitives.sealing import MAX_DERIVED_BYTES, derive, derive_block, prepare_key
 
 
 @given(st.binary(min_size=16, max_size=200), st.sampled_from(Label), st.binary(max_size=300), st.integers(1, 64))
@@ -28,7 +28,7 @@ def test_it_equals_the_library_s_kdf(key: bytes, label: Label, context: bytes, s
 @given(st.binary(min_size=16, max_size=200), st.sampled_from(Label), st.binary(max_size=300))
 def test_prepared_keys_derive_the_same_block(key: bytes, label: Label, context: bytes) -> None:
     """However often they are used."""
-    out = bytearray(LONGEST)
+    out = bytearray(MAX_DERIVED_BYTES)
     derive(key, label, context, out)
     ready = prepare_key(key)
     derive_block(ready, Label.SELF_TEST, b"something else")

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.errors import ForgedFrame, SignatureError
-from keystead.primitives.digest import Mac, labelled_digest, require_equal, sha256
+from keystead.primitives.digest import Mac, hash_with_label, require_equal, sha256
 from keystead.primitives.frame_cipher import FrameCipher
 from keystead.primitives.labels import Label
 
@@ -44,7 +44,7 @@ def test_ciphers_and_macs_do_not_show_their_keys() -> None:
 def test_a_mac_is_hmac_sha256(parts: list[bytes]) -> None:
     """Of the concatenated parts, like that of the standard library."""
     mac = Mac(KEY)
-    tag = mac.tag(*parts)
+    tag = mac.compute_tag(*parts)
     assert tag == hmac.new(KEY, b"".join(parts), hashlib.sha256).digest()
     mac.verify(tag, *parts)
     for wrong in (tag[:-1], tag + b"\x00", b"", bytes((tag[0] ^ 1,)) + tag[1:]):
@@ -55,11 +55,11 @@ def test_a_mac_is_hmac_sha256(parts: list[bytes]) -> None:
 def test_a_labelled_digest_separates_its_parts() -> None:
     """The same bytes in other parts, or with another label, have another digest."""
     digests = {
-        labelled_digest(Label.KEY_ID, b"ab", b"c"),
-        labelled_digest(Label.KEY_ID, b"a", b"bc"),
-        labelled_digest(Label.KEY_ID, b"abc"),
-        labelled_digest(Label.KEY_ID, b"abc", b""),
-        labelled_digest(Label.MODULE_ID, b"ab", b"c"),
+        hash_with_label(Label.KEY_ID, b"ab", b"c"),
+        hash_with_label(Label.KEY_ID, b"a", b"bc"),
+        hash_with_label(Label.KEY_ID, b"abc"),
+        hash_with_label(Label.KEY_ID, b"abc", b""),
+        hash_with_label(Label.MODULE_ID, b"ab", b"c"),
     }
     assert len(digests) == 5
     assert sha256(b"a", b"bc") == hashlib.sha256(b"abc").digest()

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from keystead.errors import FormatError, SealError
-from keystead.primitives.hpke import OVERHEAD, PUBLIC_SIZE, RecipientKey, seal_to
+from keystead.primitives.hpke import OVERHEAD_BYTES, PUBLIC_SIZE, RecipientKey, seal_to
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.secret import Secret
 
@@ -20,7 +20,7 @@ OTHER = RecipientKey.generate(SystemRandomness())
 def test_only_the_recipient_opens_with_the_same_info(info: bytes, plaintext: bytes) -> None:
     """Otherwise SealError is raised."""
     sealed = seal_to(KEY.public, info, plaintext)
-    assert len(sealed) == len(plaintext) + OVERHEAD
+    assert len(sealed) == len(plaintext) + OVERHEAD_BYTES
     assert KEY.open(info, sealed).view == plaintext
     attempts: tuple[Callable[[], Secret], ...] = (
         lambda: OTHER.open(info, sealed),
@@ -38,11 +38,11 @@ def test_only_the_recipient_opens_with_the_same_info(info: bytes, plaintext: byt
 
 def test_a_key_follows_from_its_secret() -> None:
     """A secret of the wrong size is refused."""
-    again = RecipientKey.from_secret(Secret.from_buffer(bytearray(KEY.secret().view)))
+    again = RecipientKey.from_secret(Secret.from_buffer(bytearray(KEY.get_secret().view)))
     assert again.public == KEY.public
     assert again.open(b"", seal_to(KEY.public, b"", b"content")).view.tobytes() == b"content"
     with pytest.raises(FormatError):
-        RecipientKey.from_secret(Secret.blank(95))
+        RecipientKey.from_secret(Secret.zeros(95))
     assert repr(again) == "<RecipientKey>"
 
 

@@ -13,14 +13,14 @@ from hypothesis import strategies as st
 from keystead.errors import FormatError, SignatureError
 from keystead.primitives.labels import Label
 from keystead.primitives.openssh import (
-    FIDO_KEY,
+    FIDO_KEY_TYPE,
     OperatorKey,
-    OperatorPublic,
+    OperatorPublicKey,
     armor,
+    build_signed_data,
     dearmor,
-    sshsig,
-    string,
-    to_be_signed,
+    encode_ssh_string,
+    encode_sshsig,
     verify_sshsig,
 )
 from keystead.primitives.randomness import SystemRandomness
@@ -82,9 +82,15 @@ def test_signatures_over_sha_256_are_accepted(tmp_path: Path) -> None:
 
 def _reserving(signed: bytes, told: bytes) -> bytes:
     """Return a signature whose reserved field may differ from the signed one."""
-    raw = KEY._key.sign(to_be_signed(NAMESPACE, MESSAGE, reserved=signed))  # noqa: SLF001 - it signs no such thing
-    parts = (KEY.public.wire(), NAMESPACE.encode(), told, b"sha512", string(b"ssh-ed25519") + string(raw))
-    return b"SSHSIG" + struct.pack(">I", 1) + b"".join(map(string, parts))
+    raw = KEY._key.sign(build_signed_data(NAMESPACE, MESSAGE, reserved=signed))  # noqa: SLF001 - it signs no such thing
+    parts = (
+        KEY.public.to_wire(),
+        NAMESPACE.encode(),
+        told,
+        b"sha512",
+        encode_ssh_string(b"ssh-ed25519") + encode_ssh_string(raw),
+    )
+    return b"SSHSIG" + struct.pack(">I", 1) + b"".join(map(encode_ssh_string, parts))
 
 
 def test_the_reserved_field_is_verified(tmp_path: Path) -> None:
@@ -107,49 +113,64 @@ def test_ssh_keygen_reads_our_key_file(tmp_path: Path) -> None:
     verify_sshsig(KEY.public, NAMESPACE, MESSAGE, dearmor((tmp_path / "message.sig").read_text()))
 
 
-def _fido_signature(key: Ed25519PrivateKey, public: OperatorPublic, *flags: int) -> bytes:
+def _fido_signature(key: Ed25519PrivateKey, public: OperatorPublicKey, *flags: int) -> bytes:
     """Sign like a FIDO device (PROTOCOL.u2f, PROTOCOL.sshsig). Without flags, nothing confirms a touch."""
-    hashed = string(hashlib.sha512(MESSAGE).digest())
-    signed = b"SSHSIG" + string(NAMESPACE.encode()) + string(b"") + string(b"sha512") + hashed
+    hashed = encode_ssh_string(hashlib.sha512(MESSAGE).digest())
+    signed = (
+        b"SSHSIG"
+        + encode_ssh_string(NAMESPACE.encode())
+        + encode_ssh_string(b"")
+        + encode_ssh_string(b"sha512")
+        + hashed
+    )
     trailer = bytes(flags) + struct.pack(">I", 7) if flags else b""
     application = hashlib.sha256(public.application.encode()).digest()
     raw = key.sign(application + trailer + hashlib.sha256(signed).digest())
-    inner = string(FIDO_KEY.encode()) + string(raw) + trailer
-    outer = string(public.wire()) + string(NAMESPACE.encode()) + string(b"") + string(b"sha512") + string(inner)
+    inner = encode_ssh_string(FIDO_KEY_TYPE.encode()) + encode_ssh_string(raw) + trailer
+    outer = (
+        encode_ssh_string(public.to_wire())
+        + encode_ssh_string(NAMESPACE.encode())
+        + encode_ssh_string(b"")
+        + encode_ssh_string(b"sha512")
+        + encode_ssh_string(inner)
+    )
     return b"SSHSIG" + struct.pack(">I", 1) + outer
 
 
 def test_a_touched_device_signs(tmp_path: Path) -> None:
     """ssh-keygen accepts the signature as well. Without a touch it is refused."""
     device = Ed25519PrivateKey.generate()
-    public = OperatorPublic(kind=FIDO_KEY, ed25519=device.public_key().public_bytes_raw(), application="ssh:")
-    assert OperatorPublic.from_line(public.line("token")) == public
+    public = OperatorPublicKey(kind=FIDO_KEY_TYPE, ed25519=device.public_key().public_bytes_raw(), application="ssh:")
+    assert OperatorPublicKey.from_line(public.to_line("token")) == public
     signature = _fido_signature(device, public, 1)
     verify_sshsig(public, NAMESPACE, MESSAGE, signature)
-    assert _ssh_keygen_verifies(tmp_path, public.line(), signature, MESSAGE)
+    assert _ssh_keygen_verifies(tmp_path, public.to_line(), signature, MESSAGE)
     for untouched in (_fido_signature(device, public, 0), _fido_signature(device, public)):
         with pytest.raises(SignatureError, match="touched"):
             verify_sshsig(public, NAMESPACE, MESSAGE, untouched)
 
 
 DEVICE = FidoDevice(1)
-BY_DEVICE = DEVICE.signature(to_be_signed(NAMESPACE, MESSAGE))
+BY_DEVICE = DEVICE.signature(build_signed_data(NAMESPACE, MESSAGE))
 WRONG_BY_DEVICE = {
     "the counter is cut off": (BY_DEVICE[:-4], "not an Ed25519 signature"),
     "flags and counter are left out": (BY_DEVICE[:-5], "not touched"),
     "the signature is cut off": (BY_DEVICE[:-6], "truncated"),
     "bytes follow the counter": (BY_DEVICE + b".", "not an Ed25519 signature"),
     "the counter was changed": (BY_DEVICE[:-1] + b".", "does not verify"),
-    "it is the kind that files have": (string(b"ssh-ed25519") + string(bytes(64)), "does not match its key"),
+    "it is the kind that files have": (
+        encode_ssh_string(b"ssh-ed25519") + encode_ssh_string(bytes(64)),
+        "does not match its key",
+    ),
 }
 
 
 @pytest.mark.parametrize(("wire", "told"), WRONG_BY_DEVICE.values(), ids=WRONG_BY_DEVICE)
 def test_a_device_s_signature_has_one_form(wire: bytes, told: str) -> None:
     """Missing, added and changed bytes are refused."""
-    verify_sshsig(DEVICE.public, NAMESPACE, MESSAGE, sshsig(DEVICE.public, NAMESPACE, BY_DEVICE))
+    verify_sshsig(DEVICE.public, NAMESPACE, MESSAGE, encode_sshsig(DEVICE.public, NAMESPACE, BY_DEVICE))
     with pytest.raises(SignatureError, match=told):
-        verify_sshsig(DEVICE.public, NAMESPACE, MESSAGE, sshsig(DEVICE.public, NAMESPACE, wire))
+        verify_sshsig(DEVICE.public, NAMESPACE, MESSAGE, encode_sshsig(DEVICE.public, NAMESPACE, wire))
 
 
 def test_a_signature_is_bound_to_key_namespace_and_message() -> None:
@@ -192,19 +213,19 @@ def test_arbitrary_and_truncated_bytes_are_refused(signature: bytes) -> None:
 def test_malformed_public_keys_are_refused(wire: bytes) -> None:
     """With FormatError only."""
     with pytest.raises(FormatError):
-        OperatorPublic.from_wire(wire)
+        OperatorPublicKey.from_wire(wire)
     with pytest.raises(FormatError):
-        OperatorPublic.from_wire(KEY.public.wire() + wire + b"\x00")
+        OperatorPublicKey.from_wire(KEY.public.to_wire() + wire + b"\x00")
     with pytest.raises(FormatError):
-        OperatorPublic.from_line(wire.decode("latin-1"))
+        OperatorPublicKey.from_line(wire.decode("latin-1"))
 
 
 def test_a_line_must_name_the_type_of_its_key() -> None:
     """The comment does not matter."""
     kind, key, _ = KEY.public_line.split(" ", 2)
-    assert OperatorPublic.from_line(f"{kind} {key} any words") == KEY.public
+    assert OperatorPublicKey.from_line(f"{kind} {key} any words") == KEY.public
     with pytest.raises(FormatError):
-        OperatorPublic.from_line(f"ssh-rsa {key}")
+        OperatorPublicKey.from_line(f"ssh-rsa {key}")
 
 
 def test_armor_round_trips() -> None:
@@ -238,10 +259,12 @@ def test_the_ed25519_signature_is_over_label_and_message() -> None:
 
 def test_text_must_be_utf_8() -> None:
     """In the application of a FIDO key. A key of the wrong length is refused too."""
-    public = OperatorPublic(kind=FIDO_KEY, ed25519=bytes(32), application="ssh:")
+    public = OperatorPublicKey(kind=FIDO_KEY_TYPE, ed25519=bytes(32), application="ssh:")
     with pytest.raises(FormatError):
-        OperatorPublic.from_wire(public.wire().replace(b"ssh:", b"\xff\xff\xff\xff"))
+        OperatorPublicKey.from_wire(public.to_wire().replace(b"ssh:", b"\xff\xff\xff\xff"))
     with pytest.raises(FormatError):
-        OperatorPublic.from_wire(OperatorPublic(kind=FIDO_KEY, ed25519=bytes(31), application="ssh:").wire())
+        OperatorPublicKey.from_wire(
+            OperatorPublicKey(kind=FIDO_KEY_TYPE, ed25519=bytes(31), application="ssh:").to_wire()
+        )
     with pytest.raises(FormatError):
-        OperatorPublic.from_line("ssh-ed25519 !!!! comment")
+        OperatorPublicKey.from_line("ssh-ed25519 !!!! comment")

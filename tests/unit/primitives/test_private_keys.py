@@ -13,13 +13,13 @@ from cryptography.hazmat.primitives.serialization import (
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.core.tokens.key_token import PRIVATE_SIZES
+from keystead.core.tokens.key_token import PRIVATE_KEY_SIZES
 from keystead.errors import FormatError, SealError, SignatureError
 from keystead.primitives import private_keys, public_keys
 from keystead.primitives.private_keys import RSA_BITS, PrivateKey
 from keystead.primitives.secret import Secret, move_to_buffer
 from tests.simulators.fixed_rsa_keys import private_key
-from tests.simulators.importing import pkcs8
+from tests.simulators.key_import import encode_pkcs8
 from tests.simulators.simulated_host import SeededRandomness
 
 CURVES = {
@@ -28,7 +28,7 @@ CURVES = {
     "ECC_NIST_P521": (ec.SECP521R1(), 66),
     "ECC_SECG_P256K1": (ec.SECP256K1(), 32),
 }
-SEEDED = tuple(spec for spec in PRIVATE_SIZES if spec not in RSA_BITS)
+SEEDED = tuple(spec for spec in PRIVATE_KEY_SIZES if spec not in RSA_BITS)
 
 
 class Scripted:
@@ -50,9 +50,9 @@ class Scripted:
 def test_material_follows_from_the_randomness(spec: str) -> None:
     """And has the size of its spec."""
     with private_keys.generate(spec, Scripted()) as one, private_keys.generate(spec, Scripted()) as other:
-        assert len(one) in PRIVATE_SIZES[spec]
+        assert len(one) in PRIVATE_KEY_SIZES[spec]
         assert one.equals(other)
-        assert private_keys.public_of(spec, one.view) == private_keys.public_of(spec, other.view)
+        assert private_keys.derive_public_key(spec, one.view) == private_keys.derive_public_key(spec, other.view)
 
 
 @pytest.mark.parametrize("spec", CURVES)
@@ -72,7 +72,7 @@ def test_the_library_reads_every_scalar(spec: str, data: st.DataObject) -> None:
     """The DER prefix names the right curve."""
     curve, size = CURVES[spec]
     number = data.draw(st.integers(1, curve.group_order - 1))
-    written = private_keys.written(spec, number.to_bytes(size, "big"))
+    written = private_keys.export_pkcs8(spec, number.to_bytes(size, "big"))
     key = load_der_private_key(written, None)
     assert isinstance(key, ec.EllipticCurvePrivateKey)
     assert (key.private_numbers().private_value, key.curve.name) == (number, curve.name)
@@ -81,18 +81,20 @@ def test_the_library_reads_every_scalar(spec: str, data: st.DataObject) -> None:
 def test_an_rsa_key_is_stored_as_pkcs_8() -> None:
     """With a valid size and the usual exponent."""
     material = private_keys.generate_rsa("RSA_2048")
-    assert len(material) in PRIVATE_SIZES["RSA_2048"]
-    assert private_keys.written("RSA_2048", material) == material
-    ciphertext = public_keys.encrypt(private_keys.public_of("RSA_2048", material), "RSAES_OAEP_SHA_1", bytearray(b"ab"))
+    assert len(material) in PRIVATE_KEY_SIZES["RSA_2048"]
+    assert private_keys.export_pkcs8("RSA_2048", material) == material
+    ciphertext = public_keys.encrypt(
+        private_keys.derive_public_key("RSA_2048", material), "RSAES_OAEP_SHA_1", bytearray(b"ab")
+    )
     assert PrivateKey("RSA_2048", material).decrypt("RSAES_OAEP_SHA_1", ciphertext) == b"ab"
     with pytest.raises(SealError):
-        public_keys.encrypt(private_keys.public_of("RSA_2048", material), "RSAES_OAEP_SHA_1", bytes(215))
+        public_keys.encrypt(private_keys.derive_public_key("RSA_2048", material), "RSAES_OAEP_SHA_1", bytes(215))
 
 
 def test_errors_are_our_own() -> None:
     """The library's exceptions are converted."""
     with private_keys.generate("ECC_NIST_P256", Scripted()) as scalar:
-        public = private_keys.public_of("ECC_NIST_P256", scalar.view)
+        public = private_keys.derive_public_key("ECC_NIST_P256", scalar.view)
         with pytest.raises(SignatureError):
             public_keys.verify(public, "ECDSA_SHA_256", "RAW", b"", b"")
         with pytest.raises(FormatError):
@@ -103,7 +105,7 @@ def test_errors_are_our_own() -> None:
 
 def test_encryption_does_not_change_the_plaintext() -> None:
     """Only the copy for the library is erased."""
-    public = private_keys.public_of("RSA_2048", private_keys.generate_rsa("RSA_2048"))
+    public = private_keys.derive_public_key("RSA_2048", private_keys.generate_rsa("RSA_2048"))
     for plaintext in (bytes(range(1, 9)), bytearray(range(1, 9))):
         public_keys.encrypt(public, "RSAES_OAEP_SHA_256", plaintext)
         assert bytes(plaintext) == bytes(range(1, 9))
@@ -126,38 +128,38 @@ def test_an_imported_curve_key_becomes_its_scalar(spec: str, data: st.DataObject
     curve, size = CURVES[spec]
     number = data.draw(st.one_of(st.integers(1, 300), st.integers(1, curve.group_order - 1)))
     key = ec.derive_private_key(number, curve)
-    material = private_keys.imported(spec, pkcs8(key))
+    material = private_keys.import_pkcs8(spec, encode_pkcs8(key))
     assert material == number.to_bytes(size, "big")
     public = key.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    assert private_keys.public_of(spec, material) == public
+    assert private_keys.derive_public_key(spec, material) == public
 
 
 def test_other_imported_keys_keep_their_form() -> None:
     """A seed, or PKCS #8 of an RSA key with two primes."""
     seed = bytes(range(32))
     key = ed25519.Ed25519PrivateKey.from_private_bytes(seed)
-    assert private_keys.imported("ECC_NIST_EDWARDS25519", pkcs8(key)) == seed
+    assert private_keys.import_pkcs8("ECC_NIST_EDWARDS25519", encode_pkcs8(key)) == seed
     made = private_keys.generate_rsa("RSA_2048")
-    assert private_keys.imported("RSA_2048", made) == made
+    assert private_keys.import_pkcs8("RSA_2048", made) == made
 
 
 def _wrong() -> dict[str, tuple[str, bytes]]:
     p256, p384 = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP384R1())
-    good, other = pkcs8(p256), pkcs8(ec.generate_private_key(ec.SECP256R1()))
+    good, other = encode_pkcs8(p256), encode_pkcs8(ec.generate_private_key(ec.SECP256R1()))
     old = (Encoding.DER, PrivateFormat.TraditionalOpenSSL, NoEncryption())
     rsa_2048 = rsa.generate_private_key(65537, 2048)
     return {
         "nothing": ("ECC_NIST_P256", b""),
         "one byte": ("ECC_NIST_P256", b"\x30"),
         "a length that is none": ("ECC_NIST_P256", b"\x30\xff\x02\x01\x00\x30"),
-        "another curve": ("ECC_NIST_P256", pkcs8(p384)),
+        "another curve": ("ECC_NIST_P256", encode_pkcs8(p384)),
         "a curve of the same size": ("ECC_SECG_P256K1", good),
-        "an RSA key for a curve": ("ECC_NIST_P256", pkcs8(rsa_2048)),
+        "an RSA key for a curve": ("ECC_NIST_P256", encode_pkcs8(rsa_2048)),
         "a curve for RSA": ("RSA_2048", good),
         "a curve for Ed25519": ("ECC_NIST_EDWARDS25519", good),
-        "X25519 for Ed25519": ("ECC_NIST_EDWARDS25519", pkcs8(x25519.X25519PrivateKey.generate())),
-        "another size of RSA": ("RSA_3072", pkcs8(rsa_2048)),
-        "another exponent": ("RSA_2048", pkcs8(rsa.generate_private_key(3, 2048))),
+        "X25519 for Ed25519": ("ECC_NIST_EDWARDS25519", encode_pkcs8(x25519.X25519PrivateKey.generate())),
+        "another size of RSA": ("RSA_3072", encode_pkcs8(rsa_2048)),
+        "another exponent": ("RSA_2048", encode_pkcs8(rsa.generate_private_key(3, 2048))),
         "the old form of a curve": ("ECC_NIST_P256", bytes(p256.private_bytes(*old))),
         "the old form of RSA": ("RSA_2048", bytes(rsa_2048.private_bytes(*old))),
         "cut by one byte": ("ECC_NIST_P256", good[:-1]),
@@ -172,7 +174,7 @@ def _wrong() -> dict[str, tuple[str, bytes]]:
             p256.private_bytes(Encoding.DER, PrivateFormat.PKCS8, BestAvailableEncryption(b"password")),
         ),
         "text": ("ECC_NIST_P256", p256.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())),
-        "a key that is not imported": ("ML_DSA_44", pkcs8(mldsa.MLDSA44PrivateKey.generate())),
+        "a key that is not imported": ("ML_DSA_44", encode_pkcs8(mldsa.MLDSA44PrivateKey.generate())),
     }
 
 
@@ -183,16 +185,16 @@ WRONG = _wrong()
 def test_keys_of_another_spec_are_not_imported(spec: str, encoded: bytes) -> None:
     """With an error of our own."""
     with pytest.raises(FormatError):
-        private_keys.imported(spec, bytearray(encoded))
+        private_keys.import_pkcs8(spec, bytearray(encoded))
 
 
 @given(st.binary(max_size=300))
 def test_arbitrary_bytes_are_not_imported(encoded: bytes) -> None:
     """Also with a valid beginning."""
-    for spec in PRIVATE_SIZES:
+    for spec in PRIVATE_KEY_SIZES:
         for beginning in (b"", b"\x30\x81\x87\x02\x01\x00\x30"):
             with pytest.raises(FormatError):
-                private_keys.imported(spec, beginning + encoded)
+                private_keys.import_pkcs8(spec, beginning + encoded)
 
 
 @pytest.mark.slow
@@ -202,29 +204,29 @@ def test_an_inconsistent_rsa_key_is_not_imported(flipped: int) -> None:
     made = private_keys.generate_rsa("RSA_2048")
     made[flipped] ^= 1
     with pytest.raises(FormatError):
-        private_keys.imported("RSA_2048", made)
+        private_keys.import_pkcs8("RSA_2048", made)
 
 
 @pytest.mark.slow
 def test_material_from_elsewhere_is_checked() -> None:
     """For its length, the range of a scalar, and consistent numbers."""
-    for spec in PRIVATE_SIZES:
+    for spec in PRIVATE_KEY_SIZES:
         rsa_key = spec in RSA_BITS
         made = (
             Secret.from_buffer(bytearray(private_key(spec=spec)))
             if rsa_key
             else private_keys.generate(spec, SeededRandomness(1, spec))
         )
-        private_keys.check(spec, made.view)
+        private_keys.validate_material(spec, made.view)
         with pytest.raises(FormatError):
-            private_keys.check(spec, made.view[:-1])
+            private_keys.validate_material(spec, made.view[:-1])
         if spec in CURVES:
             made.view[:] = b"\xff" * len(made)
         if rsa_key:
             made.view[700] ^= 1
         if rsa_key or spec in CURVES:
             with pytest.raises(FormatError):
-                private_keys.check(spec, made.view)
+                private_keys.validate_material(spec, made.view)
 
 
 def _refuses_to_test_for_primes(
@@ -239,19 +241,19 @@ def test_rsa_keys_of_unsupported_sizes_are_refused_early(monkeypatch: pytest.Mon
     made = private_keys.generate_rsa("RSA_2048")
     monkeypatch.setattr(private_keys, "load_der_private_key", _refuses_to_test_for_primes)
     with pytest.raises(FormatError, match="another spec"):
-        private_keys.imported("RSA_3072", made)
+        private_keys.import_pkcs8("RSA_3072", made)
 
 
 @pytest.mark.parametrize(("p", "q"), [(1279, 769), (769, 1279)])
 def test_rsa_primes_of_the_wrong_size_are_refused_early(p: int, q: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Even if the modulus has the right size."""
     first, second = 2**p - 1, 2**q - 1
-    public = rsa.RSAPublicNumbers(private_keys.EXPONENT, first * second)
+    public = rsa.RSAPublicNumbers(private_keys.RSA_PUBLIC_EXPONENT, first * second)
     hostile = rsa.RSAPrivateNumbers(first, second, 3, 1, 1, 1, public).private_key(unsafe_skip_rsa_key_validation=True)
     written = hostile.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
     monkeypatch.setattr(private_keys, "load_der_private_key", _refuses_to_test_for_primes)
     with pytest.raises(FormatError, match="primes of the wrong size"):
-        private_keys.imported("RSA_2048", written)
+        private_keys.import_pkcs8("RSA_2048", written)
 
 
 @pytest.mark.parametrize("spec", ["RSA_2048", "ECC_NIST_P256", "ECC_NIST_EDWARDS25519"])
@@ -260,4 +262,4 @@ def test_keys_of_other_algorithms_are_not_parsed(spec: str, monkeypatch: pytest.
     monkeypatch.setattr(private_keys, "load_der_private_key", None)
     dsa = bytearray.fromhex("3082014c0201003082012c06072a8648ce380401").ljust(336, b"\x01")
     with pytest.raises(FormatError, match="of this spec"):
-        private_keys.imported(spec, dsa)
+        private_keys.import_pkcs8(spec, dsa)

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from keystead.primitives.process import Hardening
+from keystead.primitives.process_hardening import HardeningStatus
 
 # Both sides give up the superuser's rights if they have them. That alone hides a process's memory, which is undone
 # before hardening, so that it is the hardening that is tried.
 _AS_A_USER = """
 import ctypes, os, sys
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 libc = ctypes.CDLL(None, use_errno=True)
 if os.geteuid() == 0:
     os.setgid(65534), os.setuid(65534)
@@ -68,7 +68,7 @@ def test_no_process_of_the_same_user_can_attach_or_read(readable_source: dict[st
 
 def test_missing_protections_are_named() -> None:
     """By their field names."""
-    achieved = Hardening(
+    achieved = HardeningStatus(
         no_core=True,
         not_dumpable=True,
         no_debugger=True,
@@ -78,14 +78,14 @@ def test_missing_protections_are_named() -> None:
         confined=True,
         no_superuser=True,
     )
-    assert achieved.missing() == ("locked", "secret_memory")
+    assert achieved.list_missing() == ("locked", "secret_memory")
 
 
 STRICT = """
 from keystead.primitives import secret as arena
-arena._secret_mapping = lambda size: None
+arena._map_secret_memory = lambda size: None
 from keystead.errors import OperatorError
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 try:
     harden_process(strict=True)
 except OperatorError as error:
@@ -102,9 +102,9 @@ def test_strict_refuses_to_start_without_secret_memory() -> None:
 LOCKED = """
 import resource, sys
 resource.setrlimit(resource.RLIMIT_MEMLOCK, (65536, 65536))
-from keystead.primitives import process
-status = process._status()
-print(process._may_lock(status | {"CapEff": "0"}), process._may_lock(status | {"CapEff": hex(1 << 14)}))
+from keystead.primitives import process_hardening as hardening
+status = hardening._read_proc_status()
+print(hardening._may_lock(status | {"CapEff": "0"}), hardening._may_lock(status | {"CapEff": hex(1 << 14)}))
 """
 
 

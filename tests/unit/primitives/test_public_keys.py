@@ -7,15 +7,22 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
 from keystead.errors import FormatError
-from keystead.primitives.enveloped_data import recipient_key
+from keystead.primitives.enveloped_data import load_recipient_key
 from keystead.primitives.private_keys import PrivateKey
-from keystead.primitives.public_keys import EC_PUBLIC_KEY, ED25519, PKCS1, PRIVATE, PUBLIC, has_algorithm
-from keystead.primitives.wrapping import owner_key_digest
+from keystead.primitives.public_keys import (
+    EC_PUBLIC_KEY_OID,
+    ED25519_OID,
+    PKCS1_OID_PREFIX,
+    PKCS8_PREFIX_PATTERN,
+    SPKI_PREFIX_PATTERN,
+    has_algorithm,
+)
+from keystead.primitives.wrapping import validate_owner_key
 
 KEYS: dict[bytes, Any] = {
-    EC_PUBLIC_KEY: ec.generate_private_key(ec.SECP521R1()),
-    PKCS1: rsa.generate_private_key(65537, 2048),
-    ED25519: ed25519.Ed25519PrivateKey.generate(),
+    EC_PUBLIC_KEY_OID: ec.generate_private_key(ec.SECP521R1()),
+    PKCS1_OID_PREFIX: rsa.generate_private_key(65537, 2048),
+    ED25519_OID: ed25519.Ed25519PrivateKey.generate(),
 }
 DIFFIE_HELLMAN = bytes.fromhex("3020301706072a8648ce3e0201300c02020101020102020201010305000202ffff")
 """A public key of X9.42 (RFC 3279, section 2.3.3). Of a longer one the library asks whether its numbers are prime."""
@@ -27,7 +34,10 @@ def test_the_algorithm_is_found_in_der(algorithm: bytes) -> None:
     key = KEYS[algorithm]
     public = key.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     private = key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
-    for encoded, form, other in ((public, PUBLIC, PRIVATE), (memoryview(private), PRIVATE, PUBLIC)):
+    for encoded, form, other in (
+        (public, SPKI_PREFIX_PATTERN, PKCS8_PREFIX_PATTERN),
+        (memoryview(private), PKCS8_PREFIX_PATTERN, SPKI_PREFIX_PATTERN),
+    ):
         assert [one for one in KEYS if has_algorithm(encoded, form, one)] == [algorithm]
         assert not has_algorithm(encoded, other, algorithm)
         assert not any(has_algorithm(encoded[:size], form, algorithm) for size in range(8))
@@ -35,6 +45,6 @@ def test_the_algorithm_is_found_in_der(algorithm: bytes) -> None:
 
 def test_keys_of_other_algorithms_are_not_parsed() -> None:
     """Wherever a public key comes from outside."""
-    for read in (PrivateKey("ECC_NIST_P256", bytes(31) + b"\x01").agree, recipient_key, owner_key_digest):
+    for read in (PrivateKey("ECC_NIST_P256", bytes(31) + b"\x01").agree, load_recipient_key, validate_owner_key):
         with pytest.raises(FormatError, match="right algorithm"):
             read(DIFFIE_HELLMAN)

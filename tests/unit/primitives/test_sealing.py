@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from keystead.errors import SealError
 from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_into, open_key
-from keystead.primitives.sealing import NONCE, OVERHEAD, MessageKey, derive, prepare_key, seal, unseal
+from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, MessageKey, derive, prepare_key, seal, unseal
 
 KEY = bytes(range(32))
 OTHER_KEY = bytes(range(1, 33))
@@ -16,11 +16,11 @@ NONCE_ONE = bytes(range(16))
 LABEL = Label.KEY_HEAD
 
 
-@given(st.binary(max_size=5000), st.binary(max_size=300), st.binary(min_size=NONCE, max_size=NONCE))
+@given(st.binary(max_size=5000), st.binary(max_size=300), st.binary(min_size=NONCE_BYTES, max_size=NONCE_BYTES))
 def test_every_function_opens_sealed_bytes(plaintext: bytes, aad: bytes, nonce: bytes) -> None:
     """unseal, open_key and open_into agree, and the overhead is constant."""
     sealed = seal(KEY, LABEL, nonce, plaintext, aad)
-    assert len(sealed) == len(plaintext) + OVERHEAD
+    assert len(sealed) == len(plaintext) + OVERHEAD_BYTES
     assert unseal(KEY, LABEL, nonce, sealed, aad) == plaintext
     assert sealed == seal(prepare_key(KEY), LABEL, nonce, plaintext, aad)
     assert unseal(prepare_key(KEY), LABEL, nonce, sealed, aad) == plaintext
@@ -39,7 +39,7 @@ def test_a_flipped_bit_anywhere_does_not_open(data: st.DataObject, plaintext: by
     forged = bytearray(sealed)
     forged[bit // 8] ^= 1 << bit % 8
     with pytest.raises(SealError):
-        unseal(KEY, LABEL, bytes(forged[:NONCE]), forged[NONCE:], b"aad")
+        unseal(KEY, LABEL, bytes(forged[:NONCE_BYTES]), forged[NONCE_BYTES:], b"aad")
 
 
 @given(st.binary(max_size=200), st.binary(max_size=20))

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from keystead.primitives.seccomp import CALLS
+from keystead.primitives.seccomp import ALLOWED_SYSCALLS
 
 WAYS_OUT = """
 import ctypes, fcntl, json, mmap, os, socket
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 assert harden_process(strict=False, confined=True).confined
 libc = ctypes.CDLL(None, use_errno=True)
 room = ctypes.create_string_buffer(16)
@@ -62,7 +62,7 @@ from pathlib import Path
 import uvloop
 from keystead.host.system import HostDisk, HostLog
 from keystead.primitives.private_keys import generate_rsa
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 folder = Path(sys.argv[1])
 assert harden_process(strict=False, confined=True).confined
 
@@ -116,12 +116,12 @@ def test_a_module_s_system_calls_succeed(tmp_path: Path) -> None:
 
 def test_the_list_of_system_calls_is_short() -> None:
     """So that it can be reviewed."""
-    assert len(CALLS) <= 62
+    assert len(ALLOWED_SYSCALLS) <= 62
 
 
 ELSEWHERE = """
 import platform, socket, sys
-from keystead.primitives.process import harden_process
+from keystead.primitives.process_hardening import harden_process
 exec(sys.argv[1])
 achieved = harden_process(strict=False, confined=True)
 socket.socket(socket.AF_INET)

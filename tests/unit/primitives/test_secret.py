@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.secret import Secret, memory, wipe
+from keystead.primitives.secret import Secret, get_arena, wipe
 
 MATERIAL = bytes(range(1, 33))
 
@@ -23,9 +23,9 @@ def test_a_secret_shows_only_its_size() -> None:
 
 def test_a_secret_cannot_be_copied_by_accident() -> None:
     """Comparing, hashing, copying and pickling raise TypeError."""
-    secret = Secret.blank(32)
+    secret = Secret.zeros(32)
     with pytest.raises(TypeError):
-        assert secret == Secret.blank(32)
+        assert secret == Secret.zeros(32)
     with pytest.raises(TypeError):
         hash(secret)
     for accident in (copy.copy, copy.deepcopy, pickle.dumps):
@@ -75,13 +75,13 @@ def test_a_new_secret_is_zero(size: int) -> None:
     for _ in range(3):
         with Secret.random(size, SystemRandomness()) as secret:
             assert len(secret.view) == size
-        with Secret.blank(size) as secret:
+        with Secret.zeros(size) as secret:
             assert secret.view == bytes(size)
 
 
 def test_two_secrets_share_no_memory() -> None:
     """Writing one does not change another."""
-    secrets = [Secret.blank(48) for _ in range(100)]
+    secrets = [Secret.zeros(48) for _ in range(100)]
     for number, secret in enumerate(secrets):
         secret.view[:] = bytes([number]) * 48
     assert all(secret.view == bytes([number]) * 48 for number, secret in enumerate(secrets))
@@ -91,8 +91,8 @@ def test_equals_compares_content() -> None:
     """And length."""
     secret = Secret.from_buffer(bytearray(MATERIAL))
     assert secret.equals(Secret.from_buffer(bytearray(MATERIAL)))
-    assert not secret.equals(Secret.blank(32))
-    assert not secret.equals(Secret.blank(31))
+    assert not secret.equals(Secret.zeros(32))
+    assert not secret.equals(Secret.zeros(31))
 
 
 def test_wipe_overwrites_in_place() -> None:
@@ -121,17 +121,17 @@ def test_a_forked_child_does_not_inherit_secrets() -> None:
 
 def test_memory_is_at_least_locked() -> None:
     """The arena reports its protection."""
-    Secret.blank(32)
-    assert memory().locked
+    Secret.zeros(32)
+    assert get_arena().is_locked
 
 
 _LOCKED = """
 from keystead.primitives import secret as arena
-arena._secret_mapping = lambda size: None
-from keystead.primitives.secret import Secret, memory
+arena._map_secret_memory = lambda size: None
+from keystead.primitives.secret import Secret, get_arena
 with Secret.from_buffer(bytearray(b"x" * 100)) as secret:
     assert secret.view == b"x" * 100
-print(memory().secret, memory().locked)
+print(get_arena().is_secret_memory, get_arena().is_locked)
 """
 
 
@@ -158,6 +158,6 @@ mmap.mmap = withheld
 
 def test_pages_that_the_kernel_withholds_do_not_end_the_process() -> None:
     """As when other processes of the user have reached the limit. Pages beyond the end of a file fail alike."""
-    program = _LOCKED.replace("arena._secret_mapping = lambda size: None", _WITHHELD)
+    program = _LOCKED.replace("arena._map_secret_memory = lambda size: None", _WITHHELD)
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["False", "True"]

@@ -4,7 +4,7 @@ import pytest
 
 from keystead.errors import FormatError, SealError
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.segment_cipher import HEADER, SegmentCipher, new_header
+from keystead.primitives.segment_cipher import HEADER_BYTES, SegmentCipher, new_header
 
 KEY = bytes(range(32))
 TINK_KEY = bytes.fromhex("a291a754b62d4c37cd677b1de00aa8695592e3d916d89b8e8ed4fbe5d4c0356c")
@@ -22,8 +22,8 @@ SEGMENT = 256
 
 def test_a_stream_of_tink_opens() -> None:
     """Key derivation, nonces and layout are those of Tink."""
-    cipher = SegmentCipher(TINK_KEY, TINK_STREAM[:HEADER], b"purpose 201")
-    first = cipher.decrypt(0, TINK_STREAM[HEADER:SEGMENT], last=False)
+    cipher = SegmentCipher(TINK_KEY, TINK_STREAM[:HEADER_BYTES], b"purpose 201")
+    first = cipher.decrypt(0, TINK_STREAM[HEADER_BYTES:SEGMENT], last=False)
     second = cipher.decrypt(1, TINK_STREAM[SEGMENT:], last=True)
     assert first + second == bytes(range(201))
 
@@ -47,7 +47,7 @@ def test_each_stream_and_purpose_has_a_key_of_its_own() -> None:
             other.decrypt(0, sealed, last=True)
 
 
-@pytest.mark.parametrize("header", [b"", bytes(HEADER), bytes((HEADER,)) * (HEADER - 1)])
+@pytest.mark.parametrize("header", [b"", bytes(HEADER_BYTES), bytes((HEADER_BYTES,)) * (HEADER_BYTES - 1)])
 def test_a_malformed_header_is_refused(header: bytes) -> None:
     """It has one size, which it begins with."""
     with pytest.raises(FormatError):

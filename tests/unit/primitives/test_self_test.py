@@ -14,7 +14,7 @@ from keystead.primitives.signatures import IdentityKey
 
 def test_the_primitives_pass() -> None:
     """All of them."""
-    self_test.run()
+    self_test.run_self_tests()
 
 
 def _flipped(answer: bytes) -> bytes:
@@ -22,8 +22,8 @@ def _flipped(answer: bytes) -> bytes:
 
 
 class _BrokenMac(Mac):
-    def tag(self, *parts: bytes | bytearray | memoryview) -> bytes:
-        return _flipped(super().tag(*parts))
+    def compute_tag(self, *parts: bytes | bytearray | memoryview) -> bytes:
+        return _flipped(super().compute_tag(*parts))
 
 
 class _BrokenCipher(FrameCipher):
@@ -97,4 +97,4 @@ def test_a_broken_primitive_is_detected(name: str, monkeypatch: pytest.MonkeyPat
     attribute, broken = BROKEN[name]
     monkeypatch.setattr(self_test, attribute, broken)
     with pytest.raises(OperatorError, match="self test"):
-        self_test.run()
+        self_test.run_self_tests()

@@ -7,7 +7,13 @@ from keystead.errors import FormatError, SignatureError
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.secret import Secret
-from keystead.primitives.signatures import ED25519_SIZE, IdentityKey, IdentityPublic, verify, verify_ed25519
+from keystead.primitives.signatures import (
+    ED25519_SIGNATURE_BYTES,
+    IdentityKey,
+    IdentityPublicKey,
+    verify,
+    verify_ed25519,
+)
 from tests.simulators.quick_signatures import MLDSA65_SIZE
 
 KEY = IdentityKey.generate(SystemRandomness())
@@ -18,7 +24,7 @@ OTHERS = OTHER.sign(Label.PROMISE, b"message")
 
 def test_a_signature_verifies() -> None:
     """Both algorithms, over label, zero byte and message."""
-    assert len(SIGNATURE) == ED25519_SIZE + MLDSA65_SIZE
+    assert len(SIGNATURE) == ED25519_SIGNATURE_BYTES + MLDSA65_SIZE
     verify(KEY.public, Label.PROMISE, b"message", SIGNATURE)
     alone = KEY.sign_ed25519(Label.PROMISE, b"message")
     verify_ed25519(KEY.public.ed25519, Label.PROMISE, b"message", alone)
@@ -34,9 +40,9 @@ def test_a_signature_verifies() -> None:
         (Label.PROMISE, b"message", SIGNATURE + b"\x00"),
         (Label.PROMISE, b"message", b""),
         (Label.PROMISE, b"message", OTHERS),
-        (Label.PROMISE, b"message", OTHERS[:ED25519_SIZE] + SIGNATURE[ED25519_SIZE:]),
-        (Label.PROMISE, b"message", SIGNATURE[:ED25519_SIZE] + OTHERS[ED25519_SIZE:]),
-        (Label.PROMISE, b"message", SIGNATURE[:ED25519_SIZE]),
+        (Label.PROMISE, b"message", OTHERS[:ED25519_SIGNATURE_BYTES] + SIGNATURE[ED25519_SIGNATURE_BYTES:]),
+        (Label.PROMISE, b"message", SIGNATURE[:ED25519_SIGNATURE_BYTES] + OTHERS[ED25519_SIGNATURE_BYTES:]),
+        (Label.PROMISE, b"message", SIGNATURE[:ED25519_SIGNATURE_BYTES]),
     ],
     ids=[
         "other label",
@@ -58,7 +64,7 @@ def test_invalid_signatures_are_refused(label: Label, message: bytes, signature:
 
 def test_malformed_public_keys_are_refused() -> None:
     """With SignatureError."""
-    for public in (IdentityPublic(b"", KEY.public.mldsa65), IdentityPublic(KEY.public.ed25519, b"short")):
+    for public in (IdentityPublicKey(b"", KEY.public.mldsa65), IdentityPublicKey(KEY.public.ed25519, b"short")):
         with pytest.raises(SignatureError):
             verify(public, Label.PROMISE, b"message", SIGNATURE)
     with pytest.raises(SignatureError):
@@ -67,11 +73,11 @@ def test_malformed_public_keys_are_refused() -> None:
 
 def test_a_key_follows_from_its_secret() -> None:
     """A secret of the wrong size is refused."""
-    again = IdentityKey.from_secret(Secret.from_buffer(bytearray(KEY.secret().view)))
+    again = IdentityKey.from_secret(Secret.from_buffer(bytearray(KEY.get_secret().view)))
     assert again.public == KEY.public
     assert repr(again) == "<IdentityKey>"
     with pytest.raises(FormatError):
-        IdentityKey.from_secret(Secret.blank(63))
+        IdentityKey.from_secret(Secret.zeros(63))
 
 
 def test_the_first_vector_of_rfc_8032() -> None:

@@ -13,7 +13,7 @@ from keystead.host.system import HostDisk
 from keystead.persistence import service_users
 from keystead.primitives import pinned_certificates
 from keystead.services.database.client_certificates import ClientCertificates, ClientRecord, decode_record
-from keystead.services.database.files import Folders
+from keystead.services.database.files import Directories
 from tests.simulators.database_hosts import SimulatedHost
 
 A, B = HOSTS = [SimulatedHost(name).introduction for name in ("host-a", "host-b")]
@@ -32,13 +32,13 @@ def start_agents(root: Path) -> list[ClientCertificates]:
     for host in HOSTS:
         folder = root / host.name
         disk = HostDisk(folder)
-        agents.append(ClientCertificates(host, Folders(folder, folder, folder, folder), disk, disk, Mock()))
+        agents.append(ClientCertificates(host, Directories(folder, folder, folder, folder), disk, disk, Mock()))
     return agents
 
 
 def test_the_shared_certificate_is_revoked_only_after_all_servers_admit_the_new_ones(tmp_path: Path) -> None:
     issued = []
-    for role in service_users.ROLES:
+    for role in service_users.DATABASE_SERVICES:
         path = service_users.locate_certificate(tmp_path / A.name, role)
         issued.append(pinned_certificates.generate(A.signer.hex(), service_users.format_user_name(role))[0])
         HostDisk(path.parent).write(path.name, issued[-1])

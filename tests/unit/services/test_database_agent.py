@@ -8,28 +8,28 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.database_hosts import Member, Step, member_name, member_url
+from keystead.core.database_hosts import EtcdMember, MembershipChange, format_member_name, format_member_url
 from keystead.core.domain.state import DomainState
 from keystead.services.database import agent, etcd, files, patroni
-from tests.simulators.database_hosts import SimulatedHost, domain_of
+from tests.simulators.database_hosts import SimulatedHost, make_domain_state
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 A, B = map(SimulatedHost, ("host-a", "host-b"))
 MEMBERS = [
-    Member(n, member_name(one.introduction), member_url(one.introduction), is_learner=False)
+    EtcdMember(n, format_member_name(one.introduction), format_member_url(one.introduction), is_learner=False)
     for n, one in enumerate((A, B))
 ]
 
 
-def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[Step]:
+def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[MembershipChange]:
     """Return what etcd was told by agents of which each saw one state, and began with the files of the one before."""
     local_etcd = AsyncMock()
     local_etcd.members.return_value = MEMBERS
     monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
     monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
-    monkeypatch.setattr(agent, "exchange", AsyncMock(return_value=B.signed()))
-    monkeypatch.setattr(agent, "LOOK", 0)
-    disk, folders = MemoryDisk(SeededRandomness(0, "disk")), files.Folders(folder, folder, folder, folder)
+    monkeypatch.setattr(agent, "send_one_request", AsyncMock(return_value=B.signed()))
+    monkeypatch.setattr(agent, "POLL_INTERVAL_SECONDS", 0)
+    disk, folders = MemoryDisk(SeededRandomness(0, "disk")), files.Directories(folder, folder, folder, folder)
     for state in states:
         one = agent.Agent(A.introduction, folders, disk, disk, Mock(), Mock())
         with pytest.raises(EOFError):
@@ -37,12 +37,12 @@ def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.Mon
     return [call.args[0] for call in local_etcd.take.call_args_list]
 
 
-@pytest.mark.parametrize(("version", "steps"), [(1, []), (3, [Step("remove", B.introduction, 1)])])
+@pytest.mark.parametrize(("version", "steps"), [(1, []), (3, [MembershipChange("remove", B.introduction, 1)])])
 def test_only_a_newer_domain_removes_a_host(
-    version: int, steps: list[Step], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    version: int, steps: list[MembershipChange], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever can write the domain's directory could otherwise shrink the majority, by hiding versions."""
-    states = [replace(domain_of(A, B), version=2), replace(domain_of(A), version=version)]
+    states = [replace(make_domain_state(A, B), version=2), replace(make_domain_state(A), version=version)]
     assert steps_after(states, tmp_path, monkeypatch) == steps
 
 
@@ -53,14 +53,14 @@ def test_no_takeover_begins_after_a_removal_until_a_remaining_host_has_every_com
     local_etcd, disk = AsyncMock(), MemoryDisk(SeededRandomness(0, "disk"))
     monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
     monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
-    monkeypatch.setattr(agent, "exchange", AsyncMock(return_value=B.signed()))
-    monkeypatch.setattr(agent, "LOOK", 0)
+    monkeypatch.setattr(agent, "send_one_request", AsyncMock(return_value=B.signed()))
+    monkeypatch.setattr(agent, "POLL_INTERVAL_SECONDS", 0)
 
     def list_hosts_after(
-        state: DomainState, members: list[Member], others: str, standings: dict[str, str]
+        state: DomainState, members: list[EtcdMember], others: str, standings: dict[str, str]
     ) -> list[str]:
         local_etcd.members.return_value = members
-        restarted = agent.Agent(A.introduction, files.Folders(*[tmp_path] * 4), disk, disk, Mock(), Mock())
+        restarted = agent.Agent(A.introduction, files.Directories(*[tmp_path] * 4), disk, disk, Mock(), Mock())
         restarted.monitor.standings = standings
         with pytest.raises(EOFError):
             asyncio.run(
@@ -68,8 +68,10 @@ def test_no_takeover_begins_after_a_removal_until_a_remaining_host_has_every_com
             )
         return restarted.list_takeover_hosts()
 
-    both, reduced = replace(domain_of(A, B), version=2), replace(domain_of(A), version=3)
-    assert list_hosts_after(domain_of(A), MEMBERS, "", {}) == []  # etcd has a member that this agent does not know
+    both, reduced = replace(make_domain_state(A, B), version=2), replace(make_domain_state(A), version=3)
+    assert (
+        list_hosts_after(make_domain_state(A), MEMBERS, "", {}) == []
+    )  # etcd has a member that this agent does not know
     assert list_hosts_after(both, MEMBERS, "host-b", {}) == ["host-a", "host-b"]
     assert list_hosts_after(reduced, MEMBERS[:1], "", {"host-a": "primary", "host-b": "synchronous"}) == []
     assert list_hosts_after(reduced, MEMBERS[:1], "", {"host-a": "standby"}) == []
@@ -78,8 +80,10 @@ def test_no_takeover_begins_after_a_removal_until_a_remaining_host_has_every_com
 
 @pytest.mark.parametrize("is_fenced", [False, True])
 def test_the_fence_is_read_back_from_the_stored_configuration(tmp_path: Path, *, is_fenced: bool) -> None:
-    folders = files.Folders(*[tmp_path] * 4)
-    stored = json.dumps(patroni.configuration(A.introduction, folders, "", may_found=False, is_fenced=is_fenced))
+    folders = files.Directories(*[tmp_path] * 4)
+    stored = json.dumps(
+        patroni.build_configuration(A.introduction, folders, "", may_bootstrap=False, is_fenced=is_fenced)
+    )
     assert patroni.is_configured_as_fenced(stored.encode()) is is_fenced
 
 
@@ -87,12 +91,12 @@ def test_the_request_to_go_on_alone_stays_until_etcd_has_started_with_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The agent still polls between the operator's ``touch`` and the restart."""
-    monkeypatch.setattr(etcd, "JsonServer", lambda *_: Mock(ask=AsyncMock(return_value=Mock(members=[]))))
+    monkeypatch.setattr(etcd, "JsonClient", lambda *_: Mock(ask=AsyncMock(return_value=Mock(members=[]))))
     monkeypatch.setattr(asyncio, "create_subprocess_exec", AsyncMock())
-    member, marker = etcd.Etcd(A.introduction, files.Folders(*[tmp_path] * 4)), tmp_path / files.ALONE
+    member, marker = etcd.Etcd(A.introduction, files.Directories(*[tmp_path] * 4)), tmp_path / files.ALONE
     marker.touch()
-    asyncio.run(member.members())
+    asyncio.run(member.list_members())
     assert marker.exists()
-    asyncio.run(member.keep_running([]))
-    asyncio.run(member.members())
+    asyncio.run(member.ensure_running([]))
+    asyncio.run(member.list_members())
     assert not marker.exists()

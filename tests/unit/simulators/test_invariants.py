@@ -5,19 +5,19 @@ from dataclasses import replace
 
 import pytest
 
-from tests.simulators.checks.secrecy import written_forms
+from tests.simulators.checks.secrecy import list_encodings
 from tests.simulators.history import (
-    Answer,
+    AttackerDecryption,
     AuditRecord,
     Call,
-    Ending,
+    CallOutcome,
+    CallResponse,
     Exposure,
     History,
     InstalledState,
-    Opening,
     Sealing,
 )
-from tests.simulators.invariants import Report, judge
+from tests.simulators.invariants import Report, check_invariants
 
 KEY = "k1"
 BLOB = b"ciphertext"
@@ -27,12 +27,14 @@ SECRET, OTHER_SECRET = bytes(range(32)), bytes(range(100, 196))
 
 def done(call: Call, **answer: object) -> Call:
     """Return the call as it ended well, a tenth of a second later."""
-    return replace(call, fate=Ending.DONE, returned=call.invoked + 0.1, answer=Answer(**{"key_id": KEY, **answer}))  # type: ignore[arg-type]
+    return replace(
+        call, fate=CallOutcome.DONE, returned=call.invoked + 0.1, answer=CallResponse(**{"key_id": KEY, **answer})
+    )  # type: ignore[arg-type]
 
 
 def refused(call: Call, code: str) -> Call:
     """Return the call as it was refused, a tenth of a second later."""
-    return replace(call, fate=Ending.REFUSED, returned=call.invoked + 0.1, code=code)
+    return replace(call, fate=CallOutcome.REFUSED, returned=call.invoked + 0.1, code=code)
 
 
 def call(operation: str, invoked: float, **asked: object) -> Call:
@@ -67,7 +69,9 @@ def state(module: str, version: int, **changed: object) -> InstalledState:
 
 def found(*calls: Call, **facts: object) -> list[str]:
     """Return which invariants the judge finds broken."""
-    return sorted({violation.invariant for violation in judge(History(calls=list(calls), **facts)).violations})  # type: ignore[arg-type]
+    return sorted(
+        {violation.invariant for violation in check_invariants(History(calls=list(calls), **facts)).violations}
+    )  # type: ignore[arg-type]
 
 
 RIGHTFUL = {
@@ -213,9 +217,9 @@ def test_what_had_ended_must_not_work() -> None:
 
 def test_what_had_ended_must_not_open_to_an_attacker() -> None:
     """A key that lives may; one that ended may have before."""
-    assert found(CREATED, ENCRYPTED, openings=[Opening(KEY, 5.0)]) == []
-    assert found(CREATED, ENCRYPTED, ended={KEY: 6.0}, openings=[Opening(KEY, 5.0)]) == []
-    assert found(CREATED, ENCRYPTED, ended={KEY: 4.0}, openings=[Opening(KEY, 5.0)]) == ["I2"]
+    assert found(CREATED, ENCRYPTED, openings=[AttackerDecryption(KEY, 5.0)]) == []
+    assert found(CREATED, ENCRYPTED, ended={KEY: 6.0}, openings=[AttackerDecryption(KEY, 5.0)]) == []
+    assert found(CREATED, ENCRYPTED, ended={KEY: 4.0}, openings=[AttackerDecryption(KEY, 5.0)]) == ["I2"]
 
 
 @pytest.mark.parametrize(
@@ -241,8 +245,8 @@ def test_a_clear_key_is_found_in_every_written_form(written: bytes) -> None:
 def test_base64_with_other_letters_is_found() -> None:
     """Both alphabets of base64 are searched for."""
     secret = bytes([0xFB, 0xEF, 0xBE] * 8)
-    assert base64.b64encode(secret)[:-1] in written_forms(secret)
-    assert base64.urlsafe_b64encode(secret)[:-1] in written_forms(secret)
+    assert base64.b64encode(secret)[:-1] in list_encodings(secret)
+    assert base64.urlsafe_b64encode(secret)[:-1] in list_encodings(secret)
 
 
 STATES = [state("m1", 0), state("m2", 0), state("m1", 1), state("m2", 1)]
@@ -300,13 +304,13 @@ def test_a_repeated_nonce_is_found() -> None:
 def test_a_bounded_staleness_is_granted() -> None:
     """A second front end may serve from its cache for as long as the bound says, and no longer."""
     history = History(calls=[CREATED, ENCRYPTED, DISABLED, DECRYPTED])
-    assert judge(history, staleness=3.0).violations == ()
-    assert [violation.invariant for violation in judge(history, staleness=1.0).violations] == ["I9"]
+    assert check_invariants(history, staleness=3.0).violations == ()
+    assert [violation.invariant for violation in check_invariants(history, staleness=1.0).violations] == ["I9"]
 
 
 def test_what_was_not_looked_at_is_said() -> None:
     """An invariant about which nothing was recorded is not reported as holding, and cannot be required."""
-    report = judge(History(calls=[CREATED, ENCRYPTED, DECRYPTED]))
+    report = check_invariants(History(calls=[CREATED, ENCRYPTED, DECRYPTED]))
     assert report.not_recorded == ("I1", "I2", "I4", "I5", "I6", "I7", "I8", "I9")
     assert "I7: not recorded" in str(report)
     report.require("I3")
@@ -316,7 +320,7 @@ def test_what_was_not_looked_at_is_said() -> None:
 
 def test_a_violation_fails_the_requirement() -> None:
     """A report with a breach raises, whatever is required."""
-    report: Report = judge(History(calls=[CREATED, ENCRYPTED, DISABLED, DECRYPTED]))
+    report: Report = check_invariants(History(calls=[CREATED, ENCRYPTED, DISABLED, DECRYPTED]))
     with pytest.raises(AssertionError, match="I9: Decrypt of c"):
         report.require()
 
@@ -331,7 +335,7 @@ def test_a_trace_tells_two_histories_apart() -> None:
 def test_the_record_keeps_how_calls_ended() -> None:
     """Acknowledged, refused and unknown are three ends."""
     history = History()
-    history.done(DECRYPT, 6.0, Answer(key_id=KEY))
+    history.done(DECRYPT, 6.0, CallResponse(key_id=KEY))
     history.refused(DECRYPT, 6.0, "DisabledException")
     history.unknown(DECRYPT, "EndpointConnectionError")
-    assert [ended.fate for ended in history.calls] == [Ending.DONE, Ending.REFUSED, Ending.UNKNOWN]
+    assert [ended.fate for ended in history.calls] == [CallOutcome.DONE, CallOutcome.REFUSED, CallOutcome.UNKNOWN]

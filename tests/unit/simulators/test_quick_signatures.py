@@ -5,7 +5,7 @@ import pytest
 from keystead.errors import SignatureError
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.signatures import ED25519_SIZE, IdentityKey, verify
+from keystead.primitives.signatures import ED25519_SIGNATURE_BYTES, IdentityKey, verify
 from tests.simulators.quick_signatures import MLDSA65_SIZE, quick_signatures
 
 
@@ -14,9 +14,12 @@ def test_each_half_still_tells_who_signed_what() -> None:
     with quick_signatures():
         key, other = (IdentityKey.generate(SystemRandomness()) for _ in range(2))
         mine, others = (one.sign(Label.PROMISE, b"message") for one in (key, other))
-        assert len(mine) == ED25519_SIZE + MLDSA65_SIZE
+        assert len(mine) == ED25519_SIGNATURE_BYTES + MLDSA65_SIZE
         verify(key.public, Label.PROMISE, b"message", mine)
-        halves = (mine[:ED25519_SIZE] + others[ED25519_SIZE:], others[:ED25519_SIZE] + mine[ED25519_SIZE:])
+        halves = (
+            mine[:ED25519_SIGNATURE_BYTES] + others[ED25519_SIGNATURE_BYTES:],
+            others[:ED25519_SIGNATURE_BYTES] + mine[ED25519_SIGNATURE_BYTES:],
+        )
         for message, signature in [(b"massage", mine), *((b"message", one) for one in (others, *halves))] * 2:
             with pytest.raises(SignatureError):
                 verify(key.public, Label.PROMISE, message, signature)

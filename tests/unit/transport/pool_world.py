@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from keystead.core.protocols.module_session.work import Item
-from keystead.transport.module_pool import ModulePool
+from keystead.core.protocols.module_session.work import WorkItem
+from keystead.transport.modules.module_pool import ModulePool
 from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.network import SimNetwork
 from tests.simulators.session_modules import Execute, SessionDomain, SessionModule, echo
@@ -14,9 +14,9 @@ from tests.simulators.simulated_host import SeededRandomness, SimClock, SimProce
 T = TypeVar("T")
 
 
-def item(text: str) -> Item:
+def make_item(text: str) -> WorkItem:
     """Return an item with this body; the modules of this world look at nothing else."""
-    return Item(proof=b"proof", body=text.encode(), keys=())
+    return WorkItem(proof=b"proof", body=text.encode(), keys=())
 
 
 class PoolWorld:
@@ -75,20 +75,22 @@ class PoolWorld:
         return module
 
 
-def in_world(story: Callable[[PoolWorld], Awaitable[T]], seed: int = 1, modules: int = 2, remote: int = 0) -> T:
+def run_pool_scenario(
+    scenario: Callable[[PoolWorld], Awaitable[T]], seed: int = 1, modules: int = 2, remote: int = 0
+) -> T:
     """Run a scenario in which all modules are running and the pool is attached to each."""
 
-    async def told() -> T:
+    async def main() -> T:
         world = PoolWorld(seed, modules, remote)
         for number in range(modules):
             await world.start_module(number)
         running = world.front_end.start(world.pool.run())
-        await world.pool.ready()
+        await world.pool.wait_until_ready()
         await asyncio.sleep(1)
         try:
-            return await story(world)
+            return await scenario(world)
         finally:
             running.cancel()
             await asyncio.wait([running])
 
-    return simulate(told, seed)
+    return simulate(main, seed)

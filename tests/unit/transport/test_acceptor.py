@@ -15,9 +15,9 @@ import uvloop
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.host.system import HostClock
-from keystead.transport.acceptor import RESERVED, Acceptor
-from keystead.transport.http.messages import Client, HttpRequest, HttpResponse, response_head
-from keystead.transport.http.server import Server
+from keystead.transport.acceptor import RESERVED_FILE_DESCRIPTORS, Acceptor
+from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
+from keystead.transport.http.server import HttpServer
 from keystead.transport.unix import UnixNetwork
 
 FEW = 40
@@ -45,7 +45,7 @@ def few_descriptors() -> Iterator[None]:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     end = os.dup(0)
     os.close(end)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (end + RESERVED + FEW, before[1]))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (end + RESERVED_FILE_DESCRIPTORS + FEW, before[1]))
     try:
         yield
     finally:
@@ -79,12 +79,12 @@ async def channels(folder: Path) -> AsyncIterator[Any]:
 async def web(_: Path) -> AsyncIterator[Any]:
     """Listen as a front end does."""
 
-    def answer(_: HttpRequest, client: Client) -> None:
-        client.answer(HttpResponse(response_head(200, {}), b"ab"))
+    def answer(_: HttpRequest, client: Responder) -> None:
+        client.respond(HttpResponse(encode_response_head(200, {}), b"ab"))
 
     listener = socket.create_server(("127.0.0.1", 0))
     address = listener.getsockname()
-    server = Server(answer, HostClock())
+    server = HttpServer(answer, HostClock())
     serving = asyncio.create_task(server.serve(listener))
     yield address
     server.stop()

@@ -9,20 +9,26 @@ import pytest
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols.authentication import (
     AuthenticatedRequest,
+    AuthenticationBatch,
     AuthenticationRequest,
-    Batch,
     Challenge,
-    Denied,
+    DenialVerdict,
     Introduction,
-    Verdicts,
+    VerdictBatch,
     decode_at_service,
     encode,
 )
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.identifiers import OperatorId
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.authentication.authenticator import UNAVAILABLE
-from keystead.transport.authentication_client import DEADLINE, FEW, MAX_BATCH, WORTH_A_FRAME, AuthenticationClient
+from keystead.services.authentication.authenticator import UNAVAILABLE_VERDICT
+from keystead.transport.clients.authentication_client import (
+    MAX_BATCH_REQUESTS,
+    MAX_GATHERED_REQUESTS,
+    PIPELINE_THRESHOLD_REQUESTS,
+    REQUEST_TIMEOUT_SECONDS,
+    AuthenticationClient,
+)
 from keystead.transport.replies import PendingReply
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.loop import SimLoop, simulate
@@ -43,7 +49,7 @@ class Wire(Channel):
     def send(self, message: Buffer) -> None:
         """Look at the message."""
         match decode_at_service(message):
-            case Batch(number, requests):
+            case AuthenticationBatch(number, requests):
                 assert number == len(self.batches) + 1
                 self.batches.append(len(requests))
             case Introduction():
@@ -73,8 +79,8 @@ class OneWire(UnixNetwork):
 
     def judge(self, number: int, size: int) -> None:
         """Deny a batch."""
-        denied = Denied("AccessDeniedException", None)
-        self.handlers[0].received(encode(Verdicts(number, (), (denied,) * size)))
+        denied = DenialVerdict("AccessDeniedException", None)
+        self.handlers[0].received(encode(VerdictBatch(number, (), (denied,) * size)))
 
 
 class Deserted(UnixNetwork):
@@ -121,9 +127,9 @@ def test_a_batch_leaves_as_soon_as_it_is_worth_it() -> None:
             assert {type(one) for one in await asyncio.gather(*answers, return_exceptions=True)} == {ServiceError}
             return wire.batches[before:]
 
-        many = [client.authenticate(REQUEST) for _ in range(2 * WORTH_A_FRAME + MAX_BATCH + 1)]
-        assert wire.batches == [WORTH_A_FRAME, WORTH_A_FRAME]
-        assert await answered(many) == [MAX_BATCH, 1]
+        many = [client.authenticate(REQUEST) for _ in range(2 * PIPELINE_THRESHOLD_REQUESTS + MAX_BATCH_REQUESTS + 1)]
+        assert wire.batches == [PIPELINE_THRESHOLD_REQUESTS, PIPELINE_THRESHOLD_REQUESTS]
+        assert await answered(many) == [MAX_BATCH_REQUESTS, 1]
         assert await answered([client.authenticate(REQUEST)]) == [1]
 
     simulate(story, seed=1)
@@ -135,7 +141,7 @@ def test_requests_that_are_read_one_after_another_travel_together() -> None:
     async def story() -> None:
         network = OneWire()
         client = await _connected(network)
-        for size in (1, 3, FEW):
+        for size in (1, 3, MAX_GATHERED_REQUESTS):
             before = len(network.wire.batches)
             for _ in range(size):
                 client.authenticate(REQUEST)
@@ -180,11 +186,13 @@ def test_a_second_batch_leaves_when_enough_requests_wait_for_the_first() -> None
         network = OneWire()
         client = await _connected(network)
         answers = []
-        for number in range(1 + 2 * WORTH_A_FRAME):
+        for number in range(1 + 2 * PIPELINE_THRESHOLD_REQUESTS):
             answers.append(client.authenticate(REQUEST))
             await asyncio.sleep(0.001)
-            assert network.wire.batches == ([1] if number < WORTH_A_FRAME else [1, WORTH_A_FRAME])
-        for number, size in enumerate((1, WORTH_A_FRAME, WORTH_A_FRAME), 1):
+            assert network.wire.batches == (
+                [1] if number < PIPELINE_THRESHOLD_REQUESTS else [1, PIPELINE_THRESHOLD_REQUESTS]
+            )
+        for number, size in enumerate((1, PIPELINE_THRESHOLD_REQUESTS, PIPELINE_THRESHOLD_REQUESTS), 1):
             network.judge(number, size)
         assert {type(one) for one in await asyncio.gather(*answers, return_exceptions=True)} == {ServiceError}
         assert not network.wire.is_closed
@@ -252,7 +260,7 @@ def test_nobody_waits_for_ever_for_a_service_that_does_not_answer() -> None:
     async def story() -> None:
         client = _client(Deserted())
         running = asyncio.create_task(client.run())
-        async with asyncio.timeout(2 * DEADLINE):
+        async with asyncio.timeout(2 * REQUEST_TIMEOUT_SECONDS):
             with pytest.raises(PeerUnavailable, match="does not answer"):
                 await client.authenticate(REQUEST)
         running.cancel()
@@ -275,10 +283,10 @@ class Judge(ChannelHandler):
     def received(self, message: Buffer) -> None:
         """Judge a batch."""
         decoded = decode_at_service(message)
-        if isinstance(decoded, Batch) and self.channel is not None:
-            verdict = Denied(self.service.name, None) if any(self.service.vouchers) else UNAVAILABLE
+        if isinstance(decoded, AuthenticationBatch) and self.channel is not None:
+            verdict = DenialVerdict(self.service.name, None) if any(self.service.vouchers) else UNAVAILABLE_VERDICT
             self.channel.send(
-                encode(Verdicts(decoded.number, self.service.vouchers, (verdict,) * len(decoded.requests)))
+                encode(VerdictBatch(decoded.number, self.service.vouchers, (verdict,) * len(decoded.requests)))
             )
 
     def closed(self) -> None:
@@ -360,7 +368,7 @@ def test_another_service_takes_over_from_a_silent_one() -> None:
 
     async def story(on: TwoServices) -> None:
         on.near.process.pause()
-        assert set(await asyncio.gather(*[on.asked() for _ in range(3 * MAX_BATCH)])) == {"far"}
+        assert set(await asyncio.gather(*[on.asked() for _ in range(3 * MAX_BATCH_REQUESTS)])) == {"far"}
         on.near.process.resume()
         await asyncio.sleep(1.5)
         assert await on.asked() == "near"
@@ -379,7 +387,7 @@ def test_another_service_takes_over_from_one_without_a_session() -> None:
         assert await on.asked() == "near"
         on.near.vouchers = on.far.vouchers = (b"",)
         await asyncio.sleep(1.5)
-        assert await on.asked() == UNAVAILABLE.code
+        assert await on.asked() == UNAVAILABLE_VERDICT.code
 
     with_two_services(story)
 
@@ -389,12 +397,12 @@ def test_only_a_service_with_a_session_in_every_region_vouches() -> None:
 
     async def story(on: TwoServices) -> None:
         on.near.vouchers = on.far.vouchers = (b"voucher", b"")
-        assert not await on.client.vouches()
+        assert not await on.client.can_authenticate()
         on.near.vouchers = (b"voucher", b"another")
-        assert await on.client.vouches()
+        assert await on.client.can_authenticate()
         on.near.process.kill()
         on.far.process.kill()
-        assert not await on.client.vouches()
+        assert not await on.client.can_authenticate()
 
     with_two_services(story)
 

@@ -9,7 +9,7 @@ import pytest
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.errors import FormatError, PeerUnavailable
-from keystead.transport.exchange import RequestConnection, exchange
+from keystead.transport.exchange import RequestConnection, send_one_request
 from keystead.transport.unix import UnixNetwork
 
 
@@ -42,7 +42,7 @@ def test_whoever_cannot_answer_closes_the_connection(tmp_path: Path, error: Exce
 
     async def script(address: str) -> None:
         with pytest.raises(PeerUnavailable, match="closed the connection without a response"):
-            await exchange(UnixNetwork(), address, b"request", "the service")
+            await send_one_request(UnixNetwork(), address, b"request", "the service")
 
     failures: list[str] = []
     asyncio.run(served(tmp_path, answer, script, failures))

@@ -10,16 +10,16 @@ import pytest
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols import key_store_requests
 from keystead.errors import PeerUnavailable
-from keystead.transport.key_store_client import KeyStoreClient
+from keystead.transport.clients.key_store_client import KeyStoreClient
 from keystead.transport.unix import UnixNetwork
 
 ORDER = {"module": bytes(16), "proof": bytes(16), "expires": 1, "account": "", "region": "", "principal": ""}
 
 
-def request(task: key_store_requests.Task, operation: str = "Encrypt") -> bytes:
+def request(task: key_store_requests.KeyStoreTask, operation: str = "Encrypt") -> bytes:
     """Return a request that a module signed."""
     asked = key_store_requests.KeyStoreRequest(**ORDER, operation=operation, task=task)
-    return key_store_requests.signed_request(asked, lambda _label, _message: bytes(64))
+    return key_store_requests.sign_request(asked, lambda _label, _message: bytes(64))
 
 
 class Service(ChannelHandler):
@@ -119,7 +119,7 @@ def sent(tmp_path: Path, order: bytes, *, first: bool | None) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("task", ["place", "decrypt"])
-def test_a_service_that_is_not_reached_is_replaced(tmp_path: Path, task: key_store_requests.Task) -> None:
+def test_a_service_that_is_not_reached_is_replaced(tmp_path: Path, task: key_store_requests.KeyStoreTask) -> None:
     """Whatever the request, since nobody has seen it; a service that answers is kept."""
     assert sent(tmp_path, request(task), first=None) == {"first": 0, "second": 2}
     assert sent(tmp_path, request(task), first=True) == {"first": 2, "second": 0}

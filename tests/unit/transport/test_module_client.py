@@ -9,11 +9,11 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.module_session.connection import SessionOwner
 from keystead.core.protocols.module_session.messages import Identify, Negotiate
 from keystead.errors import FormatError, PeerUnavailable
-from keystead.transport.module_client import CALL_DEADLINE, CONNECT_TIMEOUT, ModuleClient
-from keystead.transport.session_keeper import GRACE
+from keystead.transport.modules.module_client import CALL_TIMEOUT_SECONDS, CONNECT_TIMEOUT_SECONDS, ModuleClient
+from keystead.transport.modules.session_keeper import SESSION_GRACE_PERIOD_MS
 from tests.simulators.session_modules import echo
 from tests.simulators.simulated_host import SeededRandomness
-from tests.unit.transport.pool_world import PoolWorld, in_world, item
+from tests.unit.transport.pool_world import PoolWorld, make_item, run_pool_scenario
 
 VOUCHER = b"voucher"
 
@@ -36,7 +36,7 @@ def test_a_call_waits_for_the_connection_and_is_answered() -> None:
         assert client.greeting is not None
         assert client.greeting.module == world.domain.members[0].id
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_a_call_is_given_up_at_its_deadline() -> None:
@@ -49,9 +49,9 @@ def test_a_call_is_given_up_at_its_deadline() -> None:
             begun = world.loop.time()
             with pytest.raises(PeerUnavailable):
                 await client.control(Identify())
-            assert world.loop.time() - begun <= CALL_DEADLINE + 0.01
+            assert world.loop.time() - begun <= CALL_TIMEOUT_SECONDS + 0.01
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_a_call_whose_connection_ends_is_not_made_again() -> None:
@@ -67,7 +67,7 @@ def test_a_call_whose_connection_ends_is_not_made_again() -> None:
         with pytest.raises(PeerUnavailable, match="closed"):
             await call
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 class Silent(ChannelHandler):
@@ -95,14 +95,14 @@ def test_who_is_no_module_is_left_and_tried_again(message: bytes | None) -> None
     async def story(world: PoolWorld) -> None:
         world.processes[0].kill()
         listener = await world.network.of(world.front_end).listen("module-1", lambda: Silent(message))
-        await asyncio.sleep(2 * CONNECT_TIMEOUT)
-        assert world.pool.live == 1
+        await asyncio.sleep(2 * CONNECT_TIMEOUT_SECONDS)
+        assert world.pool.live_count == 1
         await listener.close()
         await world.start_module(0)
-        await asyncio.sleep(2 * CONNECT_TIMEOUT)
-        assert world.pool.live == 2
+        await asyncio.sleep(2 * CONNECT_TIMEOUT_SECONDS)
+        assert world.pool.live_count == 2
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_a_module_of_another_domain_is_not_attached() -> None:
@@ -114,12 +114,12 @@ def test_a_module_of_another_domain_is_not_attached() -> None:
         other.network = world.network
         await other.start_module(0)
         session = world.pool.session
-        await asyncio.sleep(2 * GRACE / 1000)
-        assert world.pool.live == 1
+        await asyncio.sleep(2 * SESSION_GRACE_PERIOD_MS / 1000)
+        assert world.pool.live_count == 1
         assert world.pool.session is session
         assert other.modules[0].negotiations == 0
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 @pytest.mark.parametrize("young", [True, False])
@@ -128,20 +128,20 @@ def test_one_module_that_lags_does_not_cost_a_young_session(young: bool) -> None
 
     async def story(world: PoolWorld) -> None:
         if not young:
-            await asyncio.sleep(GRACE / 1000)
+            await asyncio.sleep(SESSION_GRACE_PERIOD_MS / 1000)
         session = world.pool.session
         world.processes[0].kill()
         lagging = await world.start_module(0)
         lagging.opened = _refuse  # type: ignore[method-assign]
         await asyncio.sleep(5)
         assert (world.pool.session is session) is young
-        assert world.pool.live == 1
-        assert (await world.pool.submit(item("still served"), VOUCHER)).body == b"still served"
+        assert world.pool.live_count == 1
+        assert (await world.pool.submit(make_item("still served"), VOUCHER)).body == b"still served"
 
     def _refuse(operator_key_token: bytes) -> tuple[SessionOwner, bytes]:
         raise FormatError("not yet")
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_clients_stay_with_connections_that_are_cut_again_and_again() -> None:
@@ -155,7 +155,7 @@ def test_clients_stay_with_connections_that_are_cut_again_and_again() -> None:
         attempts = sum("front-end module-1 connect" in line for line in world.network.trace)
         assert 10 < attempts < 60
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_backoff_doubles_to_its_limit_with_jitter_and_starts_again() -> None:
@@ -187,7 +187,7 @@ def test_a_fleet_without_modules_fails_clearly() -> None:
         with pytest.raises(PeerUnavailable, match="session"):
             _ = world.pool.session
         await world.start_module(0, echo)
-        await world.pool.ready()
+        await world.pool.wait_until_ready()
         assert world.pool.session.expires > world.clock.now()
 
-    in_world(story)
+    run_pool_scenario(story)

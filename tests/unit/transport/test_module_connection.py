@@ -7,14 +7,14 @@ import pytest
 from keystead.core.domain.state import SlotKind
 from keystead.core.ports import Buffer, Channel
 from keystead.core.protocols.module_session.messages import (
-    GREETING_CALL,
+    UNSOLICITED_CALL_NUMBER,
+    ErrorResponse,
     Identify,
     PublicIdentity,
-    Refused,
     encode_reply,
 )
 from keystead.errors import PeerUnavailable, SessionExpired
-from keystead.transport.module_connection import ModuleConnection
+from keystead.transport.modules.module_connection import ModuleConnection
 from tests.simulators.loop import simulate
 from tests.simulators.session_modules import SessionDomain
 from tests.simulators.simulated_host import SeededRandomness, SettableClock
@@ -44,10 +44,10 @@ class ConnectionOwner:
     def __init__(self) -> None:
         self.ends = 0
 
-    def responded(self, connection: ModuleConnection, content: bytearray) -> None:
+    def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
         """Nothing is asked here."""
 
-    def ended(self, connection: ModuleConnection) -> None:
+    def on_closed(self, connection: ModuleConnection) -> None:
         """Count."""
         self.ends += 1
 
@@ -57,7 +57,9 @@ def greeted() -> tuple[ModuleConnection, FakeChannel, ConnectionOwner]:
     ear, channel = ConnectionOwner(), FakeChannel()
     connection = ModuleConnection(ear)
     connection.opened(channel)
-    connection.received(encode_reply(GREETING_CALL, DOMAIN.module(0, SeededRandomness(1, "module")).greeting()))
+    connection.received(
+        encode_reply(UNSOLICITED_CALL_NUMBER, DOMAIN.module(0, SeededRandomness(1, "module")).greeting())
+    )
     return connection, channel, ear
 
 
@@ -78,12 +80,12 @@ def test_the_end_is_told_once() -> None:
 
     async def story() -> None:
         connection, _, ear = greeted()
-        assert connection.live
+        assert connection.is_live
         connection.close()
         connection.closed()
         connection.received(b"\x00anything")
         assert ear.ends == 1
-        assert [connection.live, connection.idle, connection.attached] == [False, False, False]
+        assert [connection.is_live, connection.is_idle, connection.is_attached] == [False, False, False]
 
     simulate(story)
 
@@ -93,9 +95,11 @@ def test_a_module_that_refuses_a_frame_is_left_with_its_reason() -> None:
 
     async def story() -> None:
         connection, channel, _ = greeted()
-        connection.received(encode_reply(GREETING_CALL, Refused(SessionExpired.number, "the session has expired")))
+        connection.received(
+            encode_reply(UNSOLICITED_CALL_NUMBER, ErrorResponse(SessionExpired.number, "the session has expired"))
+        )
         assert channel.closed
-        assert isinstance(connection.why_ended, SessionExpired)
+        assert isinstance(connection.close_reason, SessionExpired)
 
     simulate(story)
 
@@ -154,7 +158,9 @@ def test_a_greeting_that_comes_too_late_harms_nothing() -> None:
         connection, channel = ModuleConnection(ConnectionOwner()), FakeChannel()
         connection.opened(channel)
         connection.greeting.cancel()
-        connection.received(encode_reply(GREETING_CALL, DOMAIN.module(0, SeededRandomness(1, "module")).greeting()))
+        connection.received(
+            encode_reply(UNSOLICITED_CALL_NUMBER, DOMAIN.module(0, SeededRandomness(1, "module")).greeting())
+        )
         connection.close()
         assert channel.closed
 

@@ -12,28 +12,34 @@ import pytest
 from keystead.core.domain.state import DomainKeyEntry
 from keystead.core.metrics import Sample
 from keystead.core.protocols.module_session.messages import Identify
-from keystead.core.protocols.module_session.work import MAX_ITEMS, Outcome, Outcomes, PackedItem, encode_outcomes
-from keystead.core.tokens.envelope import named_domain_key
+from keystead.core.protocols.module_session.work import (
+    MAX_ITEMS_PER_FRAME,
+    Outcome,
+    PackedItem,
+    ResponseFrame,
+    encode_outcomes,
+)
+from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import FormatError, PeerUnavailable, ServiceError
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
-from keystead.transport.module_pool import (
-    CHECK_INTERVAL,
-    DEADLINE,
-    FIRST_PENALTY,
-    FRAME_WAIT,
-    LATE,
-    MAX_ATTEMPTS,
-    MAX_CONTENT,
-    UNANSWERED,
-    WORTH_A_FRAME,
+from keystead.transport.modules.module_pool import (
+    FRAME_TIMEOUT_SECONDS,
+    INITIAL_PENALTY_SECONDS,
+    ITEM_TIMEOUT_SECONDS,
+    MAX_BATCHING_DELAY_SECONDS,
+    MAX_FRAME_CONTENT_BYTES,
+    MAX_ITEM_ATTEMPTS,
+    PIPELINE_THRESHOLD_ITEMS,
+    REMOTE_PROBE_INTERVAL_SECONDS,
+    SLOW_FRAME_SECONDS,
     PendingItem,
-    outcomes_for,
+    decode_batch_outcomes,
 )
 from keystead.transport.replies import PendingReply
 from tests.simulators.loop import simulate
-from tests.unit.transport.pool_history import history
-from tests.unit.transport.pool_world import PoolWorld, in_world, item
+from tests.unit.transport.pool_history import run_faulty_scenario
+from tests.unit.transport.pool_world import PoolWorld, make_item, run_pool_scenario
 
 VOUCHER = b"voucher"
 
@@ -42,33 +48,36 @@ def test_an_item_is_answered_with_its_own_outcome() -> None:
     """Each of many concurrent items gets the outcome of its own body."""
 
     async def story(world: PoolWorld) -> None:
-        asked = [world.pool.submit(item(f"body {number}"), VOUCHER) for number in range(300)]
+        asked = [world.pool.submit(make_item(f"body {number}"), VOUCHER) for number in range(300)]
         answers = await asyncio.gather(*asked)
         assert [answer.body for answer in answers] == [b"body %d" % number for number in range(300)]
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
-@pytest.mark.parametrize(("together", "frames"), [(WORTH_A_FRAME - 1, 1), (WORTH_A_FRAME, 1), (WORTH_A_FRAME + 1, 2)])
+@pytest.mark.parametrize(
+    ("together", "frames"),
+    [(PIPELINE_THRESHOLD_ITEMS - 1, 1), (PIPELINE_THRESHOLD_ITEMS, 1), (PIPELINE_THRESHOLD_ITEMS + 1, 2)],
+)
 def test_what_is_submitted_together_travels_together(together: int, frames: int) -> None:
     """Items of one loop turn share a frame; but it leaves as soon as it is worth it, and the rest follows it."""
 
     async def story(world: PoolWorld) -> None:
-        await asyncio.gather(*[world.pool.submit(item(str(number)), VOUCHER) for number in range(together)])
+        await asyncio.gather(*[world.pool.submit(make_item(str(number)), VOUCHER) for number in range(together)])
         assert [module.frames for module in world.modules.values()] == [frames]
 
-    in_world(story, modules=1)
+    run_pool_scenario(story, modules=1)
 
 
 def test_large_batches_travel_apart() -> None:
     """A module has time for one of them in each frame."""
 
     async def story(world: PoolWorld) -> None:
-        batches = [msgspec.structs.replace(item(str(number)), size=MAX_ITEMS) for number in range(3)]
+        batches = [msgspec.structs.replace(make_item(str(number)), size=MAX_ITEMS_PER_FRAME) for number in range(3)]
         await asyncio.gather(*[world.pool.submit(batch, VOUCHER) for batch in batches])
         assert [module.frames for module in world.modules.values()] == [3]
 
-    in_world(story, modules=1)
+    run_pool_scenario(story, modules=1)
 
 
 def test_an_item_travels_alone_when_nothing_else_waits() -> None:
@@ -76,10 +85,10 @@ def test_an_item_travels_alone_when_nothing_else_waits() -> None:
 
     async def story(world: PoolWorld) -> None:
         begun = world.loop.time()
-        await world.pool.submit(item("alone"), VOUCHER)
+        await world.pool.submit(make_item("alone"), VOUCHER)
         assert world.loop.time() - begun <= 2 * world.network.delay[1]
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_one_module_is_asked_while_it_can_do_it_all() -> None:
@@ -87,47 +96,49 @@ def test_one_module_is_asked_while_it_can_do_it_all() -> None:
 
     async def story(world: PoolWorld) -> str:
         for number in range(10):
-            await world.pool.submit(item(str(number)), VOUCHER)
+            await world.pool.submit(make_item(str(number)), VOUCHER)
         ((preferred, frames),) = [(name, one.frames) for name, one in world.modules.items() if one.frames]
         assert frames == 10
         return str(preferred)
 
-    assert len({in_world(story, seed) for seed in range(8)}) > 1
+    assert len({run_pool_scenario(story, seed) for seed in range(8)}) > 1
 
 
-@pytest.mark.parametrize(("waiting", "round_trips"), [(WORTH_A_FRAME - 1, 2), (WORTH_A_FRAME, 1)])
+@pytest.mark.parametrize(("waiting", "round_trips"), [(PIPELINE_THRESHOLD_ITEMS - 1, 2), (PIPELINE_THRESHOLD_ITEMS, 1)])
 def test_a_module_has_its_next_frame_before_it_has_answered_if_enough_items_wait(
     waiting: int, round_trips: int
 ) -> None:
     """Fewer wait until the frame under way returns, and travel with whoever comes meanwhile."""
 
     async def story(world: PoolWorld) -> None:
-        world.network.delay = (FRAME_WAIT / 4, FRAME_WAIT / 4)
+        world.network.delay = (MAX_BATCHING_DELAY_SECONDS / 4, MAX_BATCHING_DELAY_SECONDS / 4)
         begun = world.loop.time()
-        asked = [world.pool.submit(item("first"), VOUCHER)]
-        await asyncio.sleep(FRAME_WAIT / 100)
-        asked += [world.pool.submit(item(str(number)), VOUCHER) for number in range(waiting)]
+        asked = [world.pool.submit(make_item("first"), VOUCHER)]
+        await asyncio.sleep(MAX_BATCHING_DELAY_SECONDS / 100)
+        asked += [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(waiting)]
         await asyncio.gather(*asked)
-        assert round((world.loop.time() - begun) / (FRAME_WAIT / 2)) == round_trips
+        assert round((world.loop.time() - begun) / (MAX_BATCHING_DELAY_SECONDS / 2)) == round_trips
         assert [module.frames for module in world.modules.values()] == [2]
 
-    in_world(story, modules=1)
+    run_pool_scenario(story, modules=1)
 
 
 def test_a_module_that_is_late_gets_no_second_frame() -> None:
     """However many wait, they go to another one soon."""
 
     async def story(world: PoolWorld) -> None:
-        await world.pool.submit(item("who"), VOUCHER)
+        await world.pool.submit(make_item("who"), VOUCHER)
         (preferred,) = [number for number, module in world.modules.items() if module.frames]
         world.processes[preferred].pause()
-        late = world.pool.submit(item("late"), VOUCHER)
-        await asyncio.sleep(2 * FRAME_WAIT)
-        async with asyncio.timeout(UNANSWERED / 4):
-            await asyncio.gather(*[world.pool.submit(item(str(number)), VOUCHER) for number in range(WORTH_A_FRAME)])
+        late = world.pool.submit(make_item("late"), VOUCHER)
+        await asyncio.sleep(2 * MAX_BATCHING_DELAY_SECONDS)
+        async with asyncio.timeout(FRAME_TIMEOUT_SECONDS / 4):
+            await asyncio.gather(
+                *[world.pool.submit(make_item(str(number)), VOUCHER) for number in range(PIPELINE_THRESHOLD_ITEMS)]
+            )
         assert not late.done()
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_frames_and_their_queue_are_measured() -> None:
@@ -135,9 +146,9 @@ def test_frames_and_their_queue_are_measured() -> None:
 
     async def story(world: PoolWorld) -> None:
         world.network.delay = (0.001, 0.001)
-        asked = [world.pool.submit(item("first"), VOUCHER)]
+        asked = [world.pool.submit(make_item("first"), VOUCHER)]
         await asyncio.sleep(0.0005)
-        asked += [world.pool.submit(item(str(number)), VOUCHER) for number in range(3)]
+        asked += [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(3)]
         world.pool.announce([b"head"])
         assert measured(world)["keystead_queue_items"].value == 3
         await asyncio.gather(*asked)
@@ -151,7 +162,7 @@ def test_frames_and_their_queue_are_measured() -> None:
     def measured(world: PoolWorld) -> dict[str, Sample]:
         return {sample.metric: sample for sample in world.pool.samples("eu-west-1")}
 
-    in_world(story, modules=1)
+    run_pool_scenario(story, modules=1)
 
 
 def test_each_item_keeps_its_voucher() -> None:
@@ -164,34 +175,34 @@ def test_each_item_keeps_its_voucher() -> None:
 
     async def story(world: PoolWorld) -> None:
         world.modules[0].execute = note
-        await asyncio.gather(*[world.pool.submit(item(str(n)), (b"one", b"two")[n % 2]) for n in range(4)])
+        await asyncio.gather(*[world.pool.submit(make_item(str(n)), (b"one", b"two")[n % 2]) for n in range(4)])
         assert seen == [0, 1, 0, 1]
 
-    in_world(story, modules=1)
+    run_pool_scenario(story, modules=1)
 
 
 def test_items_that_are_large_together_travel_apart() -> None:
     """Items that exceed a frame are split over several; a single item that is too large fails at once."""
 
     async def story(world: PoolWorld) -> None:
-        large = [world.pool.submit(item("x" * (1 << 20) + str(number)), VOUCHER) for number in range(20)]
+        large = [world.pool.submit(make_item("x" * (1 << 20) + str(number)), VOUCHER) for number in range(20)]
         answers = await asyncio.gather(*large)
         assert [answer.body[1 << 20 :] for answer in answers] == [b"%d" % number for number in range(20)]
-        assert max(int(line.rsplit(" ", 1)[1]) for line in world.network.trace) < MAX_CONTENT + 1024
-        too_large = world.pool.submit(item("x" * MAX_CONTENT), VOUCHER)
+        assert max(int(line.rsplit(" ", 1)[1]) for line in world.network.trace) < MAX_FRAME_CONTENT_BYTES + 1024
+        too_large = world.pool.submit(make_item("x" * MAX_FRAME_CONTENT_BYTES), VOUCHER)
         with pytest.raises(ServiceError, match="LimitExceededException"):
             await too_large
-        assert (await world.pool.submit(item("small"), VOUCHER)).body == b"small"
+        assert (await world.pool.submit(make_item("small"), VOUCHER)).body == b"small"
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_a_response_must_have_an_outcome_for_each_item() -> None:
     """Fewer outcomes than items are none at all: nobody is answered by a module that leaves some out."""
-    asked = [PendingItem(item(body), sha256(body.encode()), VOUCHER, None, 0) for body in "01"]
+    asked = [PendingItem(make_item(body), sha256(body.encode()), VOUCHER, None, 0) for body in "01"]
     outcome = Outcome(sha256(b"0"), "", None, b"0")
     with pytest.raises(FormatError):
-        outcomes_for(asked, encode_outcomes(Outcomes((outcome,))))
+        decode_batch_outcomes(asked, encode_outcomes(ResponseFrame((outcome,))))
 
 
 def test_an_operator_that_is_installed_later_is_served_then() -> None:
@@ -206,14 +217,14 @@ def test_an_operator_that_is_installed_later_is_served_then() -> None:
         for module in modules:
             module.operators.clear()
         await asyncio.sleep(3)
-        assert world.pool.live == 0
+        assert world.pool.live_count == 0
         assert sum(module.negotiations for module in modules) < 40
         for module in modules:
             module.operators.update(installed)
         await asyncio.sleep(1)
-        assert world.pool.live == 2
+        assert world.pool.live_count == 2
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_an_operator_that_is_removed_is_served_no_more() -> None:
@@ -223,9 +234,9 @@ def test_an_operator_that_is_removed_is_served_no_more() -> None:
         for module in world.modules.values():
             module.operators.clear()
         with pytest.raises(PeerUnavailable):
-            await world.pool.submit(item("removed"), VOUCHER)
+            await world.pool.submit(make_item("removed"), VOUCHER)
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 @pytest.mark.parametrize("end", ["kill", "pause"])
@@ -233,17 +244,17 @@ def test_a_lost_module_loses_no_item(end: str) -> None:
     """Items in flight to a dead or stopped module go to another one."""
 
     async def story(world: PoolWorld) -> None:
-        await world.pool.submit(item("who"), VOUCHER)
+        await world.pool.submit(make_item("who"), VOUCHER)
         (preferred,) = [number for number, module in world.modules.items() if module.frames]
         begun = world.loop.time()
-        asked = [world.pool.submit(item(str(number)), VOUCHER) for number in range(WORTH_A_FRAME)]
+        asked = [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(PIPELINE_THRESHOLD_ITEMS)]
         getattr(world.processes[preferred], end)()
         answers = await asyncio.gather(*asked)
-        assert [answer.body for answer in answers] == [b"%d" % number for number in range(WORTH_A_FRAME)]
-        assert world.loop.time() - begun < UNANSWERED + 0.5
+        assert [answer.body for answer in answers] == [b"%d" % number for number in range(PIPELINE_THRESHOLD_ITEMS)]
+        assert world.loop.time() - begun < FRAME_TIMEOUT_SECONDS + 0.5
         assert [module.frames for module in world.modules.values()].count(1) == 2
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_a_module_that_returns_is_used_again() -> None:
@@ -252,34 +263,34 @@ def test_a_module_that_returns_is_used_again() -> None:
     async def story(world: PoolWorld) -> None:
         world.processes[0].kill()
         await asyncio.sleep(0.3)
-        asked = world.pool.submit(item("waiting"), VOUCHER)
+        asked = world.pool.submit(make_item("waiting"), VOUCHER)
         await asyncio.sleep(0.3)
         assert not asked.done()
         await world.start_module(0)
         assert (await asked).body == b"waiting"
 
-    in_world(story, modules=1)
+    run_pool_scenario(story, modules=1)
 
 
 def test_modules_that_stand_still_are_found_out() -> None:
     """One that answers is enough; a connection alone says nothing."""
 
     async def story(world: PoolWorld) -> None:
-        assert await world.pool.answers()
+        assert await world.pool.has_responsive_module()
         world.processes[0].pause()
-        assert await world.pool.answers()
+        assert await world.pool.has_responsive_module()
         world.processes[1].pause()
         begun = world.loop.time()
-        assert not await world.pool.answers()
-        assert world.loop.time() - begun <= UNANSWERED
+        assert not await world.pool.has_responsive_module()
+        assert world.loop.time() - begun <= FRAME_TIMEOUT_SECONDS
         world.processes[0].resume()
-        assert await world.pool.answers()
+        assert await world.pool.has_responsive_module()
         for process in world.processes.values():
             process.kill()
         await asyncio.sleep(0.1)
-        assert not await world.pool.answers()
+        assert not await world.pool.has_responsive_module()
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_nobody_waits_longer_than_the_deadline() -> None:
@@ -290,10 +301,10 @@ def test_nobody_waits_longer_than_the_deadline() -> None:
             process.kill()
         begun = world.loop.time()
         with pytest.raises(PeerUnavailable):
-            await world.pool.submit(item("lost"), VOUCHER)
-        assert DEADLINE <= world.loop.time() - begun < DEADLINE + 0.2
+            await world.pool.submit(make_item("lost"), VOUCHER)
+        assert ITEM_TIMEOUT_SECONDS <= world.loop.time() - begun < ITEM_TIMEOUT_SECONDS + 0.2
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_the_deadline_holds_while_a_frame_is_under_way() -> None:
@@ -304,10 +315,10 @@ def test_the_deadline_holds_while_a_frame_is_under_way() -> None:
             process.pause()
         begun = world.loop.time()
         with pytest.raises(PeerUnavailable):
-            await world.pool.submit(item("swallowed"), VOUCHER)
-        assert world.loop.time() - begun < DEADLINE + 0.2
+            await world.pool.submit(make_item("swallowed"), VOUCHER)
+        assert world.loop.time() - begun < ITEM_TIMEOUT_SECONDS + 0.2
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_an_item_that_brings_modules_down_is_given_up() -> None:
@@ -325,11 +336,11 @@ def test_an_item_that_brings_modules_down_is_given_up() -> None:
         for module in world.modules.values():
             module.execute = poisoned
         with pytest.raises(PeerUnavailable, match="no outcome after"):
-            await world.pool.submit(item("poison"), VOUCHER)
-        assert attempts == MAX_ATTEMPTS
-        assert (await world.pool.submit(item("food"), VOUCHER)).body == b"food"
+            await world.pool.submit(make_item("poison"), VOUCHER)
+        assert attempts == MAX_ITEM_ATTEMPTS
+        assert (await world.pool.submit(make_item("food"), VOUCHER)).body == b"food"
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_an_outcome_of_another_request_is_never_handed_out() -> None:
@@ -341,23 +352,23 @@ def test_an_outcome_of_another_request_is_never_handed_out() -> None:
     async def story(world: PoolWorld) -> None:
         world.modules[0].execute = mixed
         for number in range(4):
-            answer = await world.pool.submit(item(str(number)), VOUCHER)
+            answer = await world.pool.submit(make_item(str(number)), VOUCHER)
             assert answer.body == b"%d" % number
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_who_gives_up_disturbs_nobody() -> None:
     """An outcome that nobody waits for any more is dropped; the others of its frame arrive."""
 
     async def story(world: PoolWorld) -> None:
-        asked = asyncio.ensure_future(world.pool.submit(item("never mind"), VOUCHER))
-        other = world.pool.submit(item("please"), VOUCHER)
+        asked = asyncio.ensure_future(world.pool.submit(make_item("never mind"), VOUCHER))
+        other = world.pool.submit(make_item("please"), VOUCHER)
         await asyncio.sleep(0)
         asked.cancel()
         assert (await other).body == b"please"
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_one_session_serves_every_module() -> None:
@@ -365,10 +376,10 @@ def test_one_session_serves_every_module() -> None:
 
     async def story(world: PoolWorld) -> None:
         await asyncio.sleep(1)
-        assert world.pool.live == 3
+        assert world.pool.live_count == 3
         assert sum(module.negotiations for module in world.modules.values()) == 1
 
-    in_world(story, modules=3)
+    run_pool_scenario(story, modules=3)
 
 
 def test_a_session_is_renewed_ahead_of_its_expiry_without_a_failed_request() -> None:
@@ -379,7 +390,7 @@ def test_a_session_is_renewed_ahead_of_its_expiry_without_a_failed_request() -> 
         slowest = 0.0
         for number in range(300):
             begun = world.loop.time()
-            assert (await world.pool.submit(item(str(number)), VOUCHER)).body == b"%d" % number
+            assert (await world.pool.submit(make_item(str(number)), VOUCHER)).body == b"%d" % number
             slowest = max(slowest, world.loop.time() - begun)
             session = world.pool.session
             tokens.add(session.operator_key_token)
@@ -389,7 +400,7 @@ def test_a_session_is_renewed_ahead_of_its_expiry_without_a_failed_request() -> 
         assert len(tokens) >= 7
         assert slowest < 0.1
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_a_session_does_not_rest_under_a_domain_key_that_is_not_the_newest() -> None:
@@ -401,19 +412,19 @@ def test_a_session_does_not_rest_under_a_domain_key_that_is_not_the_newest() -> 
         keys = (DomainKeyEntry(bytes(16), bytes(32), 1), DomainKeyEntry(newest, bytes(32), 2))
         world.domain.view.state = msgspec.structs.replace(world.domain.state, domain_keys=keys)
         for _ in range(30):
-            await world.pool.submit(item("while the modules know of no newer key"), b"voucher")
+            await world.pool.submit(make_item("while the modules know of no newer key"), b"voucher")
             await asyncio.sleep(0.1)
         world.domain.newest = newest
         for _ in range(200):
-            await world.pool.submit(item("while another is negotiated"), b"voucher")
+            await world.pool.submit(make_item("while another is negotiated"), b"voucher")
             await asyncio.sleep(0.1)
-        assert named_domain_key(world.pool.session.operator_key_token) == newest
-        assert named_domain_key(old.operator_key_token) != newest
+        assert read_domain_key_id(world.pool.session.operator_key_token) == newest
+        assert read_domain_key_id(old.operator_key_token) != newest
         negotiated = sum(module.negotiations for module in world.modules.values())
         await asyncio.sleep(60)
         assert sum(module.negotiations for module in world.modules.values()) == negotiated
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_a_session_that_no_module_takes_is_replaced() -> None:
@@ -427,10 +438,10 @@ def test_a_session_that_no_module_takes_is_replaced() -> None:
         for number in range(2):
             await world.start_module(number)
         await asyncio.sleep(2)
-        assert (await world.pool.submit(item("again"), VOUCHER)).body == b"again"
+        assert (await world.pool.submit(make_item("again"), VOUCHER)).body == b"again"
         assert world.pool.session.operator_key_token != first.operator_key_token
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 @pytest.mark.slow
@@ -442,8 +453,8 @@ def test_nothing_fails_while_the_network_and_the_modules_do(seed: int) -> None:
         world.network.cut_chance = 0.01
         asked = []
         for number in range(400):
-            asked.append(world.pool.submit(item(str(number)), VOUCHER))
-            await asyncio.sleep(world.loop.dice.uniform(0, 0.02))
+            asked.append(world.pool.submit(make_item(str(number)), VOUCHER))
+            await asyncio.sleep(world.loop.rng.uniform(0, 0.02))
             if number % 100 == 50:
                 world.processes[0].kill()
             elif number % 100 == 70:
@@ -451,12 +462,16 @@ def test_nothing_fails_while_the_network_and_the_modules_do(seed: int) -> None:
         answers = await asyncio.gather(*asked)
         assert [answer.body for answer in answers] == [b"%d" % number for number in range(400)]
 
-    in_world(story, seed)
+    run_pool_scenario(story, seed)
 
 
 def test_the_same_seed_gives_the_same_trace() -> None:
     """A whole history, breaks included, is byte-identical for one seed, and another for another."""
-    first, second, other = in_world(history, 7), in_world(history, 7), in_world(history, 8)
+    first, second, other = (
+        run_pool_scenario(run_faulty_scenario, 7),
+        run_pool_scenario(run_faulty_scenario, 7),
+        run_pool_scenario(run_faulty_scenario, 8),
+    )
     assert first == second
     assert first != other
 
@@ -474,7 +489,7 @@ def test_another_process_tells_the_same_history() -> None:
         ).stdout.decode()
         for seed in ("1", "2")
     ]
-    assert told == [hashlib.sha256(in_world(history, 7).encode()).hexdigest()] * 2
+    assert told == [hashlib.sha256(run_pool_scenario(run_faulty_scenario, 7).encode()).hexdigest()] * 2
 
 
 def test_a_fleet_that_reached_no_module_yet_says_so() -> None:
@@ -496,7 +511,7 @@ def test_a_stopped_fleet_leaves_nobody_waiting() -> None:
     async def story(world: PoolWorld) -> PendingReply[Outcome]:
         for process in world.processes.values():
             process.kill()
-        asked = world.pool.submit(item("left behind"), VOUCHER)
+        asked = world.pool.submit(make_item("left behind"), VOUCHER)
         await asyncio.sleep(0.1)
         return asked
 
@@ -504,7 +519,7 @@ def test_a_stopped_fleet_leaves_nobody_waiting() -> None:
         return await asked
 
     with pytest.raises(PeerUnavailable, match="stopping"):
-        asyncio.run(outcome_of(in_world(story)))
+        asyncio.run(outcome_of(run_pool_scenario(story)))
 
 
 def test_a_module_that_comes_has_its_part_and_one_that_goes_answers_first() -> None:
@@ -513,19 +528,21 @@ def test_a_module_that_comes_has_its_part_and_one_that_goes_answers_first() -> N
     async def story(world: PoolWorld) -> None:
         former = world.modules[0]
         world.pool.use(["module-1", "module-2"])
-        asked = [world.pool.submit(item(str(number)), VOUCHER) for number in range(2 * MAX_ITEMS)]
+        asked = [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(2 * MAX_ITEMS_PER_FRAME)]
         await asyncio.sleep(0)
         world.pool.use(["module-2", "module-3"])
-        assert [answer.body for answer in await asyncio.gather(*asked)] == [b"%d" % n for n in range(2 * MAX_ITEMS)]
+        assert [answer.body for answer in await asyncio.gather(*asked)] == [
+            b"%d" % n for n in range(2 * MAX_ITEMS_PER_FRAME)
+        ]
         await asyncio.sleep(2)
         before = former.frames
-        later = [world.pool.submit(item(f"later {number}"), VOUCHER) for number in range(2 * MAX_ITEMS)]
+        later = [world.pool.submit(make_item(f"later {number}"), VOUCHER) for number in range(2 * MAX_ITEMS_PER_FRAME)]
         await asyncio.gather(*later)
         assert former.frames == before
         assert world.modules[2].frames > 0
-        assert world.pool.live == 2
+        assert world.pool.live_count == 2
 
-    in_world(story, modules=3)
+    run_pool_scenario(story, modules=3)
 
 
 def test_a_fleet_may_lose_every_module_and_get_them_back() -> None:
@@ -533,14 +550,14 @@ def test_a_fleet_may_lose_every_module_and_get_them_back() -> None:
 
     async def story(world: PoolWorld) -> None:
         world.pool.use([])
-        assert world.pool.live == 0
-        waiting = world.pool.submit(item("patient"), VOUCHER)
-        await asyncio.sleep(DEADLINE / 4)
+        assert world.pool.live_count == 0
+        waiting = world.pool.submit(make_item("patient"), VOUCHER)
+        await asyncio.sleep(ITEM_TIMEOUT_SECONDS / 4)
         world.pool.use(["module-2", "module-2"])
         assert (await waiting).body == b"patient"
-        assert world.pool.live == 1
+        assert world.pool.live_count == 1
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def test_who_has_waited_long_enough_is_served_by_the_next_that_is_idle() -> None:
@@ -551,12 +568,12 @@ def test_who_has_waited_long_enough_is_served_by_the_next_that_is_idle() -> None
         world.processes[0].pause()
         asked = []
         for number in range(3):
-            asked.append(world.pool.submit(item(str(number)), VOUCHER))
+            asked.append(world.pool.submit(make_item(str(number)), VOUCHER))
             await asyncio.sleep(0.003)
-        await asyncio.sleep(UNANSWERED / 4)
+        await asyncio.sleep(FRAME_TIMEOUT_SECONDS / 4)
         assert sum(one.done() for one in asked) == 2
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 def served(world: PoolWorld) -> set[str]:
@@ -570,7 +587,7 @@ def served(world: PoolWorld) -> set[str]:
 async def submit_alone(world: PoolWorld, count: int = 20) -> None:
     """Submit items one after the other."""
     for number in range(count):
-        assert (await world.pool.submit(item(str(number)), VOUCHER)).body == b"%d" % number
+        assert (await world.pool.submit(make_item(str(number)), VOUCHER)).body == b"%d" % number
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -579,10 +596,12 @@ def test_modules_of_this_host_are_preferred(seed: int) -> None:
 
     async def story(world: PoolWorld) -> None:
         await submit_alone(world)
-        await asyncio.gather(*[world.pool.submit(item(str(number)), VOUCHER) for number in range(MAX_ITEMS)])
+        await asyncio.gather(
+            *[world.pool.submit(make_item(str(number)), VOUCHER) for number in range(MAX_ITEMS_PER_FRAME)]
+        )
         assert served(world) <= set(world.near)
 
-    in_world(story, seed, modules=4, remote=2)
+    run_pool_scenario(story, seed, modules=4, remote=2)
 
 
 def test_modules_of_other_hosts_serve_while_there_is_none_here() -> None:
@@ -597,24 +616,24 @@ def test_modules_of_other_hosts_serve_while_there_is_none_here() -> None:
         await submit_alone(world)
         assert served(world) == {"module-1"}
 
-    in_world(story, modules=3, remote=2)
+    run_pool_scenario(story, modules=3, remote=2)
 
 
 def test_modules_of_other_hosts_help_when_there_is_too_much_work() -> None:
     """That is, when the module here has two frames, or is late."""
 
     async def story(world: PoolWorld) -> None:
-        asked = [world.pool.submit(item(str(number)), VOUCHER) for number in range(8 * MAX_ITEMS)]
+        asked = [world.pool.submit(make_item(str(number)), VOUCHER) for number in range(8 * MAX_ITEMS_PER_FRAME)]
         await asyncio.gather(*asked)
         assert served(world) == {"module-1", "module-2"}
         world.processes[0].pause()
         await submit_alone(world, 2)
         assert served(world) == {"module-2"}
 
-    in_world(story, remote=1)
+    run_pool_scenario(story, remote=1)
 
 
-@pytest.mark.parametrize("silence", [3 * LATE, UNANSWERED])
+@pytest.mark.parametrize("silence", [3 * SLOW_FRAME_SECONDS, FRAME_TIMEOUT_SECONDS])
 def test_a_module_that_was_slow_is_used_last_for_a_while(silence: float) -> None:
     """For longer each time, although it answers again at once, and even if the others are on another host."""
 
@@ -623,20 +642,20 @@ def test_a_module_that_was_slow_is_used_last_for_a_while(silence: float) -> None
         for _ in range(3):
             begun = world.loop.time()
             world.processes[0].pause()
-            late = world.pool.submit(item("late"), VOUCHER)
+            late = world.pool.submit(make_item("late"), VOUCHER)
             await asyncio.sleep(silence)
             world.processes[0].resume()
             assert (await late).body == b"late"
-            await asyncio.sleep(LATE)
-            assert world.pool.live == 2
+            await asyncio.sleep(SLOW_FRAME_SECONDS)
+            assert world.pool.live_count == 2
             served(world)
             while served(world) != {"module-1"}:
                 await submit_alone(world, 1)
                 await asyncio.sleep(0.1)
-            pauses.append(round((world.loop.time() - begun - LATE) / FIRST_PENALTY))
+            pauses.append(round((world.loop.time() - begun - SLOW_FRAME_SECONDS) / INITIAL_PENALTY_SECONDS))
         assert pauses == [1, 2, 4]
 
-    in_world(story, remote=1)
+    run_pool_scenario(story, remote=1)
 
 
 def test_a_late_module_does_not_hold_up_others() -> None:
@@ -646,14 +665,14 @@ def test_a_late_module_does_not_hold_up_others() -> None:
         await submit_alone(world, 1)
         (preferred,) = [number for number, module in world.modules.items() if module.items]
         world.processes[preferred].pause()
-        late = world.pool.submit(item("late"), VOUCHER)
-        await asyncio.sleep(3 * LATE)
+        late = world.pool.submit(make_item("late"), VOUCHER)
+        await asyncio.sleep(3 * SLOW_FRAME_SECONDS)
         begun = world.loop.time()
         await submit_alone(world, 10)
-        assert world.loop.time() - begun < 10 * FRAME_WAIT
+        assert world.loop.time() - begun < 10 * MAX_BATCHING_DELAY_SECONDS
         assert not late.done()
 
-    in_world(story)
+    run_pool_scenario(story)
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -662,14 +681,14 @@ def test_a_host_that_vanishes_costs_no_item(seed: int) -> None:
 
     async def story(world: PoolWorld) -> None:
         await submit_alone(world)
-        await asyncio.sleep(world.loop.dice.uniform(0, 1))
+        await asyncio.sleep(world.loop.rng.uniform(0, 1))
         asked = []
         slowest = 0.0
 
         async def submit(number: int) -> None:
             nonlocal slowest
             begun = world.loop.time()
-            assert (await world.pool.submit(item(str(number)), VOUCHER)).body == b"%d" % number
+            assert (await world.pool.submit(make_item(str(number)), VOUCHER)).body == b"%d" % number
             slowest = max(slowest, world.loop.time() - begun)
 
         for number in range(300):
@@ -678,13 +697,13 @@ def test_a_host_that_vanishes_costs_no_item(seed: int) -> None:
             asked.append(asyncio.ensure_future(submit(number)))
             await asyncio.sleep(0.01)
         await asyncio.gather(*asked)
-        assert slowest < DEADLINE
-        assert world.pool.live == 1
+        assert slowest < ITEM_TIMEOUT_SECONDS
+        assert world.pool.live_count == 1
         await world.restore_host()
         await asyncio.sleep(3)
-        assert world.pool.live == 4
+        assert world.pool.live_count == 4
 
-    in_world(story, seed, modules=4, remote=3)
+    run_pool_scenario(story, seed, modules=4, remote=3)
 
 
 def test_a_host_that_vanishes_is_noticed_without_an_item() -> None:
@@ -692,10 +711,10 @@ def test_a_host_that_vanishes_is_noticed_without_an_item() -> None:
 
     async def story(world: PoolWorld) -> None:
         world.lose_host()
-        await asyncio.sleep(CHECK_INTERVAL + UNANSWERED + 0.2)
-        assert world.pool.live == 1
+        await asyncio.sleep(REMOTE_PROBE_INTERVAL_SECONDS + FRAME_TIMEOUT_SECONDS + 0.2)
+        assert world.pool.live_count == 1
 
-    in_world(story, modules=4, remote=3)
+    run_pool_scenario(story, modules=4, remote=3)
 
 
 def test_written_records_do_not_wait_for_other_hosts() -> None:
@@ -706,6 +725,6 @@ def test_written_records_do_not_wait_for_other_hosts() -> None:
         world.pool.announce([b"head"])
         begun = world.loop.time()
         await submit_alone(world, 1)
-        assert world.loop.time() - begun < FRAME_WAIT
+        assert world.loop.time() - begun < MAX_BATCHING_DELAY_SECONDS
 
-    in_world(story, modules=3, remote=1)
+    run_pool_scenario(story, modules=3, remote=1)

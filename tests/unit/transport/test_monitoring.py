@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.metrics import READY, Sample
+from keystead.core.metrics import PROCESS_READY, Sample
 from keystead.core.ports import Buffer, Channel, ChannelHandler
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import PeerUnavailable
 from keystead.transport.monitoring import ReportSender, read_report
 from keystead.transport.unix import UnixNetwork
@@ -16,7 +16,9 @@ from tests.simulators.loop import simulate
 from tests.simulators.network import SimNetwork
 from tests.simulators.simulated_host import SimProcess
 
-REPORT = Report("no module answers", (READY.sample(0), Sample("keystead_requests_total", ("Encrypt", "success"), 3.0)))
+REPORT = MonitoringReport(
+    "no module answers", (PROCESS_READY.sample(0), Sample("keystead_requests_total", ("Encrypt", "success"), 3.0))
+)
 
 
 class Talker(ChannelHandler):
@@ -40,7 +42,7 @@ class Talker(ChannelHandler):
         """End."""
 
 
-async def _report() -> Report:
+async def _report() -> MonitoringReport:
     return REPORT
 
 

@@ -5,12 +5,12 @@ from collections.abc import Callable
 import pytest
 
 from keystead.core.audit import archiving
-from keystead.core.audit.archiving import CHUNK, Acknowledgement, Retention, sign_acknowledgement
+from keystead.core.audit.archiving import MAX_CHUNK_BYTES, Acknowledgement, Retention, sign_acknowledgement
 from keystead.core.audit.reading import TrailReader
 from keystead.errors import FormatError, NotArchived, NotWrittenDown, PartUnavailable, Refusal, SignatureError
 from keystead.identifiers import ModuleId
-from tests.simulators.archived_module import ARCHIVER, DAYS, ArchivedModule, DirectChannel
-from tests.simulators.audit_trails import used
+from tests.simulators.archived_module import ARCHIVER, RETENTION_DAYS, ArchivedModule, DirectChannel
+from tests.simulators.audit_trails import make_audit_block
 from tests.simulators.parties import person
 
 DAY = 86_400_000
@@ -20,23 +20,23 @@ class Asking:
     """The archiver's end of a connection."""
 
     def __init__(self, module: ArchivedModule) -> None:
-        self.answers: list[archiving.Answer] = []
+        self.answers: list[archiving.Response] = []
         self._connection = module.accept()
         self._connection.opened(DirectChannel(self))
 
     def received(self, message: bytes) -> None:
-        self.answers.append(archiving.ANSWERS.decode(message))
+        self.answers.append(archiving.RESPONSE_CODEC.decode(message))
 
     def closed(self) -> None: ...
 
     def opened(self, channel: object) -> None: ...
 
-    def __call__(self, request: archiving.Request) -> archiving.Answer:
+    def __call__(self, request: archiving.Request) -> archiving.Response:
         """Return the answer; raises the module's refusal."""
-        self._connection.received(archiving.REQUESTS.encode(request))
+        self._connection.received(archiving.REQUEST_CODEC.encode(request))
         answer = self.answers[-1]
-        if isinstance(answer, archiving.TrailRefused):
-            raise answer.error()
+        if isinstance(answer, archiving.TrailErrorResponse):
+            raise answer.to_exception()
         return answer
 
 
@@ -46,7 +46,7 @@ def module() -> ArchivedModule:
     module = ArchivedModule()
     module.write_parts(3)
     module.host.log.changed = module.host.domain.clock.now()
-    module.wait((DAYS + 1) * DAY)
+    module.wait((RETENTION_DAYS + 1) * DAY)
     module.use()
     return module
 
@@ -61,7 +61,7 @@ def status(module: ArchivedModule) -> tuple[int, int, bool]:
 
 def removal(module: ArchivedModule, number: int = 1, /, **changed: object) -> archiving.RemovePart:
     """Return a valid request to remove a part, or one with other content."""
-    digest = archiving.read_part(module.host.log.read(number)).digest
+    digest = archiving.verify_part(module.host.log.read(number)).digest
     fields = {"format": 1, "module": module.host.module.identity.id, "part": number, "digest": digest}
     return sign_acknowledgement(Acknowledgement(**fields | changed), ARCHIVER)
 
@@ -98,7 +98,7 @@ def test_parts_from_before_a_restart_are_finished(module: ArchivedModule) -> Non
 
 def test_a_part_is_read_in_pieces() -> None:
     module = ArchivedModule()
-    module.host.module.trail.record(used(1, contexts=({"": "a" * CHUNK},), time=0))
+    module.host.module.trail.record(make_audit_block(1, contexts=({"": "a" * MAX_CHUNK_BYTES},), time=0))
     module.wait()
     assert status(module)[1] == 1
     ask, pieces, start = Asking(module), [], 0
@@ -132,7 +132,7 @@ WRONG: dict[str, tuple[type[Refusal], Callable[[ArchivedModule], archiving.Remov
     "signed by somebody else": (
         SignatureError,
         lambda one: sign_acknowledgement(
-            archiving.ACKNOWLEDGEMENTS.decode(removal(one).acknowledgement), person("ada").key
+            archiving.ACKNOWLEDGEMENT_CODEC.decode(removal(one).acknowledgement), person("ada").key
         ),
     ),
     "for another module": (NotArchived, lambda one: removal(one, module=ModuleId(bytes(16)))),
@@ -207,6 +207,6 @@ def test_a_full_disk_stops_neither_reading_nor_removing(module: ArchivedModule) 
 
 def test_retention_counts_age_and_space() -> None:
     usage = ArchivedModule().host.log.usage()._replace(oldest=1, changed=0, size=10, free=30)
-    assert not Retention(1, 0.25).is_over(usage, DAY)
-    assert Retention(1, 0.25).is_over(usage, DAY + 1)
-    assert Retention(1, 0.24).is_over(usage, 0)
+    assert not Retention(1, 0.25).has_expired(usage, DAY)
+    assert Retention(1, 0.25).has_expired(usage, DAY + 1)
+    assert Retention(1, 0.24).has_expired(usage, 0)

@@ -5,9 +5,9 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.registry import Collector
 
 from keystead.core import metrics
-from keystead.core.metrics import BOUNDS, METRICS, Durations, Sample
-from keystead.core.protocols.monitoring import Report
-from keystead.transport.prometheus import Reports, families
+from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, METRICS, DurationHistogram, Sample
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.transport.http.prometheus import Reports, build_metric_families
 
 
 def page(reports: Reports) -> list[str]:
@@ -15,7 +15,7 @@ def page(reports: Reports) -> list[str]:
 
     class Fixed(Collector):
         def collect(self):
-            return families(reports)
+            return build_metric_families(reports)
 
     registry = CollectorRegistry()
     registry.register(Fixed())
@@ -24,7 +24,7 @@ def page(reports: Reports) -> list[str]:
 
 def test_each_kind_of_metric_has_its_lines() -> None:
     """Buckets of a histogram add up."""
-    durations = Durations()
+    durations = DurationHistogram()
     for seconds in (0.0001, 0.02, 0.02, 9.0):
         durations.add(seconds)
     samples = (
@@ -32,11 +32,11 @@ def test_each_kind_of_metric_has_its_lines() -> None:
         *durations.samples(metrics.REQUEST_DURATION, "Encrypt"),
         Sample(metrics.QUEUE_WAIT.name, ("modules", "eu-west-1"), 0.5, (7,)),
     )
-    lines = page({"": Report("", samples)})
+    lines = page({"": MonitoringReport("", samples)})
     assert 'keystead_requests_total{operation="Encrypt",outcome="success"} 4.0' in lines
     assert "# TYPE keystead_requests_total counter" in lines
     buckets = [line for line in lines if line.startswith("keystead_request_duration_seconds_bucket")]
-    assert len(buckets) == len(BOUNDS) + 1
+    assert len(buckets) == len(BUCKET_BOUNDS_SECONDS) + 1
     assert [float(line.split()[1]) for line in buckets] == [1, 1, 1, 1, 1, 3, 3, 3, 3, 3, 3, 3, 4]
     assert buckets[-1] == 'keystead_request_duration_seconds_bucket{le="+Inf",operation="Encrypt"} 4.0'
     assert 'keystead_request_duration_seconds_count{operation="Encrypt"} 4.0' in lines
@@ -47,7 +47,9 @@ def test_each_kind_of_metric_has_its_lines() -> None:
 
 def test_processes_of_a_host_are_told_apart() -> None:
     """Each metric is described once, and a process that does not answer is shown to be down."""
-    lines = page({"module-1": Report("", ()), "module-2": Report("no domain", ()), "coordinator": None})
+    lines = page(
+        {"module-1": MonitoringReport("", ()), "module-2": MonitoringReport("no domain", ()), "coordinator": None}
+    )
     assert [line for line in lines if "ready" in line and line[0] != "#"] == [
         'keystead_ready{process="module-1"} 1.0',
         'keystead_ready{process="module-2"} 0.0',
@@ -71,7 +73,7 @@ def test_processes_of_a_host_are_told_apart() -> None:
 )
 def test_what_the_catalogue_does_not_have_is_left_out(sample: Sample) -> None:
     """A compromised process or another version must not spoil the metrics of the others."""
-    assert [line for line in page({"": Report("", (sample,))}) if line[0] != "#"] == ["keystead_ready 1.0"]
+    assert [line for line in page({"": MonitoringReport("", (sample,))}) if line[0] != "#"] == ["keystead_ready 1.0"]
 
 
 def test_names_follow_the_conventions_of_prometheus() -> None:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from keystead.errors import PeerUnavailable
-from keystead.transport.replies import PendingReply, in_task, start
+from keystead.transport.replies import PendingReply, ensure_task, run_without_task
 
 
 def test_whoever_settles_a_reply_resumes_who_waits_for_it():
@@ -17,7 +17,7 @@ def test_whoever_settles_a_reply_resumes_who_waits_for_it():
         seen.append(await reply)
 
     async def main():
-        start(waiting())
+        run_without_task(waiting())
         assert seen == ["asked"]
         reply.resolve("answer")
         assert seen == ["asked", "answer"]
@@ -37,7 +37,7 @@ def test_an_error_is_raised_where_the_reply_is_awaited():
             await reply
         seen.append("raised")
 
-    start(waiting())
+    run_without_task(waiting())
     assert seen == ["raised"]
 
 
@@ -48,7 +48,7 @@ def test_a_coroutine_goes_on_as_a_task_when_it_awaits_anything_else():
     async def waiting(failing, finished):
         assert asyncio.current_task() is None or asyncio.current_task().get_coro().__name__ == "main"
         seen.append(await first)
-        await in_task()
+        await ensure_task()
         async with asyncio.timeout(60):
             with pytest.raises(PeerUnavailable):
                 await failing
@@ -58,7 +58,7 @@ def test_a_coroutine_goes_on_as_a_task_when_it_awaits_anything_else():
     async def main():
         loop = asyncio.get_running_loop()
         failing, finished = loop.create_future(), loop.create_future()
-        start(waiting(failing, finished))
+        run_without_task(waiting(failing, finished))
         first.resolve(1)
         failing.set_exception(PeerUnavailable("away"))
         loop.call_later(0.001, second.resolve, 2)
@@ -75,15 +75,15 @@ def test_replies_serve_requests_that_answer_one_another():
     async def one():
         await first
         second.resolve("from one")
-        await in_task()
+        await ensure_task()
         seen.append("one")
 
     async def other():
         seen.append(await second)
 
     async def main():
-        start(one())
-        start(other())
+        run_without_task(one())
+        run_without_task(other())
         first.resolve(None)
         assert seen == ["from one"]
         await asyncio.sleep(0)

@@ -10,13 +10,13 @@ from math import inf
 import pytest
 
 from keystead.identifiers import AccountId, Region
-from keystead.transport import shared_counts
-from keystead.transport.shared_counts import SharedCounts
+from keystead.transport.shared_memory import request_counts
+from keystead.transport.shared_memory.request_counts import SharedRequestCounts
 
 COUNTED = (AccountId("000000000000"), Region("us-east-1"), "CreateKey")
 PROGRAM = """
 import os
-from keystead.transport.shared_counts import SharedCounts
+from keystead.transport.shared_memory.request_counts import SharedCounts
 counts = SharedCounts()
 number = 0
 for number in range(1, 5):
@@ -43,23 +43,23 @@ def test_several_processes_together_stay_within_the_rate() -> None:
 
 def test_quotas_and_accounts_are_apart() -> None:
     """Nobody is throttled for others, and an infinite rate counts nothing."""
-    counts = SharedCounts()
+    counts = SharedRequestCounts()
     others = [(AccountId(f"{number:012}"), *COUNTED[1:]) for number in range(1, 200)]
     for counted in (COUNTED, *others):
-        assert [counts.spend(counted, 5.0, 1) for _ in range(2)] == [True, False]
-        assert counts.spend(counted, 5.0, inf)
-        assert counts.spend(counted, 7.0, 1)
+        assert [counts.try_consume(counted, 5.0, 1) for _ in range(2)] == [True, False]
+        assert counts.try_consume(counted, 5.0, inf)
+        assert counts.try_consume(counted, 7.0, 1)
 
 
 def test_a_process_that_is_killed_while_it_counts_holds_up_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """The kernel releases its lock, and earlier requests still count."""
-    counts = SharedCounts()
-    assert counts.spend(COUNTED, 1.0, 1)
+    counts = SharedRequestCounts()
+    assert counts.try_consume(COUNTED, 1.0, 1)
     with monkeypatch.context() as patched:
-        patched.setattr(shared_counts, "spend", lambda *_: signal.raise_signal(signal.SIGKILL))
-        _, status = os.waitpid(in_child(lambda: counts.spend(COUNTED, 1.0, 1)), 0)
+        patched.setattr(request_counts, "spend_quota", lambda *_: signal.raise_signal(signal.SIGKILL))
+        _, status = os.waitpid(in_child(lambda: counts.try_consume(COUNTED, 1.0, 1)), 0)
     assert os.waitstatus_to_exitcode(status) == -signal.SIGKILL
-    assert not counts.spend(COUNTED, 1.0, 1)
+    assert not counts.try_consume(COUNTED, 1.0, 1)
 
 
 def in_child(act: Callable[[], object]) -> int:

@@ -3,18 +3,18 @@
 import os
 
 from keystead.primitives.randomness import SystemRandomness
-from keystead.transport.shared_stamps import SharedStamps
+from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
 
 
 def test_a_change_is_known_to_all_and_never_looks_like_an_earlier_one() -> None:
     """Also if another process made it."""
-    stamps = SharedStamps(SystemRandomness())
-    seen = {stamps.of("alias/a")}
+    stamps = InvalidationStamps(SystemRandomness())
+    seen = {stamps.get_stamp("alias/a")}
     for _ in range(3):
         process = os.fork()
         if process == 0:
-            stamps.renew("alias/a")
+            stamps.invalidate("alias/a")
             os._exit(0)
         os.waitpid(process, 0)
-        assert stamps.of("alias/a") not in seen
-        seen.add(stamps.of("alias/a"))
+        assert stamps.get_stamp("alias/a") not in seen
+        seen.add(stamps.get_stamp("alias/a"))

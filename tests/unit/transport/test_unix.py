@@ -16,14 +16,14 @@ import uvloop
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.errors import OperatorError, PeerUnavailable
 from keystead.transport.unix import (
-    LIMIT,
+    MAX_MESSAGE_BYTES,
     BoundSocket,
     PeerCredentials,
     UnixChannel,
     UnixNetwork,
-    all_numbered,
-    numbered,
-    remove_beyond,
+    list_worker_addresses,
+    make_worker_address,
+    remove_extra_worker_sockets,
 )
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
@@ -87,7 +87,7 @@ def test_messages_arrive_whole_and_in_order(run: Run, address: str) -> None:
         far, near = Recorder(), Recorder()
         listener = await UnixNetwork().listen(address, lambda: far)
         channel = await UnixNetwork().connect(address, near)
-        messages = [b"", b"one", bytes(range(256)) * 1000, bytes(LIMIT), b"last"]
+        messages = [b"", b"one", bytes(range(256)) * 1000, bytes(MAX_MESSAGE_BYTES), b"last"]
         for message in messages:
             channel.send(message)
         assert [await far.heard.get() for _ in messages] == messages
@@ -127,7 +127,7 @@ def test_a_message_above_the_limit_closes_the_channel(run: Run, address: str) ->
         far = Recorder()
         listener = await UnixNetwork().listen(address, lambda: far)
         reader, writer = await raw(address)
-        writer.write((LIMIT + 1).to_bytes(4, "big"))
+        writer.write((MAX_MESSAGE_BYTES + 1).to_bytes(4, "big"))
         await far.ended.wait()
         assert far.heard.empty()
         assert await reader.read() == b""
@@ -145,7 +145,7 @@ def test_a_message_above_the_limit_is_not_sent(run: Run, address: str) -> None:
         listener = await UnixNetwork().listen(address, lambda: far)
         channel = await UnixNetwork().connect(address, Recorder())
         with pytest.raises(ValueError, match="longer"):
-            channel.send(bytes(LIMIT + 1))
+            channel.send(bytes(MAX_MESSAGE_BYTES + 1))
         channel.send(b"short")
         assert await far.heard.get() == b"short"
         await listener.close()
@@ -164,7 +164,7 @@ def test_who_does_not_read_is_closed(run: Run, address: str) -> None:
         await far.heard.get()
         assert far.channel is not None
         for _ in range(4):
-            far.channel.send(bytes(LIMIT))
+            far.channel.send(bytes(MAX_MESSAGE_BYTES))
         await far.ended.wait()
         writer.close()
         await listener.close()
@@ -385,11 +385,11 @@ def test_a_socket_of_another_process_in_a_new_folder_stays(tmp_path: Path) -> No
 def test_processes_of_one_configuration_are_found_by_their_names(tmp_path: Path) -> None:
     """As many as there are, without gaps; sockets of killed ones are removed when fewer start."""
     address = f"unix:{tmp_path}/socket"
-    assert [numbered(address, number) for number in (1, 3)] == [address, f"{address}-3"]
-    assert all_numbered(address) == [address]
-    bound = [BoundSocket(numbered(address, number), group_may_connect=False) for number in (1, 2, 3)]
-    assert all_numbered(address) == [address, f"{address}-2", f"{address}-3"]
-    remove_beyond(address, 2)
+    assert [make_worker_address(address, number) for number in (1, 3)] == [address, f"{address}-3"]
+    assert list_worker_addresses(address) == [address]
+    bound = [BoundSocket(make_worker_address(address, number), group_may_connect=False) for number in (1, 2, 3)]
+    assert list_worker_addresses(address) == [address, f"{address}-2", f"{address}-3"]
+    remove_extra_worker_sockets(address, 2)
     assert sorted(path.name for path in tmp_path.iterdir()) == ["socket", "socket-2", "socket-2.lock", "socket.lock"]
     for one in bound:
         one.socket.close()

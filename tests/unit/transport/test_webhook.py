@@ -14,13 +14,19 @@ from urllib.parse import SplitResult
 import pytest
 
 from keystead.errors import FormatError
-from keystead.transport.webhook import ATTEMPTS, MAX_WAITING, Webhook, post, webhook_url
-from tests.certificates import for_localhost
+from keystead.transport.http.webhook import (
+    MAX_DELIVERY_ATTEMPTS,
+    MAX_QUEUED_NOTIFICATIONS,
+    Webhook,
+    parse_webhook_url,
+    post,
+)
+from tests.certificates import create_localhost_certificate
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import SeededRandomness
 
 SECRET = "a-secret-path"
-URL = webhook_url(f"https://hooks.example/{SECRET}")
+URL = parse_webhook_url(f"https://hooks.example/{SECRET}")
 
 
 @pytest.mark.parametrize(
@@ -28,7 +34,7 @@ URL = webhook_url(f"https://hooks.example/{SECRET}")
 )
 def test_receivers_are_reached_by_https_or_on_this_host(text: str) -> None:
     """Connections within the host need no certificate."""
-    assert webhook_url(text).geturl() == text
+    assert parse_webhook_url(text).geturl() == text
 
 
 @pytest.mark.parametrize(
@@ -38,7 +44,7 @@ def test_receivers_are_reached_by_https_or_on_this_host(text: str) -> None:
 def test_others_are_refused(text: str) -> None:
     """Plain HTTP beyond this host, and what is no URL of a receiver."""
     with pytest.raises(FormatError):
-        webhook_url(text)
+        parse_webhook_url(text)
 
 
 class Receiver:
@@ -96,7 +102,7 @@ def test_a_post_that_fails_is_tried_again_with_growing_pauses(failure: int | OSE
 def test_a_notice_that_nobody_takes_is_dropped_and_that_is_logged_without_the_path() -> None:
     """The next one has its own attempts."""
     receiver = Receiver(500)
-    assert receiver.after(300, b"one", b"two") == [b"one"] * ATTEMPTS + [b"two"] * ATTEMPTS
+    assert receiver.after(300, b"one", b"two") == [b"one"] * MAX_DELIVERY_ATTEMPTS + [b"two"] * MAX_DELIVERY_ATTEMPTS
     assert [one["event"] for one in receiver.reported] == ["notice_dropped", "notice_dropped"]
     assert SECRET not in repr(receiver.reported)
 
@@ -104,8 +110,8 @@ def test_a_notice_that_nobody_takes_is_dropped_and_that_is_logged_without_the_pa
 def test_sending_never_waits() -> None:
     """Notifications beyond the limit are dropped and logged."""
     receiver = Receiver(200)
-    bodies = [bytes([number]) for number in range(MAX_WAITING + 2)]
-    assert receiver.after(1, *bodies) == bodies[:MAX_WAITING]
+    bodies = [bytes([number]) for number in range(MAX_QUEUED_NOTIFICATIONS + 2)]
+    assert receiver.after(1, *bodies) == bodies[:MAX_QUEUED_NOTIFICATIONS]
     assert len(receiver.reported) == 2
 
 
@@ -138,19 +144,19 @@ def server() -> Iterator[HTTPServer]:
 
 def test_a_real_receiver_gets_json(server: HTTPServer) -> None:
     """Path, query, body and type arrive; the status comes back."""
-    url = webhook_url(f"http://127.0.0.1:{server.server_port}/a/b?c=d")
+    url = parse_webhook_url(f"http://127.0.0.1:{server.server_port}/a/b?c=d")
     assert asyncio.run(post(url, b"{}")) == 202
     assert Handler.received == ("/a/b?c=d", b"{}", "application/json")
 
 
 def test_a_receiver_whose_certificate_nobody_vouches_for_is_told_nothing(server: HTTPServer, tmp_path: Path) -> None:
     """The connection ends before anything is posted."""
-    certificate, key = for_localhost(tmp_path)
+    certificate, key = create_localhost_certificate(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
     server.socket = context.wrap_socket(server.socket, server_side=True)
     with pytest.raises(ssl.SSLCertVerificationError):
-        asyncio.run(post(webhook_url(f"https://127.0.0.1:{server.server_port}/"), b"{}"))
+        asyncio.run(post(parse_webhook_url(f"https://127.0.0.1:{server.server_port}/"), b"{}"))
 
 
 def test_a_receiver_that_goes_on_answering_is_left() -> None:
@@ -166,5 +172,5 @@ def test_a_receiver_that_goes_on_answering_is_left() -> None:
         receiver = Thread(target=answer, daemon=True)
         receiver.start()
         with pytest.raises(HTTPException, match="too long"):
-            asyncio.run(post(webhook_url(f"http://127.0.0.1:{listener.getsockname()[1]}/"), b"{}"))
+            asyncio.run(post(parse_webhook_url(f"http://127.0.0.1:{listener.getsockname()[1]}/"), b"{}"))
         receiver.join(10)

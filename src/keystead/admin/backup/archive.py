@@ -12,12 +12,12 @@ import msgspec
 
 from keystead.errors import ForbiddenError, NotFoundError
 
-MANIFEST: Final = "manifest.json"
-FORMAT: Final = 1
+MANIFEST_FILE: Final = "manifest.json"
+BACKUP_FORMAT_VERSION: Final = 1
 _FILE_MODE: Final = 0o600
-_LARGEST_MANIFEST: Final = 16 * 1024 * 1024
+_MAX_MANIFEST_BYTES: Final = 16 * 1024 * 1024
 """Also limits every tar header."""
-_PIECE: Final = 1024 * 1024
+_COPY_CHUNK_BYTES: Final = 1024 * 1024
 
 
 class _BoundedReader(io.BufferedReader):
@@ -25,7 +25,7 @@ class _BoundedReader(io.BufferedReader):
 
     def read(self, size: int | None = -1) -> bytes:
         """Read up to ``size`` bytes; raises ValueError if that exceeds the limit or the read fails."""
-        if size is None or not 0 <= size <= _LARGEST_MANIFEST:
+        if size is None or not 0 <= size <= _MAX_MANIFEST_BYTES:
             raise ValueError("a header is too long")
         try:
             return super().read(size)
@@ -33,7 +33,7 @@ class _BoundedReader(io.BufferedReader):
             raise ValueError(f"it cannot be read: {error.strerror}") from None
 
 
-class Content(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class ManifestEntry(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Path, size and digest of one file in a backup."""
 
     path: str
@@ -60,14 +60,14 @@ class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """
     root_slots: bool
     """Whether the backup contains the modules' root slots."""
-    files: list[Content]
+    files: list[ManifestEntry]
 
 
-def describe_file(path: str, file: Path) -> Content:
+def describe_file(path: str, file: Path) -> ManifestEntry:
     """Return the manifest's entry for a file."""
     with file.open("rb") as content:
         digest = hashlib.file_digest(content, "sha256")
-    return Content(path, file.stat().st_size, digest.hexdigest())
+    return ManifestEntry(path, file.stat().st_size, digest.hexdigest())
 
 
 def write_archive(target: Path, manifest: Manifest, source: Path) -> None:
@@ -76,15 +76,15 @@ def write_archive(target: Path, manifest: Manifest, source: Path) -> None:
     with os.fdopen(descriptor, "wb") as file:
         with tarfile.open(fileobj=file, mode="w", format=tarfile.PAX_FORMAT) as archive:
             encoded = msgspec.json.encode(manifest)
-            archive.addfile(_member(MANIFEST, len(encoded)), io.BytesIO(encoded))
+            archive.addfile(_build_tar_header(MANIFEST_FILE, len(encoded)), io.BytesIO(encoded))
             for entry in manifest.files:
                 with (source / entry.path).open("rb") as content:
-                    archive.addfile(_member(entry.path, entry.size), content)
+                    archive.addfile(_build_tar_header(entry.path, entry.size), content)
         file.flush()
         os.fsync(descriptor)
 
 
-def unpack(archive: Path, directory: Path) -> Manifest:
+def unpack_archive(archive: Path, directory: Path) -> Manifest:
     """Unpack a backup into an empty directory, and return its manifest.
 
     Raises OperatorError if a file is missing, added or changed, OSError if the disk is full.
@@ -94,17 +94,17 @@ def unpack(archive: Path, directory: Path) -> Manifest:
     except OSError as error:
         raise NotFoundError(f"cannot read {archive}: {error.strerror}", "check the path of the backup") from None
     try:
-        with _BoundedReader(content) as file, tarfile.open(fileobj=file, mode="r:") as opened:
-            return _unpacked(opened, directory)
+        with _BoundedReader(content) as file, tarfile.open(fileobj=file, mode="r:") as tar:
+            return _extract_and_verify(tar, directory)
     except (tarfile.TarError, msgspec.DecodeError, ValueError, EOFError) as error:
         raise ForbiddenError(
             f"{archive} is damaged, or not a backup: {error}", "use another copy, or an older backup"
         ) from None
 
 
-def _unpacked(opened: tarfile.TarFile, directory: Path) -> Manifest:
-    members = iter(opened)
-    manifest = _manifest(opened, members)
+def _extract_and_verify(tar: tarfile.TarFile, directory: Path) -> Manifest:
+    members = iter(tar)
+    manifest = _read_manifest(tar, members)
     for entry in manifest.files:
         member = next(members, None)
         if member is None or (member.name, member.size, member.isreg()) != (entry.path, entry.size, True):
@@ -114,39 +114,39 @@ def _unpacked(opened: tarfile.TarFile, directory: Path) -> Manifest:
         path = PurePosixPath(entry.path)
         if path.is_absolute() or ".." in path.parts:
             raise ValueError("it contains a path that points outside the target directory")
-        content = opened.extractfile(member)
-        if content is None or _copied(content, directory / path) != entry.sha256:
+        content = tar.extractfile(member)
+        if content is None or _copy_and_hash(content, directory / path) != entry.sha256:
             raise ValueError(f"{entry.path} was changed")
     if next(members, None) is not None:
         raise ValueError("it contains files that its manifest does not list")
     return manifest
 
 
-def _manifest(opened: tarfile.TarFile, members: Iterator[tarfile.TarInfo]) -> Manifest:
+def _read_manifest(tar: tarfile.TarFile, members: Iterator[tarfile.TarInfo]) -> Manifest:
     first = next(members, None)
-    if first is None or first.name != MANIFEST or first.size > _LARGEST_MANIFEST:
+    if first is None or first.name != MANIFEST_FILE or first.size > _MAX_MANIFEST_BYTES:
         raise ValueError("it does not begin with a manifest")
-    content = opened.extractfile(first)
+    content = tar.extractfile(first)
     manifest = msgspec.json.decode(b"" if content is None else content.read(), type=Manifest)
-    if manifest.format != FORMAT:
+    if manifest.format != BACKUP_FORMAT_VERSION:
         raise ValueError(f"this version does not support backup format {manifest.format}")
     return manifest
 
 
-def _copied(content: IO[bytes], target: Path) -> str:
+def _copy_and_hash(content: IO[bytes], target: Path) -> str:
     target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     digest = hashlib.sha256()
     descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, _FILE_MODE)
     with os.fdopen(descriptor, "wb") as file:
-        while piece := content.read(_PIECE):
-            digest.update(piece)
-            file.write(piece)
+        while chunk := content.read(_COPY_CHUNK_BYTES):
+            digest.update(chunk)
+            file.write(chunk)
         file.flush()
         os.fsync(descriptor)
     return digest.hexdigest()
 
 
-def _member(path: str, size: int) -> tarfile.TarInfo:
+def _build_tar_header(path: str, size: int) -> tarfile.TarInfo:
     member = tarfile.TarInfo(path)
     member.size, member.mode = size, _FILE_MODE
     return member

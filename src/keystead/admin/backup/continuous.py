@@ -12,21 +12,21 @@ import msgspec
 from keystead.admin.backup import continuous_units
 from keystead.admin.backup.continuous_files import read_state_file, write_state_file
 from keystead.admin.backup.replay import ChangeSource
-from keystead.admin.console import command
-from keystead.bootstrap.continuous_backup import HOW_TO, open_segment_store
+from keystead.admin.output.formatting import format_command
+from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_HOW_TO, open_segment_store
 from keystead.core import journal
 from keystead.core.backup_segments import STREAM_KEY_BYTES, derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
-from keystead.host import open_folders, roles
-from keystead.host.configuration import load
-from keystead.host.data_directory import DOMAIN, DataDirectory, repository_of
+from keystead.host import open_directories, service_names
+from keystead.host.config.toml_io import load
+from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, locate_repository
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import Exit, print_message, show, show_json
-from keystead.persistence.domain_directory import format_level
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.persistence.domain_directory import read_format_level
 from keystead.persistence.engine import is_url
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup import state_files
-from keystead.services.coordinator.continuous_backup.state_files import BackupSettings, Progress, S3Settings
+from keystead.services.coordinator.continuous_backup.state_files import BackupProgress, BackupSettings, S3Settings
 
 FIRST_SEGMENT_TIMEOUT_SECONDS: Final = 30.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -68,15 +68,17 @@ def read_s3_settings(path: Path | None) -> S3Settings | None:
     if path is None:
         return None
     if not path.is_file():
-        raise NotFoundError(f"there is no file {path}", f"check the path after --s3-settings; see {HOW_TO}")
+        raise NotFoundError(
+            f"there is no file {path}", f"check the path after --s3-settings; see {CONTINUOUS_BACKUP_HOW_TO}"
+        )
     try:
         file = load(path, S3SettingsFile)
     except OperatorError as error:
-        raise UsageError(error.problem, f"correct the file; see {HOW_TO}") from None
+        raise UsageError(error.problem, f"correct the file; see {CONTINUOUS_BACKUP_HOW_TO}") from None
     if file.endpoint is not None and not _is_endpoint(file.endpoint):
         raise UsageError(f"the endpoint in {path} is invalid", "write https://HOST or https://HOST:PORT")
     if not file.access_key_id or not file.secret_access_key:  # boto3 would look for other credentials
-        raise UsageError(f"the access key in {path} is empty", f"correct the file; see {HOW_TO}")
+        raise UsageError(f"the access key in {path} is empty", f"correct the file; see {CONTINUOUS_BACKUP_HOW_TO}")
     ca_bundle = None if file.ca_bundle is None else str(path.absolute().parent / file.ca_bundle)
     return S3Settings(file.access_key_id, file.secret_access_key, file.region, file.endpoint, ca_bundle)
 
@@ -93,57 +95,59 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
     """Configure the coordinator to ship changes to a target, and wait for its first write; raises OperatorError."""
     _require_installation(data)
     has_units = continuous_units.require_supported_layout(data)
-    if format_level(HostDisk(data / DOMAIN)) < journal.FORMAT_LEVEL:
-        raise ForbiddenError("continuous backup needs a finished upgrade", command("upgrade", "finish", data=data))
+    if read_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < journal.MIN_FORMAT_LEVEL:
+        raise ForbiddenError(
+            "continuous backup needs a finished upgrade", format_command("upgrade", "finish", data=data)
+        )
     is_directory = "://" not in target
-    has_copies = has_units and not is_url(repository_of(data))
+    has_copies = has_units and not is_url(locate_repository(data))
     # Keep the stream key, so that changes in the new target can also be applied to earlier full backups.
-    former = read_state_file(data, state_files.SETTINGS, BackupSettings)
+    former = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
     settings = BackupSettings(
         stream_key=_generate_stream_key() if former is None else former.stream_key,
         target=_resolve_directory(Path(target), data, has_units=has_units) if is_directory else target,
         s3=read_s3_settings(s3_settings),
         written=HostClock().now(),
-        register_copies=str(continuous_units.REGISTER_COPIES) if has_copies else None,
+        register_copies=str(continuous_units.SEALED_STORE_COPIES_DIRECTORY) if has_copies else None,
     )
     stream_id = derive_stream_id(settings.stream_key)
     store = open_segment_store(settings.target, settings.s3, settings.stream_key)
     try:
         if is_directory:
-            _create_stream_folder(Path(settings.target), stream_id, data)
+            _create_stream_directory(Path(settings.target), stream_id, data)
         store.list_numbers(0)
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(f"cannot use {target}: {error}", "check the target and its permissions") from None
     if has_units:
-        continuous_units.install(Path(settings.target) if is_directory else None, has_copies=has_copies)
-    write_state_file(data, state_files.SETTINGS, settings)
+        continuous_units.install_units(Path(settings.target) if is_directory else None, has_copies=has_copies)
+    write_state_file(data, state_files.SETTINGS_FILE, settings)
     _show_setup(ContinuousBackupSetup(settings.target, stream_id), as_json=as_json)
     if not _wait_for_first_segment(data, settings):
         print_message(
             f"the coordinator has not written to the target within {FIRST_SEGMENT_TIMEOUT_SECONDS:.0f} seconds",
             "start the service if it is stopped, or look for continuous_backup_failed in the coordinator's log",
         )
-        return Exit.WAITING
+        return ExitStatus.WAITING
     if former is None:
-        full_backup = command("backup", "--to", "keystead.backup", data=data)
+        full_backup = format_command("backup", "--to", "keystead.backup", data=data)
         print_message(f"changes can only be restored onto a full backup that is taken from now on; next: {full_backup}")
-    return Exit.DONE
+    return ExitStatus.DONE
 
 
 def disable_continuous_backup(data: Path, *, as_json: bool) -> int:
     """Stop shipping changes, and delete the stream key and the target's credentials. The target is not changed."""
     _require_installation(data)
     has_units = continuous_units.require_supported_layout(data)
-    with open_folders.made(data / roles.COORDINATOR) as folder:
-        open_folders.remove_files(folder, state_files.HOST_ONLY_FILES)
+    with open_directories.open_or_create_directory(data / service_names.COORDINATOR) as directory_fd:
+        open_directories.remove_files(directory_fd, state_files.HOST_ONLY_FILES)
     if has_units:
-        continuous_units.uninstall()
+        continuous_units.uninstall_units()
     _show_setup(ContinuousBackupSetup(None, None), as_json=as_json)
-    return Exit.DONE
+    return ExitStatus.DONE
 
 
 def _require_installation(data: Path) -> None:
-    if not (data / roles.COORDINATOR).is_dir() or DataDirectory(data).installation() is None:
+    if not (data / service_names.COORDINATOR).is_dir() or DataDirectory(data).read_installation() is None:
         raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
 
 
@@ -160,22 +164,25 @@ def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
     if resolved.is_relative_to(data.resolve()):
         raise UsageError(f"{target} is inside the data directory", "choose a directory on another disk or host")
     if has_units:
-        continuous_units.require_visible(resolved)
+        continuous_units.require_visible_to_coordinator(resolved)
     return str(resolved)
 
 
-def _create_stream_folder(target: Path, stream_id: str, data: Path) -> None:
+def _create_stream_directory(target: Path, stream_id: str, data: Path) -> None:
     """Create the directory for this host's segments, owned by the user that runs the coordinator."""
-    owner = (data / roles.COORDINATOR).stat().st_uid
-    with open_folders.made(target) as parent, open_folders.made(stream_id, parent) as folder:
-        if os.fstat(folder).st_uid != owner and os.geteuid() != owner:
-            os.fchown(folder, owner, -1)
+    owner = (data / service_names.COORDINATOR).stat().st_uid
+    with (
+        open_directories.open_or_create_directory(target) as parent,
+        open_directories.open_or_create_directory(stream_id, parent) as directory_fd,
+    ):
+        if os.fstat(directory_fd).st_uid != owner and os.geteuid() != owner:
+            os.fchown(directory_fd, owner, -1)
 
 
 def _wait_for_first_segment(data: Path, settings: BackupSettings) -> bool:
     deadline = time.monotonic() + FIRST_SEGMENT_TIMEOUT_SECONDS
     while time.monotonic() < deadline:
-        progress = read_state_file(data, state_files.PROGRESS, Progress)
+        progress = read_state_file(data, state_files.PROGRESS_FILE, BackupProgress)
         if progress is not None and progress.settings_written == settings.written:
             return True
         time.sleep(_POLL_INTERVAL_SECONDS)
@@ -184,8 +191,8 @@ def _wait_for_first_segment(data: Path, settings: BackupSettings) -> bool:
 
 def _show_setup(setup: ContinuousBackupSetup, *, as_json: bool) -> None:
     if as_json:
-        show_json(setup)
+        print_json(setup)
     elif setup.target is None:
-        show("continuous backup is off")
+        print_lines("continuous backup is off")
     else:
-        show(f"continuous backup to {setup.target.rstrip('/')}/{setup.stream}")
+        print_lines(f"continuous backup to {setup.target.rstrip('/')}/{setup.stream}")

@@ -12,17 +12,17 @@ from keystead.core.backup_segments import JOURNAL_START, NO_SEGMENT, derive_stre
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
-from keystead.host import open_folders, roles
-from keystead.host.data_directory import REPOSITORY
-from keystead.host.folders import read_regular, write_new
+from keystead.host import open_directories, service_names
+from keystead.host.data_directory import SQLITE_FILE
+from keystead.host.safe_paths import read_regular_file, write_new_file
 from keystead.persistence import sqlite
-from keystead.persistence.sealed_file import sealed_file
+from keystead.persistence.sealed_file import format_sealed_file_name
 from keystead.services.coordinator.continuous_backup import state_files
-from keystead.services.coordinator.continuous_backup.host_files import REGISTER_ROLES
+from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_STORE
 from keystead.services.coordinator.continuous_backup.state_files import (
+    BackupProgress,
     BackupSettings,
     FullBackupRecord,
-    Progress,
     RestoreStart,
 )
 
@@ -30,24 +30,26 @@ T = TypeVar("T")
 
 _HAS_JOURNAL: Final = "SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = 'journal'"
 _DELETE_OLD_ENTRIES: Final = "DELETE FROM journal WHERE position < (SELECT max(position) FROM journal)"
-_NEWEST_ENTRY: Final = "SELECT epoch, position, hash FROM journal ORDER BY position DESC LIMIT 1"
-_FREE_SHARE: Final = "SELECT 1.0 * freelist_count / page_count FROM pragma_freelist_count, pragma_page_count"
-_MAX_FREE_SHARE: Final = 0.1
+_SELECT_NEWEST_ENTRY: Final = "SELECT epoch, position, hash FROM journal ORDER BY position DESC LIMIT 1"
+_SELECT_FREE_PAGE_RATIO: Final = (
+    "SELECT 1.0 * freelist_count / page_count FROM pragma_freelist_count, pragma_page_count"
+)
+_MAX_FREE_PAGE_RATIO: Final = 0.1
 """A database copy with more free pages than this is vacuumed, which takes about as long as copying it."""
 
 
 def read_state_file(data: Path, name: str, kind: type[T]) -> T | None:
     """Decode a file in the coordinator's directory; return None if it is missing or corrupt. Raises OSError."""
     try:
-        return state_files.decode_state_file(name, read_regular(data / roles.COORDINATOR / name), kind)
+        return state_files.decode_state_file(name, read_regular_file(data / service_names.COORDINATOR / name), kind)
     except (FileNotFoundError, FormatError):
         return None
 
 
 def write_state_file(data: Path, name: str, content: object) -> None:
     """Replace a file in the coordinator's directory, which may belong to another user; raises OSError."""
-    with open_folders.made(data / roles.COORDINATOR) as folder:
-        open_folders.write_for_owner(folder, name, msgspec.json.encode(content))
+    with open_directories.open_or_create_directory(data / service_names.COORDINATOR) as directory_fd:
+        open_directories.write_for_owner(directory_fd, name, msgspec.json.encode(content))
 
 
 def read_restore_start(data: Path) -> RestoreStart | None:
@@ -55,10 +57,10 @@ def read_restore_start(data: Path) -> RestoreStart | None:
 
     Returns None if continuous backup is off.
     """
-    settings = read_state_file(data, state_files.SETTINGS, BackupSettings)
+    settings = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
     if settings is None:
         return None
-    progress = read_state_file(data, state_files.PROGRESS, Progress)
+    progress = read_state_file(data, state_files.PROGRESS_FILE, BackupProgress)
     if progress is None or progress.stream_id != derive_stream_id(settings.stream_key):
         return RestoreStart(settings.stream_key, NO_SEGMENT)
     return RestoreStart(settings.stream_key, progress.segment)
@@ -66,11 +68,11 @@ def read_restore_start(data: Path) -> RestoreStart | None:
 
 def store_restore_start(copy: Path, start: RestoreStart | None) -> None:
     """Store the replay starting point in a data directory copy, replacing any left by an earlier restore."""
-    path = copy / roles.COORDINATOR / state_files.START
+    path = copy / service_names.COORDINATOR / state_files.RESTORE_START_FILE
     path.unlink(missing_ok=True)
     if start is not None:
         path.parent.mkdir(exist_ok=True)
-        write_new(path, msgspec.json.encode(start))
+        write_new_file(path, msgspec.json.encode(start))
 
 
 def trim_journal(repository: Path) -> None:
@@ -83,7 +85,7 @@ def trim_journal(repository: Path) -> None:
             return
         connection.execute("PRAGMA secure_delete = ON")
         connection.execute(_DELETE_OLD_ENTRIES)
-        if connection.execute(_FREE_SHARE).fetchone()[0] > _MAX_FREE_SHARE:
+        if connection.execute(_SELECT_FREE_PAGE_RATIO).fetchone()[0] > _MAX_FREE_PAGE_RATIO:
             connection.execute("VACUUM")
 
 
@@ -92,18 +94,18 @@ def describe_full_backup(copy: Path, start: RestoreStart, taken: int, state: Dom
 
     Raises RepositoryUnavailable or FormatError.
     """
-    with sqlite.connected_to_read(copy / REPOSITORY) as connection:
-        newest = connection.execute(_NEWEST_ENTRY).fetchone()
+    with sqlite.open_read_only(copy / SQLITE_FILE) as connection:
+        newest = connection.execute(_SELECT_NEWEST_ENTRY).fetchone()
     return FullBackupRecord(
         stream_id=derive_stream_id(start.stream_key),
         taken=taken,
         checkpoint=JOURNAL_START if newest is None else Checkpoint(*newest),
-        domain_parts=state_files.list_domain_parts(state),
-        register_keys=state_files.list_register_keys(dict(_read_registers(copy))),
+        domain_parts=state_files.list_domain_ids(state),
+        register_keys=state_files.list_store_key_ids(dict(_read_sealed_stores(copy))),
     )
 
 
-def _read_registers(data: Path) -> Iterator[tuple[str, bytes]]:
-    for name, role in REGISTER_ROLES.items():
-        if (path := data / role / sealed_file(name)).exists():
+def _read_sealed_stores(data: Path) -> Iterator[tuple[str, bytes]]:
+    for name, service in SERVICE_BY_STORE.items():
+        if (path := data / service / format_sealed_file_name(name)).exists():
             yield name, path.read_bytes()

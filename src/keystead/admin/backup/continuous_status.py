@@ -6,10 +6,10 @@ from typing import Final
 
 import msgspec
 
-from keystead.admin.console import ago, command
-from keystead.admin.next_steps import Problem
+from keystead.admin.output.formatting import format_command, format_elapsed
+from keystead.admin.status.next_steps import Problem
 from keystead.core import metrics
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 
 MAX_LAG_SECONDS: Final = 60
 _HOW_TO: Final = "docs/how-to/continuous-backup.md"
@@ -25,7 +25,7 @@ class ContinuousBackupReport(msgspec.Struct, frozen=True):
     host_rolled_back: bool
 
 
-def summarize_continuous_backup(coordinator: Report | None) -> ContinuousBackupReport | None:
+def summarize_continuous_backup(coordinator: MonitoringReport | None) -> ContinuousBackupReport | None:
     """Return the state of the continuous backup; None if it is off or the coordinator does not respond."""
     values = {} if coordinator is None else {sample.metric: sample.value for sample in coordinator.samples}
     lag_seconds = values.get(metrics.CONTINUOUS_BACKUP_LAG.name)
@@ -48,7 +48,7 @@ def find_continuous_backup_problems(report: ContinuousBackupReport | None, data:
     """Yield the problems that would prevent a restore up to the present. None of them affects key use."""
     if report is None:
         return
-    full_backup = command("backup", "--to", "keystead.backup", data=data)
+    full_backup = format_command("backup", "--to", "keystead.backup", data=data)
     if report.host_rolled_back:
         yield Problem(
             "this host has gone back in time: the backup target has newer users, key stores or domain documents, so "
@@ -65,4 +65,4 @@ def find_continuous_backup_problems(report: ContinuousBackupReport | None, data:
 
 
 def _format_lag(report: ContinuousBackupReport) -> str:
-    return ago(0, int(report.lag_seconds * 1000))
+    return format_elapsed(0, int(report.lag_seconds * 1000))

@@ -6,21 +6,21 @@ The sealed stores are the identity store and the key store registry.
 from pathlib import Path
 from typing import Final
 
-from keystead.admin import units
-from keystead.bootstrap.continuous_backup import HOW_TO
+from keystead.admin.provision import systemd_units
+from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_HOW_TO
 from keystead.errors import ForbiddenError, UsageError
-from keystead.host import production
-from keystead.persistence.sealed_file import sealed_file
-from keystead.services.coordinator.continuous_backup.host_files import REGISTER_ROLES
+from keystead.host.config import production
+from keystead.persistence.sealed_file import format_sealed_file_name
+from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_STORE
 
-REGISTER_COPIES: Final = production.RUNTIME / "register-copies"
-_COORDINATOR: Final = "keystead-coordinator.service"
-_DROP_IN_FILE: Final = units.FOLDER / f"{_COORDINATOR}.d" / "continuous-backup.conf"
-_HIDDEN_FOLDERS: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")  # noqa: S108 - only compared
+SEALED_STORE_COPIES_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-copies"
+_COORDINATOR_UNIT: Final = "keystead-coordinator.service"
+_DROP_IN_FILE: Final = systemd_units.UNIT_DIRECTORY / f"{_COORDINATOR_UNIT}.d" / "continuous-backup.conf"
+_SANDBOX_HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")  # noqa: S108 - only compared
 _HEADER: Final = "# Written by keystead backup continuous.\n"
-_BUCKET_ACCESS: Final = "PrivateNetwork=no\nRestrictAddressFamilies=AF_INET AF_INET6\n"
-_REGISTER_ACCESS: Final = "SupplementaryGroups=keystead-coordinator\n"
-_COPY_UNIT: Final = """\
+_NETWORK_ACCESS_DIRECTIVES: Final = "PrivateNetwork=no\nRestrictAddressFamilies=AF_INET AF_INET6\n"
+_SEALED_STORE_ACCESS_DIRECTIVES: Final = "SupplementaryGroups=keystead-coordinator\n"
+_COPY_UNIT_TEMPLATE: Final = """\
 # The coordinator cannot read this service's directory, which also contains the key to the copied file.
 [Unit]
 Description=Keystead copy of {file} for the continuous backup
@@ -59,44 +59,52 @@ WantedBy=keystead-{role}.service keystead-coordinator.service
 
 def require_supported_layout(data: Path) -> bool:
     """Return True if systemd runs the services and False if ``keystead up`` does; else raise ForbiddenError."""
-    if production.configuration_beside(data) is None:
+    if production.find_configuration_directory(data) is None:
         return False
-    if data.resolve() != production.STATE or not units.are_installed():
+    if data.resolve() != production.STATE_DIRECTORY or not systemd_units.are_installed():
         raise ForbiddenError(
             "continuous backup works under keystead up and on a running systemd host, but not in containers",
-            f"take full backups often; see {HOW_TO}",
+            f"take full backups often; see {CONTINUOUS_BACKUP_HOW_TO}",
         )
     return True
 
 
-def require_visible(directory: Path) -> None:
+def require_visible_to_coordinator(directory: Path) -> None:
     """Raise UsageError if the coordinator's unit could not write to a directory."""
-    if any(directory.is_relative_to(folder) for folder in _HIDDEN_FOLDERS) or not str(directory).isprintable():
+    if (
+        any(directory.is_relative_to(hidden) for hidden in _SANDBOX_HIDDEN_DIRECTORIES)
+        or not str(directory).isprintable()
+    ):
         raise UsageError(f"the coordinator's unit cannot see {directory}", "choose a directory such as /mnt/backup")
 
 
-def install(directory: Path | None, *, has_copies: bool) -> None:
+def install_units(directory: Path | None, *, has_copies: bool) -> None:
     """Allow the coordinator's sandbox to write to ``directory``, or to use the network if that is None.
 
     With ``has_copies``, also start the units that copy the sealed stores. Raises OperatorError.
     """
     # The dash lets the coordinator start while the directory is missing.
-    access = _BUCKET_ACCESS if directory is None else f"ReadWritePaths={_quote_for_unit(f'-{directory}')}\n"
-    drop_in = f"{_HEADER}[Service]\n{access}{_REGISTER_ACCESS if has_copies else ''}"
-    units.write(_DROP_IN_FILE, drop_in)
+    access = _NETWORK_ACCESS_DIRECTIVES if directory is None else f"ReadWritePaths={_quote_for_unit(f'-{directory}')}\n"
+    drop_in = f"{_HEADER}[Service]\n{access}{_SEALED_STORE_ACCESS_DIRECTIVES if has_copies else ''}"
+    systemd_units.write_public_file(_DROP_IN_FILE, drop_in)
     if has_copies:
-        for name, role in REGISTER_ROLES.items():
-            runtime = (REGISTER_COPIES / role).relative_to("/run")
-            text = _COPY_UNIT.format(role=role, file=sealed_file(name), source=production.STATE / role, runtime=runtime)
-            units.write(units.FOLDER / _name_copy_unit(role), _HEADER + text)
-        units.reload()
-        units.run("systemctl", "enable", "--now", *map(_name_copy_unit, REGISTER_ROLES.values()))
+        for name, service in SERVICE_BY_STORE.items():
+            runtime = (SEALED_STORE_COPIES_DIRECTORY / service).relative_to("/run")
+            text = _COPY_UNIT_TEMPLATE.format(
+                role=service,
+                file=format_sealed_file_name(name),
+                source=production.STATE_DIRECTORY / service,
+                runtime=runtime,
+            )
+            systemd_units.write_public_file(systemd_units.UNIT_DIRECTORY / _get_copy_unit_name(service), _HEADER + text)
+        systemd_units.reload_systemd()
+        systemd_units.run_command("systemctl", "enable", "--now", *map(_get_copy_unit_name, SERVICE_BY_STORE.values()))
     else:
         _remove_copy_units()
     _restart_coordinator()
 
 
-def uninstall() -> None:
+def uninstall_units() -> None:
     """Undo ``install_units``; raises OperatorError."""
     _remove_copy_units()
     if _DROP_IN_FILE.exists():
@@ -105,19 +113,19 @@ def uninstall() -> None:
 
 
 def _remove_copy_units() -> None:
-    for unit in map(_name_copy_unit, REGISTER_ROLES.values()):
-        if (units.FOLDER / unit).exists():
-            units.run("systemctl", "disable", "--now", unit)
-            (units.FOLDER / unit).unlink()
+    for unit in map(_get_copy_unit_name, SERVICE_BY_STORE.values()):
+        if (systemd_units.UNIT_DIRECTORY / unit).exists():
+            systemd_units.run_command("systemctl", "disable", "--now", unit)
+            (systemd_units.UNIT_DIRECTORY / unit).unlink()
 
 
 def _restart_coordinator() -> None:
-    units.reload()
-    units.run("systemctl", "try-restart", _COORDINATOR)
+    systemd_units.reload_systemd()
+    systemd_units.run_command("systemctl", "try-restart", _COORDINATOR_UNIT)
 
 
-def _name_copy_unit(role: str) -> str:
-    return f"keystead-register-copy-{role}.service"
+def _get_copy_unit_name(service: str) -> str:
+    return f"keystead-register-copy-{service}.service"
 
 
 def _quote_for_unit(path: str) -> str:

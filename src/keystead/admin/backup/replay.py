@@ -17,9 +17,9 @@ import msgspec
 
 from keystead.admin.backup.archive import Manifest
 from keystead.admin.backup.continuous_files import read_state_file
-from keystead.admin.backup.replay_files import FileReplay, ReplayStoppedError
-from keystead.admin.console import date
-from keystead.bootstrap.continuous_backup import open_segment_store
+from keystead.admin.backup.replay_files import FileReplayer, ReplayStoppedError
+from keystead.admin.output.formatting import format_time
+from keystead.bootstrap.runtime.continuous_backup import open_segment_store
 from keystead.core import journal
 from keystead.core.backup_segments import JOURNAL_START, NO_SEGMENT, Chain, Segment, SegmentLink, derive_stream_id
 from keystead.core.journal import Checkpoint, JournalEntry
@@ -35,7 +35,7 @@ from keystead.errors import (
     UnreachableError,
     UsageError,
 )
-from keystead.host.data_directory import REPOSITORY
+from keystead.host.data_directory import SQLITE_FILE
 from keystead.identifiers import DomainId
 from keystead.persistence import engine, sqlite
 from keystead.persistence.database import Database, Transaction
@@ -47,9 +47,9 @@ from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.state_files import RestoreStart, S3Settings
 from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment, format_segment_name
 
-_SHARED_REGISTERS: Final = "SELECT name, content FROM registers"
-_UPDATE_REGISTER: Final = "UPDATE registers SET generation = ?, content = ? WHERE name = ?"
-_OTHER_HISTORY: Final = (
+_SELECT_SEALED_STORES: Final = "SELECT name, content FROM registers"
+_UPDATE_SEALED_STORE: Final = "UPDATE registers SET generation = ?, content = ? WHERE name = ?"
+_DIVERGED_HISTORY_REASON: Final = (
     "the later segments do not continue this full backup, because of a rollback or a long outage of the target; "
     "they need a newer full backup"
 )
@@ -86,18 +86,18 @@ class _ChainSegments(NamedTuple):
 
 def replay_changes(directory: Path, manifest: Manifest, source: ChangeSource) -> ReplayReport:
     """Apply the changes after a backup to the directory that it was unpacked in; raises OperatorError."""
-    start = read_state_file(directory, state_files.START, RestoreStart)
+    start = read_state_file(directory, state_files.RESTORE_START_FILE, RestoreStart)
     if start is None:
         raise ForbiddenError(
             "continuous backup was off when this backup was taken", "use a later backup, or omit --changes-from"
         )
     if source.until is not None and source.until < manifest.taken:
-        raise UsageError(f"the backup of {date(manifest.taken)} is later than --until", "use an earlier backup")
+        raise UsageError(f"the backup of {format_time(manifest.taken)} is later than --until", "use an earlier backup")
     store = open_segment_store(source.target, source.s3, start.stream_key)
     try:
         numbers = _list_later_numbers(store, start, source.target)
-        report = asyncio.run(_replay(directory, manifest, store, numbers, start.segment, source.until))
-        sqlite.merge_log(directory / REPOSITORY)
+        report = asyncio.run(_replay_chains(directory, manifest, store, numbers, start.segment, source.until))
+        sqlite.merge_wal(directory / SQLITE_FILE)
     except (OSError, PeerUnavailable) as error:
         raise UnreachableError(
             f"cannot apply the changes in {source.target}: {error}", "check the target and the disk, and try again"
@@ -119,13 +119,15 @@ def _list_later_numbers(store: SegmentStore, start: RestoreStart, target: str) -
     )
 
 
-async def _replay(
+async def _replay_chains(
     directory: Path, manifest: Manifest, store: SegmentStore, numbers: list[int], start: SegmentLink, until: int | None
 ) -> ReplayReport:
-    repository = str(directory / REPOSITORY)
+    repository = str(directory / SQLITE_FILE)
     await engine.upgrade(repository)
-    async with engine.opened(repository) as database:
-        replay = _Replay(database, FileReplay(directory, DomainId(bytes.fromhex(manifest.domain)), manifest.taken))
+    async with engine.open_and_close(repository) as database:
+        replay = _SegmentReplayer(
+            database, FileReplayer(directory, DomainId(bytes.fromhex(manifest.domain)), manifest.taken)
+        )
         await replay.begin(manifest.taken)
         chains = list(_list_chains(store, numbers))
         # A chain that started after the requested time may belong to a history that replaced the requested one.
@@ -134,8 +136,8 @@ async def _replay(
         for chain, chain_numbers, is_newest in chains:
             try:
                 previous = start if chain.first_number <= start.number else NO_SEGMENT
-                is_reached = await replay.follow(_read_chain(store, chain_numbers, previous), until)
-                stopped_by = None if is_reached or (is_newest and replay.is_connected) else _OTHER_HISTORY
+                is_reached = await replay.apply_chain(_read_chain(store, chain_numbers, previous), until)
+                stopped_by = None if is_reached or (is_newest and replay.is_connected) else _DIVERGED_HISTORY_REASON
             except ReplayStoppedError as error:
                 stopped_by = str(error)
             if replay.is_connected:
@@ -171,17 +173,17 @@ def _describe_gap(number: int) -> str:
     return f"{format_segment_name(number)} is missing, damaged or forged"
 
 
-class _Replay:
+class _SegmentReplayer:
     """Applies segments to the database and files of an unpacked backup, and tracks its progress."""
 
-    def __init__(self, database: Database, files: FileReplay) -> None:
+    def __init__(self, database: Database, files: FileReplayer) -> None:
         self._database = database
         self._journal = SqlJournal(database)
         self._files = files
         self._checkpoint = JOURNAL_START
         self._already_applied: set[bytes] = set()
         """Digests of the changes that are in the backup and also appear in later journal entries."""
-        self._waiting: deque[JournalEntry] = deque()
+        self._pending_entries: deque[JournalEntry] = deque()
         self._last_applied: JournalEntry | None = None
         self._key_changes = self._keys_until = self._users_until = 0
         self.is_connected = False
@@ -195,9 +197,9 @@ class _Replay:
         self._already_applied = {sha256(content) async for content in pending}
         # Sealed stores are shipped from the shared database, which can be ahead of this host's files.
         with suppress(ReplayStoppedError):
-            self._files.apply({}, {row[0]: row[1] for row in await self._database.fetch(_SHARED_REGISTERS)}, 0)
+            self._files.apply({}, {row[0]: row[1] for row in await self._database.fetch(_SELECT_SEALED_STORES)}, 0)
 
-    async def follow(self, segments: Iterator[Segment], until: int | None) -> bool:
+    async def apply_chain(self, segments: Iterator[Segment], until: int | None) -> bool:
         """Apply a chain from the backup's checkpoint on, and return whether it reached ``until``.
 
         Raises ReplayStoppedError.
@@ -209,14 +211,14 @@ class _Replay:
             for entry in entries:
                 if until is not None and entry.time > until:
                     return await self._stop_at(until, segment)
-                self._waiting.append(entry)
+                self._pending_entries.append(entry)
             if until is not None and segment.time > until:
                 if segment.is_complete:
                     return await self._stop_at(until, segment)
-                await self._apply_waiting_entries()  # the next segment may still have entries from before that time
+                await self._apply_pending_entries()  # the next segment may still have entries from before that time
                 continue
             await self._apply_segment(segment)
-        if self._waiting:
+        if self._pending_entries:
             raise ReplayStoppedError("the next change of keys needs a version of the domain that the target lacks")
         return False
 
@@ -225,9 +227,9 @@ class _Replay:
         if self._last_applied is not None:
             await self._journal.append([self._last_applied])
             await self._journal.discard_pending()
-        for name, sealed in self._files.registers.items():
+        for name, sealed in self._files.replaced_stores.items():
             values = (parse_header(sealed).generation, sealed, name)
-            await self._database.write(partial(_execute, _UPDATE_REGISTER, values))
+            await self._database.write(partial(_execute, _UPDATE_SEALED_STORE, values))
         version = self._files.state.version
         return ReplayReport(self._key_changes, self._keys_until, self._users_until, version, stopped_by)
 
@@ -246,31 +248,31 @@ class _Replay:
             self._files.apply(segment.documents, segment.registers, segment.time)
         except ReplayStoppedError:
             # After an outage of the target, these entries can be hours older than the file that ends the restore.
-            await self._apply_waiting_entries()
+            await self._apply_pending_entries()
             raise
         if segment.is_complete:
             self._users_until = max(self._users_until, segment.time)
-        await self._apply_waiting_entries()
-        if segment.is_complete and not self._waiting:
+        await self._apply_pending_entries()
+        if segment.is_complete and not self._pending_entries:
             self._keys_until = max(self._keys_until, segment.time)
 
     async def _stop_at(self, until: int, first_later: Segment) -> bool:
-        await self._apply_waiting_entries()
-        if not self._waiting:
+        await self._apply_pending_entries()
+        if not self._pending_entries:
             self._keys_until = until
         if first_later.is_complete and not first_later.documents and not first_later.registers:
             self._users_until = until
         return True
 
-    async def _apply_waiting_entries(self) -> None:
+    async def _apply_pending_entries(self) -> None:
         """Apply pending entries, stopping at the first that uses a domain key not yet in the domain documents."""
-        if not self._waiting:
+        if not self._pending_entries:
             return
         known_keys, checkpoint = self._files.list_domain_keys(), self._checkpoint
         entries: list[JournalEntry] = []
         is_intact = True
-        while self._waiting and _list_domain_keys(self._waiting[0]) <= known_keys:
-            entry = self._waiting.popleft()
+        while self._pending_entries and _list_domain_keys(self._pending_entries[0]) <= known_keys:
+            entry = self._pending_entries.popleft()
             is_intact = entry.previous == checkpoint.hash and entry.hash == journal.hash_entry(entry)
             if not is_intact:
                 break

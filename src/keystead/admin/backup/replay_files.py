@@ -8,23 +8,26 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from keystead.bootstrap.configured import operator_identity
+from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.core.domain import domain_token
 from keystead.core.domain.state import DomainState
 from keystead.errors import FormatError, Refusal, SealError
-from keystead.host import roles
-from keystead.host.data_directory import DOMAIN
+from keystead.host import service_names
+from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId, ModuleId
-from keystead.persistence import sealed_file, shared_register
-from keystead.persistence.domain_directory import INSTALLING, DomainDirectory
+from keystead.persistence import sealed_file, shared_store
+from keystead.persistence.domain_directory import INSTALLING_FILE, DomainDirectory
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.coordinator.continuous_backup.host_files import REGISTER_ROLES
+from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_STORE
 
 _DOCUMENT_NAME: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
-_REGISTER_LABELS: Final = {shared_register.CREDENTIALS: Label.CREDENTIALS, shared_register.KEY_STORES: Label.KEY_STORES}
-_NEWER_BACKUP: Final = "later changes need a newer full backup"
+_SEALED_STORE_LABELS: Final = {
+    shared_store.IDENTITY_STORE_NAME: Label.CREDENTIALS,
+    shared_store.KEY_STORE_REGISTRY_NAME: Label.KEY_STORES,
+}
+_NEWER_BACKUP_ADVICE: Final = "later changes need a newer full backup"
 
 
 class ReplayStoppedError(Exception):
@@ -48,39 +51,39 @@ class _StagedDocuments:
         self.files.pop(name, None)
 
 
-class FileReplay:
+class FileReplayer:
     """Applies the files in backup segments to an unpacked backup."""
 
     def __init__(self, directory: Path, domain: DomainId, taken: int) -> None:
         """Start from the full backup in ``directory``, which was taken at the time ``taken``."""
         self._directory = directory
-        self._documents = _StagedDocuments(HostDisk(directory / DOMAIN, public=True))
+        self._documents = _StagedDocuments(HostDisk(directory / DOMAIN_DIRECTORY, public=True))
         self._domain = DomainDirectory(self._documents, domain)
         self._backup_state = self.state = self._domain.state
         self._own_modules = _list_own_modules(directory, self.state)
-        self._register_times = dict.fromkeys(REGISTER_ROLES, taken)
-        self.registers: dict[str, bytes] = {}
+        self._store_times = dict.fromkeys(SERVICE_BY_STORE, taken)
+        self.replaced_stores: dict[str, bytes] = {}
         """The new content of each sealed store that was replaced, by name."""
 
     def list_domain_keys(self) -> set[bytes]:
         """Return the domain keys in the documents, including dropped keys and one that is being added."""
         known = {key.id for key in self.state.domain_keys} | {key.id for key in self.state.dropped}
-        return known | _list_added_keys(self._documents.disk.read(INSTALLING), self.state)
+        return known | _list_added_keys(self._documents.disk.read(INSTALLING_FILE), self.state)
 
     def apply(self, documents: Mapping[str, bytes], registers: Mapping[str, bytes], time: int) -> None:
         """Apply all files of a segment, or none and raise ReplayStoppedError. Do not call it again after that."""
         state = self._stage_documents(documents)
-        newer = {name: sealed for name, sealed in registers.items() if self._is_newer_register(name, sealed, time)}
+        newer = {name: sealed for name, sealed in registers.items() if self._is_newer_store(name, sealed, time)}
         for name, sealed in newer.items():
             self._require_key(name, sealed)
         for name, content in self._documents.files.items():
             self._documents.disk.write(name, content)
         self._documents.files.clear()
         for name, sealed in newer.items():
-            self._open_role_disk(name).write(sealed_file.sealed_file(name), sealed)
-            self._register_times[name] = time
+            self._open_service_disk(name).write(sealed_file.format_sealed_file_name(name), sealed)
+            self._store_times[name] = time
         self.state = state
-        self.registers |= newer
+        self.replaced_stores |= newer
 
     def _stage_documents(self, documents: Mapping[str, bytes]) -> DomainState:
         """Verify new documents, and return the state that they lead to."""
@@ -99,49 +102,51 @@ class FileReplay:
         state = self._domain.state
         self._require_usable_modules(state)
         # Records may already use the key of an unfinished installation. Any other one is better requested again.
-        if _list_added_keys(documents.get(INSTALLING), state):
-            self._documents.write(INSTALLING, documents[INSTALLING])
+        if _list_added_keys(documents.get(INSTALLING_FILE), state):
+            self._documents.write(INSTALLING_FILE, documents[INSTALLING_FILE])
         return state
 
     def _require_usable_modules(self, state: DomainState) -> None:
         # A drop renews the modules' sealing keys, and the new ones are never shipped.
         if {key.id for key in state.dropped} - {key.id for key in self._backup_state.dropped}:
-            raise ReplayStoppedError(f"a domain key was dropped; {_NEWER_BACKUP}")
-        if self._own_modules and self._own_modules.isdisjoint(state.active):
-            raise ReplayStoppedError(f"all modules of the full backup were removed; {_NEWER_BACKUP}")
+            raise ReplayStoppedError(f"a domain key was dropped; {_NEWER_BACKUP_ADVICE}")
+        if self._own_modules and self._own_modules.isdisjoint(state.active_member_ids):
+            raise ReplayStoppedError(f"all modules of the full backup were removed; {_NEWER_BACKUP_ADVICE}")
 
-    def _is_newer_register(self, name: str, sealed: bytes, time: int) -> bool:
-        if name not in REGISTER_ROLES:
+    def _is_newer_store(self, name: str, sealed: bytes, time: int) -> bool:
+        if name not in SERVICE_BY_STORE:
             return False
-        present = self._open_role_disk(name).read(sealed_file.sealed_file(name))
+        present = self._open_service_disk(name).read(sealed_file.format_sealed_file_name(name))
         if present is None:
-            return time > self._register_times[name]
+            return time > self._store_times[name]
         try:
             new_generation, old_generation = (sealed_file.parse_header(file).generation for file in (sealed, present))
         except FormatError:
             raise ReplayStoppedError(f"the register {name} is damaged") from None
         # A store that is not shared between hosts can stay at generation 0, so the time breaks the tie.
-        return sealed != present and (new_generation, time) > (old_generation, self._register_times[name])
+        return sealed != present and (new_generation, time) > (old_generation, self._store_times[name])
 
     def _require_key(self, name: str, sealed: bytes) -> None:
-        disk = self._open_role_disk(name)
-        stopped = ReplayStoppedError(f"the register {name} has a new key, as after replace-keys; {_NEWER_BACKUP}")
-        if not any(map(disk.read, sealed_file.key_files(name))):
+        disk = self._open_service_disk(name)
+        stopped = ReplayStoppedError(
+            f"the register {name} has a new key, as after replace-keys; {_NEWER_BACKUP_ADVICE}"
+        )
+        if not any(map(disk.read, sealed_file.list_key_file_names(name))):
             raise stopped
         try:
-            sealed_file.SealedFile(disk, name, _REGISTER_LABELS[name], SystemRandomness()).opened(sealed)
+            sealed_file.SealedFile(disk, name, _SEALED_STORE_LABELS[name], SystemRandomness()).unseal(sealed)
         except (FormatError, SealError):
             raise stopped from None
 
-    def _open_role_disk(self, name: str) -> HostDisk:
-        return HostDisk(self._directory / REGISTER_ROLES[name])
+    def _open_service_disk(self, name: str) -> HostDisk:
+        return HostDisk(self._directory / SERVICE_BY_STORE[name])
 
 
 def _list_own_modules(directory: Path, state: DomainState) -> set[ModuleId]:
     """Return the members whose files are in a data directory."""
-    link_key = directory / roles.operator_key_file(roles.LINK)
+    link_key = directory / service_names.locate_operator_key(service_names.LINK)
     # The domain knows a host by the name of its link. A host that got its name later has modules without it.
-    link = state.operator(operator_identity(str(link_key)).operator) if link_key.exists() else None
+    link = state.find_operator(load_operator_identity(str(link_key)).operator) if link_key.exists() else None
     prefix = "" if link is None else f"{link.name}-"
     members = {member.name: member.id for member in state.members}
     found = (members.get(prefix + path.name) or members.get(path.name) for path in directory.glob("module-*"))

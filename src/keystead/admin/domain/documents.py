@@ -7,12 +7,12 @@ from typing import Final
 import msgspec
 
 from keystead.errors import ForbiddenError, NotFoundError, Refusal, UsageError
-from keystead.host.data_directory import DOMAIN, DataDirectory
+from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import GENESIS, DomainDirectory
+from keystead.persistence.domain_directory import GENESIS_FILE, DomainDirectory
 
-_ID_DIGITS: Final = 64
+_DOMAIN_ID_HEX_DIGITS: Final = 64
 
 
 class DomainSource(msgspec.Struct, frozen=True, kw_only=True):
@@ -27,44 +27,44 @@ def read_domain(source: DomainSource) -> DomainDirectory:
     """Return the domain, after verifying every version since its genesis; raises OperatorError."""
     if source.directory is None:
         data = source.data.resolve()
-        return _verified(data / DOMAIN, _pinned(data))
+        return _verify_documents(data / DOMAIN_DIRECTORY, _read_pinned_domain_id(data))
     if source.domain is None:
         raise UsageError(
             "copied documents can be verified only with the domain's id",
             "pass it with --domain; keystead domain show prints it on the domain's own host",
         )
-    return _verified(source.directory, _parsed(source.domain))
+    return _verify_documents(source.directory, _parse_domain_id(source.domain))
 
 
-def enter(data: Path) -> None:
+def enter_data_directory(data: Path) -> None:
     """Make the data directory the working directory, because socket addresses are relative to it."""
     if not data.is_dir():
         raise NotFoundError(f"there is no directory {data}", "specify the data directory with --data")
     os.chdir(data)
 
 
-def _pinned(data: Path) -> DomainId:
-    installation = DataDirectory(data).installation() if data.is_dir() else None
+def _read_pinned_domain_id(data: Path) -> DomainId:
+    installation = DataDirectory(data).read_installation() if data.is_dir() else None
     if installation is None:
         raise NotFoundError(
             f"there is no Keystead installation in {data}",
             "specify the data directory with --data, or copied documents with --domain-directory and --domain",
         )
-    return _parsed(installation.domain)
+    return _parse_domain_id(installation.domain)
 
 
-def _parsed(digits: str) -> DomainId:
+def _parse_domain_id(digits: str) -> DomainId:
     try:
         domain = bytes.fromhex(digits)
     except ValueError:
         domain = b""
-    if len(digits) != _ID_DIGITS or len(domain) * 2 != _ID_DIGITS:
+    if len(digits) != _DOMAIN_ID_HEX_DIGITS or len(domain) * 2 != _DOMAIN_ID_HEX_DIGITS:
         raise UsageError(f"{digits!r} is not a domain id", "use the 64 hexadecimal digits from keystead domain show")
     return DomainId(domain)
 
 
-def _verified(directory: Path, pin: DomainId) -> DomainDirectory:
-    if not (directory / GENESIS).is_file():
+def _verify_documents(directory: Path, pin: DomainId) -> DomainDirectory:
+    if not (directory / GENESIS_FILE).is_file():
         raise NotFoundError(
             f"there is no genesis document in {directory}", "copy the domain directory of the installation there"
         )

@@ -11,37 +11,37 @@ from typing import Final, TypeVar
 import msgspec
 
 from keystead.core.domain import change_request
-from keystead.core.domain.change_request import NAMESPACE, ApprovedRequest, ChangeRequest, OperatorSignature
-from keystead.core.domain.state import operator_id
-from keystead.core.encoding import LIMIT, DocumentCodec
+from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, ChangeRequest, OperatorSignature
+from keystead.core.domain.state import derive_operator_id
+from keystead.core.encoding import MAX_DOCUMENT_BYTES, DocumentCodec
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
-from keystead.host import folders
-from keystead.primitives.openssh import armor, dearmor, signer_of
+from keystead.host import safe_paths
+from keystead.primitives.openssh import armor, dearmor, read_signer
 
 T = TypeVar("T", bound=msgspec.Struct)
 
-REQUEST: Final = ".request"
-SIGNATURE: Final = ".sig"
-APPROVED: Final = ".approved"
-_PUBLIC: Final = 0o644
-_SECRET: Final = 0o600
+REQUEST_SUFFIX: Final = ".request"
+SIGNATURE_SUFFIX: Final = ".sig"
+APPROVED_SUFFIX: Final = ".approved"
+_PUBLIC_FILE_MODE: Final = 0o644
+_SECRET_FILE_MODE: Final = 0o600
 
 
 def read_request(path: Path) -> tuple[bytes, ChangeRequest]:
     """Return a request file's raw bytes and its decoded request; raises OperatorError."""
-    encoded = read(path)
-    return encoded, _decoded(path, encoded, change_request.CODEC, "a change request")
+    encoded = read_document(path)
+    return encoded, _decode_document(path, encoded, change_request.CODEC, "a change request")
 
 
 def read_approved(path: Path) -> ApprovedRequest:
     """Return an approved request; raises OperatorError."""
-    return _decoded(path, read(path), change_request.APPROVED_CODEC, "an approved change request")
+    return _decode_document(path, read_document(path), change_request.APPROVED_CODEC, "an approved change request")
 
 
 def read_signatures(paths: Sequence[Path]) -> tuple[OperatorSignature, ...]:
     """Return the signatures in these files with their claimed signers, unverified; raises OperatorError."""
-    return tuple(_signature(path) for path in paths)
+    return tuple(_read_signature(path) for path in paths)
 
 
 def write_signature(path: Path, signature: bytes) -> None:
@@ -51,62 +51,66 @@ def write_signature(path: Path, signature: bytes) -> None:
 
 def write_secret(path: Path, content: bytes) -> None:
     """Write a private key that only this user can read or replace; raises OperatorError."""
-    write_new(folders.private(path.parent) / path.name, content, _SECRET)
+    write_new_file(safe_paths.resolve_private_directory(path.parent) / path.name, content, _SECRET_FILE_MODE)
 
 
 def write_output(path: Path, content: bytes) -> None:
     """Write a new file for a command that has the option ``--output``; raises OperatorError if the file exists."""
-    write_new(path, content, advice="choose another file with --output")
+    write_new_file(path, content, advice="choose another file with --output")
 
 
-def write_new(path: Path, content: bytes, mode: int = _PUBLIC, advice: str = "choose another file") -> None:
+def write_new_file(
+    path: Path, content: bytes, mode: int = _PUBLIC_FILE_MODE, advice: str = "choose another file"
+) -> None:
     """Write a new file; raises OperatorError with the advice if it exists or cannot be written."""
     try:
-        folders.write_new(path, content, mode)
+        safe_paths.write_new_file(path, content, mode)
     except FileExistsError:
         raise ForbiddenError(f"there is already a file {path}", f"remove it, or {advice}") from None
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}", advice) from None
 
 
-def beside(path: Path, suffix: str) -> Path:
+def append_suffix(path: Path, suffix: str) -> Path:
     """Return the path with a suffix appended."""
     return path.with_name(path.name + suffix)
 
 
-def _signature(path: Path) -> OperatorSignature:
+def _read_signature(path: Path) -> OperatorSignature:
     try:
-        signature = dearmor(decode_text(read(path)))
-        return OperatorSignature(operator_id(signer_of(NAMESPACE, signature)), signature)
+        signature = dearmor(decode_text(read_document(path)))
+        return OperatorSignature(derive_operator_id(read_signer(SSHSIG_NAMESPACE, signature)), signature)
     except FormatError as error:
         raise ForbiddenError(
             f"{path} is not a signature of a change request: {error}",
-            f"sign with keystead operator sign, or ssh-keygen -Y sign -n {NAMESPACE}",
+            f"sign with keystead operator sign, or ssh-keygen -Y sign -n {SSHSIG_NAMESPACE}",
         ) from None
 
 
-def read(path: Path) -> bytes:
+def read_document(path: Path) -> bytes:
     """Return the content of a file, reading at most one byte more than a document may have; raises OperatorError."""
     try:
         with path.open("rb") as file:
-            return file.read(LIMIT + 1)
+            return file.read(MAX_DOCUMENT_BYTES + 1)
     except OSError as error:
         raise NotFoundError(f"cannot read {path}: {error.strerror}", "check the path") from None
 
 
-def read_of_role(path: Path) -> bytes:
+def read_service_file(path: Path) -> bytes:
     """Read a file in a service's directory, without following a symlink that the service may have planted.
 
     Raises OperatorError.
     """
     try:
-        return folders.read_regular(path)
+        return safe_paths.read_regular_file(path)
     except OSError as error:
         raise NotFoundError(f"cannot read {path}: {error.strerror}", "check that this host runs the service") from None
 
 
-def _decoded(path: Path, encoded: bytes, codec: DocumentCodec[T], what: str) -> T:
+def _decode_document(path: Path, encoded: bytes, codec: DocumentCodec[T], description: str) -> T:
     try:
         return codec.decode(encoded)
     except FormatError as error:
-        raise ForbiddenError(f"{path} is not {what}: {error}", "copy it again from the operator who wrote it") from None
+        raise ForbiddenError(
+            f"{path} is not {description}: {error}", "copy it again from the operator who wrote it"
+        ) from None

@@ -10,29 +10,29 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final, TypeGuard
 
-from keystead.admin.console import command
 from keystead.admin.domain.changes import check_hsm_keys
+from keystead.admin.output.formatting import format_command
 from keystead.core.domain import hosts
-from keystead.core.domain.change_preview import short_id
+from keystead.core.domain.change_preview import format_short_id
 from keystead.core.domain.change_request import MAX_OPERATORS_OF_ONE_HOST, DomainChange, RemoveHost, RemoveMember
 from keystead.core.domain.genesis import verify_genesis
 from keystead.core.domain.state import DomainState, Member, MemberRole
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, UnreachableError
-from keystead.host import roles
+from keystead.host import service_names
 from keystead.persistence.domain_directory import DomainDirectory
-from keystead.transport import coordinator_client
-from keystead.transport.unix import UnixNetwork, socket_path
+from keystead.transport.clients import coordinator_client
+from keystead.transport.unix import UnixNetwork, parse_socket_path
 
 RECONNECT_TIMEOUT_SECONDS: Final = 15.0
 """How long a coordinator that has just started or become the leader may need to reach the running modules."""
 _POLL_INTERVAL_SECONDS: Final = 0.25
-_SEVERAL_HOSTS_LEVEL: Final = 4
+_MULTI_HOST_REMOVAL_FORMAT_LEVEL: Final = 4
 
 
-def read_host_history(view: DomainDirectory) -> hosts.HostHistory:
+def read_host_history(domain: DomainDirectory) -> hosts.HostHistory:
     """Return how each module and service joined the domain, according to its verified documents."""
-    changes = (successor.request.change for _, successor in view.successors())
-    return hosts.collect_history(verify_genesis(view.genesis), changes)
+    changes = (successor.request.change for _, successor in domain.successors())
+    return hosts.collect_history(verify_genesis(domain.genesis), changes)
 
 
 def build_host_removal(
@@ -53,7 +53,10 @@ def build_host_removal(
         if name not in known:
             raise FormatError(f"there is no host {name!r}; the hosts are {', '.join(sorted(known)) or 'not joined'}")
     unassigned = hosts.find_unassigned(state, history)
-    parts = [*(part for name in names for part in known[name]), *(_find_part(unassigned, name) for name in also)]
+    parts = [
+        *(part for name in names for part in known[name]),
+        *(_find_unassigned_part(unassigned, name) for name in also),
+    ]
     members = sorted({part.id for part in parts if isinstance(part, Member)})
     operators = sorted({part.id for part in parts if not isinstance(part, Member)})
     if lost:
@@ -61,24 +64,26 @@ def build_host_removal(
     return RemoveHost(tuple(members), tuple(operators), lost and bool(members))
 
 
-def _find_part(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPart:
-    found = [part for part in unassigned if part.name == name]
-    found = found or [part for part in unassigned if name and part.id.hex().startswith(name.lower())]
-    if len(found) != 1:
-        choices = ", ".join(f"{part.name} ({short_id(part.id)})" for part in unassigned) or "there are none"
+def _find_unassigned_part(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPart:
+    matches = [part for part in unassigned if part.name == name]
+    matches = matches or [part for part in unassigned if name and part.id.hex().startswith(name.lower())]
+    if len(matches) != 1:
+        choices = ", ".join(f"{part.name} ({format_short_id(part.id)})" for part in unassigned) or "there are none"
         raise FormatError(f"--also {name!r} must match one module or service that is not assigned to a host: {choices}")
-    return found[0]
+    return matches[0]
 
 
 def require_format_level(state: DomainState, removal: RemoveHost, level: int, data: Path) -> None:
     """Raise ForbiddenError if version 0.3.0 may still be running and could not read a request this large."""
-    if len(removal.operators) <= MAX_OPERATORS_OF_ONE_HOST or level >= _SEVERAL_HOSTS_LEVEL:
+    if len(removal.operators) <= MAX_OPERATORS_OF_ONE_HOST or level >= _MULTI_HOST_REMOVAL_FORMAT_LEVEL:
         return
     one_by_one = "remove the hosts one at a time"
     raise ForbiddenError(
         f"this request removes {len(removal.operators)} services; until the upgrade is finished, the limit is "
         f"{MAX_OPERATORS_OF_ONE_HOST}",
-        f"first: {_format_recovery(state, removal.members, data)}; then {one_by_one}" if removal.lost else one_by_one,
+        f"first: {_format_recovery_command(state, removal.members, data)}; then {one_by_one}"
+        if removal.lost
+        else one_by_one,
     )
 
 
@@ -88,21 +93,23 @@ def declares_members_lost(change: DomainChange) -> TypeGuard[RemoveHost | Remove
 
 
 def check_remaining_members(
-    view: DomainDirectory, change: RemoveHost | RemoveMember, data: Path, timeout_seconds: float
+    domain: DomainDirectory, change: RemoveHost | RemoveMember, data: Path, timeout_seconds: float
 ) -> None:
     """Raise UnreachableError if any member that remains after the removal is unreachable until the timeout.
 
     Does nothing if the coordinator does not respond, because then nothing can be installed either.
     """
     leaving = change.members if isinstance(change, RemoveHost) else (change.member,)
-    missing = asyncio.run(_wait_for_members(view.state.active.difference(leaving), data, timeout_seconds))
+    missing = asyncio.run(_wait_for_members(domain.state.active_member_ids.difference(leaving), data, timeout_seconds))
     if not missing:
         return
     if isinstance(change, RemoveHost):
-        instead = _format_removal(view.state, read_host_history(view), {*leaving, *change.operators, *missing}, data)
+        instead = _format_removal_command(
+            domain.state, read_host_history(domain), {*leaving, *change.operators, *missing}, data
+        )
     else:
-        instead = _format_recovery(view.state, {*leaving, *missing}, data)
-    names = ", ".join(sorted(member.name for member in view.state.members if member.id in missing))
+        instead = _format_recovery_command(domain.state, {*leaving, *missing}, data)
+    names = ", ".join(sorted(member.name for member in domain.state.members if member.id in missing))
     raise UnreachableError(
         f"this change cannot be installed while {names} cannot be reached",
         f"start the missing modules; if they are permanently lost too, request this instead: {instead}",
@@ -111,11 +118,11 @@ def check_remaining_members(
 
 async def _wait_for_members(members: Collection[bytes], data: Path, timeout_seconds: float) -> set[bytes]:
     """Return the members that the coordinator has not reached at any time before the timeout."""
-    address = f"unix:{data / socket_path(roles.address(roles.COORDINATOR))}"
+    address = f"unix:{data / parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR))}"
     missing, deadline = set(members), time.monotonic() + timeout_seconds
     while True:
         try:
-            status = await coordinator_client.status(UnixNetwork(), address)
+            status = await coordinator_client.fetch_status(UnixNetwork(), address)
         except PeerUnavailable:
             return set()
         missing -= {module.module for module in status.modules if module.reachable}
@@ -124,19 +131,21 @@ async def _wait_for_members(members: Collection[bytes], data: Path, timeout_seco
         await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
 
-def _format_removal(state: DomainState, history: hosts.HostHistory, leaving: Collection[bytes], data: Path) -> str:
+def _format_removal_command(
+    state: DomainState, history: hosts.HostHistory, leaving: Collection[bytes], data: Path
+) -> str:
     """Return the command that removes these modules and services, and everything else on their hosts."""
     known = hosts.assign_to_hosts(state, history)
     words = sorted(name for name, parts in known.items() if any(part.id in leaving for part in parts))
     for part in hosts.find_unassigned(state, history):
-        words += ["--also", short_id(part.id)] if part.id in leaving else []
-    return command("domain", "request", "remove-host", "--lost", *words, data=data)
+        words += ["--also", format_short_id(part.id)] if part.id in leaving else []
+    return format_command("domain", "request", "remove-host", "--lost", *words, data=data)
 
 
-def _format_recovery(state: DomainState, leaving: Collection[bytes], data: Path) -> str:
+def _format_recovery_command(state: DomainState, leaving: Collection[bytes], data: Path) -> str:
     """Return the ``recover`` command that keeps all members except those in ``leaving``."""
     words: list[str] = []
     for member in sorted(state.members, key=lambda member: member.name):
         if member.id not in leaving:
             words += ["--offline", member.name] if member.role is MemberRole.RECOVERY else [member.name]
-    return command("domain", "request", "recover", *words, data=data)
+    return format_command("domain", "request", "recover", *words, data=data)

@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from keystead.admin.console import ago, plain_console, styled, table_of
-from keystead.admin.domain.documents import DomainSource, enter, read_domain
-from keystead.core.domain import change_preview, rule_text, succession
+from keystead.admin.domain.documents import DomainSource, enter_data_directory, read_domain
+from keystead.admin.output.formatting import create_console, create_table, format_elapsed, style_text
+from keystead.core.domain import change_preview, rule_syntax, succession
 from keystead.core.domain.state import DomainState
-from keystead.core.protocols.coordination import ModuleStatus, Status
+from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.errors import PeerUnavailable, UnreachableError
-from keystead.host.roles import COORDINATOR, address
+from keystead.host.service_names import COORDINATOR, format_socket_address
 from keystead.host.system import HostClock
-from keystead.host.terminal import Exit, show_json
+from keystead.host.terminal import ExitStatus, print_json
 from keystead.identifiers import ModuleId
-from keystead.transport.coordinator_client import status as query_status
+from keystead.transport.clients.coordinator_client import fetch_status as query_status
 from keystead.transport.unix import UnixNetwork
 
 if TYPE_CHECKING:
@@ -27,40 +27,42 @@ if TYPE_CHECKING:
 
 def show_domain(source: DomainSource, *, as_json: bool) -> int:
     """Print the newest state of the domain."""
-    view = read_domain(source)
-    report = state_report(view.state, view.hash)
+    domain = read_domain(source)
+    report = build_state_report(domain.state, domain.hash)
     if as_json:
-        show_json(report)
+        print_json(report)
     else:
         print_state(report)
-    return Exit.DONE
+    return ExitStatus.DONE
 
 
 def show_installation(data: Path, *, as_json: bool) -> int:
     """Print each member's domain version; return WAITING while a change is pending or a member is missing."""
-    warnings = change_preview.state_warnings(read_domain(DomainSource(data=data)).state)
-    enter(data.resolve())
+    warnings = change_preview.list_state_warnings(read_domain(DomainSource(data=data)).state)
+    enter_data_directory(data.resolve())
     try:
-        report = status_report(asyncio.run(query_status(UnixNetwork(), address(COORDINATOR))), warnings)
+        report = build_status_report(
+            asyncio.run(query_status(UnixNetwork(), format_socket_address(COORDINATOR))), warnings
+        )
     except PeerUnavailable as error:
         raise UnreachableError(
             f"the coordinator does not respond: {error}", "start keystead, or read the coordinator's log"
         ) from None
     if as_json:
-        show_json(report)
+        print_json(report)
     else:
         print_status(report, HostClock().now())
-    return Exit.WAITING if report.installing is not None or report.waiting_for else Exit.DONE
+    return ExitStatus.WAITING if report.installing is not None or report.waiting_for else ExitStatus.DONE
 
 
 def show_history(source: DomainSource, *, as_json: bool) -> int:
     """Print every version of the domain."""
-    reports = version_reports(read_domain(source).successors())
+    reports = build_version_reports(read_domain(source).successors())
     if as_json:
-        show_json(reports)
+        print_json(reports)
     else:
         print_history(reports)
-    return Exit.DONE
+    return ExitStatus.DONE
 
 
 class StateReport(msgspec.Struct, frozen=True):
@@ -87,15 +89,15 @@ class VersionReport(msgspec.Struct, frozen=True):
     members: int
 
 
-def state_report(state: DomainState, token: bytes) -> StateReport:
+def build_state_report(state: DomainState, token: bytes) -> StateReport:
     """Convert a domain state to a report."""
-    warnings = (*change_preview.state_warnings(state), *change_preview.final_loss_warnings(state))
+    warnings = (*change_preview.list_state_warnings(state), *change_preview.list_lockout_warnings(state))
     return StateReport(state.domain.hex(), state.version, token.hex(), change_preview.describe_state(state), warnings)
 
 
 def print_state(report: StateReport) -> None:
     """Print the state in human-readable form."""
-    console = plain_console()
+    console = create_console()
     console.print(f"domain {report.domain}, version {report.version}")
     for title, lines in report.state.items():
         if lines:
@@ -109,32 +111,32 @@ def print_state(report: StateReport) -> None:
         console.print(warning, style="yellow")
 
 
-def version_reports(versions: Iterable[tuple[DomainState, succession.Successor]]) -> list[VersionReport]:
+def build_version_reports(versions: Iterable[tuple[DomainState, succession.Successor]]) -> list[VersionReport]:
     """Return one report per domain version."""
-    return [_version(before, successor) for before, successor in versions]
+    return [_build_version_report(before, successor) for before, successor in versions]
 
 
 def print_history(reports: list[VersionReport]) -> None:
     """Print the versions as a table, oldest first."""
-    table = table_of("version", "change", "signed by", "token made by", "token")
+    table = create_table("version", "change", "signed by", "token made by", "token")
     for report in reports:
         table.add_row(
             str(report.version), report.kind, ", ".join(report.signed_by), report.issuer, report.token_hash[:16]
         )
-    plain_console().print(table)
+    create_console().print(table)
 
 
-def _version(before: DomainState, successor: succession.Successor) -> VersionReport:
-    issuer = before.member(ModuleId(successor.body.issuer))
+def _build_version_report(before: DomainState, successor: succession.Successor) -> VersionReport:
+    issuer = before.find_member(ModuleId(successor.body.issuer))
     return VersionReport(
         successor.state.version,
         successor.hash.hex(),
-        change_preview.kind_label(successor.request.kind),
+        change_preview.format_request_kind(successor.request.kind),
         [
-            rule_text.operator_label(operator, before)
+            rule_syntax.format_operator_name(operator, before)
             for operator in sorted({signature.operator for signature in successor.body.approved.signatures})
         ],
-        change_preview.short_id(successor.body.issuer) if issuer is None else issuer.name,
+        change_preview.format_short_id(successor.body.issuer) if issuer is None else issuer.name,
         len(successor.state.domain_keys),
         len(successor.state.members),
     )
@@ -168,9 +170,9 @@ class StatusReport(msgspec.Struct, frozen=True):
     warnings: tuple[str, ...]
 
 
-def status_report(status: Status, warnings: tuple[str, ...]) -> StatusReport:
+def build_status_report(status: DomainStatus, warnings: tuple[str, ...]) -> StatusReport:
     """Combine the coordinator's status with the warnings about the domain's current state."""
-    modules = [_member(module) for module in status.modules]
+    modules = [_build_member_report(module) for module in status.modules]
     installing = status.in_flight is not None
     waiting = [
         module.name or module.id[:16]
@@ -184,21 +186,23 @@ def status_report(status: Status, warnings: tuple[str, ...]) -> StatusReport:
 
 def print_status(report: StatusReport, now: int) -> None:
     """Print the report in human-readable form."""
-    console = plain_console()
+    console = create_console()
     console.print(f"domain {report.domain[:16]}, version {report.version} at every member")
     waiting = ", ".join(report.waiting_for) or "nobody"
     if report.installing is not None:
-        since = "" if report.begun is None else f" for {ago(report.begun, now)}"
+        since = "" if report.begun is None else f" for {format_elapsed(report.begun, now)}"
         console.print(
             f"installing version {report.installing} ({report.stage}){since}, waiting for {waiting}", style="yellow"
         )
     elif report.waiting_for:
         console.print(f"waiting for {waiting}", style="yellow")
-    table = table_of("module", "id", "version", "state", "progress", "problem")
+    table = create_table("module", "id", "version", "state", "progress", "problem")
     for module in report.modules:
         version = "" if module.version is None else str(module.version)
-        state = "reachable" if module.reachable else styled("unreachable", "red")
-        table.add_row(module.name, module.id[:16], version, state, _done(module), _trouble(module, now))
+        state = "reachable" if module.reachable else style_text("unreachable", "red")
+        table.add_row(
+            module.name, module.id[:16], version, state, _format_progress(module), _format_problem(module, now)
+        )
     console.print(table)
     if report.waiting_for:
         console.print("the installation is retried until it succeeds; read the logs of the missing modules")
@@ -206,7 +210,7 @@ def print_status(report: StatusReport, now: int) -> None:
         console.print(warning, style="yellow")
 
 
-def _member(module: ModuleStatus) -> MemberReport:
+def _build_member_report(module: ModuleStatus) -> MemberReport:
     return MemberReport(
         name=module.name,
         id=module.module.hex(),
@@ -225,13 +229,13 @@ def _is_missing(member: MemberReport, version: int) -> bool:
     return not member.reachable or member.version is None or member.version < version
 
 
-def _done(member: MemberReport) -> "str | Text":
+def _format_progress(member: MemberReport) -> "str | Text":
     if member.waited_for:
-        return styled("promised, waited for" if member.promised else "waited for", "yellow")
+        return style_text("promised, waited for" if member.promised else "waited for", "yellow")
     return "installed" if member.installed else "promised" if member.promised else ""
 
 
-def _trouble(member: MemberReport, now: int) -> str:
-    since = "" if member.since is None else f", for {ago(member.since, now)}"
+def _format_problem(member: MemberReport, now: int) -> str:
+    since = "" if member.since is None else f", for {format_elapsed(member.since, now)}"
     retry = "" if member.retry is None else f", next retry in {max(0, member.retry - now) / 1000:.1f} s"
     return f"{member.trouble}{since}{retry}" if member.trouble else ""

@@ -11,33 +11,33 @@ import msgspec
 
 from keystead.admin.login import browser, device
 from keystead.admin.login import provider as providers
-from keystead.admin.login.cache import Cache, cache_folder, locked_cache
-from keystead.admin.login.provider import Client, Provider, TokenAnswer, claims_of
-from keystead.admin.login.role import TokenRefused, take_role
-from keystead.admin.login.web import require_secure
-from keystead.admin.process_credentials import ProcessCredentials, print_credentials
+from keystead.admin.login.cache import LoginCache, get_cache_directory, lock_cache
+from keystead.admin.login.http_requests import require_secure_url
+from keystead.admin.login.provider import OidcClient, ProviderMetadata, TokenAnswer, parse_id_token
+from keystead.admin.login.role import TokenRefused, assume_role
+from keystead.admin.output.credentials import ProcessCredentials, print_credentials
 from keystead.errors import OperatorError
 from keystead.host.system import HostClock
 from keystead.primitives.randomness import SystemRandomness
 
-_FRESH: Final = 900
+_MIN_CREDENTIALS_LIFETIME_SECONDS: Final = 900
 """Cached credentials must remain valid for this long, because AWS clients immediately refresh any others."""
-_READY: Final = 60
+_MIN_ID_TOKEN_LIFETIME_SECONDS: Final = 60
 """A cached ID token must remain valid for this long."""
-_FOREIGN: Final = re.compile(r"[^\w+=,.@-]", re.ASCII)
-_LONGEST_NAME: Final = 64
+_INVALID_SESSION_NAME_CHARACTER: Final = re.compile(r"[^\w+=,.@-]", re.ASCII)
+_MAX_SESSION_NAME_LENGTH: Final = 64
 
 
 class LoginOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Options of ``keystead login``."""
 
     role: str
-    client: Client
+    client: OidcClient
     url: str
     """The URL of the identity service."""
-    name: str
+    session_name: str
     """If empty, the session is named after the user."""
-    seconds: int
+    duration_seconds: int
     on_device: bool
     """Whether the user signs in on another device."""
     port: int
@@ -45,69 +45,81 @@ class LoginOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 def login(options: LoginOptions, *, as_json: bool) -> int:
     """Print temporary credentials for the role; raises OperatorError."""
-    require_secure(options.url)
-    with locked_cache(cache_folder()) as cache:
-        credentials = _credentials(options, cache)
+    require_secure_url(options.url)
+    with lock_cache(get_cache_directory()) as cache:
+        credentials = _obtain_credentials(options, cache)
     return print_credentials(credentials, as_json=as_json)
 
 
-def _credentials(options: LoginOptions, cache: Cache) -> ProcessCredentials:
-    purpose = (options.client.issuer, options.client.id, options.url, options.role, options.name, str(options.seconds))
-    kept = cache.read(ProcessCredentials, *purpose)
-    if kept is not None and _seconds_left(kept) > _FRESH:
-        return kept
+def _obtain_credentials(options: LoginOptions, cache: LoginCache) -> ProcessCredentials:
+    cache_key = (
+        options.client.issuer,
+        options.client.id,
+        options.url,
+        options.role,
+        options.session_name,
+        str(options.duration_seconds),
+    )
+    cached = cache.read(ProcessCredentials, *cache_key)
+    if cached is not None and _compute_remaining_seconds(cached) > _MIN_CREDENTIALS_LIFETIME_SECONDS:
+        return cached
     refusal = OperatorError("no ID token was obtained", "run the command again")
-    for tokens in _tokens(options, cache):
-        name = options.name or _name(tokens.id_token, options.client)
+    for tokens in _generate_tokens(options, cache):
+        name = options.session_name or _make_session_name(tokens.id_token, options.client)
         try:
-            credentials = take_role(options.url, options.role, name, options.seconds, tokens.id_token)
+            credentials = assume_role(options.url, options.role, name, options.duration_seconds, tokens.id_token)
         except TokenRefused as error:
             refusal = error  # the next token takes more effort to get, but may be accepted
         else:
-            cache.keep(credentials, *purpose)
+            cache.write(credentials, *cache_key)
             return credentials
     raise refusal
 
 
-def _tokens(options: LoginOptions, cache: Cache) -> Iterator[TokenAnswer]:
+def _generate_tokens(options: LoginOptions, cache: LoginCache) -> Iterator[TokenAnswer]:
     """Yield tokens in order of increasing effort: cached, refreshed, and from a new sign-in."""
     client = options.client
-    purpose = (client.issuer, client.id, client.scope)
-    kept = cache.read(TokenAnswer, *purpose) or TokenAnswer()
-    if kept.id_token and claims_of(kept.id_token, client).exp > _now() + _READY:
-        yield kept
+    cache_key = (client.issuer, client.id, client.scope)
+    cached = cache.read(TokenAnswer, *cache_key) or TokenAnswer()
+    if (
+        cached.id_token
+        and parse_id_token(cached.id_token, client).exp > _get_time_seconds() + _MIN_ID_TOKEN_LIFETIME_SECONDS
+    ):
+        yield cached
     provider = providers.discover(client)
-    if kept.refresh_token:
-        renewed = providers.ask_for_tokens(
-            provider, client, {"grant_type": "refresh_token", "refresh_token": kept.refresh_token}
+    if cached.refresh_token:
+        renewed = providers.request_tokens(
+            provider, client, {"grant_type": "refresh_token", "refresh_token": cached.refresh_token}
         )
         if renewed.id_token:
-            renewed = msgspec.structs.replace(renewed, refresh_token=renewed.refresh_token or kept.refresh_token)
-            cache.keep(renewed, *purpose)
+            renewed = msgspec.structs.replace(renewed, refresh_token=renewed.refresh_token or cached.refresh_token)
+            cache.write(renewed, *cache_key)
             yield renewed
-    signed_in = _sign_in(options, provider, providers.with_known_scopes(client, provider))
-    cache.keep(signed_in, *purpose)
+    signed_in = _sign_in(options, provider, providers.drop_unsupported_scopes(client, provider))
+    cache.write(signed_in, *cache_key)
     yield signed_in
 
 
-def _sign_in(options: LoginOptions, provider: Provider, client: Client) -> TokenAnswer:
-    has_page = browser.has_browser() or not provider.device_authorization_endpoint
-    if options.on_device or not has_page:
+def _sign_in(options: LoginOptions, provider: ProviderMetadata, client: OidcClient) -> TokenAnswer:
+    uses_browser = browser.has_browser() or not provider.device_authorization_endpoint
+    if options.on_device or not uses_browser:
         return device.sign_in(provider, client, time.sleep)
     return browser.sign_in(provider, client, options.port, SystemRandomness())
 
 
-def _name(token: str, client: Client) -> str:
+def _make_session_name(token: str, client: OidcClient) -> str:
     """Return the user's name as a valid role session name."""
-    claims = claims_of(token, client)
-    return _FOREIGN.sub("-", claims.email or claims.preferred_username or claims.sub)[:_LONGEST_NAME].ljust(2, "-")
+    claims = parse_id_token(token, client)
+    return _INVALID_SESSION_NAME_CHARACTER.sub("-", claims.email or claims.preferred_username or claims.sub)[
+        :_MAX_SESSION_NAME_LENGTH
+    ].ljust(2, "-")
 
 
-def _seconds_left(credentials: ProcessCredentials) -> float:
+def _compute_remaining_seconds(credentials: ProcessCredentials) -> float:
     with suppress(ValueError):
-        return datetime.fromisoformat(str(credentials.expiration)).timestamp() - _now()
+        return datetime.fromisoformat(str(credentials.expiration)).timestamp() - _get_time_seconds()
     return 0
 
 
-def _now() -> float:
+def _get_time_seconds() -> float:
     return HostClock().now() / 1000

@@ -8,15 +8,15 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.login.web import ask, require_secure
+from keystead.admin.login.http_requests import require_secure_url, send_form_request
 from keystead.errors import ForbiddenError
 
 T = TypeVar("T", bound=msgspec.Struct)
-_OFFLINE: Final = "offline_access"
-_DISCOVERY: Final = "/.well-known/openid-configuration"
+_OFFLINE_ACCESS_SCOPE: Final = "offline_access"
+_DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 
 
-class Client(msgspec.Struct, frozen=True):
+class OidcClient(msgspec.Struct, frozen=True):
     """This program's client registration at the provider. ``repr`` omits the secret."""
 
     issuer: str
@@ -30,7 +30,7 @@ class Client(msgspec.Struct, frozen=True):
         return f"OidcClient({self.issuer}, {self.id})"
 
 
-class Provider(msgspec.Struct, frozen=True):
+class ProviderMetadata(msgspec.Struct, frozen=True):
     """The provider's discovery document (OpenID Connect Discovery 1.0)."""
 
     issuer: str
@@ -65,46 +65,50 @@ class IdClaims(msgspec.Struct, frozen=True):
     preferred_username: str = ""
 
 
-def discover(client: Client) -> Provider:
+def discover(client: OidcClient) -> ProviderMetadata:
     """Fetch the provider's discovery document; raises ForbiddenError, UnreachableError."""
-    answer = ask(client.issuer.removesuffix("/") + _DISCOVERY)
-    provider = decoded(answer.body, Provider, client)
+    response = send_form_request(client.issuer.removesuffix("/") + _DISCOVERY_PATH)
+    provider = decode_response(response.body, ProviderMetadata, client)
     if provider.issuer != client.issuer:  # section 4.3
         raise ForbiddenError(
             f"the provider at {client.issuer} reports its issuer as {provider.issuer}", "pass exactly that as --issuer"
         )
     for url in (provider.authorization_endpoint, provider.token_endpoint):
-        require_secure(url)
+        require_secure_url(url)
     return provider
 
 
-def with_known_scopes(client: Client, provider: Provider) -> Client:
+def drop_unsupported_scopes(client: OidcClient, provider: ProviderMetadata) -> OidcClient:
     """Return the client without the ``offline_access`` scope if the provider does not list it and would reject it."""
-    if not provider.scopes_supported or _OFFLINE in provider.scopes_supported:
+    if not provider.scopes_supported or _OFFLINE_ACCESS_SCOPE in provider.scopes_supported:
         return client
-    return replace(client, scope=" ".join([one for one in client.scope.split() if one != _OFFLINE]))
+    return replace(client, scope=" ".join([scope for scope in client.scope.split() if scope != _OFFLINE_ACCESS_SCOPE]))
 
 
-def ask_for_tokens(provider: Provider, client: Client, form: Mapping[str, str]) -> TokenAnswer:
+def request_tokens(provider: ProviderMetadata, client: OidcClient, form: Mapping[str, str]) -> TokenAnswer:
     """Return the token endpoint's response, which may be an error."""
-    return decoded(ask(provider.token_endpoint, {**form, **identified(client)}).body, TokenAnswer, client)
+    return decode_response(
+        send_form_request(provider.token_endpoint, {**form, **build_client_parameters(client)}).body,
+        TokenAnswer,
+        client,
+    )
 
 
-def identified(client: Client) -> dict[str, str]:
+def build_client_parameters(client: OidcClient) -> dict[str, str]:
     """Return the form parameters that identify this client to the provider."""
     return {"client_id": client.id, **({"client_secret": client.secret} if client.secret else {})}
 
 
-def require_id_token(answer: TokenAnswer, client: Client) -> TokenAnswer:
+def require_id_token(response: TokenAnswer, client: OidcClient) -> TokenAnswer:
     """Return the response if it has an ID token; otherwise raise ForbiddenError with the provider's error."""
-    if answer.id_token:
-        return answer
-    if answer.error:
-        raise refused(client, answer.error, answer.error_description)
+    if response.id_token:
+        return response
+    if response.error:
+        raise make_provider_error(client, response.error, response.error_description)
     raise ForbiddenError(f"{client.issuer} returned no ID token", "include openid in the scope, as the default does")
 
 
-def refused(client: Client, error: str, description: str = "") -> ForbiddenError:
+def make_provider_error(client: OidcClient, error: str, description: str = "") -> ForbiddenError:
     """Return the exception for an error response from the provider."""
     details = f"{error}: {description}" if description else error
     return ForbiddenError(
@@ -113,7 +117,7 @@ def refused(client: Client, error: str, description: str = "") -> ForbiddenError
     )
 
 
-def claims_of(token: str, client: Client) -> IdClaims:
+def parse_id_token(token: str, client: OidcClient) -> IdClaims:
     """Return the claims of an ID token that was received from the provider over TLS.
 
     The signature is not verified here; the identity service does that. Raises ForbiddenError if the token is malformed,
@@ -133,7 +137,7 @@ def claims_of(token: str, client: Client) -> IdClaims:
     return claims
 
 
-def decoded(body: bytes, kind: type[T], client: Client) -> T:
+def decode_response(body: bytes, kind: type[T], client: OidcClient) -> T:
     """Decode a JSON response from the provider; raises ForbiddenError if it is malformed."""
     try:
         return msgspec.json.decode(body, type=kind)

@@ -3,44 +3,44 @@
 from http import HTTPStatus
 from typing import Final
 
-from keystead.admin.login.web import ask
-from keystead.admin.process_credentials import ProcessCredentials
-from keystead.core.objects.documents import name_of, parse_document
+from keystead.admin.login.http_requests import send_form_request
+from keystead.admin.output.credentials import ProcessCredentials
+from keystead.core.objects.documents import get_local_name, parse_document
 from keystead.errors import ForbiddenError, OperatorError, ServiceError
 
-_OUTDATED: Final = ("ExpiredTokenException", "IDPRejectedClaim", "InvalidIdentityToken")
+_TOKEN_ERROR_CODES: Final = ("ExpiredTokenException", "IDPRejectedClaim", "InvalidIdentityToken")
 
 
 class TokenRefused(ForbiddenError):
     """The service rejected the ID token. A newer token may be accepted."""
 
 
-def take_role(url: str, role: str, name: str, seconds: int, token: str) -> ProcessCredentials:
+def assume_role(url: str, role: str, session_name: str, duration_seconds: int, token: str) -> ProcessCredentials:
     """Return credentials for a new role session; raises TokenRefused, or another OperatorError."""
     form = {
         "Action": "AssumeRoleWithWebIdentity",
         "Version": "2011-06-15",
         "RoleArn": role,
-        "RoleSessionName": name,
-        "DurationSeconds": str(seconds),
+        "RoleSessionName": session_name,
+        "DurationSeconds": str(duration_seconds),
         "WebIdentityToken": token,
     }
-    status, body = ask(url, form)
+    status, body = send_form_request(url, form)
     try:
-        texts = {name_of(element): element.text or "" for element in parse_document(body).iter()}
+        fields = {get_local_name(element): element.text or "" for element in parse_document(body).iter()}
     except ServiceError:
-        texts = {}
-    if status == HTTPStatus.OK and "SessionToken" in texts:
+        fields = {}
+    if status == HTTPStatus.OK and "SessionToken" in fields:
         return ProcessCredentials(
-            texts["AccessKeyId"],
-            texts["SecretAccessKey"],
-            session_token=texts["SessionToken"],
-            expiration=texts["Expiration"],
+            fields["AccessKeyId"],
+            fields["SecretAccessKey"],
+            session_token=fields["SessionToken"],
+            expiration=fields["Expiration"],
         )
-    if "Code" not in texts:
+    if "Code" not in fields:
         raise OperatorError(
             f"{url} did not return a valid AWS STS response", "use the address of Keystead's identity service"
         )
-    message = f"cannot assume the role: {texts['Code']}: {texts.get('Message', '')}"
-    kind = TokenRefused if texts["Code"] in _OUTDATED else ForbiddenError
-    raise kind(message, "ask the service's operators to check the issuer and the role's trust policy")
+    message = f"cannot assume the role: {fields['Code']}: {fields.get('Message', '')}"
+    error_type = TokenRefused if fields["Code"] in _TOKEN_ERROR_CODES else ForbiddenError
+    raise error_type(message, "ask the service's operators to check the issuer and the role's trust policy")

@@ -9,11 +9,11 @@ from pathlib import Path
 
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import ApprovedRequest
-from keystead.core.domain.domain_token import BODY_CODEC, CODEC, token_hash
-from keystead.core.protocols.module_session.messages import Attested, Offered, PublicIdentity
+from keystead.core.domain.domain_token import BODY_CODEC, CODEC, hash_token
+from keystead.core.protocols.module_session.messages import DestructionResponse, OfferResponse, PublicIdentity
 from keystead.errors import ForbiddenError, NotFoundError, OfferMissing, OperatorError, PromiseBroken, Refusal
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain_directory import Documents, DomainDirectory
+from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.membership.membership import Membership
@@ -23,12 +23,12 @@ from keystead.services.security_module.state import module_file, root_slot, stor
 class RecoveryMember:
     """An opened recovery member that has installed the newest domain version."""
 
-    def __init__(self, state_store: store.StateStore, installed: Membership) -> None:
+    def __init__(self, state_store: store.StateStore, membership: Membership) -> None:
         """Wrap an opened state store. Use ``open_member`` or ``create_member`` instead of calling this directly."""
         self._state_store = state_store
-        self._installed = installed
+        self._membership = membership
 
-    def identity(self) -> PublicIdentity:
+    def get_public_identity(self) -> PublicIdentity:
         """Return the member's public keys."""
         identity = self._state_store.identity
         public = identity.signing.public
@@ -36,40 +36,40 @@ class RecoveryMember:
             public.ed25519, public.mldsa65, identity.sealing.public, identity.slot, identity.fingerprint
         )
 
-    def offer(self) -> Offered:
+    def create_offer(self) -> OfferResponse:
         """Return the member's next public sealing key, for a renewal; raises Refusal if it is not in the domain."""
-        return Offered(self._installed.offer(b""))
+        return OfferResponse(self._membership.offer(b""))
 
-    def attestation(self) -> Attested:
+    def attest_destruction(self) -> DestructionResponse:
         """Return a signed statement that the old sealing keys are destroyed; raises Refusal if the member is active."""
-        return Attested(self._installed.attest_destruction())
+        return DestructionResponse(self._membership.attest_destruction())
 
-    def succeed(self, approved: ApprovedRequest, documents: Documents) -> int:
+    def install_request(self, approved: ApprovedRequest, documents: DomainDocuments) -> int:
         """Install an approved request on this member alone, publish the documents, and return the new version.
 
         Each step is durable, so the same request can be resumed after an interruption. If this raises Refusal, nothing
         was published.
         """
-        now, version = HostClock().now(), self._installed.current.state.version + 1
+        now, version = HostClock().now(), self._membership.installed_domain.state.version + 1
         token = documents.begun
-        if token is None or self._installed.promised != token_hash(token):
-            token = self._installed.propose(change_request.APPROVED_CODEC.encode(approved), now)
+        if token is None or self._membership.promised_hash != hash_token(token):
+            token = self._membership.propose(change_request.APPROVED_CODEC.encode(approved), now)
             documents.begin(token)
         elif BODY_CODEC.decode(CODEC.decode(token).body).approved != approved:
             raise PromiseBroken("it has already promised a different request, which must be finished first")
-        promise = self._installed.promise(token, None, now)
+        promise = self._membership.promise(token, None, now)
         documents.publish(version, token, {self._state_store.identity.id: promise})
-        self._installed.ingest(token, (promise,), b"", now)
+        self._membership.ingest(token, (promise,), b"", now)
         return version
 
-    def follow(self, view: DomainDirectory) -> None:
+    def catch_up(self, domain: DomainDirectory) -> None:
         """Install all newer domain versions; raises OperatorError if they do not continue the member's history."""
         try:
-            self._installed.adopt(view.genesis)
-            for predecessor, successor in view.successors():
-                if successor.state.version > self._installed.current.state.version:
-                    promises = view.promises(predecessor, successor)
-                    self._installed.ingest(successor.encoded, promises, b"", HostClock().now())
+            self._membership.adopt_genesis(domain.genesis)
+            for predecessor, successor in domain.successors():
+                if successor.state.version > self._membership.installed_domain.state.version:
+                    promises = domain.promises(predecessor, successor)
+                    self._membership.ingest(successor.encoded, promises, b"", HostClock().now())
         except OfferMissing:
             raise ForbiddenError(
                 "this is an older copy of the recovery member, whose key has been renewed since",
@@ -80,51 +80,57 @@ class RecoveryMember:
                 f"the recovery member cannot install the domain's documents: {refusal}",
                 "copy the domain directory again",
             ) from None
-        if self._installed.current.hash != view.hash:
+        if self._membership.installed_domain.hash != domain.hash:
             raise ForbiddenError(
                 "the recovery member has seen newer documents of the domain", "copy the newest ones here"
             )
 
     def close(self) -> None:
         """Wipe the domain keys."""
-        if not self._installed.blank:
-            for key in self._installed.current.keys.values():
+        if not self._membership.is_blank:
+            for key in self._membership.installed_domain.keys.values():
                 key.wipe()
 
 
 @contextmanager
-def create_member(medium: Path, view: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
+def create_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     """Create a member on an empty medium, or open an existing one; raises OperatorError."""
-    if medium.exists() and not (medium / module_file.NAME).is_file() and (not medium.is_dir() or any(medium.iterdir())):
+    if (
+        medium.exists()
+        and not (medium / module_file.FILE_NAME).is_file()
+        and (not medium.is_dir() or any(medium.iterdir()))
+    ):
         raise ForbiddenError(f"{medium} is not empty", "choose a new directory, such as one on a removable medium")
-    with _wake(medium, view, passphrase) as member:
+    with _load_member(medium, domain, passphrase) as member:
         yield member
 
 
-def matching_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
+def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
     """Return the candidate passphrase that opens the medium, or the first one if none does."""
     first, *others = passphrases
     for other in others:
         with suppress(OperatorError):
-            for secret in root_slot.PassphraseRootSlot(HostDisk(medium), SystemRandomness(), other).secrets().values():
+            for secret in (
+                root_slot.PassphraseRootSlot(HostDisk(medium), SystemRandomness(), other).load_secrets().values()
+            ):
                 secret.wipe()
             return other
     return first
 
 
 @contextmanager
-def open_member(medium: Path, view: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
+def open_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     """Open the member on a medium; raises OperatorError."""
-    if not (medium / module_file.NAME).is_file():
+    if not (medium / module_file.FILE_NAME).is_file():
         raise NotFoundError(
             f"there is no recovery member in {medium}", "specify the directory that keystead recovery make created"
         )
-    with _wake(medium, view, passphrase) as member:
+    with _load_member(medium, domain, passphrase) as member:
         yield member
 
 
 @contextmanager
-def _wake(medium: Path, view: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
+def _load_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
     disk, randomness = HostDisk(medium), SystemRandomness()
     disk.hold()
     try:
@@ -132,10 +138,10 @@ def _wake(medium: Path, view: DomainDirectory, passphrase: Secret) -> Iterator[R
             state_store = store.open_state_store(
                 root_slot.PassphraseRootSlot(disk, randomness, passphrase), disk, randomness
             )
-            installed = Membership(state_store, lambda: view.domain, randomness, lambda _: None)
-            installed.resume()
-            member = RecoveryMember(state_store, installed)
-            member.follow(view)
+            membership = Membership(state_store, lambda: domain.domain, randomness, lambda _: None)
+            membership.resume()
+            member = RecoveryMember(state_store, membership)
+            member.catch_up(domain)
             yield member
             member.close()
     finally:

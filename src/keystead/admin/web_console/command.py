@@ -6,31 +6,33 @@ from importlib.util import find_spec
 
 import msgspec
 
-from keystead.admin.web_console.server import Server
-from keystead.admin.web_console.sessions import Sessions
+from keystead.admin.web_console.server import ConsoleServer
+from keystead.admin.web_console.sessions import SessionStore
 from keystead.errors import NotFoundError, OperatorError
-from keystead.host.optional_packages import installation
+from keystead.host.optional_packages import format_install_command
 from keystead.host.system import HostClock
-from keystead.host.terminal import Exit, print_message, try_show
+from keystead.host.terminal import ExitStatus, print_message, try_print_lines
 from keystead.primitives.randomness import SystemRandomness
 
 
 def serve_console(profile_name: str | None, port: int, *, as_json: bool) -> int:
     """Serve the console until Ctrl-C; raises OperatorError."""
     if find_spec("botocore") is None:
-        raise NotFoundError("the console needs botocore", f"install it: {installation('console', 'botocore')}")
-    from keystead.admin.web_console.profile import Profile  # noqa: PLC0415 - it needs botocore
+        raise NotFoundError(
+            "the console needs botocore", f"install it: {format_install_command('console', 'botocore')}"
+        )
+    from keystead.admin.web_console.profile import ProfileClient  # noqa: PLC0415 - it needs botocore
 
-    profile = Profile(profile_name)
-    caller = profile.caller()
+    profile = ProfileClient(profile_name)
+    caller = profile.get_caller_identity()
     try:
-        server = Server(port, profile)
+        server = ConsoleServer(port, profile)
     except OSError as error:
         raise OperatorError(f"cannot listen on port {port}: {error.strerror}", "choose another --port") from None
 
     def print_link(secret: str) -> None:
         link = f"{server.origin}/#link={secret}"
-        try_show(msgspec.json.encode({"link": link}).decode() if as_json else link)
+        try_print_lines(msgspec.json.encode({"link": link}).decode() if as_json else link)
 
     with server, suppress(KeyboardInterrupt):
         signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -38,6 +40,6 @@ def serve_console(profile_name: str | None, port: int, *, as_json: bool) -> int:
             f"the console acts as {caller.arn} at {caller.endpoint}, until Ctrl-C",
             "open the last link in a browser on this computer; each link works once, and then a new one appears",
         )
-        server.sessions = Sessions(SystemRandomness(), HostClock(), print_link)
+        server.sessions = SessionStore(SystemRandomness(), HostClock(), print_link)
         server.serve_forever()
-    return Exit.DONE
+    return ExitStatus.DONE

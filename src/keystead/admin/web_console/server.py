@@ -10,13 +10,13 @@ from typing import Final, Protocol
 
 import msgspec
 
-from keystead.admin.login.web import Answer
-from keystead.admin.web_console.sessions import NO_SESSION, Sessions
+from keystead.admin.login.http_requests import HttpResponse
+from keystead.admin.web_console.sessions import NO_SESSION_ERROR_CODE, SessionStore
 from keystead.core.protocols.aws_json import extension
 from keystead.errors import OperatorError, ServiceError
 from keystead.host.terminal import try_print_message
 
-OPERATIONS: Final = frozenset(
+ALLOWED_OPERATIONS: Final = frozenset(
     (
         *("DescribeKey", "GetKeyLastUsage", "GetKeyPolicy", "GetKeyRotationStatus"),
         *("ListAliases", "ListGrants", "ListResourceTags"),
@@ -28,11 +28,11 @@ OPERATIONS: Final = frozenset(
     )
 )
 """Everything that a session can do. None of these uses a key, returns a secret, creates a grant or changes a policy."""
-LONGEST: Final = 64 * 1024
+MAX_BODY_BYTES: Final = 64 * 1024
 _LOOPBACK: Final = "127.0.0.1"
-_JSON: Final = "application/json"
-_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
-_HEADERS: Final = {
+_JSON_CONTENT_TYPE: Final = "application/json"
+_CONTENT_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
+_SECURITY_HEADERS: Final = {
     "Content-Security-Policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; "
         "form-action 'none'; frame-ancestors 'none'; worker-src 'none'; require-trusted-types-for 'script'; "
@@ -43,8 +43,8 @@ _HEADERS: Final = {
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-store",
 }
-_STATUSES: Final = {
-    NO_SESSION: HTTPStatus.UNAUTHORIZED,
+_STATUS_BY_ERROR_CODE: Final = {
+    NO_SESSION_ERROR_CODE: HTTPStatus.UNAUTHORIZED,
     "Forbidden": HTTPStatus.FORBIDDEN,
     "NotFound": HTTPStatus.NOT_FOUND,
     "BadRequest": HTTPStatus.BAD_REQUEST,
@@ -52,31 +52,31 @@ _STATUSES: Final = {
 }
 
 
-class Service(Protocol):
+class ServiceClient(Protocol):
     """A Keystead client with one caller's credentials. Both methods raise OperatorError."""
 
-    def call(self, operation: str, body: bytes) -> Answer:
+    def call(self, operation: str, body: bytes) -> HttpResponse:
         """Send one request and return the response."""
 
-    def caller(self) -> msgspec.Struct:
+    def get_caller_identity(self) -> msgspec.Struct:
         """Return the principal that signs the requests."""
 
 
-class Server(ThreadingTCPServer):
+class ConsoleServer(ThreadingTCPServer):
     """An HTTP server on the loopback address. Set ``sessions`` before serving; its links need the bound port."""
 
     allow_reuse_address = True
     daemon_threads = True
     request_queue_size = 64
-    sessions: Sessions
+    sessions: SessionStore
 
-    def __init__(self, port: int, service: Service) -> None:
+    def __init__(self, port: int, service: ServiceClient) -> None:
         """Listen on a port, 0 for any; raises OSError."""
-        super().__init__((_LOOPBACK, port), _Handler)
+        super().__init__((_LOOPBACK, port), _RequestHandler)
         self.service: Final = service
         self.host: Final = f"{_LOOPBACK}:{self.server_address[1]}"
         self.origin: Final = f"http://{self.host}"
-        self.files: Final = _files()
+        self.files: Final = _load_page_files()
 
     def handle_error(self, request: object, client_address: object) -> None:
         """Print the type of an unexpected error, but no request data. Dropped connections are normal, and ignored."""
@@ -85,74 +85,83 @@ class Server(ThreadingTCPServer):
             try_print_message(f"a request from the console page failed: {type(error).__name__}")
 
 
-def _files() -> Mapping[str, tuple[str, bytes]]:
+def _load_page_files() -> Mapping[str, tuple[str, bytes]]:
     """Return the content type and content of each of the page's files, by URL path."""
-    found = {
-        f"/{file.name}": (_TYPES[suffix], file.read_bytes())
+    by_path = {
+        f"/{file.name}": (_CONTENT_TYPES[suffix], file.read_bytes())
         for file in (files(__package__) / "page").iterdir()
-        if (suffix := file.name.rpartition(".")[2]) in _TYPES
+        if (suffix := file.name.rpartition(".")[2]) in _CONTENT_TYPES
     }
-    return found | {"/": found["/index.html"]}
+    return by_path | {"/": by_path["/index.html"]}
 
 
-class _Handler(BaseHTTPRequestHandler):
+class _RequestHandler(BaseHTTPRequestHandler):
     """Handles one request and closes the connection, so unread input cannot be mistaken for another request."""
 
-    server: Server
+    server: ConsoleServer
     timeout = 10
 
     def do_GET(self) -> None:
         """Serve a static file. These need no session, because they are the same for everyone."""
         try:
-            self._require("Host", self.server.host)
+            self._require_header("Host", self.server.host)
             if self.path not in self.server.files:
                 raise ServiceError("NotFound", "The console has no such file.")
-            self._answer(HTTPStatus.OK, *self.server.files[self.path])
+            self._send_response(HTTPStatus.OK, *self.server.files[self.path])
         except ServiceError as error:
-            self._refuse(error)
+            self._send_error_response(error)
 
     def do_POST(self) -> None:
         """Handle an API request from the page."""
         try:
-            body = self._body()
-            self._require("Host", self.server.host)
-            self._require("Origin", self.server.origin)
-            status, answer = self._result(self.headers.get("Authorization", "").removeprefix("Bearer "), body)
-            self._answer(status, _JSON, answer)
+            body = self._read_body()
+            self._require_header("Host", self.server.host)
+            self._require_header("Origin", self.server.origin)
+            status, response_body = self._dispatch(self.headers.get("Authorization", "").removeprefix("Bearer "), body)
+            self._send_response(status, _JSON_CONTENT_TYPE, response_body)
         except ServiceError as error:
-            self._refuse(error)
+            self._send_error_response(error)
         except OperatorError as error:
-            self._refuse(ServiceError("NoAnswer", f"{error}."))
+            self._send_error_response(ServiceError("NoAnswer", f"{error}."))
 
-    def _result(self, secret: str, body: bytes) -> Answer:
+    def _dispatch(self, secret: str, body: bytes) -> HttpResponse:
         if self.path == "/session":
-            return Answer(HTTPStatus.OK, msgspec.json.encode({"Token": self.server.sessions.open(secret)}))
-        self.server.sessions.require(secret)
+            return HttpResponse(
+                HTTPStatus.OK, msgspec.json.encode({"Token": self.server.sessions.open_session(secret)})
+            )
+        self.server.sessions.require_session(secret)
         if self.path == "/caller":
-            return Answer(HTTPStatus.OK, msgspec.json.encode(self.server.service.caller()))
-        folder, _, operation = self.path.rpartition("/")
-        if folder != "/operations" or operation not in OPERATIONS:
+            return HttpResponse(HTTPStatus.OK, msgspec.json.encode(self.server.service.get_caller_identity()))
+        prefix, _, operation = self.path.rpartition("/")
+        if prefix != "/operations" or operation not in ALLOWED_OPERATIONS:
             raise ServiceError("Forbidden", "The console does not allow this operation.")
         return self.server.service.call(operation, body)
 
-    def _require(self, header: str, value: str) -> None:
+    def _require_header(self, header: str, value: str) -> None:
         if self.headers.get_all(header) != [value]:
             raise ServiceError(
                 "Forbidden", f"The console only accepts requests from its own page, at {self.server.origin}."
             )
 
-    def _body(self) -> bytes:
+    def _read_body(self) -> bytes:
         length = self.headers.get("Content-Length", "")
-        if not (length.isascii() and length.isdigit() and len(length) <= len(str(LONGEST)) and int(length) <= LONGEST):
-            raise ServiceError("BadRequest", f"A request needs a Content-Length of at most {LONGEST}.")
+        if not (
+            length.isascii()
+            and length.isdigit()
+            and len(length) <= len(str(MAX_BODY_BYTES))
+            and int(length) <= MAX_BODY_BYTES
+        ):
+            raise ServiceError("BadRequest", f"A request needs a Content-Length of at most {MAX_BODY_BYTES}.")
         return self.rfile.read(int(length))
 
-    def _refuse(self, error: ServiceError) -> None:
-        self._answer(
-            _STATUSES[error.code], _JSON, msgspec.json.encode({"__type": error.code, "message": error.message})
+    def _send_error_response(self, error: ServiceError) -> None:
+        self._send_response(
+            _STATUS_BY_ERROR_CODE[error.code],
+            _JSON_CONTENT_TYPE,
+            msgspec.json.encode({"__type": error.code, "message": error.message}),
         )
 
-    def _answer(self, status: int, content_type: str, body: bytes) -> None:
+    def _send_response(self, status: int, content_type: str, body: bytes) -> None:
         self.send_response_only(status)
         self.send_header("Content-Type", f"{content_type}; charset=utf-8")
         self.send_header("Content-Length", str(len(body)))
@@ -161,7 +170,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def end_headers(self) -> None:
         """Add the security headers to every response, including the base class's error responses."""
-        for name, value in _HEADERS.items():
+        for name, value in _SECURITY_HEADERS.items():
             self.send_header(name, value)
         super().end_headers()
 

@@ -9,61 +9,65 @@ from keystead.core.ports import Clock, Randomness
 from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
 
-NO_SESSION: Final = "NoSession"
-LIFETIME: Final = 8 * 3_600_000
+NO_SESSION_ERROR_CODE: Final = "NoSession"
+SESSION_LIFETIME_MS: Final = 8 * 3_600_000
 """Measured by the wall clock, which keeps running while a laptop sleeps."""
-MOST: Final = 16
-_SECRET: Final = 32
+MAX_SESSIONS: Final = 16
+_SECRET_BYTES: Final = 32
 
 
 class _Session(NamedTuple):
-    link: bytes
-    ends: int
+    link_digest: bytes
+    expires_at: int
 
 
-class Sessions:
+class SessionStore:
     """The console's sessions, shared by the server's threads.
 
     Secrets are compared by digest, so the timing of a comparison reveals nothing about them.
     """
 
-    def __init__(self, randomness: Randomness, clock: Clock, tell: Callable[[str], None]) -> None:
+    def __init__(self, randomness: Randomness, clock: Clock, show_link: Callable[[str], None]) -> None:
         """Create the first link. ``show_link`` is called with the secret of each new link, starting with that one."""
         self._randomness = randomness
         self._clock = clock
-        self._tell = tell
+        self._show_link = show_link
         self._lock = Lock()
         self._sessions: dict[bytes, _Session] = {}
-        self._link = self._next_link()
+        self._link_digest = self._issue_link()
 
-    def open(self, secret: str) -> str:
+    def open_session(self, secret: str) -> str:
         """Exchange the newest link's secret for a session token; raises ServiceError for any other secret."""
-        link = _digest(secret)
+        link = _hash_secret(secret)
         with self._lock:
-            if link != self._link:
+            if link != self._link_digest:
                 # A reused link may have been stolen, and either user could be the thief, so revoke its session.
-                self._sessions = {token: one for token, one in self._sessions.items() if one.link != link}
-                raise ServiceError(NO_SESSION, "This link is not valid. If it was used before, that session has ended.")
-            token = self._new_secret()
-            self._sessions[_digest(token)] = _Session(link, self._clock.now() + LIFETIME)
-            self._sessions = dict(list(self._sessions.items())[-MOST:])
-            self._link = self._next_link()
+                self._sessions = {
+                    token: session for token, session in self._sessions.items() if session.link_digest != link
+                }
+                raise ServiceError(
+                    NO_SESSION_ERROR_CODE, "This link is not valid. If it was used before, that session has ended."
+                )
+            token = self._generate_secret()
+            self._sessions[_hash_secret(token)] = _Session(link, self._clock.now() + SESSION_LIFETIME_MS)
+            self._sessions = dict(list(self._sessions.items())[-MAX_SESSIONS:])
+            self._link_digest = self._issue_link()
             return token
 
-    def require(self, token: str) -> None:
+    def require_session(self, token: str) -> None:
         """Raise ServiceError unless the token belongs to an unexpired session."""
-        session = self._sessions.get(_digest(token))
-        if session is None or session.ends <= self._clock.now():
-            raise ServiceError(NO_SESSION, "This tab has no session, or it has ended. Open a new link.")
+        session = self._sessions.get(_hash_secret(token))
+        if session is None or session.expires_at <= self._clock.now():
+            raise ServiceError(NO_SESSION_ERROR_CODE, "This tab has no session, or it has ended. Open a new link.")
 
-    def _next_link(self) -> bytes:
-        secret = self._new_secret()
-        self._tell(secret)
-        return _digest(secret)
+    def _issue_link(self) -> bytes:
+        secret = self._generate_secret()
+        self._show_link(secret)
+        return _hash_secret(secret)
 
-    def _new_secret(self) -> str:
-        return urlsafe_b64encode(self._randomness.token(_SECRET)).rstrip(b"=").decode()
+    def _generate_secret(self) -> str:
+        return urlsafe_b64encode(self._randomness.token(_SECRET_BYTES)).rstrip(b"=").decode()
 
 
-def _digest(secret: str) -> bytes:
+def _hash_secret(secret: str) -> bytes:
     return sha256(secret.encode())

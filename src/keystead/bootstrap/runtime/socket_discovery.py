@@ -5,7 +5,7 @@ from pathlib import Path
 from keystead.transport.unix import SCHEME
 
 
-def sockets_like(pattern: str) -> frozenset[str]:
+def find_sockets(pattern: str) -> frozenset[str]:
     """Return the addresses of the sockets that exist now and match a glob pattern."""
     root = Path(Path(pattern).anchor)
     return frozenset(f"{SCHEME}{path}" for path in root.glob(str(Path(pattern).relative_to(root))))

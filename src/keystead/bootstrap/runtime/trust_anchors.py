@@ -12,27 +12,28 @@ from keystead.bootstrap.runtime.polling import poll_and_report
 from keystead.core.domain.state import DomainState
 from keystead.core.text import decode_text
 from keystead.errors import FormatError, OperatorError, Refusal
-from keystead.host import role_configuration, system
-from keystead.host.configuration import load
+from keystead.host import system
+from keystead.host.config import schema
+from keystead.host.config.toml_io import load
 from keystead.identifiers import DomainId, Region
 from keystead.persistence.domain_directory import DomainDirectory
-from keystead.primitives.openssh import OperatorPublic
+from keystead.primitives.openssh import OperatorPublicKey
 
 PARTNER_POLL_INTERVAL_SECONDS: Final = 0.25
 _NEXT_STEP: Final = "correct the configuration, or copy the domain directory of the installation here"
 
 
-def trusted_key(file: Path, field: str) -> OperatorPublic:
+def load_trusted_key(file: Path, field: str) -> OperatorPublicKey:
     """Load the public key file that the configuration field ``field`` names; raises OperatorError."""
     try:
-        return OperatorPublic.from_line(decode_text(file.read_bytes()))
+        return OperatorPublicKey.from_line(decode_text(file.read_bytes()))
     except (OSError, ValueError, FormatError):
         raise OperatorError(
             f"{file} is not the OpenSSH public key of a service", f"name its .pub file in {field}"
         ) from None
 
 
-def pinned_domain(directory: str, domain: str) -> DomainDirectory:
+def load_pinned_domain(directory: str, domain: str) -> DomainDirectory:
     """Load the domain with this hexadecimal id, and verify its chain of tokens; raises OperatorError."""
     try:
         return DomainDirectory(system.HostDisk(Path(directory)), DomainId(bytes.fromhex(domain)))
@@ -67,12 +68,12 @@ class PartnerDomains:
         """Reload the file and the domains; raises OperatorError for the file, Refusal or OSError for a domain."""
         if not self._file.is_file():
             return
-        partners = load(self._file, role_configuration.PartnersConfiguration).partners
+        partners = load(self._file, schema.PartnersConfiguration).partners
         states = {}
         for partner in partners:
             location = (partner.domain_directory, partner.domain)
             if location not in self._domains:
-                self._domains[location] = pinned_domain(*location)
+                self._domains[location] = load_pinned_domain(*location)
             self._domains[location].refresh()
             states[Region(partner.region)] = self._domains[location].state
         self._states = states

@@ -12,35 +12,36 @@ import msgspec
 from keystead.core.domain import change_request, genesis
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
 from keystead.core.domain.genesis import Genesis, MemberSignature
-from keystead.core.domain.quorum import ROUTINE, KOfOperators, RoutineRule, Rules
+from keystead.core.domain.quorum import ROUTINE_KINDS, KOfOperators, RoutineRule, Rules
 from keystead.core.domain.state import Member, Operator, Permission
-from keystead.core.format_level import NEWEST
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.coordination import sign_submission
 from keystead.core.protocols.module_session import messages
 from keystead.errors import ForbiddenError, FormatError, OperatorError, Refusal, RepositoryUnavailable
-from keystead.host import endpoint, roles, supervised, system
-from keystead.host.data_directory import DOMAIN, DataDirectory, Installation, Place
-from keystead.host.operators import PERMISSIONS
-from keystead.host.plan import Plan, Role
+from keystead.host import endpoint, service_names, system
+from keystead.host.config import supervised
+from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation, RegionDirectory
+from keystead.host.plan import ProcessSpec, StartupPlan
+from keystead.host.service_permissions import PERMISSIONS
 from keystead.identifiers import AccountId, DomainId
-from keystead.persistence.domain_directory import GENESIS, publish_genesis
+from keystead.persistence.domain_directory import GENESIS_FILE, publish_genesis
 from keystead.persistence.domain_tokens import is_unused
-from keystead.persistence.engine import display_name, opened, upgrade
+from keystead.persistence.engine import format_display_name, open_and_close, upgrade
 from keystead.primitives.openssh import OperatorKey
-from keystead.primitives.signatures import IdentityPublic
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.transport.coordinator_client import install
-from keystead.transport.module_client import ModuleClient, running
+from keystead.primitives.signatures import IdentityPublicKey
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.transport.clients.coordinator_client import install_domain_token
+from keystead.transport.modules.module_client import ModuleClient, keep_connected
 
-APPROVAL_LIFE: Final = 3_600_000
-_OF_PEOPLE: Final = frozenset({Permission.GOVERN})
-_PERMISSIONS: Final = {
-    **{role: frozenset({permission}) for role, permission in PERMISSIONS.items()},
+FIRST_KEY_REQUEST_LIFETIME_MS: Final = 3_600_000
+_HUMAN_PERMISSIONS: Final = frozenset({Permission.GOVERN})
+_FOUNDER_PERMISSIONS: Final = {
+    **{service: frozenset({permission}) for service, permission in PERMISSIONS.items()},
     # The first coordinator also rotates domain keys by itself, as far as the rules allow that.
-    roles.COORDINATOR: frozenset({Permission.GOVERN, Permission.CARRY}),
+    service_names.COORDINATOR: frozenset({Permission.GOVERN, Permission.CARRY}),
 }
-_OF_ALL_REGIONS: Final = frozenset({roles.AUTHENTICATION, roles.CRYPTOGRAPHY})
+_SERVICES_SHARED_BY_REGIONS: Final = frozenset({service_names.AUTHENTICATION, service_names.CRYPTOGRAPHY})
 
 
 class Founder(msgspec.Struct, frozen=True):
@@ -50,12 +51,12 @@ class Founder(msgspec.Struct, frozen=True):
     key: OperatorKey
     permissions: frozenset[Permission]
 
-    def operator(self) -> Operator:
+    def to_operator(self) -> Operator:
         """Return the operator as the genesis lists it."""
-        return Operator.of(self.name, self.key.public, self.permissions)
+        return Operator.from_public_key(self.name, self.key.public, self.permissions)
 
 
-async def found_domain(
+async def create_domain(
     modules: Mapping[str, ModuleClient],
     founders: tuple[Founder, ...],
     pin: Callable[[DomainId], None],
@@ -68,25 +69,27 @@ async def found_domain(
     ``modules`` are clients of blank modules, by name. ``pin`` writes the domain ID into their configuration before they
     sign. ``quorum`` is the number of people who must sign a change; by default all of them.
     """
-    members = [_member(name, await client.control(messages.Identify())) for name, client in modules.items()]
+    members = [_build_member(name, await client.control(messages.Identify())) for name, client in modules.items()]
     body = genesis.encode_body(
         nonce=randomness.token(32),
         created=clock.now(),
         members=members,
-        operators=[founder.operator() for founder in founders],
-        rules=_rules(founders, quorum),
+        operators=[founder.to_operator() for founder in founders],
+        rules=_build_quorum_rules(founders, quorum),
     )
-    pin(genesis.domain_id(body))
-    signed = Genesis(body, _founders_signatures(body, founders), ())
+    pin(genesis.compute_domain_id(body))
+    signed = Genesis(body, _sign_as_founders(body, founders), ())
     signatures = [
-        MemberSignature(member.id, _signature(await client.control(messages.SignGenesis(genesis.CODEC.encode(signed)))))
+        MemberSignature(
+            member.id, _extract_signature(await client.control(messages.SignGenesis(genesis.CODEC.encode(signed))))
+        )
         for member, client in zip(members, modules.values(), strict=True)
     ]
     complete = Genesis(body, signed.operators, tuple(sorted(signatures, key=lambda signature: signature.member)))
     encoded = genesis.CODEC.encode(complete)
     genesis.verify_genesis(encoded)
     for client in modules.values():
-        if not isinstance(await client.control(messages.AdoptGenesis(encoded)), messages.Ingested):
+        if not isinstance(await client.control(messages.AdoptGenesis(encoded)), messages.InstallationResponse):
             raise FormatError("unexpected response from a module: it did not confirm that it adopted the genesis")
     return encoded
 
@@ -97,189 +100,245 @@ async def propose_first_key(
     """Have a module create domain token version 1, which adds the first domain key; return it for installation."""
     state = genesis.verify_genesis(encoded_genesis)
     request = change_request.CODEC.encode(
-        ChangeRequest(state.domain, state.domain, AddDomainKey(), clock.now() + APPROVAL_LIFE, randomness.token(16))
+        ChangeRequest(
+            state.domain,
+            state.domain,
+            AddDomainKey(),
+            clock.now() + FIRST_KEY_REQUEST_LIFETIME_MS,
+            randomness.token(16),
+        )
     )
     approved = ApprovedRequest(
         request,
         tuple(
-            change_request.sign(request, founder.operator().id, founder.key)
+            change_request.sign_request(request, founder.to_operator().id, founder.key)
             for founder in founders
             if Permission.GOVERN in founder.permissions
         ),
     )
-    answer = await module.control(messages.Propose(change_request.APPROVED_CODEC.encode(approved)))
-    if not isinstance(answer, messages.Proposed):
+    response = await module.control(messages.Propose(change_request.APPROVED_CODEC.encode(approved)))
+    if not isinstance(response, messages.TokenResponse):
         raise FormatError("unexpected response from the module: expected a domain token")
-    return answer.token
+    return response.token
 
 
-def _rules(founders: tuple[Founder, ...], quorum: int | None) -> Rules:
+def _build_quorum_rules(founders: tuple[Founder, ...], quorum: int | None) -> Rules:
     """Return the rules: constitutional changes need a quorum of human operators, routine ones any one governor."""
-    governors = {founder.operator().id: founder for founder in founders if Permission.GOVERN in founder.permissions}
-    people = tuple(sorted(id_ for id_, founder in governors.items() if founder.permissions == _OF_PEOPLE))
+    governors = {founder.to_operator().id: founder for founder in founders if Permission.GOVERN in founder.permissions}
+    people = tuple(sorted(id_ for id_, founder in governors.items() if founder.permissions == _HUMAN_PERMISSIONS))
     everyone = KOfOperators(1, tuple(sorted(governors)))
-    machines = len(governors) > len(people)
+    has_service_governors = len(governors) > len(people)
     return Rules(
         KOfOperators(quorum or len(people), people),
-        tuple(RoutineRule(kind, everyone) for kind in sorted(ROUTINE)) if machines else (),
+        tuple(RoutineRule(kind, everyone) for kind in sorted(ROUTINE_KINDS)) if has_service_governors else (),
     )
 
 
-def _member(name: str, answer: messages.Answer) -> Member:
-    if not isinstance(answer, messages.PublicIdentity):
+def _build_member(name: str, response: messages.Response) -> Member:
+    if not isinstance(response, messages.PublicIdentity):
         raise FormatError("unexpected response from the module: expected its identity")
-    return Member.of(name, IdentityPublic(ed25519=answer.ed25519, mldsa65=answer.mldsa65), answer.sealing, answer.slot)
+    return Member.from_public_keys(
+        name, IdentityPublicKey(ed25519=response.ed25519, mldsa65=response.mldsa65), response.sealing, response.slot
+    )
 
 
-def _signature(answer: messages.Answer) -> bytes:
-    if not isinstance(answer, messages.Signed):
+def _extract_signature(response: messages.Response) -> bytes:
+    if not isinstance(response, messages.GenesisSignatureResponse):
         raise FormatError("unexpected response from the module: expected its signature")
-    return answer.signature
+    return response.signature
 
 
-def _founders_signatures(body: bytes, founders: tuple[Founder, ...]) -> tuple[change_request.OperatorSignature, ...]:
-    signatures = [genesis.sign_as_operator(body, founder.operator().id, founder.key) for founder in founders]
+def _sign_as_founders(body: bytes, founders: tuple[Founder, ...]) -> tuple[change_request.OperatorSignature, ...]:
+    signatures = [genesis.sign_as_operator(body, founder.to_operator().id, founder.key) for founder in founders]
     return tuple(sorted(signatures, key=lambda signature: signature.operator))
 
 
-class RunsRoles(Protocol):
+class ProcessSupervisor(Protocol):
     """Starts processes and keeps them running."""
 
-    def add(self, role: Role, /) -> None:
+    def add(self, service: ProcessSpec, /) -> None:
         """Start a process."""
 
 
-async def prepare_database(url: str, place: Place) -> None:
+async def prepare_database(url: str, location: RegionDirectory) -> None:
     """Create the schema in a region's database, and remove anything left by this region's interrupted first start.
 
     Raises ForbiddenError if another installation uses the database, and OperatorError if it is unusable.
     """
-    founded = place.directory / DOMAIN / GENESIS
+    genesis_path = location.directory / DOMAIN_DIRECTORY / GENESIS_FILE
     try:
-        unfinished = genesis.verify_genesis(founded.read_bytes()).domain_id if founded.exists() else None
+        unfinished = genesis.verify_genesis(genesis_path.read_bytes()).domain_id if genesis_path.exists() else None
         await upgrade(url)
-        async with opened(url) as database:
+        async with open_and_close(url) as database:
             if not await is_unused(database, unfinished):
-                raise ForbiddenError(f"{display_name(url)} has the keys of another service", "name an empty database")
+                raise ForbiddenError(
+                    f"{format_display_name(url)} has the keys of another service", "name an empty database"
+                )
     except (RepositoryUnavailable, Refusal) as error:
-        raise OperatorError(f"cannot use {display_name(url)}: {error}", "check the database, and start again") from None
+        raise OperatorError(
+            f"cannot use {format_display_name(url)}: {error}", "check the database, and start again"
+        ) from None
 
 
-async def first_start(
-    plan: Plan, place: Place, supervisor: RunsRoles, network: Network, randomness: Randomness
+async def run_first_start(
+    plan: StartupPlan,
+    location: RegionDirectory,
+    supervisor: ProcessSupervisor,
+    network: Network,
+    randomness: Randomness,
 ) -> Installation:
     """Create a region's domain, and leave its modules and coordinator running at domain version 1.
 
     The caller sets the timeout, because processes start slowly on a busy host.
     """
-    modules = roles.first_modules(plan.modules)
-    _start_modules(modules, plan, place, supervisor)
+    modules = service_names.list_initial_modules(plan.modules)
+    _start_modules(modules, plan, location, supervisor)
     absent = {
-        roles.LINK: not plan.name,
-        roles.STORAGE: not plan.lists_storage,
-        roles.IDENTITY: not (plan.lists_identity and place.is_first),  # it serves all regions, like users and roles
+        service_names.LINK: not plan.name,
+        service_names.STORAGE: not plan.lists_storage,
+        service_names.IDENTITY: not (
+            plan.lists_identity and location.is_first
+        ),  # it serves all regions, like users and roles
     }
-    people = plan.operators or {roles.PERSON: str(place.directory / roles.operator_key_file(roles.PERSON))}
+    people = plan.operators or {
+        service_names.HUMAN_OPERATOR: str(
+            location.directory / service_names.locate_operator_key(service_names.HUMAN_OPERATOR)
+        )
+    }
     founders = (
-        *(Founder(name, key_of_service(Path(file), name, randomness), _OF_PEOPLE) for name, file in people.items()),
-        *(_founder(name, plan, place, randomness) for name in _PERMISSIONS if not absent.get(name)),
         *(
-            Founder(host, key_of_service(roles.link_key_file(host), host, randomness), _PERMISSIONS[roles.LINK])
+            Founder(name, load_or_create_operator_key(Path(file), name, randomness), _HUMAN_PERMISSIONS)
+            for name, file in people.items()
+        ),
+        *(
+            _load_service_founder(name, plan, location, randomness)
+            for name in _FOUNDER_PERMISSIONS
+            if not absent.get(name)
+        ),
+        *(
+            Founder(
+                host,
+                load_or_create_operator_key(service_names.locate_link_key(host), host, randomness),
+                _FOUNDER_PERMISSIONS[service_names.LINK],
+            )
             for host in plan.hosts
         ),
     )
     clock = system.HostClock()
     clients = {
         f"{plan.name}-{name}".removeprefix("-"): ModuleClient(
-            network, roles.address_at(place, name), randomness, deadline=None
+            network, service_names.format_regional_address(location, name), randomness, timeout_seconds=None
         )
         for name in modules
     }
-    async with running(*clients.values()):
+    async with keep_connected(*clients.values()):
         pinned: list[DomainId] = []
 
         def pin(domain: DomainId) -> None:
             pinned.append(domain)
             for name in modules:
-                _pin(place, name, domain.hex())
+                _pin_domain(location, name, domain.hex())
 
-        genesis = await found_domain(clients, founders, pin, clock, randomness, plan.quorum)
-        publish_genesis(system.HostDisk(place.directory / DOMAIN, public=True), genesis)
-        served = supervised.Served(place, pinned[0].hex(), modules, plan.repositories.get(place.region))
-        supervisor.add(supervised.coordinator_role(served))
+        genesis = await create_domain(clients, founders, pin, clock, randomness, plan.quorum)
+        publish_genesis(system.HostDisk(location.directory / DOMAIN_DIRECTORY, public=True), genesis)
+        served = supervised.RegionSpec(location, pinned[0].hex(), modules, plan.repositories.get(location.region))
+        supervisor.add(supervised.prepare_coordinator(served))
         token = await propose_first_key(next(iter(clients.values())), genesis, founders, clock, randomness)
         person = founders[0]
-        request = sign_submission(token, person.operator().id, person.key)
-        await install(network, roles.address_at(place, roles.COORDINATOR), request, deadline=None)
-    directory = DataDirectory(Path(plan.data) / place.directory)
-    credentials = _root_credentials(plan, place, randomness)
+        request = sign_submission(token, person.to_operator().id, person.key)
+        await install_domain_token(
+            network,
+            service_names.format_regional_address(location, service_names.COORDINATOR),
+            request,
+            timeout_seconds=None,
+        )
+    directory = DataDirectory(Path(plan.data) / location.directory)
+    credentials = _ensure_root_credentials(plan, location, randomness)
     if credentials is not None:
         endpoint.write_credentials(directory.path, credentials)
-    if modules != roles.MODULES:
-        roles.write_roster(directory.path, modules)
+    if modules != service_names.DEFAULT_MODULES:
+        service_names.write_roster(directory.path, modules)
     installation = Installation(
         account_id=plan.account_id,
-        region=place.region,
+        region=location.region,
         domain=served.domain,
         repository=served.repository,
-        format_level=NEWEST,
+        format_level=NEWEST_LEVEL,
     )
-    directory.complete(installation)
+    directory.complete_first_start(installation)
     return installation
 
 
 async def start_blank_modules(
-    plan: Plan, place: Place, supervisor: RunsRoles, network: Network, randomness: Randomness, *, domain: str
+    plan: StartupPlan,
+    location: RegionDirectory,
+    supervisor: ProcessSupervisor,
+    network: Network,
+    randomness: Randomness,
+    *,
+    domain: str,
 ) -> dict[str, messages.PublicIdentity]:
     """Start the modules of a host that joins a domain, and return their public keys by name."""
-    names = roles.first_modules(plan.modules)
+    names = service_names.list_initial_modules(plan.modules)
     for name in names:
-        _pin(place, name, domain)
-    _start_modules(names, plan, place, supervisor)
-    found = {}
+        _pin_domain(location, name, domain)
+    _start_modules(names, plan, location, supervisor)
+    identities = {}
     for name in names:
-        client = ModuleClient(network, roles.address_at(place, name), randomness, deadline=None)
-        async with running(client):
-            found[name] = messages.expected(messages.PublicIdentity, await client.control(messages.Identify()))
-    return found
+        client = ModuleClient(
+            network, service_names.format_regional_address(location, name), randomness, timeout_seconds=None
+        )
+        async with keep_connected(client):
+            identities[name] = messages.expect_response(
+                messages.PublicIdentity, await client.control(messages.Identify())
+            )
+    return identities
 
 
-def _start_modules(names: Sequence[str], plan: Plan, place: Place, supervisor: RunsRoles) -> None:
+def _start_modules(
+    names: Sequence[str], plan: StartupPlan, location: RegionDirectory, supervisor: ProcessSupervisor
+) -> None:
     for name, device in zip(names, plan.devices, strict=False):
-        roles.use_device(place.directory / name, device)
+        service_names.write_device_file(location.directory / name, device)
     for name in names:
-        for role in supervised.module_roles(name, plan, place):
-            supervisor.add(role)
+        for spec in supervised.prepare_module(name, plan, location):
+            supervisor.add(spec)
 
 
-def _pin(place: Place, module: str, domain: str) -> None:
+def _pin_domain(location: RegionDirectory, module: str, domain: str) -> None:
     """Record the only domain that a module will ever join."""
-    file = place.directory / roles.pin_file(module)
+    file = location.directory / service_names.locate_domain_pin(module)
     system.HostDisk(file.parent).write(file.name, domain.encode())
 
 
-def _founder(name: str, plan: Plan, place: Place, randomness: Randomness) -> Founder:
+def _load_service_founder(name: str, plan: StartupPlan, location: RegionDirectory, randomness: Randomness) -> Founder:
     """Return a service with its operator key. A service that all regions share uses the first region's key."""
-    path = roles.operator_key_file(name) if name in _OF_ALL_REGIONS else place.directory / roles.operator_key_file(name)
+    path = (
+        service_names.locate_operator_key(name)
+        if name in _SERVICES_SHARED_BY_REGIONS
+        else location.directory / service_names.locate_operator_key(name)
+    )
     # Other hosts know a link by the name of its host.
-    known_as = plan.name if name == roles.LINK else name
-    return Founder(known_as, key_of_service(path, name, randomness), _PERMISSIONS[name])
+    operator_name = plan.name if name == service_names.LINK else name
+    return Founder(operator_name, load_or_create_operator_key(path, name, randomness), _FOUNDER_PERMISSIONS[name])
 
 
-def key_of_service(path: Path, name: str, randomness: Randomness) -> OperatorKey:
+def load_or_create_operator_key(path: Path, name: str, randomness: Randomness) -> OperatorKey:
     """Return the operator key in a file. If there is none, create it, with its public key beside it."""
     if path.exists():
         return OperatorKey.load(path.read_bytes())
     key = OperatorKey.generate(randomness, f"keystead {name}")
     disk = system.HostDisk(path.parent)
-    disk.write(f"{roles.OPERATOR_KEY}.pub", f"{key.public.line(f'keystead {name}')}\n".encode())
-    disk.write(roles.OPERATOR_KEY, key.dump())
+    disk.write(f"{service_names.OPERATOR_KEY_FILE}.pub", f"{key.public.to_line(f'keystead {name}')}\n".encode())
+    disk.write(service_names.OPERATOR_KEY_FILE, key.dump())
     return key
 
 
-def _root_credentials(plan: Plan, place: Place, randomness: Randomness) -> endpoint.RootCredentials | None:
+def _ensure_root_credentials(
+    plan: StartupPlan, location: RegionDirectory, randomness: Randomness
+) -> endpoint.RootCredentials | None:
     """Return the root user's access key, creating it if this is the first region."""
-    if not place.is_first:
+    if not location.is_first:
         return endpoint.read_credentials(Path(plan.data))
-    credentials = SealedCredentials(system.HostDisk(Path(roles.AUTHENTICATION)), randomness)
+    credentials = CredentialStore(system.HostDisk(Path(service_names.AUTHENTICATION)), randomness)
     return endpoint.RootCredentials(*credentials.create_root(AccountId(plan.account_id)))

@@ -19,18 +19,23 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
-from keystead.bootstrap.supervisor.children import COMMAND, adopt_orphans, bound_to_parent, create_restart_backoff
+from keystead.bootstrap.supervisor.children import (
+    KEYSTEAD_COMMAND,
+    adopt_orphans,
+    create_restart_backoff,
+    set_parent_death_signal,
+)
 
 READY: Final = b"+"
 """Keys are usable. From now on the supervisor is always restarted."""
-REFUSED: Final = b"-"
+STARTUP_FAILED: Final = b"-"
 """Keystead cannot start, and the reason has been printed. A restart would not help."""
-AGAIN: Final = "again"
+RESTART_ARGUMENT: Final = "again"
 """The last argument of a supervisor that is restarted after Keystead was ready."""
-PATIENCE: Final = 5.0
+ORPHAN_EXIT_TIMEOUT_SECONDS: Final = 5.0
 """How long to wait for the children of a dead supervisor to exit."""
-_CHILDREN: Final = Path("/proc/thread-self/children")
-_STOPPING: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_CHILDREN_FILE: Final = Path("/proc/thread-self/children")
+_STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Watchdog:
@@ -47,11 +52,11 @@ class Watchdog:
         self._child: subprocess.Popen[bytes] | None = None
         self._signals: list[int] = []
         # A signal that is ignored, as under nohup, stays ignored.
-        self._handled = [number for number in _STOPPING if signal.getsignal(number) is not signal.SIG_IGN]
+        self._handled = [number for number in _STOP_SIGNALS if signal.getsignal(number) is not signal.SIG_IGN]
         self._read_end, self._write_end = os.pipe()
         os.set_blocking(self._read_end, False)
         self._first_byte = b""
-        self._former_children = _children()
+        self._preexisting_children = _list_child_pids()
         """A shell that became this process through ``exec`` leaves its own children behind."""
 
     def run(self) -> int:
@@ -65,18 +70,18 @@ class Watchdog:
             try:
                 status = self._run_child()
             except (OSError, subprocess.SubprocessError) as error:  # out of processes or memory
-                what = f"cannot be started ({error})"
+                event = f"cannot be started ({error})"
             else:
-                if self._signals or status == 0 or self._is_refused():
+                if self._signals or status == 0 or self._has_startup_failed():
                     return max(status, 0)
-                what = f"ended (status {status})"
-            ran = time.monotonic() - started
-            self._report(f"the supervisor {what} and is started again")
-            self._sleep(restarts.next_delay(ran))
+                event = f"ended (status {status})"
+            uptime = time.monotonic() - started
+            self._report(f"the supervisor {event} and is started again")
+            self._sleep(restarts.next_delay(uptime))
         return 0
 
     def _run_child(self) -> int:
-        self._child = self._start()
+        self._child = self._spawn_child()
         if self._signals:  # it arrived while the child was being started
             self._child.terminate()
         status = self._child.wait()
@@ -88,20 +93,20 @@ class Watchdog:
 
         The kernel kills them when the supervisor dies, which takes a moment, and their successors use the same files.
         """
-        limit = time.monotonic() + PATIENCE
-        while (left := _children() - self._former_children) and time.monotonic() < limit:
+        deadline = time.monotonic() + ORPHAN_EXIT_TIMEOUT_SECONDS
+        while (left := _list_child_pids() - self._preexisting_children) and time.monotonic() < deadline:
             for process in left:
                 with suppress(OSError):  # already reaped
                     ended = os.pidfd_open(process)
-                    select.select([ended], [], [], max(0.0, limit - time.monotonic()))
+                    select.select([ended], [], [], max(0.0, deadline - time.monotonic()))
                     os.close(ended)
                     os.waitpid(process, os.WNOHANG)
 
-    def _is_refused(self) -> bool:
+    def _has_startup_failed(self) -> bool:
         with suppress(BlockingIOError):  # nothing was written
             written = os.read(self._read_end, 4096)
             self._first_byte = self._first_byte or written[:1]
-        return self._first_byte == REFUSED
+        return self._first_byte == STARTUP_FAILED
 
     def _sleep(self, seconds: float) -> None:
         """Sleep, but return at once when a signal arrives."""
@@ -114,12 +119,17 @@ class Watchdog:
         if received is not None:
             self._signals.append(received.si_signo)
 
-    def _start(self) -> subprocess.Popen[bytes]:
+    def _spawn_child(self) -> subprocess.Popen[bytes]:
         return subprocess.Popen(  # noqa: S603  # our own program and arguments
-            [*COMMAND, *self._arguments, str(self._write_end), *([AGAIN] if self._first_byte == READY else [])],
+            [
+                *KEYSTEAD_COMMAND,
+                *self._arguments,
+                str(self._write_end),
+                *([RESTART_ARGUMENT] if self._first_byte == READY else []),
+            ],
             stdin=subprocess.DEVNULL,
             pass_fds=(*self._inherited, self._write_end),
-            preexec_fn=partial(bound_to_parent, signal.SIGTERM, os.getpid()),  # noqa: PLW1509  # one thread only
+            preexec_fn=partial(set_parent_death_signal, signal.SIGTERM, os.getpid()),  # noqa: PLW1509  # one thread only
             process_group=0,
         )
 
@@ -129,6 +139,6 @@ class Watchdog:
             self._child.terminate()
 
 
-def _children() -> frozenset[int]:
+def _list_child_pids() -> frozenset[int]:
     """Return the IDs of this process's children, including zombies."""
-    return frozenset(map(int, _CHILDREN.read_text().split())) if _CHILDREN.exists() else frozenset()
+    return frozenset(map(int, _CHILDREN_FILE.read_text().split())) if _CHILDREN_FILE.exists() else frozenset()

@@ -12,26 +12,26 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from keystead.core.audit import blocks
-from keystead.core.audit.blocks import AccountEnd, AccountUses, Use, UseBlock
+from keystead.core.audit.blocks import AccountEnd, AccountRecords, AuditRecord, RecordBlock
 from keystead.core.ports import Buffer
-from keystead.core.protocols.proof import VIA_SERVICE, encoded, standing_of
+from keystead.core.protocols.proof import VIA_SERVICE, decode_shared_claims, encode_shared_claims
 
-LEVEL: Final = 3
+MIN_FORMAT_LEVEL: Final = 3
 """Lowest format level at which modules separate audit records by account."""
-_ACCOUNT: Final = 4
-_DENIED: Final = frozenset(
+_ARN_ACCOUNT_INDEX: Final = 4
+_PRE_AUTHORIZATION_ERRORS: Final = frozenset(
     {"AccessDeniedException", "LimitExceededException", "NotFoundException", "ThrottlingException"}
 )
 """Error codes that a request can get before policies have authorized the caller to use a key."""
-_ITEMS: Final = " (items "
+_BATCH_ITEMS_SEPARATOR: Final = " (items "
 """Separates each error code of a batch from the numbers of the items that failed with it."""
-_TOLD: Final = frozenset({"aws:sourceip", "aws:useragent", VIA_SERVICE})
+_CROSS_ACCOUNT_CONDITION_KEYS: Final = frozenset({"aws:sourceip", "aws:useragent", VIA_SERVICE})
 """The caller's condition keys that other accounts may see."""
-PRINCIPAL_ID: Final = "aws:userid"
+PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
 """Other accounts always see this condition key."""
-_LONG: Final = 1024 * 1024
+_MAX_ACCOUNT_RECORDS_BYTES: Final = 1024 * 1024
 """An account's records are split above this size, so that each piece fits into a lookup response."""
-_ENTRY: Final = 60
+_ACCOUNT_END_BYTES: Final = 60
 """Approximate size of one account's entry in an AccountEnds block."""
 
 
@@ -46,46 +46,46 @@ class AccountChains:
         self.version: Final = version
         self.since: Final = since
         self.ends = dict(ends)
-        self._next: dict[str, AccountEnd] = {}
+        self._pending_ends: dict[str, AccountEnd] = {}
         """Chain ends that take effect once the last built block is written."""
-        self._unlisted = inf
+        self._bytes_since_ends_block = inf
         """Infinite until the first AccountEnds block is written."""
 
-    def end(self, account: str) -> AccountEnd:
+    def get_end(self, account: str) -> AccountEnd:
         """Return the end of an account's hash chain."""
-        return self.ends.get(account, blocks.NO_USE)
+        return self.ends.get(account, blocks.EMPTY_ACCOUNT_END)
 
-    def block(self, frame: UseBlock) -> UseBlock | blocks.AccountBlock:
+    def build_block(self, frame: RecordBlock) -> RecordBlock | blocks.AccountBlock:
         """Return the block that stores the audit records of a frame."""
         if self.version == 1:
             return frame
         written: list[bytes] = []
-        self._next = {}
-        for account, own in _by_account(frame).items():
-            uses = AccountUses(frame.time, account, self.end(account), own.standings, own.keys, own.uses)
-            self._next[account] = _encode(uses, written)
+        self._pending_ends = {}
+        for account, own in _group_by_account(frame).items():
+            uses = AccountRecords(frame.time, account, self.get_end(account), own.standings, own.keys, own.uses)
+            self._pending_ends[account] = _append_encoded_records(uses, written)
         return blocks.AccountBlock(tuple(written))
 
-    def wrote(self, size: int) -> None:
+    def commit_block(self, size: int) -> None:
         """Record that a block of ``size`` bytes was written, and apply any pending chain ends."""
-        self.ends |= self._next
-        self._next = {}
-        self._unlisted += size
+        self.ends |= self._pending_ends
+        self._pending_ends = {}
+        self._bytes_since_ends_block += size
 
-    def due_list(self) -> blocks.AccountEnds | None:
+    def build_ends_block_if_due(self) -> blocks.AccountEnds | None:
         """Return the AccountEnds block for the start of an audit file, or None if the last one is recent enough.
 
         With many accounts and short files, an AccountEnds block in every file would take more space than the records.
         """
-        is_due = self.version > 1 and self._unlisted >= _ENTRY * len(self.ends)
+        is_due = self.version > 1 and self._bytes_since_ends_block >= _ACCOUNT_END_BYTES * len(self.ends)
         return blocks.AccountEnds(self.since, dict(self.ends)) if is_due else None
 
-    def listed(self) -> None:
+    def commit_ends_block(self) -> None:
         """Record that an AccountEnds block was written."""
-        self._unlisted = 0
+        self._bytes_since_ends_block = 0
 
 
-def ends_after(first: Buffer) -> Mapping[str, AccountEnd]:
+def compute_ends_of_first_part(first: Buffer) -> Mapping[str, AccountEnd]:
     """Return each account's chain end after the first audit file, as if that version 1 file had version 2.
 
     New installations start with such a file: a module writes the old format until the coordinator has sent it the
@@ -95,96 +95,100 @@ def ends_after(first: Buffer) -> Mapping[str, AccountEnd]:
     digest, end = blocks.FIRST_DIGEST, 0
     while (found := blocks.read_block(view, end, digest)) is not None:
         block, digest, end = found
-        if isinstance(block, UseBlock):
-            accounts.block(block)
-            accounts.wrote(0)
+        if isinstance(block, RecordBlock):
+            accounts.build_block(block)
+            accounts.commit_block(0)
     return accounts.ends
 
 
-def _encode(uses: AccountUses, written: list[bytes]) -> AccountEnd:
+def _append_encoded_records(uses: AccountRecords, written: list[bytes]) -> AccountEnd:
     """Append an account's encoded records to ``written``, split if they are large; return the new chain end."""
-    content, half = blocks.ACCOUNT_USES.encode(uses), len(uses.uses) // 2
-    if len(content) > _LONG and half:
-        end = _encode(replace(uses, uses=uses.uses[:half]), written)
-        return _encode(replace(uses, before=end, uses=uses.uses[half:]), written)
+    content, half = blocks.ACCOUNT_RECORDS_CODEC.encode(uses), len(uses.uses) // 2
+    if len(content) > _MAX_ACCOUNT_RECORDS_BYTES and half:
+        end = _append_encoded_records(replace(uses, uses=uses.uses[:half]), written)
+        return _append_encoded_records(replace(uses, before=end, uses=uses.uses[half:]), written)
     written.append(content)
-    return AccountEnd(uses.last, blocks.account_digest(content))
+    return AccountEnd(uses.last, blocks.compute_account_digest(content))
 
 
 @lru_cache(1024)
-def _owner_of(arn: str) -> str:
-    return "".join(arn.split(":", _ACCOUNT + 1)[_ACCOUNT : _ACCOUNT + 1])
+def _get_owner_account(arn: str) -> str:
+    return "".join(arn.split(":", _ARN_ACCOUNT_INDEX + 1)[_ARN_ACCOUNT_INDEX : _ARN_ACCOUNT_INDEX + 1])
 
 
 @lru_cache(1024)
-def _caller_of(standing: bytes) -> str:
-    return standing_of(standing).account
+def _get_caller_account(standing: bytes) -> str:
+    return decode_shared_claims(standing).account
 
 
 @lru_cache(1024)
-def _without_name(standing: bytes) -> bytes:
+def _anonymize_claims(standing: bytes) -> bytes:
     """Reduce a caller's claims to those that other accounts may see: account, principal ID and request origin."""
-    claims = standing_of(standing)
+    claims = decode_shared_claims(standing)
     own_id = claims.account if claims.attached is None else claims.attached.unique_id
-    told = {name: value for name, value in claims.context.items() if name in _TOLD}
-    context = {**told, PRINCIPAL_ID: claims.context.get(PRINCIPAL_ID, own_id)}
-    return encoded(replace(claims, principal="", context=context, attached=None))
+    visible = {name: value for name, value in claims.context.items() if name in _CROSS_ACCOUNT_CONDITION_KEYS}
+    context = {**visible, PRINCIPAL_ID_CONDITION_KEY: claims.context.get(PRINCIPAL_ID_CONDITION_KEY, own_id)}
+    return encode_shared_claims(replace(claims, principal="", context=context, attached=None))
 
 
-def _by_account(frame: UseBlock) -> dict[str, UseBlock]:
+def _group_by_account(frame: RecordBlock) -> dict[str, RecordBlock]:
     """Group the audit records of a frame by the accounts that they belong to, which is nearly always one."""
-    callers = list(map(_caller_of, frame.standings))
-    accounts = {*callers, *map(_owner_of, frame.keys)}
+    callers = list(map(_get_caller_account, frame.standings))
+    accounts = {*callers, *map(_get_owner_account, frame.keys)}
     if len(accounts) == 1:
         return {callers[0]: frame}
-    found: dict[str, list[Use]] = {}
+    grouped: dict[str, list[AuditRecord]] = {}
     for use in frame.uses:
         # Only owners whose key authorized the caller get the record. Otherwise a caller could write into any account's
         # events, or discover keys, by naming ARNs.
-        owners = [_owner_of(frame.keys[place]) for place in use.keys[: _admitted(use)]]
-        for account in dict.fromkeys((callers[use.standing], *owners)):
-            found.setdefault(account, []).append(use)
-    return {account: _told(with_uses(frame, uses), account) for account, uses in found.items()}
+        owners = [_get_owner_account(frame.keys[index]) for index in use.keys[: _count_authorized_keys(use)]]
+        for account in dict.fromkeys((callers[use.claims_index], *owners)):
+            grouped.setdefault(account, []).append(use)
+    return {account: _redact_for_account(select_records(frame, uses), account) for account, uses in grouped.items()}
 
 
-def _admitted(use: Use) -> int:
+def _count_authorized_keys(use: AuditRecord) -> int:
     """Return how many of a record's leading keys are known to have authorized the caller.
 
     The first key is authorized first, so a failed request may have ended before any other key was evaluated.
     """
-    failures = [failure.partition(_ITEMS) for failure in use.code.split("; ")]
+    failures = [failure.partition(_BATCH_ITEMS_SEPARATOR) for failure in use.code.split("; ")]
     failed_items = sum([numbers.count(",") + 1 for _, _, numbers in failures if numbers])
     if not use.code or 0 < failed_items < len(use.contexts):
         return len(use.keys)
-    return 0 if all(code in _DENIED for code, _, _ in failures) else 1
+    return 0 if all(code in _PRE_AUTHORIZATION_ERRORS for code, _, _ in failures) else 1
 
 
-def keys_told(use: Use, keys: Sequence[str], caller: str) -> tuple[str, ...]:
+def list_visible_keys(use: AuditRecord, keys: Sequence[str], caller: str) -> tuple[str, ...]:
     """Return the keys of a record that accounts may see: the caller's own, and those that authorized the caller.
 
     Showing other keys would reveal that they exist, who owns them, or which alias they have.
     """
-    admitted = _admitted(use)
-    return tuple([arn for place, arn in enumerate(keys) if place < admitted or _owner_of(arn) == caller])
+    admitted = _count_authorized_keys(use)
+    return tuple([arn for index, arn in enumerate(keys) if index < admitted or _get_owner_account(arn) == caller])
 
 
-def _told(frame: UseBlock, account: str) -> UseBlock:
+def _redact_for_account(frame: RecordBlock, account: str) -> RecordBlock:
     """Return the records with the callers from all other accounts anonymized."""
-    standings = [one if _caller_of(one) == account else _without_name(one) for one in frame.standings]
+    standings = [
+        claims if _get_caller_account(claims) == account else _anonymize_claims(claims) for claims in frame.standings
+    ]
     return replace(frame, standings=tuple(standings))
 
 
-def with_uses(frame: UseBlock | AccountUses, uses: Sequence[Use]) -> UseBlock:
+def select_records(frame: RecordBlock | AccountRecords, uses: Sequence[AuditRecord]) -> RecordBlock:
     """Return a block with only the given records, and only the claims and keys that they refer to."""
-    standings = list(dict.fromkeys([use.standing for use in uses]))
-    keys = list(dict.fromkeys([place for use in uses for place in use.keys]))
-    return UseBlock(
+    standings = list(dict.fromkeys([use.claims_index for use in uses]))
+    keys = list(dict.fromkeys([index for use in uses for index in use.keys]))
+    return RecordBlock(
         frame.time,
-        tuple([frame.standings[place] for place in standings]),
-        tuple([frame.keys[place] for place in keys]),
+        tuple([frame.standings[index] for index in standings]),
+        tuple([frame.keys[index] for index in keys]),
         tuple(
             [
-                Use(use.id, standings.index(use.standing), tuple(map(keys.index, use.keys)), use.contexts, use.code)
+                AuditRecord(
+                    use.id, standings.index(use.claims_index), tuple(map(keys.index, use.keys)), use.contexts, use.code
+                )
                 for use in uses
             ]
         ),

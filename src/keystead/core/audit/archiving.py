@@ -11,16 +11,16 @@ import msgspec
 from keystead.core.audit.reading import TrailReader, read_header
 from keystead.core.encoding import Bytes16, Bytes32, ModuleIdField, StrictCodec
 from keystead.core.ports import Buffer, LogUsage
-from keystead.errors import REFUSALS, Refusal
-from keystead.primitives.openssh import OperatorKey, OperatorPublic, verify_sshsig
+from keystead.errors import REFUSALS_BY_NUMBER, Refusal
+from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, verify_sshsig
 
-CHUNK: Final = 256 * 1024
+MAX_CHUNK_BYTES: Final = 256 * 1024
 """Limit for the content of one response. Reading more at once would delay customers' requests."""
-NAMESPACE: Final = "keystead.archived.v1"
-_DAY: Final = 86_400_000
-_SHORT: Final = 0.15
+ACKNOWLEDGEMENT_NAMESPACE: Final = "keystead.archived.v1"
+_DAY_MS: Final = 86_400_000
+_MIN_FREE_DISK_FRACTION: Final = 0.15
 
-Number = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
+NonNegativeInt = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 
 
 class ReadTrail(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -30,8 +30,8 @@ class ReadTrail(msgspec.Struct, frozen=True, array_like=True, tag=1):
 class ReadPart(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """Request for a chunk of a finished audit file. The response is PartContent."""
 
-    part: Number
-    start: Number
+    part: NonNegativeInt
+    start: NonNegativeInt
     """Byte offset of the chunk."""
 
 
@@ -43,11 +43,11 @@ class RemovePart(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """The archiver's SSHSIG over the acknowledgement."""
 
 
-class ReadWritten(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class ReadLivePart(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Request for a chunk of any audit file, finished or not. The response is LivePartContent."""
 
-    part: Number
-    start: Number
+    part: NonNegativeInt
+    start: NonNegativeInt
     """Byte offset of the chunk."""
 
 
@@ -62,9 +62,9 @@ class TrailStatus(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
     module: Bytes16
     """The id of the module, or of the authentication service's operator."""
-    first: Number
+    first: NonNegativeInt
     """Number of the oldest audit file on disk; 0 if there is none."""
-    last: Number
+    last: NonNegativeInt
     """Number of the last finished audit file."""
     due: bool
     """Whether the oldest audit file may be deleted once it is archived."""
@@ -73,7 +73,7 @@ class TrailStatus(msgspec.Struct, frozen=True, array_like=True, tag=1):
 class PartContent(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """A chunk of a finished audit file."""
 
-    content: Annotated[bytes, msgspec.Meta(max_length=CHUNK)]
+    content: Annotated[bytes, msgspec.Meta(max_length=MAX_CHUNK_BYTES)]
     """Empty at the end of the file."""
 
 
@@ -81,39 +81,41 @@ class PartRemoved(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """Confirms that the audit file was durably deleted."""
 
 
-class WrittenContent(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class LivePartContent(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """A chunk of an audit file, and the range of files on the module's disk."""
 
     module: ModuleIdField
-    first: Number
+    first: NonNegativeInt
     """Number of the oldest audit file on the module's disk; 0 if there is none."""
-    newest: Number
+    newest: NonNegativeInt
     """Number of the audit file that was written last."""
-    content: Annotated[bytes, msgspec.Meta(max_length=CHUNK)]
+    content: Annotated[bytes, msgspec.Meta(max_length=MAX_CHUNK_BYTES)]
     """Empty at the end of the written data, or if the file is not on disk."""
 
 
-class AccountEndStated(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class AccountEndResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The module's signed statement of where an account's hash chain ends."""
 
     statement: bytes
 
 
-class TrailRefused(msgspec.Struct, frozen=True, array_like=True, tag=9):
+class TrailErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """The request was rejected and changed nothing. ``number`` identifies the Refusal subclass."""
 
     number: int
     detail: str
 
-    def error(self) -> Refusal:
+    def to_exception(self) -> Refusal:
         """Return the refusal as an exception."""
-        return REFUSALS.get(self.number, Refusal)(self.detail)
+        return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
 
 
-Request: TypeAlias = ReadTrail | ReadPart | RemovePart | ReadWritten | ReadAccountEnd
-Answer: TypeAlias = TrailStatus | PartContent | PartRemoved | WrittenContent | AccountEndStated | TrailRefused
-REQUESTS: Final[StrictCodec[Request]] = StrictCodec(Request, "a request for an audit trail")
-ANSWERS: Final[StrictCodec[Answer]] = StrictCodec(Answer, "an answer about an audit trail")
+Request: TypeAlias = ReadTrail | ReadPart | RemovePart | ReadLivePart | ReadAccountEnd
+Response: TypeAlias = (
+    TrailStatus | PartContent | PartRemoved | LivePartContent | AccountEndResponse | TrailErrorResponse
+)
+REQUEST_CODEC: Final[StrictCodec[Request]] = StrictCodec(Request, "a request for an audit trail")
+RESPONSE_CODEC: Final[StrictCodec[Response]] = StrictCodec(Response, "an answer about an audit trail")
 
 
 class Acknowledgement(msgspec.Struct, frozen=True, array_like=True):
@@ -121,25 +123,27 @@ class Acknowledgement(msgspec.Struct, frozen=True, array_like=True):
 
     format: Literal[1]
     module: Bytes16
-    part: Number
+    part: NonNegativeInt
     digest: Bytes32
     """Digest of the file's last block, which commits to the content of this file and all earlier ones."""
 
 
-ACKNOWLEDGEMENTS: Final[StrictCodec[Acknowledgement]] = StrictCodec(Acknowledgement, "an acknowledgement of an archive")
+ACKNOWLEDGEMENT_CODEC: Final[StrictCodec[Acknowledgement]] = StrictCodec(
+    Acknowledgement, "an acknowledgement of an archive"
+)
 
 
 def sign_acknowledgement(acknowledgement: Acknowledgement, key: OperatorKey) -> RemovePart:
     """Return the signed request to delete an archived audit file."""
-    encoded = ACKNOWLEDGEMENTS.encode(acknowledgement)
-    return RemovePart(encoded, key.sign(NAMESPACE, encoded))
+    encoded = ACKNOWLEDGEMENT_CODEC.encode(acknowledgement)
+    return RemovePart(encoded, key.sign(ACKNOWLEDGEMENT_NAMESPACE, encoded))
 
 
-def verify_acknowledgement(request: RemovePart, archiver: OperatorPublic) -> Acknowledgement:
+def verify_acknowledgement(request: RemovePart, archiver: OperatorPublicKey) -> Acknowledgement:
     """Return the acknowledgement in a request; raises SignatureError, FormatError."""
     # Without this signature, anyone who reaches the socket could delete audit files that were never archived.
-    verify_sshsig(archiver, NAMESPACE, request.acknowledgement, request.signature)
-    return ACKNOWLEDGEMENTS.decode(request.acknowledgement)
+    verify_sshsig(archiver, ACKNOWLEDGEMENT_NAMESPACE, request.acknowledgement, request.signature)
+    return ACKNOWLEDGEMENT_CODEC.decode(request.acknowledgement)
 
 
 class Retention(msgspec.Struct, frozen=True):
@@ -149,26 +153,26 @@ class Retention(msgspec.Struct, frozen=True):
     share: float
     """Archived files are deleted early once the trail exceeds this fraction of its own size plus free space."""
 
-    def is_over(self, usage: LogUsage, now: int) -> bool:
+    def has_expired(self, usage: LogUsage, now: int) -> bool:
         """Return whether the oldest audit file may be deleted once it is archived."""
-        is_old = now - usage.changed > self.days * _DAY
+        is_old = now - usage.changed > self.days * _DAY_MS
         return is_old or usage.size > self.share * (usage.size + usage.free)
 
 
-def is_short(free: int, disk: int) -> bool:
+def is_disk_space_low(free: int, disk: int) -> bool:
     """Return whether a disk has so little free space that an operator should act."""
-    return free < _SHORT * disk
+    return free < _MIN_FREE_DISK_FRACTION * disk
 
 
-def continues(part: Buffer, archived: TrailReader) -> bool:
+def is_continuation(part: Buffer, archived: TrailReader) -> bool:
     """Return whether an audit file follows or equals the last archived one; raises FormatError."""
     header = read_header(part)
     if header.part == archived.part + 1:
         return (header.previous, header.uses) == (archived.digest, archived.uses)
-    return header.part == archived.part and read_part(part).digest == archived.digest
+    return header.part == archived.part and verify_part(part).digest == archived.digest
 
 
-def read_part(part: Buffer) -> TrailReader:
+def verify_part(part: Buffer) -> TrailReader:
     """Verify a single audit file and return the reader at its end; raises FormatError, SignatureError."""
     reader = TrailReader()
     for _ in reader.read(part):

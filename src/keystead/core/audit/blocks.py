@@ -16,19 +16,25 @@ import msgspec
 from msgspec import Meta
 
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
-from keystead.core.protocols.proof import SESSION_ORIGIN, VIA_SERVICE, AttachedClaims, StandingClaims, encoded
+from keystead.core.protocols.proof import (
+    SESSION_ORIGIN,
+    VIA_SERVICE,
+    AttachedClaims,
+    SharedClaims,
+    encode_shared_claims,
+)
 from keystead.primitives.digest import Mac, sha256
-from keystead.primitives.openssh import OperatorPublic
-from keystead.primitives.signatures import IdentityPublic
+from keystead.primitives.openssh import OperatorPublicKey
+from keystead.primitives.signatures import IdentityPublicKey
 
 FIRST_DIGEST: Final = bytes(32)
 """The digest before the first block of each audit file. That block links to the previous file in its content."""
-LENGTH: Final = 4
+LENGTH_PREFIX_BYTES: Final = 4
 """The length prefix is a big-endian integer."""
-TAG: Final = 32
-DIGEST: Final = 32
+TAG_BYTES: Final = 32
+DIGEST_BYTES: Final = 32
 """The digest follows the MAC."""
-_CONDITION_KEYS: Final = (
+_RECORDED_CONDITION_KEYS: Final = (
     "aws:sourceip",
     "aws:useragent",
     "aws:userid",
@@ -39,7 +45,7 @@ _CONDITION_KEYS: Final = (
     VIA_SERVICE,
 )
 
-Place = Annotated[int, Meta(ge=0)]
+NonNegativeInt = Annotated[int, Meta(ge=0)]
 
 
 class PartHeader(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -52,15 +58,15 @@ class PartHeader(msgspec.Struct, frozen=True, array_like=True, tag=1):
     mldsa65: Annotated[bytes, Meta(min_length=1952, max_length=1952)]
     part: Annotated[int, Meta(ge=1)]
     """Number of this audit file."""
-    uses: Place
+    uses: NonNegativeInt
     """Number of audit records in all previous files."""
     previous: Bytes32
     """Digest of the previous file's last block; FIRST_DIGEST if there is none."""
 
     @property
-    def identity(self) -> IdentityPublic:
+    def identity(self) -> IdentityPublicKey:
         """The module's public keys."""
-        return IdentityPublic(self.ed25519, self.mldsa65)
+        return IdentityPublicKey(self.ed25519, self.mldsa65)
 
 
 class ServiceHeader(msgspec.Struct, frozen=True, array_like=True, tag=4):
@@ -70,30 +76,30 @@ class ServiceHeader(msgspec.Struct, frozen=True, array_like=True, tag=4):
     ed25519: Bytes32
     """The public key of the service's operator."""
     part: Annotated[int, Meta(ge=1)]
-    uses: Place
+    uses: NonNegativeInt
     previous: Bytes32
 
 
 Header: TypeAlias = PartHeader | ServiceHeader
 
 
-def begun_by(
-    public: IdentityPublic | OperatorPublic, part: int, uses: int, previous: bytes, version: Literal[1, 2] = 1
+def build_header(
+    public: IdentityPublicKey | OperatorPublicKey, part: int, uses: int, previous: bytes, version: Literal[1, 2] = 1
 ) -> Header:
     """Return the first block of an audit file for the author with these public keys; only modules write version 2."""
-    if isinstance(public, OperatorPublic):
+    if isinstance(public, OperatorPublicKey):
         return ServiceHeader(1, public.ed25519, part, uses, previous)
     return PartHeader(version, public.ed25519, public.mldsa65, part, uses, previous)
 
 
-class Use(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AuditRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One authenticated request and its outcome."""
 
     id: Bytes16
     """The proof's id. As a UUID it is the request id in the response."""
-    standing: Place
+    claims_index: NonNegativeInt
     """Index of the block's claims that name the caller and the operation."""
-    keys: tuple[Place, ...]
+    keys: tuple[NonNegativeInt, ...]
     """Indexes of the requested or created keys."""
     contexts: tuple[Mapping[str, str], ...]
     """The encryption context for each key; empty for created keys."""
@@ -101,7 +107,7 @@ class Use(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The error code; empty if the request succeeded."""
 
 
-class UseBlock(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
+class RecordBlock(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
     """The audit records of one frame, written before the module responds. Version 2 uses AccountBlock instead."""
 
     time: int
@@ -110,7 +116,7 @@ class UseBlock(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
     """The distinct claims of the records, from ``encode_audited_claims``."""
     keys: tuple[str, ...]
     """Distinct ARNs."""
-    uses: tuple[Use, ...]
+    uses: tuple[AuditRecord, ...]
 
 
 class SignatureBlock(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -123,13 +129,13 @@ class SignatureBlock(msgspec.Struct, frozen=True, array_like=True, tag=3):
 class AccountEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The end of one account's hash chain, in a whole audit trail or in the portion that was read."""
 
-    uses: Place
+    uses: NonNegativeInt
     """Sequence number of the account's last audit record in this audit trail."""
     digest: Bytes32
     """Digest of the AccountRecords that contain this record; FIRST_DIGEST if there is none."""
 
 
-NO_USE: Final = AccountEnd(0, FIRST_DIGEST)
+EMPTY_ACCOUNT_END: Final = AccountEnd(0, FIRST_DIGEST)
 
 
 class AccountEnds(msgspec.Struct, frozen=True, array_like=True, tag=5):
@@ -140,7 +146,7 @@ class AccountEnds(msgspec.Struct, frozen=True, array_like=True, tag=5):
     ends: Mapping[str, AccountEnd]
 
 
-class AccountUses(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AccountRecords(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The audit records of one frame that belong to one account. Other fields are as in RecordBlock."""
 
     time: int
@@ -149,7 +155,7 @@ class AccountUses(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The end of the account's hash chain before these records."""
     standings: tuple[bytes, ...]
     keys: tuple[str, ...]
-    uses: tuple[Use, ...]
+    uses: tuple[AuditRecord, ...]
 
     @property
     def last(self) -> int:
@@ -164,62 +170,62 @@ class AccountBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False
     """Encoded AccountRecords."""
 
 
-Block = Header | UseBlock | SignatureBlock | AccountEnds | AccountBlock
+Block = Header | RecordBlock | SignatureBlock | AccountEnds | AccountBlock
 _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trail")
-ENDS: Final = _codec.encode(AccountEnds(0, {}))[:-2]
+ACCOUNT_ENDS_PREFIX: Final = _codec.encode(AccountEnds(0, {}))[:-2]
 """The first bytes of every encoded AccountEnds block."""
-ACCOUNT_USES: Final[StrictCodec[AccountUses]] = StrictCodec(AccountUses, "an account's uses")
+ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AccountRecords]] = StrictCodec(AccountRecords, "an account's uses")
 
 
-def recorded_claims(standing: StandingClaims) -> bytes:
+def encode_audited_claims(claims: SharedClaims) -> bytes:
     """Return the encoded claims that audit trails record.
 
     Omits policies, tags and the existence of other principals, which are long and say nothing about the use of keys.
     """
-    attached = standing.attached
-    return encoded(
-        StandingClaims(
-            standing.principal,
-            standing.account,
-            standing.region,
-            standing.action,
-            standing.audience,
-            {name: standing.context[name] for name in _CONDITION_KEYS if name in standing.context},
+    attached = claims.attached
+    return encode_shared_claims(
+        SharedClaims(
+            claims.principal,
+            claims.account,
+            claims.region,
+            claims.action,
+            claims.audience,
+            {name: claims.context[name] for name in _RECORDED_CONDITION_KEYS if name in claims.context},
             None if attached is None else AttachedClaims(attached.unique_id, attached.role, (), "", ()),
         )
     )
 
 
-def write_block(block: Block, previous: bytes, own: Mac) -> tuple[bytes, bytes]:
+def encode_block(block: Block, previous: bytes, mac: Mac) -> tuple[bytes, bytes]:
     """Return the encoded block that follows the digest ``previous``, and its own digest."""
     content = _codec.encode(block)
-    tag = own.tag(previous, content)
+    tag = mac.compute_tag(previous, content)
     digest = sha256(b"".join((previous, content, tag)))
-    return b"".join((len(content).to_bytes(LENGTH, "big"), content, tag, digest)), digest
+    return b"".join((len(content).to_bytes(LENGTH_PREFIX_BYTES, "big"), content, tag, digest)), digest
 
 
 def read_block(
-    part: memoryview, start: int, previous: bytes, own: Mac | None = None
+    part: memoryview, start: int, previous: bytes, mac: Mac | None = None
 ) -> tuple[Block, bytes, int] | None:
     """Return the block at ``start``, its digest and its end; None unless a complete block follows ``previous``.
 
     Raises FormatError for a correctly chained block of an unknown format, and SignatureError if ``mac`` is given and
     the block's MAC is wrong.
     """
-    begins = start + LENGTH
-    ends = begins + int.from_bytes(part[start:begins], "big")
-    content, tag = bytes(part[begins:ends]), part[ends : ends + TAG]
-    digest = bytes(part[ends + TAG : ends + TAG + DIGEST])
+    content_start = start + LENGTH_PREFIX_BYTES
+    content_end = content_start + int.from_bytes(part[start:content_start], "big")
+    content, tag = bytes(part[content_start:content_end]), part[content_end : content_end + TAG_BYTES]
+    digest = bytes(part[content_end + TAG_BYTES : content_end + TAG_BYTES + DIGEST_BYTES])
     # A block that was edited, inserted, reordered or only partly written does not continue the hash chain.
     if sha256(b"".join((previous, content, tag))) != digest:
         return None
     # Anyone can recompute digests. The MAC stops an attacker with disk access from appending forged blocks that the
     # module would sign after a restart.
-    if own is not None:
-        own.verify(bytes(tag), previous, content)
-    return _codec.decode(content), digest, ends + TAG + DIGEST
+    if mac is not None:
+        mac.verify(bytes(tag), previous, content)
+    return _codec.decode(content), digest, content_end + TAG_BYTES + DIGEST_BYTES
 
 
-def account_digest(encoded: bytes) -> bytes:
+def compute_account_digest(encoded: bytes) -> bytes:
     """Return the digest of encoded AccountRecords, which commits to all earlier records of the account too."""
     return sha256(encoded)

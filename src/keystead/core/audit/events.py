@@ -8,33 +8,38 @@ import msgspec
 from msgspec import UNSET, UnsetType, field
 from msgspec.structs import replace
 
-from keystead.core.audit.accounts import PRINCIPAL_ID
-from keystead.core.audit.identity_events import HOST, HOST_USER, REGISTER
+from keystead.core.audit.accounts import PRINCIPAL_ID_CONDITION_KEY
+from keystead.core.audit.identity_events import HOST_ACTION_PREFIX, HOST_USER_PREFIX, IDENTITY_STORE_RESOURCE
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.operations.table import OPERATIONS
-from keystead.core.printable import printable
-from keystead.core.protocols.aws_json.extension import BATCHES
-from keystead.core.protocols.proof import SESSION_ORIGIN, VIA_SERVICE, StandingClaims
-from keystead.core.request_ids import event_id, format_request_id
+from keystead.core.printable import escape_unprintable
+from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
+from keystead.core.protocols.proof import SESSION_ORIGIN, VIA_SERVICE, SharedClaims
+from keystead.core.request_ids import derive_event_id, format_request_id
 
-_VERSION: Final = "1.11"
+_EVENT_VERSION: Final = "1.11"
 """The CloudTrail event version that has these fields."""
-SOURCE: Final = "kms.amazonaws.com"
-KEY: Final = "AWS::KMS::Key"
-_TYPES: Final = {
+KMS_EVENT_SOURCE: Final = "kms.amazonaws.com"
+KEY_RESOURCE_TYPE: Final = "AWS::KMS::Key"
+_RESOURCE_TYPES: Final = {
     "policy": "AWS::IAM::ManagedPolicy",
     "role": "AWS::IAM::Role",
     "root": "AWS::Organizations::Account",
     "user": "AWS::IAM::User",
 }
 """CloudTrail resource types of identities, by the resource type in their ARNs."""
-_SOURCES: Final = {"": SOURCE, "iam": "iam.amazonaws.com", "sts": "sts.amazonaws.com", HOST: HOST}
+_EVENT_SOURCES: Final = {
+    "": KMS_EVENT_SOURCE,
+    "iam": "iam.amazonaws.com",
+    "sts": "sts.amazonaws.com",
+    HOST_ACTION_PREFIX: HOST_ACTION_PREFIX,
+}
 """Event sources by the prefix of the operation."""
-_CONTEXTS: Final = ("sourceEncryptionContext", "destinationEncryptionContext")
+_REENCRYPT_CONTEXT_NAMES: Final = ("sourceEncryptionContext", "destinationEncryptionContext")
 """Names of the encryption contexts in a request with two keys."""
 
 
-class Issuer(msgspec.Struct, frozen=True, rename="camel"):
+class SessionIssuer(msgspec.Struct, frozen=True, rename="camel"):
     """The IAM role that issued a session."""
 
     principal_id: str
@@ -44,7 +49,7 @@ class Issuer(msgspec.Struct, frozen=True, rename="camel"):
     type: str = "Role"
 
 
-class Attributes(msgspec.Struct, frozen=True, rename="camel"):
+class SessionAttributes(msgspec.Struct, frozen=True, rename="camel"):
     """How the session was authenticated."""
 
     creation_date: str
@@ -61,8 +66,8 @@ class WebIdFederationData(msgspec.Struct, frozen=True, rename="camel"):
 class SessionContext(msgspec.Struct, frozen=True, rename="camel"):
     """The session of the request."""
 
-    attributes: Attributes
-    session_issuer: Issuer | UnsetType = UNSET
+    attributes: SessionAttributes
+    session_issuer: SessionIssuer | UnsetType = UNSET
     web_id_federation_data: WebIdFederationData | UnsetType = UNSET
     source_identity: str | UnsetType = UNSET
 
@@ -106,7 +111,7 @@ class Provenance(msgspec.Struct, frozen=True, rename="camel"):
 class AuditEvent(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """One audit record in the format of a CloudTrail event."""
 
-    event_version: str = _VERSION
+    event_version: str = _EVENT_VERSION
     user_identity: UserIdentity
     event_time: str
     event_source: str
@@ -127,87 +132,91 @@ class AuditEvent(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     event_category: str = "Management"
 
 
-def event_of(entry: AuditEntry) -> AuditEvent:
+def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
     """Convert an audit entry to a CloudTrail event."""
-    standing, use = entry.standing, entry.use
-    service, _, name = standing.action.rpartition(":")
-    if service not in _SOURCES:  # a proof can name any action, and modules also record rejected requests
-        service, name = "", standing.action
-    operation = OPERATIONS.get(standing.action)
-    resources = tuple([_resource(arn) for arn in entry.keys if arn != REGISTER])
+    claims, use = entry.standing, entry.use
+    service, _, name = claims.action.rpartition(":")
+    if service not in _EVENT_SOURCES:  # a proof can name any action, and modules also record rejected requests
+        service, name = "", claims.action
+    operation = OPERATIONS.get(claims.action)
+    resources = tuple([_build_resource(arn) for arn in entry.keys if arn != IDENTITY_STORE_RESOURCE])
     identities = dict(zip(entry.keys, use.contexts, strict=False)) if service else UNSET
     return AuditEvent(
-        user_identity=replace(_identity(standing), invoked_by=standing.context.get(VIA_SERVICE, UNSET)),
+        user_identity=replace(_build_user_identity(claims), invoked_by=claims.context.get(VIA_SERVICE, UNSET)),
         event_time=datetime.fromtimestamp(entry.time // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
-        event_source=_SOURCES[service],
+        event_source=_EVENT_SOURCES[service],
         event_name=name,
-        aws_region=standing.region or UNSET,
-        source_ip=standing.context.get("aws:sourceip", UNSET),
-        user_agent=standing.context.get("aws:useragent", UNSET),
+        aws_region=claims.region or UNSET,
+        source_ip=claims.context.get("aws:sourceip", UNSET),
+        user_agent=claims.context.get("aws:useragent", UNSET),
         error_code=use.code or UNSET,
-        request_parameters=UNSET if service else _parameters(standing.action, use.contexts) or UNSET,
+        request_parameters=UNSET if service else _build_request_parameters(claims.action, use.contexts) or UNSET,
         additional_event_data=Provenance(
             entry.module.hex(),
             entry.number or UNSET,
             entry.account_number or UNSET,
             identities,
-            standing.context.get(SESSION_ORIGIN, UNSET),
+            claims.context.get(SESSION_ORIGIN, UNSET),
         ),
         request_id=format_request_id(use.id).decode(),
-        event_id=event_id(use.id),
+        event_id=derive_event_id(use.id),
         read_only=UNSET if operation is None else not operation.mutates,
         resources=resources or UNSET,
-        event_type="AwsServiceEvent" if service == HOST else "AwsApiCall",
-        recipient_account_id=resources[0].account_id if resources else standing.account,
+        event_type="AwsServiceEvent" if service == HOST_ACTION_PREFIX else "AwsApiCall",
+        recipient_account_id=resources[0].account_id if resources else claims.account,
     )
 
 
-def _resource(arn: str) -> Resource:
+def _build_resource(arn: str) -> Resource:
     parts = arn.split(":", 5)
     account, kind = "".join(parts[4:5]), parts[-1].partition("/")[0]
-    return Resource(account, arn, _TYPES.get(kind, KEY))
+    return Resource(account, arn, _RESOURCE_TYPES.get(kind, KEY_RESOURCE_TYPE))
 
 
-def event_line(entry: AuditEntry) -> str:
+def format_event_line(entry: AuditEntry) -> str:
     """Return an audit entry as one line of JSON, without characters that could control a terminal."""
-    return printable(msgspec.json.encode(event_of(entry)).decode())
+    return escape_unprintable(msgspec.json.encode(build_cloudtrail_event(entry)).decode())
 
 
-def _parameters(
+def _build_request_parameters(
     action: str, contexts: tuple[Mapping[str, str], ...]
 ) -> dict[str, Mapping[str, str] | tuple[Mapping[str, str], ...]]:
-    if action in BATCHES:
+    if action in BATCH_OPERATIONS:
         return {"encryptionContexts": contexts} if any(contexts) else {}
-    names = _CONTEXTS if len(contexts) == len(_CONTEXTS) else ("encryptionContext",)
+    names = _REENCRYPT_CONTEXT_NAMES if len(contexts) == len(_REENCRYPT_CONTEXT_NAMES) else ("encryptionContext",)
     return {name: context for name, context in zip(names, contexts, strict=False) if context}
 
 
-def _identity(standing: StandingClaims) -> UserIdentity:
-    arn, account, attached = standing.principal, standing.account, standing.attached
+def _build_user_identity(claims: SharedClaims) -> UserIdentity:
+    arn, account, attached = claims.principal, claims.account, claims.attached
     if not arn:
-        return UserIdentity("AWSAccount", standing.context.get(PRINCIPAL_ID, ""), account_id=account)
+        return UserIdentity("AWSAccount", claims.context.get(PRINCIPAL_ID_CONDITION_KEY, ""), account_id=account)
     if not arn.startswith("arn:"):
         # A user of the host, or the issuer and the subject of a token.
-        is_host = arn.startswith(HOST_USER)
-        name = arn.removeprefix(HOST_USER) if is_host else arn.partition("|")[2]
+        is_host = arn.startswith(HOST_USER_PREFIX)
+        name = arn.removeprefix(HOST_USER_PREFIX) if is_host else arn.partition("|")[2]
         return UserIdentity("Unknown" if is_host else "WebIdentityUser", arn, user_name=name)
     if attached is None:
-        return UserIdentity("Root", account, arn, account, session_context=_session(standing))
+        return UserIdentity("Root", account, arn, account, session_context=_build_session_context(claims))
     if not attached.role:
         name = arn.rpartition("/")[2]
-        return UserIdentity("IAMUser", attached.unique_id, arn, account, name, _session(standing))
-    principal_id = standing.context.get("aws:userid", attached.unique_id)
-    issuer = Issuer(attached.unique_id, attached.role, account, attached.role.rpartition("/")[2])
-    return UserIdentity("AssumedRole", principal_id, arn, account, session_context=_session(standing, issuer))
+        return UserIdentity("IAMUser", attached.unique_id, arn, account, name, _build_session_context(claims))
+    principal_id = claims.context.get("aws:userid", attached.unique_id)
+    issuer = SessionIssuer(attached.unique_id, attached.role, account, attached.role.rpartition("/")[2])
+    return UserIdentity(
+        "AssumedRole", principal_id, arn, account, session_context=_build_session_context(claims, issuer)
+    )
 
 
-def _session(standing: StandingClaims, issuer: Issuer | UnsetType = UNSET) -> SessionContext | UnsetType:
+def _build_session_context(
+    claims: SharedClaims, issuer: SessionIssuer | UnsetType = UNSET
+) -> SessionContext | UnsetType:
     """Return the session context; UNSET if a long-term access key was used."""
-    issued = standing.context.get("aws:tokenissuetime")
+    issued = claims.context.get("aws:tokenissuetime")
     if issued is None:
         return UNSET
-    factor = standing.context.get("aws:multifactorauthpresent", "false")
-    provider, _, subject = standing.context.get(SESSION_ORIGIN, "").partition("|")
+    mfa_authenticated = claims.context.get("aws:multifactorauthpresent", "false")
+    provider, _, subject = claims.context.get(SESSION_ORIGIN, "").partition("|")
     federation = WebIdFederationData(provider, {f"{provider}:sub": subject}) if subject else UNSET
-    source_identity = standing.context.get("aws:sourceidentity", UNSET)
-    return SessionContext(Attributes(issued, factor), issuer, federation, source_identity)
+    source_identity = claims.context.get("aws:sourceidentity", UNSET)
+    return SessionContext(SessionAttributes(issued, mfa_authenticated), issuer, federation, source_identity)

@@ -7,21 +7,21 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.audit import blocks
-from keystead.core.domain.state import module_id, operator_id
+from keystead.core.domain.state import derive_module_id, derive_operator_id
 from keystead.core.ports import Buffer
-from keystead.core.protocols.proof import SESSION_ORIGIN, StandingClaims, standing_of
+from keystead.core.protocols.proof import SESSION_ORIGIN, SharedClaims, decode_shared_claims
 from keystead.errors import FormatError, TrailBroken
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.primitives.digest import Mac
 from keystead.primitives.labels import Label
-from keystead.primitives.openssh import FILE_KEY, OperatorPublic
+from keystead.primitives.openssh import ED25519_KEY_TYPE, OperatorPublicKey
 from keystead.primitives.signatures import verify, verify_ed25519
 
 Author: TypeAlias = ModuleId | OperatorId
 """The writer of an audit trail: a module or an authentication service."""
-_END_OF_TIME: Final = 253_402_300_800_000
+_MAX_TIMESTAMP_MS: Final = 253_402_300_800_000
 """The year 10000, which ``datetime`` does not support."""
-_SECTOR: Final = 512
+_SECTOR_BYTES: Final = 512
 """The unit that a disk writes atomically."""
 
 
@@ -33,25 +33,25 @@ class AuditEntry(msgspec.Struct, frozen=True, gc=False):
     time: int
     """When the record was written, before the response, in milliseconds since the Unix epoch."""
     module: Author
-    standing: StandingClaims
+    standing: SharedClaims
     keys: tuple[str, ...]
     """ARNs of the requested or created keys."""
-    use: blocks.Use
+    use: blocks.AuditRecord
     account_number: int = 0
     """Sequence number among the account's records, from 1; 0 in audit files of version 1."""
 
 
-def entries_in(author: Author, used: blocks.UseBlock | blocks.AccountUses) -> Iterator[AuditEntry]:
+def iter_entries(author: Author, block: blocks.RecordBlock | blocks.AccountRecords) -> Iterator[AuditEntry]:
     """Yield the entries of a block, without trail-wide sequence numbers; raises FormatError for an invalid index."""
-    if not 0 <= used.time < _END_OF_TIME:
+    if not 0 <= block.time < _MAX_TIMESTAMP_MS:
         raise FormatError("a block of an audit trail was written at no time")
-    standings = [standing_of(standing) for standing in used.standings]
-    before = used.before.uses if isinstance(used, blocks.AccountUses) else None
+    standings = [decode_shared_claims(standing) for standing in block.standings]
+    before = block.before.uses if isinstance(block, blocks.AccountRecords) else None
     try:
-        for place, use in enumerate(used.uses, 1):
-            keys = tuple([used.keys[index] for index in use.keys])
-            account_number = 0 if before is None else before + place
-            yield AuditEntry(0, used.time, author, standings[use.standing], keys, use, account_number)
+        for position, use in enumerate(block.uses, 1):
+            keys = tuple([block.keys[index] for index in use.keys])
+            account_number = 0 if before is None else before + position
+            yield AuditEntry(0, block.time, author, standings[use.claims_index], keys, use, account_number)
     except IndexError:
         raise FormatError("a use in an audit trail names what its block does not have") from None
 
@@ -75,7 +75,7 @@ class TrailReader:
         """Digest of the last complete block."""
         self.end = 0
         """Offset of the end of that block in its file."""
-        self.rest = 0
+        self.trailing_bytes = 0
         """Number of bytes after that block, which do not form a complete block."""
         self.is_torn = False
         """Whether a crash while writing one block explains those bytes."""
@@ -85,14 +85,14 @@ class TrailReader:
         """Time at which the accounts' chains start; 0 if they start with the first record."""
         self.time = 0
         """Time of the last record."""
-        self.has_ends = False
+        self.has_all_accounts = False
         """Whether ``accounts`` covers every account in the audit trail."""
         self.version: Literal[1, 2] = 1
         """Format version of the last audit file."""
         self.found: set[bytes] = set()
         """The sought digests that occurred in the audit trail."""
         self._sought = frozenset(sought)
-        self._own = own
+        self._mac = own
 
     def read(self, part: Buffer) -> Iterator[AuditEntry]:
         """Verify the next audit file and yield its entries.
@@ -105,58 +105,62 @@ class TrailReader:
             SignatureError: a signature or MAC is not the module's.
             FormatError: the file is malformed or has an unknown version.
         """
-        begun, digest, end = _read_first_block(part, self._own)
-        self._begin_part(begun)
+        header, digest, end = _read_first_block(part, self._mac)
+        self._begin_part(header)
         self._advance(digest, end)
-        yield from self.read_on(part)
+        yield from self.read_appended(part)
 
-    def read_on(self, part: Buffer) -> Iterator[AuditEntry]:
+    def read_appended(self, part: Buffer) -> Iterator[AuditEntry]:
         """Yield the entries appended to the current file since it was read; raises as ``read`` does."""
         view = memoryview(part)
         header = read_header(part)
-        author = author_of(header)
-        while (found := blocks.read_block(view, self.end, self.digest, self._own)) is not None:
+        author = derive_author_id(header)
+        while (found := blocks.read_block(view, self.end, self.digest, self._mac)) is not None:
             block, digest, end = found
-            yield from self._uses_in(block, header, author)
+            yield from self._read_block_entries(block, header, author)
             self._advance(digest, end)
         rest = bytes(view[self.end :]).rstrip(b"\0")
         # Any sector of an incomplete block may be missing, including the one with the length prefix.
-        is_length_whole = self.end % _SECTOR <= _SECTOR - blocks.LENGTH
-        content = int.from_bytes(rest[: blocks.LENGTH], "big") if is_length_whole else 0
-        self.rest, self.is_torn = (
+        is_length_whole = self.end % _SECTOR_BYTES <= _SECTOR_BYTES - blocks.LENGTH_PREFIX_BYTES
+        content = int.from_bytes(rest[: blocks.LENGTH_PREFIX_BYTES], "big") if is_length_whole else 0
+        self.trailing_bytes, self.is_torn = (
             len(rest),
-            bool(rest) and (not content or len(rest) <= blocks.LENGTH + content + blocks.TAG + blocks.DIGEST),
+            bool(rest)
+            and (
+                not content
+                or len(rest) <= blocks.LENGTH_PREFIX_BYTES + content + blocks.TAG_BYTES + blocks.DIGEST_BYTES
+            ),
         )
 
     def _advance(self, digest: bytes, end: int) -> None:
         """Advance past a block."""
         self.digest, self.end = digest, end
-        self._look_at(digest)
+        self._mark_if_sought(digest)
 
-    def _look_at(self, digest: bytes) -> None:
+    def _mark_if_sought(self, digest: bytes) -> None:
         if digest in self._sought:
             self.found.add(digest)
 
-    def _begin_part(self, begun: blocks.Header) -> None:
+    def _begin_part(self, header: blocks.Header) -> None:
         """Start the next audit file; raises TrailBroken if it does not follow the previous one."""
-        module = author_of(begun)
+        module = derive_author_id(header)
         # Detects a file that was replaced by one signed with another key.
         if self.module not in (None, module):
             raise TrailBroken("the part is of another module's audit trail")
         # Detects deleted or reordered files.
-        if self.part and begun.part != self.part + 1:
-            raise TrailBroken(f"part {begun.part} follows part {self.part}: others are missing")
+        if self.part and header.part != self.part + 1:
+            raise TrailBroken(f"part {header.part} follows part {self.part}: others are missing")
         # Detects a previous file that was truncated or rewritten.
-        if self.part and (begun.previous, begun.uses) != (self.digest, self.uses):
-            raise TrailBroken(f"part {begun.part} does not go on where part {self.part} ends: something was changed")
+        if self.part and (header.previous, header.uses) != (self.digest, self.uses):
+            raise TrailBroken(f"part {header.part} does not go on where part {self.part} ends: something was changed")
         # A crash tears one block at most. Anything longer is an edit that hides the blocks after it.
-        if self.rest and not self.is_torn:
+        if self.trailing_bytes and not self.is_torn:
             raise TrailBroken(f"part {self.part} ends with more than an unfinished block: something was changed")
-        self.module, self.version, self.part, self.uses = module, begun.version, begun.part, begun.uses
-        if begun.uses:
-            self._look_at(begun.previous)
+        self.module, self.version, self.part, self.uses = module, header.version, header.part, header.uses
+        if header.uses:
+            self._mark_if_sought(header.previous)
 
-    def _uses_in(self, block: blocks.Block, header: blocks.Header, author: Author) -> Iterator[AuditEntry]:
+    def _read_block_entries(self, block: blocks.Block, header: blocks.Header, author: Author) -> Iterator[AuditEntry]:
         """Yield the entries of a block, if any; raises FormatError if the block is not valid at this position."""
         is_by_account = header.version > 1
         match block:
@@ -164,42 +168,46 @@ class TrailReader:
                 raise FormatError("a part of an audit trail begins once")
             case blocks.SignatureBlock():
                 # Anyone can recompute the hash chain after an edit, but only the author can sign its digest.
-                _verify(header, self.digest, block.signature)
+                _verify_signature(header, self.digest, block.signature)
                 self.signed = self.uses
-            case blocks.UseBlock() if not is_by_account:
-                yield from self._counted(entries_in(author, block))
+            case blocks.RecordBlock() if not is_by_account:
+                yield from self._number_entries(iter_entries(author, block))
             case blocks.AccountEnds() if is_by_account:
-                self._take_ends(block)
+                self._apply_account_ends(block)
             case blocks.AccountBlock() if is_by_account:
                 for encoded in block.accounts:
-                    yield from self._account(author, encoded)
+                    yield from self._read_account_records(author, encoded)
             case _:
                 raise FormatError("a part of an audit trail has a block of another version")
 
-    def _account(self, author: Author, encoded: bytes) -> Iterator[AuditEntry]:
+    def _read_account_records(self, author: Author, encoded: bytes) -> Iterator[AuditEntry]:
         """Yield the entries of the account's own callers.
 
         Other callers' entries are also stored under their accounts.
         """
-        used = blocks.ACCOUNT_USES.decode(encoded)
-        before = self.accounts.get(used.account, blocks.NO_USE if self.has_ends else used.before)
+        records = blocks.ACCOUNT_RECORDS_CODEC.decode(encoded)
+        before = self.accounts.get(
+            records.account, blocks.EMPTY_ACCOUNT_END if self.has_all_accounts else records.before
+        )
         # A gap in an account's chain would hide events from that account's lookups.
-        if used.before != before:
+        if records.before != before:
             raise FormatError("an audit trail does not continue the uses of an account")
-        yield from self._counted(entry for entry in entries_in(author, used) if entry.standing.account == used.account)
-        self.accounts[used.account] = blocks.AccountEnd(used.last, blocks.account_digest(encoded))
+        yield from self._number_entries(
+            entry for entry in iter_entries(author, records) if entry.standing.account == records.account
+        )
+        self.accounts[records.account] = blocks.AccountEnd(records.last, blocks.compute_account_digest(encoded))
 
-    def _counted(self, used: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
-        for entry in used:
+    def _number_entries(self, entries: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
+        for entry in entries:
             self.uses += 1
             self.time = entry.time
             yield replace(entry, number=self.uses)
 
-    def _take_ends(self, block: blocks.AccountEnds) -> None:
+    def _apply_account_ends(self, block: blocks.AccountEnds) -> None:
         """Adopt the accounts' chain ends; raises FormatError if they contradict the blocks read so far."""
-        if self.has_ends and (self.accounts, self.since) != (block.ends, block.since):
+        if self.has_all_accounts and (self.accounts, self.since) != (block.ends, block.since):
             raise FormatError("an audit trail does not say where the uses of its accounts end")
-        self.accounts, self.has_ends, self.since = dict(block.ends), True, block.since
+        self.accounts, self.has_all_accounts, self.since = dict(block.ends), True, block.since
 
 
 def read_header(part: Buffer) -> blocks.Header:
@@ -207,23 +215,25 @@ def read_header(part: Buffer) -> blocks.Header:
     return _read_first_block(part)[0]
 
 
-def begins_with_ends(beginning: Buffer) -> bool:
+def is_self_contained(beginning: Buffer) -> bool:
     """Return whether an audit file can be read without the accounts' chain ends from earlier files.
 
     Needs only the first 4 KiB of the file. Raises FormatError.
     """
     header, _, end = _read_first_block(beginning)
-    return header.version == 1 or bytes(beginning[end + blocks.LENGTH :]).startswith(blocks.ENDS)
+    return header.version == 1 or bytes(beginning[end + blocks.LENGTH_PREFIX_BYTES :]).startswith(
+        blocks.ACCOUNT_ENDS_PREFIX
+    )
 
 
-def author_of(header: blocks.Header) -> Author:
+def derive_author_id(header: blocks.Header) -> Author:
     """Return the ID of the module, or of the authentication service's operator, that started an audit file."""
     if isinstance(header, blocks.ServiceHeader):
-        return operator_id(OperatorPublic(kind=FILE_KEY, ed25519=header.ed25519))
-    return module_id(header.identity)
+        return derive_operator_id(OperatorPublicKey(kind=ED25519_KEY_TYPE, ed25519=header.ed25519))
+    return derive_module_id(header.identity)
 
 
-def _verify(header: blocks.Header, digest: bytes, signature: bytes) -> None:
+def _verify_signature(header: blocks.Header, digest: bytes, signature: bytes) -> None:
     """Raise SignatureError unless the author of an audit file has signed this digest."""
     if isinstance(header, blocks.ServiceHeader):
         verify_ed25519(header.ed25519, Label.AUDIT_TRAIL, digest, signature)
@@ -267,7 +277,7 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
             and (not self.principal or self._matches_principal(entry.standing))
         )
 
-    def _matches_principal(self, standing: StandingClaims) -> bool:
+    def _matches_principal(self, standing: SharedClaims) -> bool:
         role = "" if standing.attached is None else standing.attached.role
         if self.principal == standing.context.get(SESSION_ORIGIN):
             return True

@@ -6,13 +6,13 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.audit.identity_events import is_about_identities
+from keystead.core.audit.identity_events import is_identity_event
 from keystead.core.audit.reading import AuditEntry
-from keystead.core.protocols.aws_json.extension import BATCHES
+from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
 from keystead.core.protocols.proof import VIA_SERVICE
 
-HOUR: Final = 3_600_000
-_NUMBER: Final = re.compile(r"\b\d+\b")
+HOUR_MS: Final = 3_600_000
+_FAILED_ITEM_PATTERN: Final = re.compile(r"\b\d+\b")
 """Matches the number of a failed item in the error code of a batch."""
 
 
@@ -30,7 +30,7 @@ class UsageGroup(msgspec.Struct, frozen=True, order=True, gc=False):
     operation: str
 
 
-class Counts(msgspec.Struct, gc=False):
+class UsageCounts(msgspec.Struct, gc=False):
     """The numbers of all and of failed operations in a usage group."""
 
     uses: int = 0
@@ -39,22 +39,24 @@ class Counts(msgspec.Struct, gc=False):
     """How many of them failed."""
 
 
-def counted(entries: Iterable[AuditEntry]) -> dict[UsageGroup, Counts]:
+def count_usage(entries: Iterable[AuditEntry]) -> dict[UsageGroup, UsageCounts]:
     """Count the key operations among these audit entries.
 
     Each request is recorded once, by one module, before the caller gets a response. The counts are therefore exact even
     after crashes, and do not depend on when they are computed.
     """
-    found: dict[UsageGroup, Counts] = {}
+    usage: dict[UsageGroup, UsageCounts] = {}
     for entry in entries:
-        standing, use = entry.standing, entry.use
-        if is_about_identities(standing):
+        claims, use = entry.standing, entry.use
+        if is_identity_event(claims):
             continue
-        hour, service = entry.time // HOUR * HOUR, standing.context.get(VIA_SERVICE, "")
-        is_batch = standing.action in BATCHES and bool(use.contexts)
-        uses, failed = (len(use.contexts), len(_NUMBER.findall(use.code))) if is_batch else (1, int(bool(use.code)))
+        hour, service = entry.time // HOUR_MS * HOUR_MS, claims.context.get(VIA_SERVICE, "")
+        is_batch = claims.action in BATCH_OPERATIONS and bool(use.contexts)
+        uses, failed = (
+            (len(use.contexts), len(_FAILED_ITEM_PATTERN.findall(use.code))) if is_batch else (1, int(bool(use.code)))
+        )
         for key in entry.keys or ("",):
-            counts = found.setdefault(UsageGroup(hour, standing.account, key, service, standing.action), Counts())
+            counts = usage.setdefault(UsageGroup(hour, claims.account, key, service, claims.action), UsageCounts())
             counts.uses += uses
             counts.failed += failed
-    return found
+    return usage

@@ -3,10 +3,10 @@
 import msgspec
 
 from keystead.core.domain.change_preview import preview_state
-from keystead.core.domain.change_request import WITHOUT_TOKEN, ApprovedRequest, ChangeRequest
-from keystead.core.domain.quorum import operators_named
+from keystead.core.domain.change_request import CHANGES_WITHOUT_TOKEN, ApprovedRequest, ChangeRequest
+from keystead.core.domain.quorum import iter_operators
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import approve, require_successor_quorum, verify_signers
+from keystead.core.domain.succession import require_successor_quorum, verify_request, verify_signers
 from keystead.errors import QuorumNotMet
 from keystead.identifiers import OperatorId
 
@@ -15,11 +15,11 @@ class ApprovalProgress(msgspec.Struct, frozen=True):
     """The operators who have signed a request, and those who still can."""
 
     signers: frozenset[OperatorId]
-    is_quorum: bool
-    able: frozenset[OperatorId]
+    has_quorum: bool
+    remaining_signers: frozenset[OperatorId]
 
 
-def approval_progress(
+def compute_approval_progress(
     state: DomainState, token: bytes, request: ChangeRequest, approved: ApprovedRequest, now: int
 ) -> ApprovalProgress:
     """Evaluate the signatures of a request for the current state.
@@ -27,13 +27,13 @@ def approval_progress(
     Errors of ``succession.verify_request``, except QuorumNotMet, and of ``change_preview.preview_state`` pass through.
     """
     signers = verify_signers(state, approved)
-    after = None if isinstance(request.change, WITHOUT_TOKEN) else preview_state(state, request)
-    rules = [domain.rules.for_kind(request.kind) for domain in (state, after) if domain is not None]
-    able = frozenset(OperatorId(name) for rule in rules for name in operators_named(rule)) - signers
+    after = None if isinstance(request.change, CHANGES_WITHOUT_TOKEN) else preview_state(state, request)
+    rules = [domain.rules.get_rule(request.kind) for domain in (state, after) if domain is not None]
+    remaining_signers = frozenset(OperatorId(name) for rule in rules for name in iter_operators(rule)) - signers
     try:
-        approve(state, token, approved, now)
+        verify_request(state, token, approved, now)
         if after is not None:
             require_successor_quorum(after, request, approved)
     except QuorumNotMet:
-        return ApprovalProgress(signers, is_quorum=False, able=able)
-    return ApprovalProgress(signers, is_quorum=True, able=able)
+        return ApprovalProgress(signers, has_quorum=False, remaining_signers=remaining_signers)
+    return ApprovalProgress(signers, has_quorum=True, remaining_signers=remaining_signers)

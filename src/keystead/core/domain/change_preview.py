@@ -9,11 +9,11 @@ from typing import Any, Final
 import msgspec
 
 from keystead.core.domain import change_request
-from keystead.core.domain.changes import may_lose_hsm_keys, new_domain_key_id
-from keystead.core.domain.comparison import Comparison, comparisons, operator_fingerprint
+from keystead.core.domain.changes import derive_domain_key_id, may_lose_hsm_keys
+from keystead.core.domain.fingerprints import FingerprintCheck, compute_operator_fingerprint, list_fingerprint_checks
 from keystead.core.domain.hosts import NO_HISTORY, HostHistory, find_unassigned
-from keystead.core.domain.quorum import RequestKind, fewest_signers, indispensable
-from keystead.core.domain.rule_text import format_rule, operator_label
+from keystead.core.domain.quorum import RequestKind, count_min_signers, find_indispensable_operators
+from keystead.core.domain.rule_syntax import format_operator_name, format_rule
 from keystead.core.domain.state import (
     DomainKeyEntry,
     DomainState,
@@ -22,18 +22,18 @@ from keystead.core.domain.state import (
     MemberRole,
     Operator,
     Permission,
-    module_fingerprint,
+    compute_module_fingerprint,
 )
-from keystead.core.domain.succession import apply
+from keystead.core.domain.succession import apply_request
 from keystead.identifiers import ModuleId
 
-_SHORT: Final = 16
-_COMMITMENT_TO_COME: Final = bytes(32)
-_MEMORY_ONLY: Final = (
+_SHORT_ID_DIGITS: Final = 16
+_PLACEHOLDER_COMMITMENT: Final = bytes(32)
+_MEMORY_ONLY_WARNING: Final = (
     "all members keep their root secret in memory only: if all modules stop at the same time, every key is lost for "
     "good; add a recovery member, or one with another slot"
 )
-_WARNINGS: Final[dict[type[change_request.DomainChange], str]] = {
+_FIXED_WARNINGS: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.AddMember: (
         "the module will have every domain key: compare its fingerprint with the one in the log on its host"
     ),
@@ -52,8 +52,8 @@ _WARNINGS: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.RemoveOperator: "cannot be undone: a removed operator can never be added again",
     change_request.ChangeRules: "changes who can approve future changes",
     change_request.DropDomainKey: "cannot be undone: data that is still encrypted under this key is lost",
-    change_request.Abandon: "cannot be undone: an abandoned token can never be installed",
-    change_request.Recover: (
+    change_request.AbandonToken: "cannot be undone: an abandoned token can never be installed",
+    change_request.RecoverDomain: (
         "cannot be undone: members that are not listed are removed, and their sealing keys stay outstanding"
     ),
     change_request.RecordDestruction: (
@@ -63,13 +63,13 @@ _WARNINGS: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.ChangePlacement: (
         "by signing, you confirm these attributes: customers rely on what the domain demands"
     ),
-    change_request.DiscardDamaged: (
+    change_request.DiscardDamagedKeys: (
         "cannot be undone: check first whether a backup has intact records, and restore it instead"
     ),
 }
 
 
-class Section(msgspec.Struct, frozen=True):
+class StateDiffSection(msgspec.Struct, frozen=True):
     """A part of the domain's state that the request changes."""
 
     title: str
@@ -80,16 +80,16 @@ class Section(msgspec.Struct, frozen=True):
 class ChangePreview(msgspec.Struct, frozen=True):
     """Everything that a request changes."""
 
-    what: str
+    summary: str
     """A one-line summary."""
-    sections: tuple[Section, ...]
+    sections: tuple[StateDiffSection, ...]
     warnings: tuple[str, ...]
     """Irreversible effects and weakened rules."""
-    comparisons: tuple[Comparison, ...]
+    comparisons: tuple[FingerprintCheck, ...]
     """The fingerprints that operators compare before they sign."""
 
 
-def kind_label(kind: RequestKind) -> str:
+def format_request_kind(kind: RequestKind) -> str:
     """Return the name that the command line uses for a kind of request."""
     return kind.name.lower().replace("_", "-")
 
@@ -101,30 +101,32 @@ def preview_change(
 
     If the request does not apply to the state, the errors of ``succession.apply_request`` pass through.
     """
-    warnings = (*_warnings(before, request.change), *_warn_of_unassigned(before, request.change, history))
-    what = _summary(before, request.change)
-    if isinstance(request.change, change_request.WITHOUT_TOKEN):
-        return ChangePreview(what, (), warnings, ())
+    warnings = (*_collect_warnings(before, request.change), *_warn_of_unassigned(before, request.change, history))
+    summary = _summarize_change(before, request.change)
+    if isinstance(request.change, change_request.CHANGES_WITHOUT_TOKEN):
+        return ChangePreview(summary, (), warnings, ())
     after = preview_state(before, request)
-    compared = tuple(comparisons(request.change, before))
-    return ChangePreview(what, tuple(_sections(before, after)), (*warnings, *state_warnings(after)), compared)
+    compared = tuple(list_fingerprint_checks(request.change, before))
+    return ChangePreview(
+        summary, tuple(_diff_states(before, after)), (*warnings, *list_state_warnings(after)), compared
+    )
 
 
-def state_warnings(state: DomainState) -> tuple[str, ...]:
+def list_state_warnings(state: DomainState) -> tuple[str, ...]:
     """Return the warnings that apply to a state, regardless of the change that led to it."""
-    warnings = (_MEMORY_ONLY,) if state.is_memory_only else ()
+    warnings = (_MEMORY_ONLY_WARNING,) if state.is_memory_only else ()
     if len(state.members) > 1:
         return warnings
     only = state.members[0].name
     return (*warnings, f"{only} is the only member: if it is lost, so is every key; add a module or a recovery member")
 
 
-def final_loss_warnings(state: DomainState) -> tuple[str, ...]:
+def list_lockout_warnings(state: DomainState) -> tuple[str, ...]:
     """Return a warning if losing a single operator's key would prevent all further changes of the domain."""
-    needed = indispensable(state.rules.constitutional)
+    needed = find_indispensable_operators(state.rules.constitutional)
     if not needed:
         return ()
-    names = " or ".join(sorted(operator_label(one, state) for one in needed))
+    names = " or ".join(sorted(format_operator_name(entry, state) for entry in needed))
     warning = (
         f"if the key of {names} is lost, no module or operator can ever be added or replaced again: let more "
         "operators govern than have to sign"
@@ -137,7 +139,7 @@ def preview_state(before: DomainState, request: change_request.ChangeRequest) ->
 
     Errors of ``succession.apply_request`` pass through.
     """
-    return apply(before, request, {new_domain_key_id(request): _COMMITMENT_TO_COME})
+    return apply_request(before, request, {derive_domain_key_id(request): _PLACEHOLDER_COMMITMENT})
 
 
 def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
@@ -145,60 +147,64 @@ def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
     return {
         "members": tuple(describe_member(member) for member in state.members),
         "operators": tuple(describe_operator(operator) for operator in state.operators),
-        "rules": tuple(_rules(state)),
+        "rules": tuple(_describe_rules(state)),
         "domain keys": tuple(describe_domain_key(entry, state) for entry in state.domain_keys),
         "parameters": (
-            f"a domain key is retired for {format_duration(state.parameters.retirement)} before it may be dropped",
+            f"a domain key is retired for {format_duration(state.parameters.retirement_ms)} before it may be dropped",
         ),
-        "placement": tuple(_placement(state)),
+        "placement": tuple(_describe_placement(state)),
         "dropped domain keys": tuple(
-            f"{short_id(key.id)}  of versions {key.since} to {key.dropped - 1}" for key in state.dropped
+            f"{format_short_id(key.id)}  of versions {key.added_version} to {key.dropped_version - 1}"
+            for key in state.dropped
         ),
-        "removed operators": tuple(map(short_id, state.former)),
+        "removed operators": tuple(map(format_short_id, state.removed_operators)),
         "holders of sealing keys": tuple(describe_holder(holder, state) for holder in state.holders),
     }
 
 
 def describe_member(member: Member) -> str:
     """Describe a member in one line: name, role, slot, id and key fingerprint."""
-    fingerprint = module_fingerprint(member.identity, member.sealing, member.slot)
+    fingerprint = compute_module_fingerprint(member.identity, member.sealing, member.slot)
     role, slot = member.role.name.lower(), member.slot.name.lower()
     if member.device_key:
         slot = f"{slot} with domain keys"
-    return f"{member.name}  {role}  slot {slot}  {short_id(member.id)}  {fingerprint}"
+    return f"{member.name}  {role}  slot {slot}  {format_short_id(member.id)}  {fingerprint}"
 
 
 def describe_operator(operator: Operator) -> str:
     """Describe an operator in one line: name, permissions, id, and the fingerprint that ``ssh-keygen -l`` prints."""
     permissions = ", ".join(permission.name.lower() for permission in operator.permissions) or "do nothing"
-    return f"{operator.name}  may {permissions}  {short_id(operator.id)}  {operator_fingerprint(operator)}"
+    return (
+        f"{operator.name}  may {permissions}  {format_short_id(operator.id)}  {compute_operator_fingerprint(operator)}"
+    )
 
 
 def describe_domain_key(entry: DomainKeyEntry, state: DomainState) -> str:
     """Describe a domain key in one line: id, first version and status."""
-    newest = ", encrypts new data" if entry.id == state.newest else ""
-    return f"{short_id(entry.id)}  since version {entry.since}  {entry.standing.name.lower()}{newest}"
+    newest = ", encrypts new data" if entry.id == state.newest_key_id else ""
+    return f"{format_short_id(entry.id)}  since version {entry.added_version}  {entry.status.name.lower()}{newest}"
 
 
 def describe_holder(holder: Holder, state: DomainState) -> str:
     """Describe a sealing key in one line: module, digest, slot, versions and status."""
-    name = module_label(holder.module, state)
+    name = format_module_name(holder.module, state)
     until = f" to {holder.until - 1}" if holder.until else ""
     versions = f"versions {holder.since}{until}" if until else f"since version {holder.since}"
     return (
-        f"{name}  {short_id(holder.sealing)}  slot {holder.slot.name.lower()}  {versions}  {holder.fate.name.lower()}"
+        f"{name}  {format_short_id(holder.sealing)}  slot {holder.slot.name.lower()}  {versions}  "
+        f"{holder.fate.name.lower()}"
     )
 
 
-def module_label(module: bytes, state: DomainState) -> str:
+def format_module_name(module: bytes, state: DomainState) -> str:
     """Return a member's name, or a short id for a module that is not a member."""
-    member = state.member(ModuleId(module))
-    return short_id(module) if member is None else member.name
+    member = state.find_member(ModuleId(module))
+    return format_short_id(module) if member is None else member.name
 
 
-def short_id(identifier: bytes) -> str:
+def format_short_id(identifier: bytes) -> str:
     """Return the first hexadecimal digits of an id, for display."""
-    return identifier.hex()[:_SHORT]
+    return identifier.hex()[:_SHORT_ID_DIGITS]
 
 
 def format_duration(milliseconds: int) -> str:
@@ -209,102 +215,106 @@ def format_duration(milliseconds: int) -> str:
     return f"{milliseconds} ms"
 
 
-def _rules(state: DomainState) -> Iterator[str]:
+def _describe_rules(state: DomainState) -> Iterator[str]:
     yield f"constitutional: {format_rule(state.rules.constitutional, state)}"
     for routine_rule in state.rules.routine:
-        yield f"{kind_label(routine_rule.kind)}: {format_rule(routine_rule.rule, state)}"
+        yield f"{format_request_kind(routine_rule.kind)}: {format_rule(routine_rule.rule, state)}"
 
 
-def _placement(state: DomainState) -> Iterator[str]:
+def _describe_placement(state: DomainState) -> Iterator[str]:
     placement = state.placement
-    for demanded, of in ((placement.of_modules, "module"), (placement.of_operators, "operator that may govern")):
+    for demanded, party_kind in (
+        (placement.required_of_modules, "module"),
+        (placement.required_of_operators, "operator that may govern"),
+    ):
         if demanded:
-            yield f"every {of} has {', '.join(demanded)}"
+            yield f"every {party_kind} has {', '.join(demanded)}"
     names: dict[bytes, str] = {member.id: member.name for member in state.members}
     names |= {operator.id: operator.name for operator in state.operators}
     for party in placement.parties:
-        yield f"{names.get(party.id, 'not added yet')}  {short_id(party.id)}  {', '.join(party.attributes)}"
+        yield f"{names.get(party.id, 'not added yet')}  {format_short_id(party.id)}  {', '.join(party.attributes)}"
 
 
-def _sections(before: DomainState, after: DomainState) -> Iterator[Section]:
+def _diff_states(before: DomainState, after: DomainState) -> Iterator[StateDiffSection]:
     old, new = describe_state(before), describe_state(after)
     for title, lines in old.items():
         removed = tuple(line for line in lines if line not in new[title])
         added = tuple(line for line in new[title] if line not in lines)
         if removed or added:
-            yield Section(title, removed, added)
+            yield StateDiffSection(title, removed, added)
 
 
-def _summary(before: DomainState, change: change_request.DomainChange) -> str:
-    return SUMMARIES[type(change)](before, change)
+def _summarize_change(before: DomainState, change: change_request.DomainChange) -> str:
+    return SUMMARY_FORMATTERS[type(change)](before, change)
 
 
-def _host_removal_summary(before: DomainState, change: change_request.RemoveHost) -> str:
-    modules = ", ".join(module_label(one, before) for one in change.members)
-    services = ", ".join(operator_label(one, before) for one in change.operators)
+def _summarize_host_removal(before: DomainState, change: change_request.RemoveHost) -> str:
+    modules = ", ".join(format_module_name(entry, before) for entry in change.members)
+    services = ", ".join(format_operator_name(entry, before) for entry in change.operators)
     if not modules:
         return f"remove the services of a host: {services}"
     return f"remove the security modules {modules}, and the services of their host: {services}"
 
 
-def _operator_summary(before: DomainState, change: change_request.AddOperator) -> str:
-    known = before.operator(change.operator.id) is not None
+def _summarize_added_operator(before: DomainState, change: change_request.AddOperator) -> str:
+    known = before.find_operator(change.operator.id) is not None
     return f"{'change' if known else 'add'} the operator {change.operator.name}"
 
 
-SUMMARIES: Final[Mapping[type[change_request.DomainChange], Callable[[DomainState, Any], str]]] = {
+SUMMARY_FORMATTERS: Final[Mapping[type[change_request.DomainChange], Callable[[DomainState, Any], str]]] = {
     change_request.AddDomainKey: lambda _, __: "add a domain key, which encrypts all new data",
     change_request.AddMember: lambda _, change: f"add the security module {change.member.name}",
     change_request.AddHost: lambda _, change: (
-        f"add the security module{'s' if change.further else ''} {', '.join(one.name for one in change.members)}, "
+        f"add the security module{'s' if change.other_members else ''} "
+        f"{', '.join(entry.name for entry in change.members)}, "
         "and the services of the host: "
-        f"{', '.join(one.name for one in change.operators)}"
+        f"{', '.join(entry.name for entry in change.operators)}"
     ),
     change_request.RemoveMember: lambda before, change: (
-        f"remove the security module {module_label(change.member, before)}"
+        f"remove the security module {format_module_name(change.member, before)}"
     ),
-    change_request.RemoveHost: _host_removal_summary,
-    change_request.AddOperator: _operator_summary,
+    change_request.RemoveHost: _summarize_host_removal,
+    change_request.AddOperator: _summarize_added_operator,
     change_request.RemoveOperator: lambda before, change: (
-        f"remove the operator {operator_label(change.operator, before)}"
+        f"remove the operator {format_operator_name(change.operator, before)}"
     ),
     change_request.ChangeRules: lambda _, __: "replace the quorum rules",
     change_request.RetireDomainKey: lambda _, change: (
-        f"retire the domain key {short_id(change.key)}: members keep it, but no longer decrypt with it"
+        f"retire the domain key {format_short_id(change.key)}: members keep it, but no longer decrypt with it"
     ),
-    change_request.DropDomainKey: lambda _, change: f"drop the domain key {short_id(change.key)}",
-    change_request.Abandon: lambda _, change: (
-        f"abandon the domain token {short_id(change.successor)}, promised but not installed"
+    change_request.DropDomainKey: lambda _, change: f"drop the domain key {format_short_id(change.key)}",
+    change_request.AbandonToken: lambda _, change: (
+        f"abandon the domain token {format_short_id(change.successor)}, promised but not installed"
     ),
-    change_request.Recover: lambda _, change: (
-        f"continue with these members only: {', '.join(one.name for one in change.members)}"
+    change_request.RecoverDomain: lambda _, change: (
+        f"continue with these members only: {', '.join(entry.name for entry in change.members)}"
     ),
     change_request.ReinstateDomainKey: lambda _, change: (
-        f"reinstate the domain key {short_id(change.key)}: members decrypt with it again"
+        f"reinstate the domain key {format_short_id(change.key)}: members decrypt with it again"
     ),
     change_request.RenewHolder: lambda _, __: "replace the sealing key of one member",
     change_request.RecordDestruction: lambda _, __: "record that a module destroyed its former sealing keys",
     change_request.ChangeParameters: lambda _, __: "replace the parameters",
     change_request.ChangePlacement: lambda _, __: "change attributes, or what the domain demands",
-    change_request.DiscardDamaged: lambda _, change: (
-        f"discard the damaged parts of these keys: {', '.join(one.key for one in change.keys)}"
+    change_request.DiscardDamagedKeys: lambda _, change: (
+        f"discard the damaged parts of these keys: {', '.join(entry.key for entry in change.keys)}"
     ),
 }
 
 
-def _added_operators(change: change_request.DomainChange) -> tuple[Operator, ...]:
+def _list_added_operators(change: change_request.DomainChange) -> tuple[Operator, ...]:
     if isinstance(change, change_request.AddHost):
         return change.operators
     return (change.operator,) if isinstance(change, change_request.AddOperator) else ()
 
 
-def _warnings(before: DomainState, change: change_request.DomainChange) -> Iterator[str]:
-    fixed = _WARNINGS.get(type(change))
+def _collect_warnings(before: DomainState, change: change_request.DomainChange) -> Iterator[str]:
+    fixed = _FIXED_WARNINGS.get(type(change))
     if fixed is not None:
         yield fixed
-    for operator in _added_operators(change):
-        yield from _permission_warnings(before, operator)
-    found = _FURTHER_WARNINGS.get(type(change))
+    for operator in _list_added_operators(change):
+        yield from _warn_of_new_permissions(before, operator)
+    found = _CONDITIONAL_WARNINGS.get(type(change))
     if found is not None:
         yield from found(before, change)
 
@@ -313,82 +323,84 @@ def _warn_of_unassigned(
     before: DomainState, change: change_request.DomainChange, history: HostHistory
 ) -> Iterator[str]:
     """Yield a warning if hosts are removed while a module or service that may run on one of them remains."""
-    if not isinstance(change, change_request.RemoveHost) or not before.operators_with(Permission.LINK):
+    if not isinstance(change, change_request.RemoveHost) or not before.get_operators_with(Permission.LINK):
         return
     leaving = {*change.members, *change.operators}
     staying = [part for part in find_unassigned(before, history) if part.id not in leaving]
     if staying:
-        names = ", ".join(f"{part.name} ({short_id(part.id)})" for part in staying)
+        names = ", ".join(f"{part.name} ({format_short_id(part.id)})" for part in staying)
         yield (
             f"these belong to no known host, and stay in the domain: {names}. If one of them runs on a host that is "
             "removed, name it with --also, or remove it afterwards"
         )
 
 
-def _loss_warnings(_: DomainState, change: change_request.DiscardDamaged) -> Iterator[str]:
-    yield from map(_loss, change.keys)
+def _warn_of_discarded_keys(_: DomainState, change: change_request.DiscardDamagedKeys) -> Iterator[str]:
+    yield from map(_describe_lost_key, change.keys)
 
 
-def _removal_warnings(
+def _warn_of_lost_members(
     before: DomainState, change: change_request.RemoveMember | change_request.RemoveHost
 ) -> Iterator[str]:
     if change.lost:
         yield "you state that the module is destroyed and will never run again: if it does, the domain may fork"
-        yield from _hsm_key_warnings(
+        yield from _warn_of_lost_hsm_keys(
             before, change.members if isinstance(change, change_request.RemoveHost) else (change.member,)
         )
 
 
-def _hsm_key_warnings(before: DomainState, leaving: Collection[bytes]) -> Iterator[str]:
+def _warn_of_lost_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> Iterator[str]:
     if may_lose_hsm_keys(before, leaving):
         yield "lost permanently: customers' keys that no other hardware security module has, and all their data"
 
 
-def _abandonment_warnings(before: DomainState, change: change_request.Abandon) -> Iterator[str]:
+def _warn_of_abandonment(before: DomainState, change: change_request.AbandonToken) -> Iterator[str]:
     if change.lost:
-        names = ", ".join(module_label(module, before) for module in change.lost)
+        names = ", ".join(format_module_name(module, before) for module in change.lost)
         yield f"you state that these members are destroyed and will never run again: {names}"
 
 
-def _loss(damaged: change_request.DamagedKey) -> str:
+def _describe_lost_key(damaged: change_request.DamagedKey) -> str:
     if damaged.is_lost:
         return f"lost permanently: all of {damaged.key}, and all data encrypted with it"
     versions = ", ".join(map(str, damaged.versions))
     return f"lost permanently: versions {versions} of {damaged.key}, and all data encrypted with them"
 
 
-def _drop_warnings(before: DomainState, change: change_request.DropDomainKey) -> Iterator[str]:
+def _warn_of_dropped_key(before: DomainState, change: change_request.DropDomainKey) -> Iterator[str]:
     if change.parked:
-        names = ", ".join(module_label(module, before) for module in change.parked)
+        names = ", ".join(format_module_name(module, before) for module in change.parked)
         yield f"these members are removed, and their sealing keys stay outstanding: {names}"
-        yield from _hsm_key_warnings(before, change.parked)
+        yield from _warn_of_lost_hsm_keys(before, change.parked)
     offline = ", ".join(member.name for member in before.members if member.role is MemberRole.RECOVERY)
     if offline:
         yield f"no shredding is complete until these recovery members renew their sealing keys: {offline}"
 
 
-def _rule_warnings(before: DomainState, change: change_request.ChangeRules) -> Iterator[str]:
+def _warn_of_weaker_rules(before: DomainState, change: change_request.ChangeRules) -> Iterator[str]:
     both = (before.rules, change.rules)
     listed = {rule.kind for rules in both for rule in rules.routine}
     for kind in (None, *sorted(listed)):
-        old, new = (rules.constitutional if kind is None else rules.for_kind(kind) for rules in both)
-        if fewest_signers(new) < fewest_signers(old):
-            what = "constitutional changes" if kind is None else kind_label(kind)
-            yield f"weaker quorum for {what}: {fewest_signers(new)} instead of {fewest_signers(old)}"
-    yield from final_loss_warnings(msgspec.structs.replace(before, rules=change.rules))
+        old, new = (rules.constitutional if kind is None else rules.get_rule(kind) for rules in both)
+        if count_min_signers(new) < count_min_signers(old):
+            what = "constitutional changes" if kind is None else format_request_kind(kind)
+            yield f"weaker quorum for {what}: {count_min_signers(new)} instead of {count_min_signers(old)}"
+    yield from list_lockout_warnings(msgspec.structs.replace(before, rules=change.rules))
 
 
-def _placement_warnings(before: DomainState, change: change_request.ChangePlacement) -> Iterator[str]:
+def _warn_of_placement_change(before: DomainState, change: change_request.ChangePlacement) -> Iterator[str]:
     old, new = before.placement, change.placement
-    given_up = sorted({*old.of_modules, *old.of_operators} - {*new.of_modules, *new.of_operators})
+    given_up = sorted(
+        {*old.required_of_modules, *old.required_of_operators} - {*new.required_of_modules, *new.required_of_operators}
+    )
     if given_up:
         yield f"customers' policies that ask for {', '.join(given_up)} refuse their keys from then on"
-    if set(new.of_modules).difference(old.of_modules):
+    if set(new.required_of_modules).difference(old.required_of_modules):
         yield "modules that left before may have had the domain keys: rotate these, and drop the former ones"
 
 
-def _permission_warnings(before: DomainState, operator: Operator) -> Iterator[str]:
-    known = before.operator(operator.id)
+def _warn_of_new_permissions(before: DomainState, operator: Operator) -> Iterator[str]:
+    known = before.find_operator(operator.id)
     gained = set(operator.permissions).difference(() if known is None else known.permissions)
     if Permission.GOVERN in gained:
         yield "the operator may sign changes of the domain where the quorum rules name it"
@@ -400,13 +412,15 @@ def _permission_warnings(before: DomainState, operator: Operator) -> Iterator[st
         yield "the operator sees the credentials that it hands out, and older versions cannot read the domain"
 
 
-_FURTHER_WARNINGS: Final[Mapping[type[change_request.DomainChange], Callable[[DomainState, Any], Iterator[str]]]] = {
-    change_request.Abandon: _abandonment_warnings,
-    change_request.ChangePlacement: _placement_warnings,
-    change_request.ChangeRules: _rule_warnings,
-    change_request.DiscardDamaged: _loss_warnings,
-    change_request.DropDomainKey: _drop_warnings,
-    change_request.RemoveHost: _removal_warnings,
-    change_request.RemoveMember: _removal_warnings,
+_CONDITIONAL_WARNINGS: Final[
+    Mapping[type[change_request.DomainChange], Callable[[DomainState, Any], Iterator[str]]]
+] = {
+    change_request.AbandonToken: _warn_of_abandonment,
+    change_request.ChangePlacement: _warn_of_placement_change,
+    change_request.ChangeRules: _warn_of_weaker_rules,
+    change_request.DiscardDamagedKeys: _warn_of_discarded_keys,
+    change_request.DropDomainKey: _warn_of_dropped_key,
+    change_request.RemoveHost: _warn_of_lost_members,
+    change_request.RemoveMember: _warn_of_lost_members,
 }
 """The functions that yield warnings which depend on the content of a change."""

@@ -15,10 +15,10 @@ from keystead.core.domain.quorum import RequestKind, Rules
 from keystead.core.domain.state import Member, Operator, Parameters, Permission
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.identifiers import KeyId, OperatorId, key_id_from_arn
-from keystead.primitives.openssh import OperatorKey, is_over_sha512
+from keystead.primitives.openssh import OperatorKey, has_default_parameters
 
-NAMESPACE: Final = "keystead.change-request.v1"
-PURPOSE: Final = "keystead change request"
+SSHSIG_NAMESPACE: Final = "keystead.change-request.v1"
+DOCUMENT_PURPOSE: Final = "keystead change request"
 MAX_OPERATORS_OF_ONE_HOST: Final = 8
 """Below format level 4, this limit also applies to a request that removes several hosts."""
 
@@ -75,7 +75,7 @@ class DropDomainKey(msgspec.Struct, frozen=True, array_like=True, tag=int(Reques
     """Members that are removed because they made no offer, sorted by id."""
 
 
-class Abandon(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.ABANDON)):
+class AbandonToken(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.ABANDON)):
     """Release the members from their promises to install a successor. Produces no token."""
 
     successor: Bytes32
@@ -83,7 +83,7 @@ class Abandon(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
     """Members, sorted by id, that the quorum declares destroyed: they will never install the successor."""
 
 
-class Recover(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.RECOVER)):
+class RecoverDomain(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.RECOVER)):
     """Replace the list of members after some were lost. The new list is sorted by id."""
 
     members: tuple[Member, ...]
@@ -137,7 +137,7 @@ class DamagedKey(msgspec.Struct, frozen=True, array_like=True):
         return KeyId(self.key.rpartition("/")[2])
 
 
-class DiscardDamaged(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.DISCARD_DAMAGED)):
+class DiscardDamagedKeys(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.DISCARD_DAMAGED)):
     """Remove damaged parts of customers' key records. Produces no token."""
 
     keys: Annotated[tuple[DamagedKey, ...], Meta(min_length=1, max_length=256)]
@@ -156,29 +156,29 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
     member: Member
     operators: Annotated[tuple[Operator, ...], Meta(min_length=1, max_length=MAX_OPERATORS_OF_ONE_HOST)]
     """Sorted by id. None of them may govern the domain."""
-    further: Annotated[tuple[Member, ...], Meta(max_length=63)] = ()
+    other_members: Annotated[tuple[Member, ...], Meta(max_length=63)] = ()
     """The host's other modules, sorted by id. The encoding omits this field if it is empty."""
 
     def __post_init__(self) -> None:
         """Reject unsorted or duplicated operators and modules, and operators that could sign change requests."""
         # Stops a joining host from gaining a vote in the quorum through one of its services.
         listed = [operator.id for operator in self.operators]
-        if listed != sorted(set(listed)) or any(Permission.GOVERN in one.permissions for one in self.operators):
+        if listed != sorted(set(listed)) or any(Permission.GOVERN in entry.permissions for entry in self.operators):
             raise ValueError("a host's operators must be sorted, without duplicates, and may not govern the domain")
-        others = [member.id for member in self.further]
+        others = [member.id for member in self.other_members]
         if others != sorted(set(others)) or self.member.id in others:
             raise ValueError("a host's modules must be sorted, without duplicates")
 
     @property
     def members(self) -> tuple[Member, ...]:
         """All modules of the host."""
-        return (self.member, *self.further)
+        return (self.member, *self.other_members)
 
 
-def shorten_host(written: list[Any]) -> None:
+def trim_host_fields(fields: list[Any]) -> None:
     """Omit an empty list of other modules from an encoded AddHost, because version 0.2 has no such field."""
-    if not written[-1]:
-        written.pop()
+    if not fields[-1]:
+        fields.pop()
 
 
 class RemoveHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.REMOVE_HOST)):
@@ -217,18 +217,18 @@ DomainChange: TypeAlias = (
     | ChangeRules
     | RetireDomainKey
     | DropDomainKey
-    | Abandon
-    | Recover
+    | AbandonToken
+    | RecoverDomain
     | ReinstateDomainKey
     | RenewHolder
     | RecordDestruction
     | ChangeParameters
-    | DiscardDamaged
+    | DiscardDamagedKeys
     | AddHost
     | ChangePlacement
     | RemoveHost
 )
-WITHOUT_TOKEN: Final = (Abandon, DiscardDamaged)
+CHANGES_WITHOUT_TOKEN: Final = (AbandonToken, DiscardDamagedKeys)
 """Changes that leave the domain's state unchanged."""
 
 
@@ -246,10 +246,10 @@ class ChangeRequest(msgspec.Struct, frozen=True, array_like=True):
     @property
     def kind(self) -> RequestKind:
         """The kind of request."""
-        return KINDS[type(self.change)]
+        return REQUEST_KINDS[type(self.change)]
 
 
-KINDS: Final = {
+REQUEST_KINDS: Final = {
     AddDomainKey: RequestKind.ADD_DOMAIN_KEY,
     AddMember: RequestKind.ADD_MEMBER,
     RemoveMember: RequestKind.REMOVE_MEMBER,
@@ -258,26 +258,26 @@ KINDS: Final = {
     ChangeRules: RequestKind.CHANGE_RULES,
     RetireDomainKey: RequestKind.RETIRE_DOMAIN_KEY,
     DropDomainKey: RequestKind.DROP_DOMAIN_KEY,
-    Abandon: RequestKind.ABANDON,
-    Recover: RequestKind.RECOVER,
+    AbandonToken: RequestKind.ABANDON,
+    RecoverDomain: RequestKind.RECOVER,
     ReinstateDomainKey: RequestKind.REINSTATE_DOMAIN_KEY,
     RenewHolder: RequestKind.RENEW_HOLDER,
     RecordDestruction: RequestKind.RECORD_DESTRUCTION,
     ChangeParameters: RequestKind.CHANGE_PARAMETERS,
-    DiscardDamaged: RequestKind.DISCARD_DAMAGED,
+    DiscardDamagedKeys: RequestKind.DISCARD_DAMAGED,
     AddHost: RequestKind.ADD_HOST,
     ChangePlacement: RequestKind.CHANGE_PLACEMENT,
     RemoveHost: RequestKind.REMOVE_HOST,
 }
 
 
-def _shorten(request: list[Any]) -> None:
+def _trim_request_fields(request: list[Any]) -> None:
     change = request[ChangeRequest.__struct_fields__.index("change")]
     if change[0] == RequestKind.ADD_HOST:
-        shorten_host(change)
+        trim_host_fields(change)
 
 
-CODEC: Final[DocumentCodec[ChangeRequest]] = DocumentCodec(ChangeRequest, PURPOSE, 1, _shorten)
+CODEC: Final[DocumentCodec[ChangeRequest]] = DocumentCodec(ChangeRequest, DOCUMENT_PURPOSE, 1, _trim_request_fields)
 
 
 class OperatorSignature(msgspec.Struct, frozen=True, array_like=True):
@@ -299,7 +299,7 @@ APPROVED_CODEC: Final[DocumentCodec[ApprovedRequest]] = DocumentCodec(
 )
 
 
-def format_level(approved: ApprovedRequest) -> int:
+def get_required_format_level(approved: ApprovedRequest) -> int:
     """Return the lowest format level whose processes can read and verify this request; raises FormatError.
 
     Every process that follows the domain must do so, because domain tokens contain the request.
@@ -310,23 +310,27 @@ def format_level(approved: ApprovedRequest) -> int:
     listed = change.operators if isinstance(change, AddHost) else []
     listed = [change.operator] if isinstance(change, AddOperator) else listed
     granted = {permission for operator in listed for permission in operator.permissions}
-    has_several_modules = isinstance(change, AddHost) and bool(change.further)
+    has_several_modules = isinstance(change, AddHost) and bool(change.other_members)
     if Permission.IDENTIFY in granted or isinstance(change, RemoveHost) or has_several_modules:
         return 3
     is_new = isinstance(change, AddHost | ChangePlacement) or Permission.LINK in granted
     members = (
-        change.members if isinstance(change, Recover) else [change.member] if isinstance(change, AddMember) else []
+        change.members
+        if isinstance(change, RecoverDomain)
+        else [change.member]
+        if isinstance(change, AddMember)
+        else []
     )
     is_new = is_new or any(member.device_key for member in members)
-    is_unusual = not all(is_over_sha512(NAMESPACE, one.signature) for one in approved.signatures)
+    is_unusual = not all(has_default_parameters(SSHSIG_NAMESPACE, entry.signature) for entry in approved.signatures)
     return 2 if is_new or is_unusual else 1
 
 
-def one_each(signatures: Iterable[OperatorSignature]) -> tuple[OperatorSignature, ...]:
+def deduplicate_signatures(signatures: Iterable[OperatorSignature]) -> tuple[OperatorSignature, ...]:
     """Return one signature per operator. Additional ones do not count toward the quorum."""
     return tuple({signature.operator: signature for signature in signatures}.values())
 
 
-def sign(request: bytes, operator: OperatorId, key: OperatorKey) -> OperatorSignature:
+def sign_request(request: bytes, operator: OperatorId, key: OperatorKey) -> OperatorSignature:
     """Sign an encoded request as an operator."""
-    return OperatorSignature(operator, key.sign(NAMESPACE, request))
+    return OperatorSignature(operator, key.sign(SSHSIG_NAMESPACE, request))

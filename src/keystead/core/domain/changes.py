@@ -11,34 +11,42 @@ import msgspec
 
 from keystead.core.domain import change_request, quorum
 from keystead.core.domain import holders as destruction
-from keystead.core.domain.holders import add_holders, end_holders, joined, mark_destroyed, renew_holder
-from keystead.core.domain.offer import member_with_offer
-from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedKey, Member, MemberRole, Permission, Standing
+from keystead.core.domain.holders import add_holders, get_join_version, mark_destroyed, record_departure, renew_holder
+from keystead.core.domain.offer import apply_offer
+from keystead.core.domain.state import (
+    DomainKeyEntry,
+    DomainKeyStatus,
+    DomainState,
+    DroppedKey,
+    Member,
+    MemberRole,
+    Permission,
+)
 from keystead.errors import StateMismatch
 from keystead.identifiers import DomainKeyId, ModuleId, OperatorId
-from keystead.primitives.digest import labelled_digest
+from keystead.primitives.digest import hash_with_label
 from keystead.primitives.labels import Label
 
 Commitments: TypeAlias = Mapping[bytes, bytes]
 """Commitments to domain keys, by key id."""
-_DOMAIN_KEY_ID: Final = 16
+_DOMAIN_KEY_ID_BYTES: Final = 16
 _replace = msgspec.structs.replace
 
 
-def new_domain_key_id(request: change_request.ChangeRequest) -> DomainKeyId:
+def derive_domain_key_id(request: change_request.ChangeRequest) -> DomainKeyId:
     """Return the id of the domain key that a request adds. It is derived from the request."""
-    digest = labelled_digest(Label.DOMAIN_KEY_ID, request.domain, request.predecessor, request.nonce)
-    return DomainKeyId(digest[:_DOMAIN_KEY_ID])
+    digest = hash_with_label(Label.DOMAIN_KEY_ID, request.domain, request.predecessor, request.nonce)
+    return DomainKeyId(digest[:_DOMAIN_KEY_ID_BYTES])
 
 
 def apply_change(before: DomainState, request: change_request.ChangeRequest, commitments: Commitments) -> DomainState:
     """Return the next version of the state with only this change made; raises StateMismatch if it does not apply."""
     if isinstance(request.change, change_request.AddDomainKey):
-        return _with_key(before, request, commitments)
-    if isinstance(request.change, change_request.WITHOUT_TOKEN):
+        return _add_domain_key(before, request, commitments)
+    if isinstance(request.change, change_request.CHANGES_WITHOUT_TOKEN):
         raise StateMismatch("this kind of request produces no token")
-    after = _MADE[type(request.change)](before, request.change, request.predecessor)
-    if not after.active:
+    after = _CHANGE_FUNCTIONS[type(request.change)](before, request.change, request.predecessor)
+    if not after.active_member_ids:
         raise StateMismatch("the domain would have no active member left")
     _check_domain_keys_reach_all(before, after)
     _check_attributes(after)
@@ -48,7 +56,9 @@ def apply_change(before: DomainState, request: change_request.ChangeRequest, com
 def _check_domain_keys_reach_all(before: DomainState, after: DomainState) -> None:
     """Raise StateMismatch if no member could give the domain keys to a member that has no device."""
     in_memory = [member for member in after.members if not member.device_key]
-    if in_memory and not any(member.role is MemberRole.ACTIVE and before.member(member.id) for member in in_memory):
+    if in_memory and not any(
+        member.role is MemberRole.ACTIVE and before.find_member(member.id) for member in in_memory
+    ):
         raise StateMismatch(
             f"the domain keys would be only in devices, which cannot export them to {in_memory[0].name}: "
             "every member needs its domain keys in a device, or one more active member has to have them in memory"
@@ -58,19 +68,24 @@ def _check_domain_keys_reach_all(before: DomainState, after: DomainState) -> Non
 def _check_attributes(after: DomainState) -> None:
     """Raise StateMismatch if a module or operator lacks an attribute that the domain requires (M38)."""
     placement = after.placement
-    governing = after.operators_with(Permission.GOVERN).values()
-    for demanded, parties in ((placement.of_modules, after.members), (placement.of_operators, governing)):
+    governing = after.get_operators_with(Permission.GOVERN).values()
+    for required, parties in (
+        (placement.required_of_modules, after.members),
+        (placement.required_of_operators, governing),
+    ):
         for party in parties:
-            lacking = placement.lacking(party.id, demanded)
-            if lacking:
+            missing = placement.find_missing_attributes(party.id, required)
+            if missing:
                 raise StateMismatch(
-                    f"{party.name} lacks {', '.join(lacking)}, which the domain demands: give the attributes to "
+                    f"{party.name} lacks {', '.join(missing)}, which the domain demands: give the attributes to "
                     f"{party.id.hex()} first"
                 )
 
 
-def _with_key(before: DomainState, request: change_request.ChangeRequest, commitments: Commitments) -> DomainState:
-    added = new_domain_key_id(request)
+def _add_domain_key(
+    before: DomainState, request: change_request.ChangeRequest, commitments: Commitments
+) -> DomainState:
+    added = derive_domain_key_id(request)
     commitment = commitments.get(added)
     if commitment is None:
         raise StateMismatch("the commitment to the new domain key is missing")
@@ -79,33 +94,33 @@ def _with_key(before: DomainState, request: change_request.ChangeRequest, commit
     return _replace(before, version=version, domain_keys=keys)
 
 
-def _with_member(before: DomainState, change: change_request.AddMember, _: bytes) -> DomainState:
-    if before.member(change.member.id) is not None:
+def _add_member(before: DomainState, change: change_request.AddMember, _: bytes) -> DomainState:
+    if before.find_member(change.member.id) is not None:
         raise StateMismatch("the module is already a member")
     members = tuple(sorted((*before.members, change.member), key=lambda member: member.id))
     return _replace(before, members=members, holders=add_holders(before.holders, (change.member,), before.version + 1))
 
 
-def _with_host(before: DomainState, change: change_request.AddHost, predecessor: bytes) -> DomainState:
+def _add_host(before: DomainState, change: change_request.AddHost, predecessor: bytes) -> DomainState:
     after = before
     for member in change.members:
-        after = _with_member(after, change_request.AddMember(member), predecessor)
+        after = _add_member(after, change_request.AddMember(member), predecessor)
     for operator in change.operators:
         # Stops a joining host from changing the name or permissions of an existing operator.
-        if before.operator(operator.id) is not None:
+        if before.find_operator(operator.id) is not None:
             raise StateMismatch("an operator of the host is already listed: each host has keys of its own")
-        after = _with_operator(after, change_request.AddOperator(operator), predecessor)
+        after = _add_operator(after, change_request.AddOperator(operator), predecessor)
     return after
 
 
-def _without_member(before: DomainState, change: change_request.RemoveMember, _: bytes) -> DomainState:
-    return _without_all(before, (change.member,), lost=change.lost)
+def _remove_member(before: DomainState, change: change_request.RemoveMember, _: bytes) -> DomainState:
+    return _remove_modules(before, (change.member,), lost=change.lost)
 
 
-def _without_all(before: DomainState, modules: Collection[bytes], *, lost: bool) -> DomainState:
+def _remove_modules(before: DomainState, modules: Collection[bytes], *, lost: bool) -> DomainState:
     after = before
     for module in modules:
-        after = _without(after, ModuleId(module))
+        after = _remove_module(after, ModuleId(module))
     if not lost and may_lose_hsm_keys(before, modules):
         raise StateMismatch(
             "the remaining modules joined after the domain key was made, and may lack customers' keys that are in "
@@ -114,12 +129,15 @@ def _without_all(before: DomainState, modules: Collection[bytes], *, lost: bool)
     return after
 
 
-def _without_host(before: DomainState, change: change_request.RemoveHost, predecessor: bytes) -> DomainState:
-    after = _without_all(before, change.members, lost=change.lost)
+def _remove_host(before: DomainState, change: change_request.RemoveHost, predecessor: bytes) -> DomainState:
+    after = _remove_modules(before, change.members, lost=change.lost)
     for operator in change.operators:
-        after = _without_operator(after, change_request.RemoveOperator(operator), predecessor)
-    gone = frozenset(change.operators)
-    routine = tuple(_replace(one, rule=quorum.without(one.rule, gone)) for one in before.rules.routine)
+        after = _remove_operator(after, change_request.RemoveOperator(operator), predecessor)
+    removed_ids = frozenset(change.operators)
+    routine = tuple(
+        _replace(routine_rule, rule=quorum.remove_operators(routine_rule.rule, removed_ids))
+        for routine_rule in before.rules.routine
+    )
     return _replace(after, rules=_replace(before.rules, routine=routine))
 
 
@@ -131,98 +149,100 @@ def may_lose_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> bool:
     """
     if not all(member.device_key for member in before.members):
         return False  # such a domain has no customers' keys in devices
-    oldest = min((entry.since for entry in before.domain_keys if entry.standing is Standing.ACTIVE), default=0)
+    oldest = min(
+        (entry.added_version for entry in before.domain_keys if entry.status is DomainKeyStatus.ACTIVE), default=0
+    )
     remaining = [
         member.id for member in before.members if member.role is MemberRole.ACTIVE and member.id not in leaving
     ]
-    return not any(joined(before.holders, module) <= oldest for module in remaining)
+    return not any(get_join_version(before.holders, module) <= oldest for module in remaining)
 
 
-def _without(before: DomainState, module: ModuleId) -> DomainState:
-    if before.member(module) is None:
+def _remove_module(before: DomainState, module: ModuleId) -> DomainState:
+    if before.find_member(module) is None:
         raise StateMismatch("the module is not a member")
     return _replace(
         before,
         members=tuple(member for member in before.members if member.id != module),
-        holders=end_holders(before.holders, module, before.version + 1),
+        holders=record_departure(before.holders, module, before.version + 1),
     )
 
 
-def _with_operator(before: DomainState, change: change_request.AddOperator, _: bytes) -> DomainState:
+def _add_operator(before: DomainState, change: change_request.AddOperator, _: bytes) -> DomainState:
     added = change.operator
     # A removed operator's key may be compromised, so it can never be added again.
-    if added == before.operator(added.id) or added.id in before.former:
+    if added == before.find_operator(added.id) or added.id in before.removed_operators:
         raise StateMismatch("the operator is unchanged, or was removed permanently")
     others = (operator for operator in before.operators if operator.id != added.id)
     return _replace(before, operators=tuple(sorted((*others, added), key=lambda operator: operator.id)))
 
 
-def _without_operator(before: DomainState, change: change_request.RemoveOperator, _: bytes) -> DomainState:
+def _remove_operator(before: DomainState, change: change_request.RemoveOperator, _: bytes) -> DomainState:
     removed = change.operator
-    if before.operator(OperatorId(removed)) is None:
+    if before.find_operator(OperatorId(removed)) is None:
         raise StateMismatch("there is no such operator")
     return _replace(
         before,
         operators=tuple(operator for operator in before.operators if operator.id != removed),
-        former=tuple(sorted((*before.former, removed))),
+        removed_operators=tuple(sorted((*before.removed_operators, removed))),
     )
 
 
-def _with_rules(before: DomainState, change: change_request.ChangeRules, _: bytes) -> DomainState:
+def _change_rules(before: DomainState, change: change_request.ChangeRules, _: bytes) -> DomainState:
     if change.rules == before.rules:
         raise StateMismatch("the rules are unchanged")
     return _replace(before, rules=change.rules)
 
 
-def _with_parameters(before: DomainState, change: change_request.ChangeParameters, _: bytes) -> DomainState:
+def _change_parameters(before: DomainState, change: change_request.ChangeParameters, _: bytes) -> DomainState:
     if change.parameters == before.parameters:
         raise StateMismatch("the parameters are unchanged")
     return _replace(before, parameters=change.parameters)
 
 
-def _with_placement(before: DomainState, change: change_request.ChangePlacement, _: bytes) -> DomainState:
+def _change_placement(before: DomainState, change: change_request.ChangePlacement, _: bytes) -> DomainState:
     if change.placement == before.placement:
         raise StateMismatch("the attributes are unchanged")
     return _replace(before, placement=change.placement)
 
 
-def _with_key_retired(before: DomainState, change: change_request.RetireDomainKey, _: bytes) -> DomainState:
-    after = _with_standing(before, DomainKeyId(change.key), Standing.RETIRED)
-    if change.key == before.newest:
+def _retire_domain_key(before: DomainState, change: change_request.RetireDomainKey, _: bytes) -> DomainState:
+    after = _set_domain_key_status(before, DomainKeyId(change.key), DomainKeyStatus.RETIRED)
+    if change.key == before.newest_key_id:
         raise StateMismatch("the newest domain key cannot be retired: add another first")
     return after
 
 
-def _with_key_reinstated(before: DomainState, change: change_request.ReinstateDomainKey, _: bytes) -> DomainState:
-    return _with_standing(before, DomainKeyId(change.key), Standing.ACTIVE)
+def _reinstate_domain_key(before: DomainState, change: change_request.ReinstateDomainKey, _: bytes) -> DomainState:
+    return _set_domain_key_status(before, DomainKeyId(change.key), DomainKeyStatus.ACTIVE)
 
 
-def _with_standing(before: DomainState, key: DomainKeyId, standing: Standing) -> DomainState:
-    entry = before.domain_key(key)
-    if entry is None or entry.standing is standing:
+def _set_domain_key_status(before: DomainState, key: DomainKeyId, standing: DomainKeyStatus) -> DomainState:
+    entry = before.find_domain_key(key)
+    if entry is None or entry.status is standing:
         raise StateMismatch("there is no such domain key, or it already has this status")
-    keys = tuple(_replace(key, standing=standing) if key is entry else key for key in before.domain_keys)
+    keys = tuple(_replace(key, status=standing) if key is entry else key for key in before.domain_keys)
     return _replace(before, domain_keys=keys)
 
 
-def _with_key_dropped(before: DomainState, change: change_request.DropDomainKey, predecessor: bytes) -> DomainState:
-    entry = before.domain_key(DomainKeyId(change.key))
-    if entry is None or entry.standing is not Standing.RETIRED:
+def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, predecessor: bytes) -> DomainState:
+    entry = before.find_domain_key(DomainKeyId(change.key))
+    if entry is None or entry.status is not DomainKeyStatus.RETIRED:
         raise StateMismatch("there is no such domain key, or it is not retired")
     if list(change.parked) != sorted(set(change.parked)):
         raise StateMismatch("parked members must be sorted by id, without duplicates")
     after = before
     for parked in change.parked:
-        after = _without(after, ModuleId(parked))
+        after = _remove_module(after, ModuleId(parked))
     # Parked members give no promise. Only a remaining majority ensures that a competing token cannot be installed too.
-    if 2 * len(after.active) <= len(before.active):
+    if 2 * len(after.active_member_ids) <= len(before.active_member_ids):
         raise StateMismatch("a drop must keep a majority of the active members: remove lost members first")
-    renewed = [member_with_offer(after, predecessor, change.key, offer) for offer in change.offers]
+    renewed = [apply_offer(after, predecessor, change.key, offer) for offer in change.offers]
     # A member that kept its old sealing key could recover the dropped key from an old token.
-    _check_offering(after, renewed)
+    _require_all_offers(after, renewed)
     for member in renewed:
-        after = _with_renewed(after, member)
-    dropped = DroppedKey(entry.id, entry.since, before.version + 1)
+        after = _replace_sealing_key(after, member)
+    dropped = DroppedKey(entry.id, entry.added_version, before.version + 1)
     return _replace(
         after,
         domain_keys=tuple(key for key in before.domain_keys if key is not entry),
@@ -230,7 +250,7 @@ def _with_key_dropped(before: DomainState, change: change_request.DropDomainKey,
     )
 
 
-def _check_offering(after: DomainState, renewed: list[Member]) -> None:
+def _require_all_offers(after: DomainState, renewed: list[Member]) -> None:
     offering = [member.id for member in renewed]
     if offering != sorted(set(offering)):
         raise StateMismatch("offers must be sorted by member id, one for each member")
@@ -238,33 +258,33 @@ def _check_offering(after: DomainState, renewed: list[Member]) -> None:
         raise StateMismatch("an active member has no offer: request one, or park the member")
 
 
-def _with_holder_renewed(before: DomainState, change: change_request.RenewHolder, predecessor: bytes) -> DomainState:
-    return _with_renewed(before, member_with_offer(before, predecessor, b"", change.offer))
+def _renew_holder(before: DomainState, change: change_request.RenewHolder, predecessor: bytes) -> DomainState:
+    return _replace_sealing_key(before, apply_offer(before, predecessor, b"", change.offer))
 
 
-def _with_renewed(before: DomainState, renewed: Member) -> DomainState:
+def _replace_sealing_key(before: DomainState, renewed: Member) -> DomainState:
     members = tuple(renewed if member.id == renewed.id else member for member in before.members)
     return _replace(before, members=members, holders=renew_holder(before.holders, renewed, before.version + 1))
 
 
-def _recovered(before: DomainState, change: change_request.Recover, _: bytes) -> DomainState:
+def _recover_domain(before: DomainState, change: change_request.RecoverDomain, _: bytes) -> DomainState:
     listed = [member.id for member in change.members]
     if listed != sorted(set(listed)) or change.members == before.members:
         raise StateMismatch("the members are unchanged, unsorted or duplicated")
     after = before
     for member in before.members:
         if member.id not in listed:
-            after = _without(after, member.id)
-    joining = [member for member in change.members if not _keeps_its_keys(before, member)]
+            after = _remove_module(after, member.id)
+    joining = [member for member in change.members if not _is_existing_member(before, member)]
     holders = add_holders(after.holders, joining, before.version + 1)
     after = _replace(after, members=change.members, holders=holders)
-    if not any(member.role is MemberRole.ACTIVE and before.member(member.id) for member in after.members):
+    if not any(member.role is MemberRole.ACTIVE and before.find_member(member.id) for member in after.members):
         raise StateMismatch("no member that has the domain keys would remain active")
     return after
 
 
-def _keeps_its_keys(before: DomainState, member: Member) -> bool:
-    known = before.member(member.id)
+def _is_existing_member(before: DomainState, member: Member) -> bool:
+    known = before.find_member(member.id)
     if known is None:
         return False
     # Stops a recovery request from redirecting a known member's domain keys to another sealing key.
@@ -273,7 +293,7 @@ def _keeps_its_keys(before: DomainState, member: Member) -> bool:
     return True
 
 
-def _with_destruction(before: DomainState, change: change_request.RecordDestruction, _: bytes) -> DomainState:
+def _record_destruction(before: DomainState, change: change_request.RecordDestruction, _: bytes) -> DomainState:
     module, version = destruction.verify_attestation(before.domain, change.attestation)
     # Stops a module from attesting in advance to the destruction of keys that it has yet to use.
     if version > before.version:
@@ -281,21 +301,23 @@ def _with_destruction(before: DomainState, change: change_request.RecordDestruct
     return _replace(before, holders=mark_destroyed(before.holders, module, version))
 
 
-_MADE: Final[Mapping[type[change_request.DomainChange], Callable[[DomainState, Any, bytes], DomainState]]] = {
-    change_request.AddMember: _with_member,
-    change_request.RemoveMember: _without_member,
-    change_request.AddOperator: _with_operator,
-    change_request.RemoveOperator: _without_operator,
-    change_request.ChangeRules: _with_rules,
-    change_request.RetireDomainKey: _with_key_retired,
-    change_request.DropDomainKey: _with_key_dropped,
-    change_request.Recover: _recovered,
-    change_request.ReinstateDomainKey: _with_key_reinstated,
-    change_request.RenewHolder: _with_holder_renewed,
-    change_request.RecordDestruction: _with_destruction,
-    change_request.ChangeParameters: _with_parameters,
-    change_request.AddHost: _with_host,
-    change_request.ChangePlacement: _with_placement,
-    change_request.RemoveHost: _without_host,
+_CHANGE_FUNCTIONS: Final[
+    Mapping[type[change_request.DomainChange], Callable[[DomainState, Any, bytes], DomainState]]
+] = {
+    change_request.AddMember: _add_member,
+    change_request.RemoveMember: _remove_member,
+    change_request.AddOperator: _add_operator,
+    change_request.RemoveOperator: _remove_operator,
+    change_request.ChangeRules: _change_rules,
+    change_request.RetireDomainKey: _retire_domain_key,
+    change_request.DropDomainKey: _drop_domain_key,
+    change_request.RecoverDomain: _recover_domain,
+    change_request.ReinstateDomainKey: _reinstate_domain_key,
+    change_request.RenewHolder: _renew_holder,
+    change_request.RecordDestruction: _record_destruction,
+    change_request.ChangeParameters: _change_parameters,
+    change_request.AddHost: _add_host,
+    change_request.ChangePlacement: _change_placement,
+    change_request.RemoveHost: _remove_host,
 }
 """Each function takes the state, the change, and the hash of the current token. AddDomainKey also needs commitments."""

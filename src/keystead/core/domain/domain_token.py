@@ -13,17 +13,17 @@ import msgspec
 from msgspec import Meta
 
 from keystead.core.domain.change_request import AddHost, AddMember, ApprovedRequest, DomainChange
-from keystead.core.domain.state import DomainState, Member, MemberRole, shorten
+from keystead.core.domain.state import DomainState, Member, MemberRole, trim_state_fields
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
-from keystead.core.tokens.envelope import bound
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
 
-RANDOM_KEY: Final = 32
+RANDOM_KEY_BYTES: Final = 32
 
 
-class Package(msgspec.Struct, frozen=True, array_like=True):
+class MemberPackage(msgspec.Struct, frozen=True, array_like=True):
     """The token's random key, HPKE-sealed to one member."""
 
     member: Bytes16
@@ -48,7 +48,7 @@ class TokenBody(msgspec.Struct, frozen=True, array_like=True):
     state: DomainState
     sealed_keys: tuple[SealedDomainKey, ...]
     """In the order of the state's domain keys."""
-    packages: tuple[Package, ...]
+    packages: tuple[MemberPackage, ...]
     """One package for each member that ``list_recipients`` returns, in that order."""
 
 
@@ -60,15 +60,17 @@ class DomainToken(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-def _shorten(body: list[Any]) -> None:
-    shorten(body[TokenBody.__struct_fields__.index("state")])
+def _trim_body_fields(body: list[Any]) -> None:
+    trim_state_fields(body[TokenBody.__struct_fields__.index("state")])
 
 
-BODY_CODEC: Final[DocumentCodec[TokenBody]] = DocumentCodec(TokenBody, "keystead domain token body", 1, _shorten)
+BODY_CODEC: Final[DocumentCodec[TokenBody]] = DocumentCodec(
+    TokenBody, "keystead domain token body", 1, _trim_body_fields
+)
 CODEC: Final[DocumentCodec[DomainToken]] = DocumentCodec(DomainToken, "keystead domain token", 1)
 
 
-def recipients(state: DomainState, change: DomainChange) -> tuple[Member, ...]:
+def list_recipients(state: DomainState, change: DomainChange) -> tuple[Member, ...]:
     """Return the members that a token with this change seals the domain keys to, in the state's order.
 
     New active members are excluded: another member hands them the keys once the token is installed. A module that was
@@ -80,26 +82,26 @@ def recipients(state: DomainState, change: DomainChange) -> tuple[Member, ...]:
     return tuple(member for member in state.members if member.id not in newcomers)
 
 
-def token_hash(encoded: bytes) -> bytes:
+def hash_token(encoded: bytes) -> bytes:
     """Return the hash that identifies a token."""
     return sha256(encoded)
 
 
-def package_info(domain: DomainId, version: int, recipient: ModuleId) -> bytes:
+def build_package_info(domain: DomainId, version: int, recipient: ModuleId) -> bytes:
     """Return the HPKE info of a package, which binds it to domain, version and recipient."""
-    return Label.DOMAIN_TOKEN.value + b"\x00" + bound(domain, version.to_bytes(8, "big"), recipient)
+    return Label.DOMAIN_TOKEN.value + b"\x00" + join_length_prefixed(domain, version.to_bytes(8, "big"), recipient)
 
 
-def sealed_key_aad(domain: DomainId, version: int, key_id: DomainKeyId) -> bytes:
+def build_sealed_key_aad(domain: DomainId, version: int, key_id: DomainKeyId) -> bytes:
     """Return the associated data of an encrypted domain key."""
-    return bound(domain, version.to_bytes(8, "big"), key_id)
+    return join_length_prefixed(domain, version.to_bytes(8, "big"), key_id)
 
 
-def commitment_context(domain: DomainId, key_id: DomainKeyId) -> bytes:
+def build_commitment_context(domain: DomainId, key_id: DomainKeyId) -> bytes:
     """Return the derivation context for the commitment to a domain key."""
-    return bound(domain, key_id)
+    return join_length_prefixed(domain, key_id)
 
 
-def signed_part(body: bytes, mac: bytes) -> bytes:
+def build_signed_content(body: bytes, mac: bytes) -> bytes:
     """Return the bytes that the issuing module signs."""
-    return bound(body, mac)
+    return join_length_prefixed(body, mac)

@@ -22,7 +22,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.openssh import OperatorKey, verify_sshsig
 from keystead.primitives.signatures import IdentityKey, verify
 
-NAMESPACE: Final = "keystead.genesis.v1"
+SSHSIG_NAMESPACE: Final = "keystead.genesis.v1"
 DEFAULT_PARAMETERS: Final = Parameters()
 
 
@@ -71,22 +71,22 @@ def encode_body(
     """Encode the body for signing; raises FormatError, UnsatisfiableRule."""
     listed = tuple(sorted(operators, key=lambda operator: operator.id))
     in_order = tuple(sorted(members, key=lambda member: member.id))
-    drafted = GenesisBody(nonce, created, in_order, listed, rules, parameters)
-    _check(drafted)
-    return BODY_CODEC.encode(drafted)
+    body = GenesisBody(nonce, created, in_order, listed, rules, parameters)
+    _validate_body(body)
+    return BODY_CODEC.encode(body)
 
 
-def domain_id(genesis_body: bytes) -> DomainId:
+def compute_domain_id(genesis_body: bytes) -> DomainId:
     """Return the id of the domain with this genesis body."""
     return DomainId(sha256(genesis_body))
 
 
-def initial_state(genesis_body: bytes) -> DomainState:
+def build_initial_state(genesis_body: bytes) -> DomainState:
     """Return version 0 of the domain's state, without domain keys. Raises FormatError, UnsatisfiableRule."""
     decoded = BODY_CODEC.decode(genesis_body)
-    _check(decoded)
+    _validate_body(decoded)
     return DomainState(
-        domain_id(genesis_body),
+        compute_domain_id(genesis_body),
         0,
         decoded.members,
         decoded.operators,
@@ -99,7 +99,7 @@ def initial_state(genesis_body: bytes) -> DomainState:
 
 def sign_as_operator(genesis_body: bytes, operator: OperatorId, key: OperatorKey) -> OperatorSignature:
     """Sign the body as an operator."""
-    return OperatorSignature(operator, key.sign(NAMESPACE, genesis_body))
+    return OperatorSignature(operator, key.sign(SSHSIG_NAMESPACE, genesis_body))
 
 
 def sign_as_member(genesis_body: bytes, member: bytes, identity: IdentityKey) -> MemberSignature:
@@ -109,13 +109,13 @@ def sign_as_member(genesis_body: bytes, member: bytes, identity: IdentityKey) ->
 
 def verify_operators(genesis_body: bytes, signatures: tuple[OperatorSignature, ...]) -> DomainState:
     """Return version 0 of the state if all operators signed the body; raises SignatureError."""
-    state = initial_state(genesis_body)
+    state = build_initial_state(genesis_body)
     # No quorum rule is in force yet, so everyone must sign. This stops a founder from listing others under rules that
     # they never saw.
     if [signature.operator for signature in signatures] != [operator.id for operator in state.operators]:
         raise SignatureError("not all operators signed the genesis")
     for operator, signature in zip(state.operators, signatures, strict=True):
-        verify_sshsig(operator.public, NAMESPACE, genesis_body, signature.signature)
+        verify_sshsig(operator.public, SSHSIG_NAMESPACE, genesis_body, signature.signature)
     return state
 
 
@@ -133,14 +133,14 @@ def verify_genesis(encoded: bytes) -> DomainState:
     return state
 
 
-def _check(drafted: GenesisBody) -> None:
-    member_ids = [member.id for member in drafted.members]
-    operator_ids = [operator.id for operator in drafted.operators]
+def _validate_body(body: GenesisBody) -> None:
+    member_ids = [member.id for member in body.members]
+    operator_ids = [operator.id for operator in body.operators]
     if member_ids != sorted(set(member_ids)) or operator_ids != sorted(set(operator_ids)):
         raise FormatError("members and operators must be sorted by id, without duplicates")
-    if len({member.sealing for member in drafted.members}) != len(member_ids):
+    if len({member.sealing for member in body.members}) != len(member_ids):
         raise FormatError("two members have the same sealing key")
-    if all(member.role is not MemberRole.ACTIVE for member in drafted.members):
+    if all(member.role is not MemberRole.ACTIVE for member in body.members):
         raise FormatError("no member is active")
-    governors = {operator.id for operator in drafted.operators if Permission.GOVERN in operator.permissions}
-    check_rules(drafted.rules, governors)
+    governors = {operator.id for operator in body.operators if Permission.GOVERN in operator.permissions}
+    check_rules(body.rules, governors)

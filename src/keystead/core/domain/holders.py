@@ -12,14 +12,14 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import Fate, Holder, Member, MemberRole, Version, module_id
+from keystead.core.domain.state import Holder, HolderStatus, Member, MemberRole, Version, derive_module_id
 from keystead.core.encoding import Bytes32, DocumentCodec
-from keystead.core.tokens.envelope import bound
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import StateMismatch
 from keystead.identifiers import ModuleId
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
-from keystead.primitives.signatures import IdentityKey, IdentityPublic, verify
+from keystead.primitives.signatures import IdentityKey, IdentityPublicKey, verify
 
 
 class DestructionAttestation(msgspec.Struct, frozen=True, array_like=True):
@@ -44,7 +44,7 @@ CODEC: Final[DocumentCodec[DestructionAttestation]] = DocumentCodec(
 def sign_attestation(domain: bytes, version: int, key: IdentityKey) -> DestructionAttestation:
     """Sign a statement for this version. The module must have destroyed the keys before."""
     public = key.public
-    signature = key.sign(Label.DESTRUCTION, _signed_content(domain, version, module_id(public)))
+    signature = key.sign(Label.DESTRUCTION, _build_signed_content(domain, version, derive_module_id(public)))
     return DestructionAttestation(domain, version, public.ed25519, public.mldsa65, signature)
 
 
@@ -53,15 +53,17 @@ def verify_attestation(domain: bytes, encoded: bytes) -> tuple[ModuleId, int]:
     attestation = CODEC.decode(encoded)
     if attestation.domain != domain:
         raise StateMismatch("the attestation is for another domain")
-    identity = IdentityPublic(ed25519=attestation.ed25519, mldsa65=attestation.mldsa65)
+    identity = IdentityPublicKey(ed25519=attestation.ed25519, mldsa65=attestation.mldsa65)
     # The id comes from the signing keys, so a module can attest only to the destruction of its own keys.
-    module = module_id(identity)
-    verify(identity, Label.DESTRUCTION, _signed_content(domain, attestation.version, module), attestation.signature)
+    module = derive_module_id(identity)
+    verify(
+        identity, Label.DESTRUCTION, _build_signed_content(domain, attestation.version, module), attestation.signature
+    )
     return module, attestation.version
 
 
-def _signed_content(domain: bytes, version: int, module: ModuleId) -> bytes:
-    return bound(domain, version.to_bytes(8, "big"), module)
+def _build_signed_content(domain: bytes, version: int, module: ModuleId) -> bytes:
+    return join_length_prefixed(domain, version.to_bytes(8, "big"), module)
 
 
 @unique
@@ -74,12 +76,12 @@ class HolderEvent(Enum):
     ATTESTED = "destruction recorded"
 
 
-TRANSITIONS: Final[Mapping[tuple[Fate, HolderEvent], Fate]] = {
-    (Fate.HOLDS, HolderEvent.REPLACED): Fate.RENEWED,
-    (Fate.HOLDS, HolderEvent.REPLACED_OFFLINE): Fate.OUTSTANDING,
-    (Fate.HOLDS, HolderEvent.MEMBER_LEFT): Fate.OUTSTANDING,
-    (Fate.RENEWED, HolderEvent.MEMBER_LEFT): Fate.OUTSTANDING,
-    (Fate.OUTSTANDING, HolderEvent.ATTESTED): Fate.DESTROYED,
+TRANSITIONS: Final[Mapping[tuple[HolderStatus, HolderEvent], HolderStatus]] = {
+    (HolderStatus.HOLDS, HolderEvent.REPLACED): HolderStatus.RENEWED,
+    (HolderStatus.HOLDS, HolderEvent.REPLACED_OFFLINE): HolderStatus.OUTSTANDING,
+    (HolderStatus.HOLDS, HolderEvent.MEMBER_LEFT): HolderStatus.OUTSTANDING,
+    (HolderStatus.RENEWED, HolderEvent.MEMBER_LEFT): HolderStatus.OUTSTANDING,
+    (HolderStatus.OUTSTANDING, HolderEvent.ATTESTED): HolderStatus.DESTROYED,
 }
 """The next status of a sealing key, by its current status and the event."""
 
@@ -106,20 +108,22 @@ def renew_holder(holders: tuple[Holder, ...], member: Member, version: int) -> t
     member to do so, and its old key is outstanding until it attests to the destruction.
     """
     event = HolderEvent.REPLACED if member.role is MemberRole.ACTIVE else HolderEvent.REPLACED_OFFLINE
-    ended = tuple(_ended(holder, version, event) if _is_listed(holder, member.id) else holder for holder in holders)
+    ended = tuple(
+        _end_use(holder, version, event) if _is_current_key(holder, member.id) else holder for holder in holders
+    )
     return add_holders(ended, (member,), version)
 
 
-def end_holders(holders: tuple[Holder, ...], module: ModuleId, version: int) -> tuple[Holder, ...]:
+def record_departure(holders: tuple[Holder, ...], module: ModuleId, version: int) -> tuple[Holder, ...]:
     """Record that a member has left the domain.
 
     Its sealing key becomes outstanding. So does a key that the previous version replaced, because nothing proves that
     the member installed that version and destroyed the key.
     """
-    return tuple(_left(holder, version) if holder.module == module else holder for holder in holders)
+    return tuple(_mark_member_left(holder, version) if holder.module == module else holder for holder in holders)
 
 
-def joined(holders: tuple[Holder, ...], module: ModuleId) -> int:
+def get_join_version(holders: tuple[Holder, ...], module: ModuleId) -> int:
     """Return the version in which a member most recently joined the domain."""
     since = None
     for holder in reversed(holders):
@@ -136,28 +140,29 @@ def mark_destroyed(holders: tuple[Holder, ...], module: ModuleId, version: int) 
     Raises StateMismatch if none of the module's keys is outstanding.
     """
     settled = tuple(
-        _destroyed(holder) if holder.module == module and 0 < holder.until <= version else holder for holder in holders
+        _mark_holder_destroyed(holder) if holder.module == module and 0 < holder.until <= version else holder
+        for holder in holders
     )
     if settled == holders:
         raise StateMismatch("no sealing key of that module is outstanding")
     return settled
 
 
-def _is_listed(holder: Holder, module: ModuleId) -> bool:
+def _is_current_key(holder: Holder, module: ModuleId) -> bool:
     return holder.module == module and holder.until == 0
 
 
-def _ended(holder: Holder, version: int, event: HolderEvent) -> Holder:
+def _end_use(holder: Holder, version: int, event: HolderEvent) -> Holder:
     return msgspec.structs.replace(holder, until=version, fate=TRANSITIONS[holder.fate, event])
 
 
-def _left(holder: Holder, version: int) -> Holder:
+def _mark_member_left(holder: Holder, version: int) -> Holder:
     if holder.until == 0:
-        return _ended(holder, version, HolderEvent.MEMBER_LEFT)
-    if holder.fate is Fate.RENEWED and holder.until == version - 1:
+        return _end_use(holder, version, HolderEvent.MEMBER_LEFT)
+    if holder.fate is HolderStatus.RENEWED and holder.until == version - 1:
         return msgspec.structs.replace(holder, fate=TRANSITIONS[holder.fate, HolderEvent.MEMBER_LEFT])
     return holder
 
 
-def _destroyed(holder: Holder) -> Holder:
+def _mark_holder_destroyed(holder: Holder) -> Holder:
     return msgspec.structs.replace(holder, fate=TRANSITIONS.get((holder.fate, HolderEvent.ATTESTED), holder.fate))

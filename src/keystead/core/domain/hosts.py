@@ -44,12 +44,12 @@ def collect_history(genesis: DomainState, changes: Iterable[DomainChange]) -> Ho
             links = [operator.id for operator in change.operators if Permission.LINK in operator.permissions]
             joined_with |= {part.id: link for link in links for part in parts}
     founding_parts = frozenset(part.id for part in _list_parts(genesis))
-    return HostHistory(founding_parts, frozenset(genesis.operators_with(Permission.LINK)), joined_with)
+    return HostHistory(founding_parts, frozenset(genesis.get_operators_with(Permission.LINK)), joined_with)
 
 
 def assign_to_hosts(state: DomainState, history: HostHistory) -> dict[str, list[HostPart]]:
     """Return the link, active modules and services of each host, by its name. A link on its own is not a host."""
-    links = list(state.operators_with(Permission.LINK).values())
+    links = list(state.get_operators_with(Permission.LINK).values())
     founding_link = _find_founding_link(links, history)
     hosts: dict[str, list[HostPart]] = {}
     for part in _list_parts(state):

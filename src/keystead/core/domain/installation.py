@@ -17,7 +17,7 @@ class ChainPosition(msgspec.Struct, frozen=True):
 
 
 @unique
-class Decision(IntEnum):
+class SubmissionDecision(IntEnum):
     """The coordinator's decision about a submitted token. Numbers are never reused."""
 
     ACCEPTED = 1
@@ -36,13 +36,13 @@ class Decision(IntEnum):
     """The token was accepted and then abandoned; it can never be installed."""
 
 
-def decide(
+def decide_submission(
     requested: ChainPosition,
     predecessor: bytes,
     installed: ChainPosition,
     in_flight: ChainPosition | None,
     reported: Collection[ChainPosition],
-) -> Decision:
+) -> SubmissionDecision:
     """Decide whether to accept a submitted token, based only on its version and predecessor.
 
     ``predecessor`` is the hash that the token names. ``installed`` is the token that every member has, ``in_flight`` is
@@ -51,15 +51,15 @@ def decide(
     token must then pass ``succession.verify_successor``, which modules also call.
     """
     if requested in {in_flight, installed}:
-        return Decision.ALREADY_ACCEPTED
+        return SubmissionDecision.ALREADY_ACCEPTED
     beyond = () if requested in reported else reported
     if requested.version <= max((installed.version, *(position.version for position in beyond))):
-        return Decision.NOT_GREATER
+        return SubmissionDecision.NOT_GREATER
     if in_flight is not None:
-        return Decision.IN_FLIGHT
+        return SubmissionDecision.IN_FLIGHT
     if predecessor != installed.hash:
-        return Decision.NO_DESCENDANT
-    return Decision.ACCEPTED
+        return SubmissionDecision.NO_DESCENDANT
+    return SubmissionDecision.ACCEPTED
 
 
 @unique
@@ -108,7 +108,7 @@ class Submission(msgspec.Struct, frozen=True, kw_only=True):
     predecessor: bytes
     """Hash of the previous token, as the token names it."""
     submitter: OperatorId
-    decision: Decision
+    decision: SubmissionDecision
     decided: int
     """Milliseconds since the epoch."""
 
@@ -136,7 +136,7 @@ class TokenRepository(Protocol):
     their hash.
     """
 
-    async def record(self, submission: Submission) -> None:
+    async def save_submission(self, submission: Submission) -> None:
         """Store a submission and its decision in one transaction.
 
         Raises ConflictError if another token with the same predecessor is already accepted. A token that was rejected
@@ -161,8 +161,8 @@ class TokenRepository(Protocol):
     async def mark_abandoned(self, token: bytes) -> None:
         """Mark an accepted token as abandoned, so that another one with the same predecessor can be accepted."""
 
-    async def abandoned(self) -> list[AcceptedToken]:
+    async def list_abandoned(self) -> list[AcceptedToken]:
         """Return the abandoned tokens in order of version."""
 
-    async def accepted(self) -> list[AcceptedToken]:
+    async def list_accepted(self) -> list[AcceptedToken]:
         """Return the accepted tokens in order of version, as a consistent snapshot."""

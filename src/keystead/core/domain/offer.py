@@ -11,7 +11,7 @@ from msgspec import Meta
 
 from keystead.core.domain.state import DomainState, Member, SealingKey, SlotKind, check_sealing_key
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
-from keystead.core.tokens.envelope import bound
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import StateMismatch
 from keystead.identifiers import ModuleId
 from keystead.primitives.labels import Label
@@ -52,22 +52,22 @@ def sign_offer(
 ) -> Offer:
     """Sign an offer. The caller must have stored the private key durably."""
     unsigned = Offer(domain, predecessor, dropping, number, member, sealing, slot, b"")
-    return msgspec.structs.replace(unsigned, signature=key.sign(Label.OFFER, _signed_content(unsigned)))
+    return msgspec.structs.replace(unsigned, signature=key.sign(Label.OFFER, _build_signed_content(unsigned)))
 
 
-def member_with_offer(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
+def apply_offer(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
     """Verify an offer, and return the member with the sealing key and slot that it offers.
 
     Raises FormatError and SignatureError. Raises StateMismatch if the offer is for another change, is not from a
     member, or changes the key of the member's device.
     """
     offer = CODEC.decode(encoded)
-    member = state.member(ModuleId(offer.member))
+    member = state.find_member(ModuleId(offer.member))
     expected = (state.domain, predecessor, dropping)
     # Stops the replay of an offer for another state or another change.
     if member is None or (offer.domain, offer.predecessor, offer.dropping) != expected:
         raise StateMismatch("the offer is for another state or change, or not from a member")
-    verify(member.identity, Label.OFFER, _signed_content(offer), offer.signature)
+    verify(member.identity, Label.OFFER, _build_signed_content(offer), offer.signature)
     renewed = msgspec.structs.replace(member, sealing=offer.sealing, slot=offer.slot)
     # Operators approved the device's key. A compromised module could offer one that is not in a device, and so extract
     # the domain keys (M37).
@@ -76,8 +76,8 @@ def member_with_offer(state: DomainState, predecessor: bytes, dropping: bytes, e
     return renewed
 
 
-def _signed_content(offer: Offer) -> bytes:
+def _build_signed_content(offer: Offer) -> bytes:
     number = offer.number.to_bytes(8, "big")
-    return bound(
+    return join_length_prefixed(
         offer.domain, offer.predecessor, offer.dropping, number, offer.member, offer.sealing, bytes((offer.slot,))
     )

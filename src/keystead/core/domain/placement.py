@@ -23,7 +23,7 @@ Attributes: TypeAlias = Annotated[tuple[Attribute, ...], Meta(max_length=32)]
 """Sorted, without duplicates."""
 
 
-class Party(msgspec.Struct, frozen=True, array_like=True):
+class PartyAttributes(msgspec.Struct, frozen=True, array_like=True):
     """The attributes that a quorum gave to one module or operator."""
 
     id: Bytes16
@@ -39,17 +39,17 @@ class Party(msgspec.Struct, frozen=True, array_like=True):
 class Placement(msgspec.Struct, frozen=True, array_like=True, dict=True):
     """The attributes in a domain. A party may get its attributes before it is added."""
 
-    of_modules: Attributes = ()
+    required_of_modules: Attributes = ()
     """The attributes that every module must have."""
-    of_operators: Attributes = ()
+    required_of_operators: Attributes = ()
     """The attributes that every operator with the GOVERN permission must have."""
-    parties: tuple[Party, ...] = ()
+    parties: tuple[PartyAttributes, ...] = ()
     """Sorted by id."""
 
     def __post_init__(self) -> None:
         """Reject lists that are unsorted, or have duplicates."""
-        _check_order(self.of_modules)
-        _check_order(self.of_operators)
+        _check_order(self.required_of_modules)
+        _check_order(self.required_of_operators)
         _check_order([party.id for party in self.parties])
 
     @cached_property
@@ -57,11 +57,11 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """The attributes of each module and operator, by its id."""
         return {party.id: party.attributes for party in self.parties}
 
-    def lacking(self, party: bytes, demanded: Attributes) -> Attributes:
+    def find_missing_attributes(self, party: bytes, required: Attributes) -> Attributes:
         """Return the required attributes that a module or operator does not have."""
-        return tuple(sorted(set(demanded).difference(self.by_party.get(party, ()))))
+        return tuple(sorted(set(required).difference(self.by_party.get(party, ()))))
 
 
 def _check_order(listed: Sequence[T]) -> None:
-    if any(one >= following for one, following in pairwise(listed)):
+    if any(current >= following for current, following in pairwise(listed)):
         raise ValueError("attributes and parties must be sorted, without duplicates")

@@ -10,11 +10,11 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.domain.change_request import Recover, RemoveHost, RemoveMember
+from keystead.core.domain.change_request import RecoverDomain, RemoveHost, RemoveMember
 from keystead.core.domain.state import DomainState
 from keystead.core.domain.succession import Successor
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
-from keystead.core.tokens.envelope import bound
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import PromiseMissing
 from keystead.identifiers import ModuleId
 from keystead.primitives.labels import Label
@@ -38,26 +38,26 @@ def sign_promise(
     domain: bytes, predecessor: bytes, successor: bytes, member: ModuleId, identity: IdentityKey
 ) -> Promise:
     """Sign a promise. It must be durable before it is sent."""
-    stated = _signed_content(domain, predecessor, successor, member)
-    return Promise(domain, predecessor, successor, member, identity.sign(Label.PROMISE, stated))
+    content = _build_signed_content(domain, predecessor, successor, member)
+    return Promise(domain, predecessor, successor, member, identity.sign(Label.PROMISE, content))
 
 
-def required_promisers(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
+def get_required_promisers(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
     """Return the members that must promise the successor.
 
     These are the members that stay active, if they are a majority of the active members. Otherwise all active members
     must promise, except those that the request declares lost. Any two successors of a state therefore have a promiser
     in common, unless a quorum declared too many members lost.
     """
-    remaining = successor.state.active & predecessor.members_by_id.keys()
-    if 2 * len(remaining) > len(predecessor.active):
+    remaining = successor.state.active_member_ids & predecessor.members_by_id.keys()
+    if 2 * len(remaining) > len(predecessor.active_member_ids):
         return remaining
-    return (predecessor.active | remaining) - _lost(predecessor, successor)
+    return (predecessor.active_member_ids | remaining) - _get_lost_members(predecessor, successor)
 
 
-def _lost(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
+def _get_lost_members(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
     change = successor.request.change
-    if isinstance(change, Recover) or (isinstance(change, RemoveMember | RemoveHost) and change.lost):
+    if isinstance(change, RecoverDomain) or (isinstance(change, RemoveMember | RemoveHost) and change.lost):
         return frozenset(predecessor.members_by_id.keys() - successor.state.members_by_id.keys())
     return frozenset()
 
@@ -66,7 +66,7 @@ def require_promises(
     predecessor: DomainState, predecessor_hash: bytes, successor: Successor, encoded: Iterable[bytes]
 ) -> None:
     """Check that all required members promised this successor; raises FormatError, SignatureError, PromiseMissing."""
-    missing = set(required_promisers(predecessor, successor))
+    missing = set(get_required_promisers(predecessor, successor))
     for document in encoded:
         missing.discard(verify_promise(predecessor, predecessor_hash, successor.hash, document))
     if missing:
@@ -81,14 +81,14 @@ def verify_promise(
     Raises FormatError, SignatureError, and PromiseMissing if the promise is for another successor or not from a member.
     """
     promise = CODEC.decode(encoded)
-    member = predecessor.member(ModuleId(promise.member))
+    member = predecessor.find_member(ModuleId(promise.member))
     expected = (predecessor.domain, predecessor_hash, successor_hash)
     # Stops the coordinator (T5) from counting a promise that was given for a competing token, or by an outsider.
     if member is None or (promise.domain, promise.predecessor, promise.successor) != expected:
         raise PromiseMissing("the promise is for another successor, or not from a member")
-    verify(member.identity, Label.PROMISE, _signed_content(*expected, member.id), promise.signature)
+    verify(member.identity, Label.PROMISE, _build_signed_content(*expected, member.id), promise.signature)
     return member.id
 
 
-def _signed_content(domain: bytes, predecessor: bytes, successor: bytes, member: bytes) -> bytes:
-    return bound(domain, predecessor, successor, member)
+def _build_signed_content(domain: bytes, predecessor: bytes, successor: bytes, member: bytes) -> bytes:
+    return join_length_prefixed(domain, predecessor, successor, member)

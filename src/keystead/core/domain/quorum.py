@@ -46,7 +46,7 @@ class RequestKind(IntEnum):
     REMOVE_HOST = 18
 
 
-ROUTINE: Final = frozenset(
+ROUTINE_KINDS: Final = frozenset(
     {RequestKind.ADD_DOMAIN_KEY, RequestKind.RETIRE_DOMAIN_KEY, RequestKind.REINSTATE_DOMAIN_KEY}
 )
 """Kinds that can have their own rule. The constitutional rule governs all others."""
@@ -83,16 +83,16 @@ class Rules(msgspec.Struct, frozen=True, array_like=True):
     routine: tuple[RoutineRule, ...] = ()
     """Sorted by kind, without duplicates. The constitutional rule governs kinds that are not listed."""
 
-    def for_kind(self, kind: RequestKind) -> Rule:
+    def get_rule(self, kind: RequestKind) -> Rule:
         """Return the rule for a kind of request."""
         return next(
             (routine_rule.rule for routine_rule in self.routine if routine_rule.kind is kind), self.constitutional
         )
 
 
-def require(rule: Rule, signers: AbstractSet[OperatorId]) -> None:
+def require_quorum(rule: Rule, signers: AbstractSet[OperatorId]) -> None:
     """Raise QuorumNotMet unless the signers satisfy the rule."""
-    if not _met(rule, signers):
+    if not _is_satisfied(rule, signers):
         raise QuorumNotMet("the signatures do not satisfy the rule for this kind of request")
 
 
@@ -101,60 +101,60 @@ def check_rules(rules: Rules, governors: AbstractSet[OperatorId]) -> None:
 
     ``governors`` are the operators that may sign changes. Raises UnsatisfiableRule.
     """
-    _check_form(rules.constitutional, governors)
+    _check_structure(rules.constitutional, governors)
     kinds = [routine_rule.kind for routine_rule in rules.routine]
     # Stops a weak rule for adding members or changing rules, through which a minority (T7) could take over.
-    if kinds != sorted(set(kinds)) or not ROUTINE.issuperset(kinds):
+    if kinds != sorted(set(kinds)) or not ROUTINE_KINDS.issuperset(kinds):
         raise UnsatisfiableRule("only routine kinds of requests can have their own rule, one for each kind")
-    enough = _least_sets(_plain(rules.constitutional))
+    minimal_quorums = _list_minimal_quorums(_simplify_rule(rules.constitutional))
     for routine_rule in rules.routine:
-        _check_form(routine_rule.rule, governors)
-        routine = _plain(routine_rule.rule)
-        if not all(_met(routine, signers) for signers in enough):
+        _check_structure(routine_rule.rule, governors)
+        routine = _simplify_rule(routine_rule.rule)
+        if not all(_is_satisfied(routine, signers) for signers in minimal_quorums):
             raise UnsatisfiableRule("the constitutional rule is weaker than another rule")
 
 
-def _met(rule: Rule, signers: AbstractSet[bytes]) -> bool:
+def _is_satisfied(rule: Rule, signers: AbstractSet[bytes]) -> bool:
     if isinstance(rule, KOfOperators):
         return len(signers & set(rule.operators)) >= rule.count
-    return sum(_met(part, signers) for part in rule.rules) >= rule.count
+    return sum(_is_satisfied(part, signers) for part in rule.rules) >= rule.count
 
 
-def _check_form(rule: Rule, governors: AbstractSet[bytes]) -> None:
+def _check_structure(rule: Rule, governors: AbstractSet[bytes]) -> None:
     _check_parts(rule, governors)
-    everyone = list(operators_named(rule))
+    everyone = list(iter_operators(rule))
     # Stops one operator's signature from counting toward several parts of a rule.
     if len(everyone) != len(set(everyone)):
         raise UnsatisfiableRule("a rule names an operator in two of its parts")
 
 
-def without(rule: Rule, gone: AbstractSet[bytes]) -> Rule:
+def remove_operators(rule: Rule, removed: AbstractSet[bytes]) -> Rule:
     """Return the rule without these operators. The result may require more operators than it names."""
     if isinstance(rule, KOfOperators):
-        return KOfOperators(rule.count, tuple(one for one in rule.operators if one not in gone))
-    return KOfRules(rule.count, tuple(without(part, gone) for part in rule.rules))
+        return KOfOperators(rule.count, tuple(operator for operator in rule.operators if operator not in removed))
+    return KOfRules(rule.count, tuple(remove_operators(part, removed) for part in rule.rules))
 
 
-def fewest_signers(rule: Rule) -> int:
+def count_min_signers(rule: Rule) -> int:
     """Return the size of the smallest quorum."""
     if isinstance(rule, KOfOperators):
         return rule.count
-    return sum(sorted(map(fewest_signers, rule.rules))[: rule.count])
+    return sum(sorted(map(count_min_signers, rule.rules))[: rule.count])
 
 
-def indispensable(rule: Rule) -> frozenset[OperatorId]:
+def find_indispensable_operators(rule: Rule) -> frozenset[OperatorId]:
     """Return the operators who are in every quorum. If one of their keys is lost, the rule cannot be satisfied."""
-    everyone = frozenset(map(OperatorId, operators_named(rule)))
-    return frozenset(one for one in everyone if not _met(rule, everyone - {one}))
+    everyone = frozenset(map(OperatorId, iter_operators(rule)))
+    return frozenset(operator for operator in everyone if not _is_satisfied(rule, everyone - {operator}))
 
 
-def operators_named(rule: Rule) -> Iterator[bytes]:
+def iter_operators(rule: Rule) -> Iterator[bytes]:
     """Return all operators in the rule, in its order."""
     if isinstance(rule, KOfOperators):
         yield from rule.operators
         return
     for part in rule.rules:
-        yield from operators_named(part)
+        yield from iter_operators(part)
 
 
 def _check_parts(rule: Rule, governors: AbstractSet[bytes]) -> None:
@@ -170,27 +170,27 @@ def _check_parts(rule: Rule, governors: AbstractSet[bytes]) -> None:
         _check_parts(part, governors)
 
 
-def _plain(rule: Rule) -> Rule:
+def _simplify_rule(rule: Rule) -> Rule:
     """Unwrap nested rules that have a single part."""
     if isinstance(rule, KOfOperators):
         return rule
-    parts = tuple([_plain(part) for part in rule.rules])
+    parts = tuple([_simplify_rule(part) for part in rule.rules])
     return parts[0] if len(parts) == 1 else KOfRules(rule.count, parts)
 
 
-def _least_sets(rule: Rule) -> list[frozenset[bytes]]:
+def _list_minimal_quorums(rule: Rule) -> list[frozenset[bytes]]:
     sets: list[frozenset[bytes]] = []
-    for least in _expand(rule):
-        sets.append(least)
+    for quorum in _iter_minimal_quorums(rule):
+        sets.append(quorum)
         if len(sets) > _MAX_QUORUMS:
             raise UnsatisfiableRule("the rule is too complex")
     return sets
 
 
-def _expand(rule: Rule) -> Iterator[frozenset[bytes]]:
+def _iter_minimal_quorums(rule: Rule) -> Iterator[frozenset[bytes]]:
     if isinstance(rule, KOfOperators):
         yield from map(frozenset, combinations(rule.operators, rule.count))
         return
-    for chosen in combinations([_least_sets(part) for part in rule.rules], rule.count):
+    for chosen in combinations([_list_minimal_quorums(part) for part in rule.rules], rule.count):
         for parts in product(*chosen):
             yield frozenset[bytes]().union(*parts)

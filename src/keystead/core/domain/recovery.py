@@ -9,21 +9,23 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from keystead.core.domain.change_request import ChangePlacement, Recover
-from keystead.core.domain.placement import Party
+from keystead.core.domain.change_request import ChangePlacement, RecoverDomain
+from keystead.core.domain.placement import PartyAttributes
 from keystead.core.domain.state import DomainState, Member, MemberRole
 
 
-def next_change(state: DomainState, returning: Member, new: Sequence[Member]) -> Recover | ChangePlacement:
+def plan_next_change(
+    state: DomainState, recovery_member: Member, new: Sequence[Member]
+) -> RecoverDomain | ChangePlacement:
     """Return the next change toward a domain that consists of the recovery member and these new modules."""
-    placement, active = state.placement, replace(returning, role=MemberRole.ACTIVE)
-    lacking = [one for one in new if placement.lacking(one.id, placement.of_modules)]
+    placement, active = state.placement, replace(recovery_member, role=MemberRole.ACTIVE)
+    lacking = [module for module in new if placement.find_missing_attributes(module.id, placement.required_of_modules)]
     if not lacking:
-        return Recover(tuple(sorted((active, *new), key=lambda member: member.id)))
+        return RecoverDomain(tuple(sorted((active, *new), key=lambda member: member.id)))
     if state.members != (active,):
-        return Recover((active,))
+        return RecoverDomain((active,))
     parties = {party.id: party for party in placement.parties}
-    for one in lacking:
-        attributes = {*placement.of_modules, *placement.by_party.get(one.id, ())}
-        parties[one.id] = Party(one.id, tuple(sorted(attributes)))
+    for module in lacking:
+        attributes = {*placement.required_of_modules, *placement.by_party.get(module.id, ())}
+        parties[module.id] = PartyAttributes(module.id, tuple(sorted(attributes)))
     return ChangePlacement(replace(placement, parties=tuple([parties[party] for party in sorted(parties)])))

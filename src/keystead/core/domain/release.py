@@ -14,12 +14,12 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.domain.change_request import APPROVED_CODEC, Abandon
-from keystead.core.domain.promise import required_promisers
+from keystead.core.domain.change_request import APPROVED_CODEC, AbandonToken
+from keystead.core.domain.promise import get_required_promisers
 from keystead.core.domain.state import DomainState, Member
-from keystead.core.domain.succession import Successor, accept, approved_change
+from keystead.core.domain.succession import Successor, verify_approved_change, verify_successor
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
-from keystead.core.tokens.envelope import bound
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import Abandoned, NotAMember, PromiseBroken, StateMismatch
 from keystead.identifiers import ModuleId
 from keystead.primitives.digest import sha256
@@ -64,9 +64,9 @@ class AbandonmentProof(msgspec.Struct, frozen=True, array_like=True):
 CODEC: Final[DocumentCodec[Release]] = DocumentCodec(Release, "keystead release", 1)
 
 
-def approved_abandonment(state: DomainState, state_hash: bytes, encoded: bytes, now: int | None) -> Abandonment:
+def verify_abandonment_request(state: DomainState, state_hash: bytes, encoded: bytes, now: int | None) -> Abandonment:
     """Verify a quorum's request to abandon a token, and return it. Raises as ``verify_approved_change`` does."""
-    abandonment = approved_change(state, state_hash, encoded, now, Abandon)
+    abandonment = verify_approved_change(state, state_hash, encoded, now, AbandonToken)
     return Abandonment(abandonment.successor, abandonment.lost, sha256(APPROVED_CODEC.decode(encoded).request))
 
 
@@ -81,11 +81,11 @@ def sign_release(
 ) -> Release:
     """Sign a release. It must be durable before it is sent."""
     unsigned = Release(domain, predecessor, abandonment, had_promised, module, b"")
-    return msgspec.structs.replace(unsigned, signature=key.sign(Label.RELEASE, _signed_content(unsigned)))
+    return msgspec.structs.replace(unsigned, signature=key.sign(Label.RELEASE, _build_signed_content(unsigned)))
 
 
 def verify_release(
-    state: DomainState, state_hash: bytes, abandonment: Abandonment, giver: Member, encoded: bytes
+    state: DomainState, state_hash: bytes, abandonment: Abandonment, releaser: Member, encoded: bytes
 ) -> bool:
     """Verify a release, and return whether the module had promised the successor.
 
@@ -95,39 +95,39 @@ def verify_release(
     # Stops the reuse of a release for a request that declares other members lost, or for another token.
     if (release.domain, release.predecessor, release.abandonment) != (state.domain, state_hash, abandonment):
         raise StateMismatch("the release is for another successor or another request")
-    verify(giver.identity, Label.RELEASE, _signed_content(release), release.signature)
+    verify(releaser.identity, Label.RELEASE, _build_signed_content(release), release.signature)
     return release.had_promised
 
 
-def claimed_releaser(encoded: bytes) -> ModuleId:
+def read_releaser_id(encoded: bytes) -> ModuleId:
     """Return the module that a release names, without verification; raises FormatError."""
     return ModuleId(CODEC.decode(encoded).module)
 
 
-def possible_installers(predecessor: DomainState, successor: Successor) -> dict[ModuleId, Member]:
+def get_possible_installers(predecessor: DomainState, successor: Successor) -> dict[ModuleId, Member]:
     """Return the modules that could install the successor: the members before and after it."""
     return {**predecessor.members_by_id, **successor.state.members_by_id}
 
 
-def required_releasers(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
+def get_required_releasers(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
     """Return the modules that must release a successor that all members have promised.
 
     These are the active members before and after it. Recovery members act only on a further request of a quorum.
     """
-    return predecessor.active | successor.state.active
+    return predecessor.active_member_ids | successor.state.active_member_ids
 
 
 def is_abandoned(
-    predecessor: DomainState, successor: Successor, abandonment: Abandonment, had: dict[ModuleId, bool]
+    predecessor: DomainState, successor: Successor, abandonment: Abandonment, had_promised: dict[ModuleId, bool]
 ) -> bool:
     """Whether these releases prove that no module has installed the successor or ever will.
 
     ``had_promised`` records for each releasing module whether it had promised the successor. One release by a required
     promiser that had not promised is enough. Otherwise all required releasers must release, except those declared lost.
     """
-    if any(had.get(module) is False for module in required_promisers(predecessor, successor)):
+    if any(had_promised.get(module) is False for module in get_required_promisers(predecessor, successor)):
         return True
-    return required_releasers(predecessor, successor) <= had.keys() | set(map(ModuleId, abandonment.lost))
+    return get_required_releasers(predecessor, successor) <= had_promised.keys() | set(map(ModuleId, abandonment.lost))
 
 
 def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: AbandonmentProof) -> bytes:
@@ -136,37 +136,37 @@ def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: 
     Raises PromiseBroken if the proof is incomplete. Errors of ``succession.verify_successor``,
     ``verify_abandonment_request`` and ``verify_release`` pass through.
     """
-    successor = accept(state, state_hash, abandonment_proof.token, None)
-    abandonment = approved_abandonment(state, state_hash, abandonment_proof.approved, None)
+    successor = verify_successor(state, state_hash, abandonment_proof.token, None)
+    abandonment = verify_abandonment_request(state, state_hash, abandonment_proof.approved, None)
     if abandonment.successor != successor.hash:
         raise StateMismatch("the request abandons another successor")
     if not is_abandoned(
         state,
         successor,
         abandonment,
-        _had_promised(state, state_hash, successor, abandonment, abandonment_proof.releases),
+        _verify_releases(state, state_hash, successor, abandonment, abandonment_proof.releases),
     ):
         raise PromiseBroken("the abandoned successor may still be installed somewhere")
     return successor.hash
 
 
-def _had_promised(
+def _verify_releases(
     state: DomainState, state_hash: bytes, successor: Successor, abandonment: Abandonment, releases: Iterable[bytes]
 ) -> dict[ModuleId, bool]:
-    givers = possible_installers(state, successor)
-    had = {}
+    installers = get_possible_installers(state, successor)
+    had_promised = {}
     for encoded in releases:
-        giver = givers.get(claimed_releaser(encoded))
-        if giver is None:
+        releaser = installers.get(read_releaser_id(encoded))
+        if releaser is None:
             raise StateMismatch("the release is from a module that could not install the successor")
-        had[giver.id] = verify_release(state, state_hash, abandonment, giver, encoded)
-    return had
+        had_promised[releaser.id] = verify_release(state, state_hash, abandonment, releaser, encoded)
+    return had_promised
 
 
-def _signed_content(release: Release) -> bytes:
+def _build_signed_content(release: Release) -> bytes:
     abandonment = release.abandonment
-    lost = bound(*abandonment.lost)
-    return bound(
+    lost = join_length_prefixed(*abandonment.lost)
+    return join_length_prefixed(
         release.domain,
         release.predecessor,
         abandonment.successor,
@@ -195,7 +195,9 @@ def sign_installation_statement(
     domain: bytes, token: bytes, member: ModuleId, key: IdentityKey
 ) -> InstallationStatement:
     """Sign the statement that this member has installed the token with the hash ``token``."""
-    return InstallationStatement(domain, token, member, key.sign(Label.FOLLOWED, bound(domain, token, member)))
+    return InstallationStatement(
+        domain, token, member, key.sign(Label.FOLLOWED, join_length_prefixed(domain, token, member))
+    )
 
 
 def verify_installation_statement(state: DomainState, token: bytes, encoded: bytes) -> Member:
@@ -205,10 +207,10 @@ def verify_installation_statement(state: DomainState, token: bytes, encoded: byt
     SignatureError.
     """
     statement = INSTALLATION_STATEMENT_CODEC.decode(encoded)
-    member = state.member(ModuleId(statement.member))
+    member = state.find_member(ModuleId(statement.member))
     if member is None or (statement.domain, statement.token) != (state.domain, token):
         raise NotAMember("the statement is for another token, or not from a member")
-    verify(member.identity, Label.FOLLOWED, bound(state.domain, token, member.id), statement.signature)
+    verify(member.identity, Label.FOLLOWED, join_length_prefixed(state.domain, token, member.id), statement.signature)
     return member
 
 
@@ -220,9 +222,9 @@ def require_installation_statement(
     Raises FormatError, SignatureError, and Abandoned if the statement is for another token or from another module.
     """
     statement = INSTALLATION_STATEMENT_CODEC.decode(encoded)
-    member = possible_installers(predecessor, successor).get(ModuleId(statement.member))
+    member = get_possible_installers(predecessor, successor).get(ModuleId(statement.member))
     expected = (predecessor.domain, successor.hash)
     # A member that was declared lost must not be able to revive a token that the others have replaced.
     if member is None or member.id in lost or (statement.domain, statement.token) != expected:
         raise Abandoned("no eligible module states that it has installed the token")
-    verify(member.identity, Label.FOLLOWED, bound(*expected, member.id), statement.signature)
+    verify(member.identity, Label.FOLLOWED, join_length_prefixed(*expected, member.id), statement.signature)

@@ -14,16 +14,16 @@ from keystead.core.encoding import Bytes16, Bytes32
 from keystead.errors import NoDomain, NotPermitted, UnknownOperator
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId, OperatorId
 from keystead.primitives import hpke
-from keystead.primitives.digest import fingerprint, labelled_digest
+from keystead.primitives.digest import format_fingerprint, hash_with_label
 from keystead.primitives.labels import Label
-from keystead.primitives.openssh import OperatorPublic
-from keystead.primitives.signatures import IdentityPublic
+from keystead.primitives.openssh import OperatorPublicKey
+from keystead.primitives.signatures import IdentityPublicKey
 
 Name = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"\A[a-z0-9][a-z0-9._-]*\Z")]
 Version = Annotated[int, Meta(ge=0, lt=2**53)]
-DEVICE_KEY = 384
+DEVICE_KEY_BYTES = 384
 """Size of the modulus of a device's RSA key, and so also of a key that is wrapped for the device."""
-SealingKey = Annotated[bytes, Meta(min_length=hpke.PUBLIC_SIZE, max_length=hpke.PUBLIC_SIZE + DEVICE_KEY)]
+SealingKey = Annotated[bytes, Meta(min_length=hpke.PUBLIC_SIZE, max_length=hpke.PUBLIC_SIZE + DEVICE_KEY_BYTES)]
 """An HPKE public key. If the member's domain keys are in a device, the modulus of the device's RSA key follows."""
 ID_SIZE = 16
 
@@ -88,10 +88,10 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
         check_sealing_key(self.sealing, self.slot)
 
     @classmethod
-    def of(
+    def from_public_keys(
         cls,
         name: str,
-        identity: IdentityPublic,
+        identity: IdentityPublicKey,
         sealing: bytes,
         slot: SlotKind = SlotKind.FILE,
         role: MemberRole = MemberRole.ACTIVE,
@@ -100,9 +100,9 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return cls(name, identity.ed25519, identity.mldsa65, sealing, slot, role)
 
     @property
-    def identity(self) -> IdentityPublic:
+    def identity(self) -> IdentityPublicKey:
         """The public keys that verify the module's signatures."""
-        return IdentityPublic(ed25519=self.ed25519, mldsa65=self.mldsa65)
+        return IdentityPublicKey(ed25519=self.ed25519, mldsa65=self.mldsa65)
 
     @property
     def hybrid_key(self) -> bytes:
@@ -117,7 +117,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @cached_property
     def id(self) -> ModuleId:
         """The module's id. It is derived from the identity keys, and stays the same when the sealing key is renewed."""
-        return module_id(self.identity)
+        return derive_module_id(self.identity)
 
 
 class Operator(msgspec.Struct, frozen=True, array_like=True, dict=True):
@@ -135,23 +135,23 @@ class Operator(msgspec.Struct, frozen=True, array_like=True, dict=True):
             raise ValueError("permissions must be sorted, without duplicates")
 
     @classmethod
-    def of(cls, name: str, public: OperatorPublic, permissions: frozenset[Permission]) -> "Operator":
+    def from_public_key(cls, name: str, public: OperatorPublicKey, permissions: frozenset[Permission]) -> "Operator":
         """Create an operator from its public key."""
-        return cls(name, public.wire(), tuple(sorted(permissions)))
+        return cls(name, public.to_wire(), tuple(sorted(permissions)))
 
     @cached_property
-    def public(self) -> OperatorPublic:
+    def public(self) -> OperatorPublicKey:
         """The decoded public key; raises FormatError if it is invalid."""
-        return OperatorPublic.from_wire(self.key)
+        return OperatorPublicKey.from_wire(self.key)
 
     @cached_property
     def id(self) -> OperatorId:
         """The operator's id, derived from the key."""
-        return operator_id(self.public)
+        return derive_operator_id(self.public)
 
 
 @unique
-class Standing(IntEnum):
+class DomainKeyStatus(IntEnum):
     """How members use a domain key. Numbers are never reused."""
 
     ACTIVE = 1
@@ -165,21 +165,21 @@ class DomainKeyEntry(msgspec.Struct, frozen=True, array_like=True):
 
     id: Bytes16
     commitment: Bytes32
-    since: Version
+    added_version: Version
     """The version that added the key."""
-    standing: Standing = Standing.ACTIVE
+    status: DomainKeyStatus = DomainKeyStatus.ACTIVE
 
 
 class DroppedKey(msgspec.Struct, frozen=True, array_like=True):
     """A domain key that was deleted. Tokens from ``dropped_version`` on do not contain it."""
 
     id: Bytes16
-    since: Version
-    dropped: Version
+    added_version: Version
+    dropped_version: Version
 
 
 @unique
-class Fate(IntEnum):
+class HolderStatus(IntEnum):
     """The status of the private part of a sealing key. Numbers are never reused."""
 
     HOLDS = 1
@@ -202,13 +202,13 @@ class Holder(msgspec.Struct, frozen=True, array_like=True):
     since: Version
     until: Version = 0
     """0 while it is in use."""
-    fate: Fate = Fate.HOLDS
+    fate: HolderStatus = HolderStatus.HOLDS
 
 
 class Parameters(msgspec.Struct, frozen=True, array_like=True):
     """Settings that a quorum can change."""
 
-    retirement: Annotated[int, Meta(ge=0, lt=2**53)] = 3_600_000
+    retirement_ms: Annotated[int, Meta(ge=0, lt=2**53)] = 3_600_000
     """How long a domain key must be retired before members promise to drop it."""
 
 
@@ -224,7 +224,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     rules: Rules
     domain_keys: tuple[DomainKeyEntry, ...]
     """Oldest first. The last one encrypts all new data."""
-    former: tuple[Bytes16, ...] = ()
+    removed_operators: tuple[Bytes16, ...] = ()
     """Ids of removed operators, sorted. They can never be added again."""
     parameters: Parameters = Parameters()
     dropped: tuple[DroppedKey, ...] = ()
@@ -240,16 +240,16 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return DomainId(self.domain)
 
     @property
-    def newest(self) -> DomainKeyId:
+    def newest_key_id(self) -> DomainKeyId:
         """The domain key that encrypts all new data; raises NoDomain if there is none yet."""
         if not self.domain_keys:
             raise NoDomain("the domain has no domain key yet")
         return DomainKeyId(self.domain_keys[-1].id)
 
     @property
-    def retired(self) -> frozenset[DomainKeyId]:
+    def retired_key_ids(self) -> frozenset[DomainKeyId]:
         """The ids of retired domain keys."""
-        return frozenset(DomainKeyId(entry.id) for entry in self.domain_keys if entry.standing is Standing.RETIRED)
+        return frozenset(DomainKeyId(entry.id) for entry in self.domain_keys if entry.status is DomainKeyStatus.RETIRED)
 
     @cached_property
     def members_by_id(self) -> Mapping[ModuleId, Member]:
@@ -261,20 +261,20 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """The operators by id."""
         return {operator.id: operator for operator in self.operators}
 
-    def member(self, module: ModuleId) -> Member | None:
+    def find_member(self, module: ModuleId) -> Member | None:
         """Return the member with this id, or None."""
         return self.members_by_id.get(module)
 
-    def operator(self, operator: OperatorId) -> Operator | None:
+    def find_operator(self, operator: OperatorId) -> Operator | None:
         """Return the operator with this id, or None."""
         return self.operators_by_id.get(operator)
 
-    def governor_or_carrier(self, operator: OperatorId, who: str) -> Operator:
+    def require_govern_or_carry(self, operator: OperatorId, who: str) -> Operator:
         """Return the operator if it has the GOVERN or CARRY permission; raises UnknownOperator, NotPermitted.
 
         ``who`` names the operator in the error message.
         """
-        found = self.operator(operator)
+        found = self.find_operator(operator)
         if found is None:
             raise UnknownOperator(f"{who} is not an operator of this domain")
         if {Permission.GOVERN, Permission.CARRY}.isdisjoint(found.permissions):
@@ -282,7 +282,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return found
 
     @property
-    def active(self) -> frozenset[ModuleId]:
+    def active_member_ids(self) -> frozenset[ModuleId]:
         """The ids of the active members."""
         return frozenset(member.id for member in self.members if member.role is MemberRole.ACTIVE)
 
@@ -291,50 +291,52 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Whether all domain keys are lost if all members stop at the same time."""
         return all(member.slot is SlotKind.MEMORY for member in self.members)
 
-    def domain_key(self, key: DomainKeyId) -> DomainKeyEntry | None:
+    def find_domain_key(self, key: DomainKeyId) -> DomainKeyEntry | None:
         """Return the domain key with this id, or None."""
         return next((entry for entry in self.domain_keys if entry.id == key), None)
 
-    def holders_of(self, key: DomainKeyId) -> tuple[Holder, ...]:
+    def list_holders(self, key: DomainKeyId) -> tuple[Holder, ...]:
         """Return every sealing key to which this domain key was ever sealed, including destroyed ones."""
-        lives = [(entry.since, entry.dropped) for entry in self.dropped if entry.id == key]
-        lives += [(entry.since, self.version + 1) for entry in self.domain_keys if entry.id == key]
+        lifetimes = [(entry.added_version, entry.dropped_version) for entry in self.dropped if entry.id == key]
+        lifetimes += [(entry.added_version, self.version + 1) for entry in self.domain_keys if entry.id == key]
         return tuple(
             holder
             for holder in self.holders
-            for since, dropped in lives
+            for since, dropped in lifetimes
             if holder.since < dropped and (holder.until == 0 or holder.until > since)
         )
 
-    def operators_with(self, permission: Permission) -> Mapping[OperatorId, Operator]:
+    def get_operators_with(self, permission: Permission) -> Mapping[OperatorId, Operator]:
         """Return the operators with a permission, by id."""
         return {operator.id: operator for operator in self.operators if permission in operator.permissions}
 
 
-def shorten(written: list[Any]) -> None:
+def trim_state_fields(fields: list[Any]) -> None:
     """Omit an empty placement from an encoded state, because version 0.1 has no such field."""
-    if not any(written[-1]):
-        written.pop()
+    if not any(fields[-1]):
+        fields.pop()
 
 
 def check_sealing_key(sealing: bytes, slot: SlotKind) -> None:
     """Raise ValueError unless this can be the sealing key of a member with this kind of root slot."""
-    sizes = (0, DEVICE_KEY) if slot is SlotKind.PKCS11 else (0,)
+    sizes = (0, DEVICE_KEY_BYTES) if slot is SlotKind.PKCS11 else (0,)
     if len(sealing) - hpke.PUBLIC_SIZE not in sizes:
         raise ValueError("not a sealing key")
 
 
-def operator_id(public: OperatorPublic) -> OperatorId:
+def derive_operator_id(public: OperatorPublicKey) -> OperatorId:
     """Return the id of the operator with this public key."""
-    return OperatorId(labelled_digest(Label.OPERATOR_ID, public.wire())[:ID_SIZE])
+    return OperatorId(hash_with_label(Label.OPERATOR_ID, public.to_wire())[:ID_SIZE])
 
 
-def module_fingerprint(identity: IdentityPublic, sealing: bytes, slot: SlotKind) -> str:
+def compute_module_fingerprint(identity: IdentityPublicKey, sealing: bytes, slot: SlotKind) -> str:
     """Return the fingerprint that operators compare before adding a module. It covers its public keys and slot."""
     kind = bytes((slot,))
-    return fingerprint(labelled_digest(Label.MODULE_FINGERPRINT, identity.ed25519, identity.mldsa65, sealing, kind))
+    return format_fingerprint(
+        hash_with_label(Label.MODULE_FINGERPRINT, identity.ed25519, identity.mldsa65, sealing, kind)
+    )
 
 
-def module_id(identity: IdentityPublic) -> ModuleId:
+def derive_module_id(identity: IdentityPublicKey) -> ModuleId:
     """Return the id of the module with these public keys."""
-    return ModuleId(labelled_digest(Label.MODULE_ID, identity.ed25519, identity.mldsa65)[:ID_SIZE])
+    return ModuleId(hash_with_label(Label.MODULE_ID, identity.ed25519, identity.mldsa65)[:ID_SIZE])

@@ -21,14 +21,14 @@ from keystead import errors
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.changes import apply_change
 from keystead.core.domain.domain_token import TokenBody
-from keystead.core.domain.quorum import check_rules, require
+from keystead.core.domain.quorum import check_rules, require_quorum
 from keystead.core.domain.state import DomainState, Operator, Permission
 from keystead.identifiers import OperatorId
 from keystead.primitives.labels import Label
 from keystead.primitives.openssh import verify_sshsig
 from keystead.primitives.signatures import verify
 
-C = TypeVar("C", change_request.Abandon, change_request.DiscardDamaged)
+C = TypeVar("C", change_request.AbandonToken, change_request.DiscardDamagedKeys)
 
 
 class Successor(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,7 +41,7 @@ class Successor(msgspec.Struct, frozen=True, kw_only=True):
     request: change_request.ChangeRequest
 
 
-def apply(
+def apply_request(
     predecessor: DomainState, request: change_request.ChangeRequest, commitments: Mapping[bytes, bytes]
 ) -> DomainState:
     """Return the state that results from the request.
@@ -51,11 +51,11 @@ def apply(
     """
     proposed = apply_change(predecessor, request, commitments)
     # Stops a change from leaving the domain with rules that no set of operators can satisfy.
-    check_rules(proposed.rules, frozenset(proposed.operators_with(Permission.GOVERN)))
+    check_rules(proposed.rules, frozenset(proposed.get_operators_with(Permission.GOVERN)))
     return proposed
 
 
-def approve(
+def verify_request(
     predecessor: DomainState, predecessor_hash: bytes, approved: change_request.ApprovedRequest, now: int | None
 ) -> change_request.ChangeRequest:
     """Verify that the request is for this predecessor and has a quorum, and return it.
@@ -75,18 +75,18 @@ def approve(
         raise errors.RequestExpired("the request has expired")
     signers = verify_signers(predecessor, approved)
     # Stops a minority of operators (T7). The current rules apply, not those that the request proposes.
-    require(predecessor.rules.for_kind(request.kind), signers)
+    require_quorum(predecessor.rules.get_rule(request.kind), signers)
     return request
 
 
-def approved_change(
+def verify_approved_change(
     predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None, kind: type[C]
 ) -> C:
     """Verify an approved request that produces no token, and return its change.
 
     Raises StateMismatch if the change is of another kind. Errors of ``verify_request`` pass through.
     """
-    request = approve(predecessor, predecessor_hash, change_request.APPROVED_CODEC.decode(encoded), now)
+    request = verify_request(predecessor, predecessor_hash, change_request.APPROVED_CODEC.decode(encoded), now)
     if not isinstance(request.change, kind):
         raise errors.StateMismatch("the request is of another kind")
     return request.change
@@ -100,16 +100,16 @@ def verify_signers(state: DomainState, approved: change_request.ApprovedRequest)
     """
     signers: set[OperatorId] = set()
     for signature in approved.signatures:
-        operator = _governor(state, OperatorId(signature.operator))
-        verify_sshsig(operator.public, change_request.NAMESPACE, approved.request, signature.signature)
+        operator = _require_governor(state, OperatorId(signature.operator))
+        verify_sshsig(operator.public, change_request.SSHSIG_NAMESPACE, approved.request, signature.signature)
         signers.add(operator.id)
     return frozenset(signers)
 
 
-def _governor(state: DomainState, signer: OperatorId) -> Operator:
-    if signer in state.former:
+def _require_governor(state: DomainState, signer: OperatorId) -> Operator:
+    if signer in state.removed_operators:
         raise errors.RemovedOperator("a signer of the request was removed from the domain")
-    operator = state.operator(signer)
+    operator = state.find_operator(signer)
     if operator is None:
         raise errors.UnknownOperator("a signer of the request is not an operator of this domain")
     # Services are operators too. Stops a compromised one from signing changes without this permission.
@@ -118,7 +118,7 @@ def _governor(state: DomainState, signer: OperatorId) -> Operator:
     return operator
 
 
-def accept(predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None) -> Successor:
+def verify_successor(predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None) -> Successor:
     """Verify that a token follows the predecessor.
 
     ``now`` has the same meaning as in ``verify_request``. Raises FormatError, WrongDomain, WrongVersion,
@@ -140,11 +140,13 @@ def accept(predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, no
     # Stops an outsider from building a token for an approved request, with a new domain key that it knows.
     if issuer is None:
         raise errors.NotAMember("the token was made by a module that is not a member")
-    verify(issuer.identity, Label.DOMAIN_TOKEN, domain_token.signed_part(token.body, token.mac), token.signature)
-    request = approve(predecessor, predecessor_hash, body.approved, now)
+    verify(
+        issuer.identity, Label.DOMAIN_TOKEN, domain_token.build_signed_content(token.body, token.mac), token.signature
+    )
+    request = verify_request(predecessor, predecessor_hash, body.approved, now)
     _check_state(predecessor, request, body)
     require_successor_quorum(proposed, request, body.approved)
-    return Successor(state=proposed, body=body, hash=domain_token.token_hash(encoded), encoded=encoded, request=request)
+    return Successor(state=proposed, body=body, hash=domain_token.hash_token(encoded), encoded=encoded, request=request)
 
 
 def require_successor_quorum(
@@ -152,22 +154,22 @@ def require_successor_quorum(
 ) -> None:
     """Check that a change of rules or operators also has a quorum under the new rules; raises QuorumNotMet."""
     signers = {OperatorId(signature.operator) for signature in approved.signatures}
-    still = signers & set(proposed.operators_with(Permission.GOVERN))
+    remaining_signers = signers & set(proposed.get_operators_with(Permission.GOVERN))
     if isinstance(
         request.change, change_request.ChangeRules | change_request.AddOperator | change_request.RemoveOperator
     ):
         # The signers prove that the new rules can be satisfied, so the change cannot lock everyone out.
-        require(proposed.rules.for_kind(request.kind), still)
+        require_quorum(proposed.rules.get_rule(request.kind), remaining_signers)
 
 
 def _check_state(predecessor: DomainState, request: change_request.ChangeRequest, body: TokenBody) -> None:
     commitments = {entry.id: entry.commitment for entry in body.state.domain_keys}
     # Stops the issuing module from adding a member, an operator or a rule that the quorum did not sign.
-    if apply(predecessor, request, commitments) != body.state:
+    if apply_request(predecessor, request, commitments) != body.state:
         raise errors.StateMismatch("the proposed state is not the result of the request")
     if [key.id for key in body.sealed_keys] != [entry.id for entry in body.state.domain_keys]:
         raise errors.StateMismatch("the sealed keys do not match the state")
-    sealed_to = domain_token.recipients(body.state, request.change)
+    sealed_to = domain_token.list_recipients(body.state, request.change)
     # Rejects a token that leaves out a member's package, or has one for a module that must not get the keys yet.
     if [package.member for package in body.packages] != [member.id for member in sealed_to]:
         raise errors.StateMismatch("the packages do not match the recipients")

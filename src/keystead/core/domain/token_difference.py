@@ -10,15 +10,15 @@ import msgspec
 
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_request import ApprovedRequest
-from keystead.core.domain.changes import new_domain_key_id
-from keystead.core.domain.domain_token import DomainToken, Package, SealedDomainKey, TokenBody
+from keystead.core.domain.changes import derive_domain_key_id
+from keystead.core.domain.domain_token import DomainToken, MemberPackage, SealedDomainKey, TokenBody
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import Successor, apply
+from keystead.core.domain.succession import Successor, apply_request
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.errors import WrongPredecessor
 
 _PURPOSE: Final = "keystead token difference"
-_BEGINNING: Final = b"\x8a" + cbor2.dumps(_PURPOSE)
+_ENCODED_PREFIX: Final = b"\x8a" + cbor2.dumps(_PURPOSE)
 
 
 class TokenDifference(msgspec.Struct, frozen=True, array_like=True):
@@ -31,7 +31,7 @@ class TokenDifference(msgspec.Struct, frozen=True, array_like=True):
     commitment: bytes
     """Commitment to the domain key that is added; empty if there is none."""
     sealed_keys: tuple[SealedDomainKey, ...]
-    packages: tuple[Package, ...]
+    packages: tuple[MemberPackage, ...]
     mac: bytes
     signature: bytes
 
@@ -42,7 +42,9 @@ CODEC: Final[DocumentCodec[TokenDifference]] = DocumentCodec(TokenDifference, _P
 def encode_difference(successor: Successor) -> bytes:
     """Encode a token as the difference from its predecessor."""
     body, token = successor.body, domain_token.CODEC.decode(successor.encoded)
-    added = next((entry.commitment for entry in body.state.domain_keys if entry.since == body.state.version), b"")
+    added = next(
+        (entry.commitment for entry in body.state.domain_keys if entry.added_version == body.state.version), b""
+    )
     return CODEC.encode(
         TokenDifference(
             body.predecessor,
@@ -63,13 +65,13 @@ def rebuild_token(state: DomainState, state_hash: bytes, sent: bytes) -> bytes:
     Raises FormatError, and WrongPredecessor if the difference is based on another token. Errors of ``apply_request``
     pass through.
     """
-    if not sent.startswith(_BEGINNING):
+    if not sent.startswith(_ENCODED_PREFIX):
         return sent
     difference = CODEC.decode(sent)
     if difference.predecessor != state_hash:
         raise WrongPredecessor("the difference is not based on the installed token")
     request = change_request.CODEC.decode(difference.approved.request)
-    proposed = apply(state, request, {new_domain_key_id(request): difference.commitment})
+    proposed = apply_request(state, request, {derive_domain_key_id(request): difference.commitment})
     body = TokenBody(
         difference.predecessor,
         difference.approved,

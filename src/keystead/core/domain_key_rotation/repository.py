@@ -11,21 +11,21 @@ import msgspec
 
 from keystead.core.domain_key_rotation.rotation import Rotation
 from keystead.core.keys.record import KeyChange
-from keystead.core.protocols.module_session.rewrapping import KeyUsage, RestingKey
+from keystead.core.protocols.module_session.rewrapping import DomainKeyUsage, WrappedKeyRecord
 from keystead.identifiers import DomainKeyId, KeyId, ModuleId
 
 
-class ListedKey(msgspec.Struct, frozen=True, gc=False):
+class KeyToRewrap(msgspec.Struct, frozen=True, gc=False):
     """A key whose record is still encrypted under an old domain key."""
 
     key_id: KeyId
-    resting: RestingKey
+    resting: WrappedKeyRecord
 
 
 class RewrapOutcome(msgspec.Struct, frozen=True, gc=False):
     """A key to rewrap, and the rewrapped record that a module returned for it."""
 
-    listed: ListedKey
+    listed: KeyToRewrap
     change: KeyChange | None
     left_behind: bool
 
@@ -47,7 +47,7 @@ class RemainingKeys(msgspec.Struct, frozen=True):
     """The number of keys marked for shredding, whose key tokens stay under the old domain key."""
 
 
-class DomainKeyUsage(msgspec.Struct, frozen=True):
+class TotalDomainKeyUsage(msgspec.Struct, frozen=True):
     """The number of operations and of rejected requests under one domain key, summed over all modules."""
 
     operations: int = 0
@@ -57,13 +57,13 @@ class DomainKeyUsage(msgspec.Struct, frozen=True):
 class RemainingKeysReader(Protocol):
     """Finds the keys that depend on a domain key. Every method may raise RepositoryUnavailable."""
 
-    async def page_under(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[ListedKey]:
+    async def list_keys_under(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
         """Return up to ``limit`` keys that still need rewrapping, in order of id, starting after ``after``.
 
         Keys that were left behind for shredding are excluded, unless their metadata changed since.
         """
 
-    async def count_under(self, domain_key: DomainKeyId) -> RemainingKeys:
+    async def count_keys_under(self, domain_key: DomainKeyId) -> RemainingKeys:
         """Count the keys that depend on a domain key. Takes time proportional to the result."""
 
 
@@ -86,29 +86,29 @@ class RotationRepository(Protocol):
     Every change is durable before the method returns. Every method may raise RepositoryUnavailable.
     """
 
-    async def newest(self) -> Rotation | None:
+    async def get_latest(self) -> Rotation | None:
         """Return the latest rotation."""
 
     async def begin(self, rotation: Rotation) -> None:
         """Store a new rotation; raises ConflictError if its number is in use or another rotation is unfinished."""
 
-    async def keep(self, rotation: Rotation) -> Rotation:
+    async def update(self, rotation: Rotation) -> Rotation:
         """Store a changed rotation, and return it with its new revision.
 
         Raises ConflictError if another writer has changed the rotation first.
         """
 
-    async def count(self, module: ModuleId, incarnation: bytes, usages: Sequence[KeyUsage]) -> None:
+    async def record_usage(self, module: ModuleId, incarnation: bytes, usages: Sequence[DomainKeyUsage]) -> None:
         """Store a module's usage counts for one incarnation. Counts lower than the stored ones are ignored."""
 
-    async def usage(self) -> Mapping[DomainKeyId, DomainKeyUsage]:
+    async def get_usage(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
         """Return the total usage of each domain key, over all modules and their restarts."""
 
-    async def added(self, domain_key: DomainKeyId) -> int:
+    async def get_admission_time(self, domain_key: DomainKeyId) -> int:
         """Return when the key repository started to accept records under a domain key; 0 if it never did."""
 
-    async def replicas_behind(self) -> Sequence[str]:
+    async def list_lagging_replicas(self) -> Sequence[str]:
         """Return the database replicas that lack changes made before this call, or are unreachable."""
 
-    async def domain_keys_of_backups(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
+    async def list_backup_domain_keys(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
         """Return the domain keys that each finished backup depends on, for backups started after the time ``after``."""

@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.domain.state import DomainState, Standing
+from keystead.core.domain.state import DomainKeyStatus, DomainState
 from keystead.errors import RotationDenied
 from keystead.identifiers import DomainKeyId
 
@@ -75,12 +75,12 @@ TRANSITIONS: Final[Mapping[tuple[RotationStage, RotationEvent], RotationStage]] 
 }
 """Each stage is durable before its work starts, so a restarted coordinator can continue."""
 
-ENDED: Final = frozenset({RotationStage.DROPPED, RotationStage.ABORTED, RotationStage.TAKEN_OVER})
+FINAL_STAGES: Final = frozenset({RotationStage.DROPPED, RotationStage.ABORTED, RotationStage.TAKEN_OVER})
 """Another rotation may start once the previous one is in one of these stages."""
 
 
 @unique
-class Cause(IntEnum):
+class RotationCause(IntEnum):
     """Why a rotation started. Numbers are never reused."""
 
     ORDER = 1
@@ -96,7 +96,7 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
 
     number: int
     """Counts up from 1."""
-    cause: Cause
+    cause: RotationCause
     begun: int
     """When the rotation started, in milliseconds since the epoch."""
     old: tuple[DomainKeyId, ...]
@@ -119,16 +119,16 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
     """Increases with every stored change, except changes of ``rewrapped`` and ``last_rewrap``."""
 
     @property
-    def open(self) -> bool:
+    def is_open(self) -> bool:
         """Whether the rotation is unfinished."""
-        return self.stage not in ENDED
+        return self.stage not in FINAL_STAGES
 
-    def advanced(self, event: RotationEvent) -> "Rotation":
+    def apply_event(self, event: RotationEvent) -> "Rotation":
         """Return the rotation after an event; raises RotationDenied if the event is impossible at this stage."""
-        following = TRANSITIONS.get((self.stage, event))
-        if following is None:
+        next_stage = TRANSITIONS.get((self.stage, event))
+        if next_stage is None:
             raise RotationDenied(f"this step is not possible while the rotation is {self.stage.name.lower()}")
-        return msgspec.structs.replace(self, stage=following)
+        return msgspec.structs.replace(self, stage=next_stage)
 
 
 class RotationLimits(msgspec.Struct, frozen=True):
@@ -139,16 +139,16 @@ class RotationLimits(msgspec.Struct, frozen=True):
     operations: int = 0
     """Maximum number of operations under the newest domain key, by all members."""
 
-    def cause(self, age: int, operations: int) -> Cause | None:
+    def get_due_cause(self, age: int, operations: int) -> RotationCause | None:
         """Return why a rotation is due, or None."""
         if 0 < self.age <= age:
-            return Cause.AGE
+            return RotationCause.AGE
         if 0 < self.operations <= operations:
-            return Cause.OPERATIONS
+            return RotationCause.OPERATIONS
         return None
 
 
-def event_from_state(rotation: Rotation, state: DomainState) -> RotationEvent | None:
+def detect_rotation_event(rotation: Rotation, state: DomainState) -> RotationEvent | None:
     """Return the rotation event that the installed domain state implies, or None.
 
     Only a quorum can retire and drop domain keys, so the rotation learns of these steps from the installed state.
@@ -158,11 +158,13 @@ def event_from_state(rotation: Rotation, state: DomainState) -> RotationEvent | 
     if rotation.stage is RotationStage.PLANNED and state.domain_keys[-1].id not in rotation.old:
         return RotationEvent.INSTALLED_EVERYWHERE
     if rotation.stage in {RotationStage.RESEALED, RotationStage.RETIRED}:
-        return _after_rewrapping(rotation.stage, [entry.standing is Standing.RETIRED for entry in remaining])
+        return _detect_event_after_rewrap(
+            rotation.stage, [entry.status is DomainKeyStatus.RETIRED for entry in remaining]
+        )
     return None
 
 
-def _after_rewrapping(stage: RotationStage, retired: list[bool]) -> RotationEvent | None:
+def _detect_event_after_rewrap(stage: RotationStage, retired: list[bool]) -> RotationEvent | None:
     if not retired:
         return RotationEvent.OLD_KEYS_DROPPED
     if stage is RotationStage.RESEALED:
@@ -170,7 +172,7 @@ def _after_rewrapping(stage: RotationStage, retired: list[bool]) -> RotationEven
     return None if all(retired) else RotationEvent.OLD_KEYS_REINSTATED
 
 
-def obstacles(
+def list_drop_blockers(
     rotation: Rotation,
     state: DomainState,
     live: int,
@@ -184,33 +186,34 @@ def obstacles(
     backup contains every key, but may contain records from before their rewrap; its list of domain keys shows whether
     it does. Lagging database replicas may hold such records too, and one of them could become the primary.
     """
-    due = rotation.retired + state.parameters.retirement
+    due = rotation.retired + state.parameters.retirement_ms
     conditions = {
         "all keys must be rewrapped, and the old domain keys retired": rotation.stage is not RotationStage.RETIRED,
         f"{live} keys still depend on the old domain keys": live > 0,
-        f"the old domain keys must be retired for {_seconds(due - now)} s more": rotation.stage is RotationStage.RETIRED
+        f"the old domain keys must be retired for {_round_up_to_seconds(due - now)} s more": rotation.stage
+        is RotationStage.RETIRED
         and now < due,
         "there is no backup that was begun after the last rewrap and does not need the old domain keys": not (
             rotation.waived or any(needed.isdisjoint(rotation.old) for needed in backups)
         ),
         f"replicas of the database may lack rewrapped keys: {', '.join(replicas_behind)}": bool(replicas_behind),
     }
-    return tuple([words for words, stands in conditions.items() if stands])
+    return tuple([reason for reason, applies in conditions.items() if applies])
 
 
-def dropped_domain_keys(before: DomainState, after: DomainState) -> frozenset[DomainKeyId]:
+def find_dropped_domain_keys(before: DomainState, after: DomainState) -> frozenset[DomainKeyId]:
     """Return the domain keys that a change deletes."""
-    return _ids(before) - _ids(after)
+    return _get_domain_key_ids(before) - _get_domain_key_ids(after)
 
 
-def newly_retired_domain_keys(before: DomainState, after: DomainState) -> frozenset[DomainKeyId]:
+def find_newly_retired_domain_keys(before: DomainState, after: DomainState) -> frozenset[DomainKeyId]:
     """Return the domain keys that a change retires."""
-    return after.retired - before.retired
+    return after.retired_key_ids - before.retired_key_ids
 
 
-def _ids(state: DomainState) -> frozenset[DomainKeyId]:
+def _get_domain_key_ids(state: DomainState) -> frozenset[DomainKeyId]:
     return frozenset(DomainKeyId(entry.id) for entry in state.domain_keys)
 
 
-def _seconds(milliseconds: int) -> int:
+def _round_up_to_seconds(milliseconds: int) -> int:
     return -(-milliseconds // 1000)

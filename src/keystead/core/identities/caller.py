@@ -4,18 +4,20 @@ This is the only file of the package that the security module loads, so it must 
 """
 
 from keystead.core.policy.document import PolicyKind
-from keystead.core.policy.principals import Principal, principal
+from keystead.core.policy.principals import Principal, build_principal
 from keystead.core.protocols.proof import AttachedClaims
 
 
-def caller_of(arn: str, attached: AttachedClaims | None) -> Principal:
+def build_caller_principal(arn: str, attached: AttachedClaims | None) -> Principal:
     """Return the calling principal with all of its names; raises FormatError for an ARN that cannot make requests."""
     if attached is None:
-        return principal(arn)
-    return principal(arn, role=attached.role or None, unique_id=attached.unique_id, bounded=bool(attached.boundary))
+        return build_principal(arn)
+    return build_principal(
+        arn, role=attached.role or None, unique_id=attached.unique_id, bounded=bool(attached.boundary)
+    )
 
 
-def attached_policies(
+def list_attached_policies(
     attached: AttachedClaims | None, account_policies: tuple[str, ...]
 ) -> tuple[tuple[PolicyKind, str], ...]:
     """Return the policies attached to the caller and to its account, each with its kind."""

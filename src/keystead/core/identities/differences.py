@@ -10,17 +10,17 @@ from typing import Final, TypeVar
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from keystead.core.audit.identity_events import REGISTER, Concerned
+from keystead.core.audit.identity_events import IDENTITY_STORE_RESOURCE, AffectedResources
 from keystead.core.identities.managed_policies import ManagedPolicy
-from keystead.core.identities.register import Identity
-from keystead.core.identities.sealing_keys import StoredRegister
-from keystead.core.identities.session import iso_time
+from keystead.core.identities.principals import Identity
+from keystead.core.identities.session import format_iso_time
 from keystead.core.identities.splice import find_splice
+from keystead.core.identities.store import IdentityStore
 
-CHANGE: Final = "change"
-MEMBERS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
+CHANGE_DETAIL: Final = "change"
+AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
     {
-        StoredRegister: {
+        IdentityStore: {
             "session_keys": "keys of sessions",
             "bucket_keys": "keys of buckets",
             "holders": "holders",
@@ -47,88 +47,88 @@ MEMBERS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
     }
 )
 """Fields that are compared as a whole, with their names in the audit trail. Those names must never change."""
-_MADE: Final = "created"
-_GONE: Final = "deleted"
-_SWITCHED: Final[Mapping[object, str]] = {True: "activated", False: "deactivated"}
+_CREATED: Final = "created"
+_DELETED: Final = "deleted"
+_KEY_STATUS_CHANGES: Final[Mapping[object, str]] = {True: "activated", False: "deactivated"}
 T = TypeVar("T", Identity, ManagedPolicy)
-_Compared = StoredRegister | Identity | ManagedPolicy
-_Parts = Mapping[str, Mapping[str, object]]
+_AuditedValue = IdentityStore | Identity | ManagedPolicy
+_Collections = Mapping[str, Mapping[str, object]]
 
 
-def differences(before: StoredRegister, after: StoredRegister) -> Concerned:
+def describe_differences(before: IdentityStore, after: IdentityStore) -> AffectedResources:
     """Describe how two versions of the identity store differ. The result contains only names, ids and times."""
-    whole = _details(before, after) | _describe_ended_sessions(before, after)
-    found: dict[str, Mapping[str, str]] = {REGISTER: whole} if whole else {}
+    store_details = _describe_change(before, after) | _describe_revocations(before, after)
+    details: dict[str, Mapping[str, str]] = {IDENTITY_STORE_RESOURCE: store_details} if store_details else {}
     identities = find_splice(before.identities, after.identities)
     policies = find_splice(before.policies, after.policies)
-    found |= _entries(_by_id(identities.removed), _by_id(identities.added))
-    found |= _entries(_by_id(policies.removed), _by_id(policies.added))
-    return found
+    details |= _describe_entries(_index_by_unique_id(identities.removed), _index_by_unique_id(identities.added))
+    details |= _describe_entries(_index_by_unique_id(policies.removed), _index_by_unique_id(policies.added))
+    return details
 
 
-def _describe_ended_sessions(before: StoredRegister, after: StoredRegister) -> dict[str, str]:
+def _describe_revocations(before: IdentityStore, after: IdentityStore) -> dict[str, str]:
     """Return whose sessions a change revokes, each with the cutoff time."""
     if before.ended == after.ended:
         return {}
     known = set(before.ended)
     arns = {identity.unique_id: identity.arn for identity in after.identities}
     return {
-        f"endedSessions:{arns.get(entry.name, entry.name)}": iso_time(entry.before)
+        f"endedSessions:{arns.get(entry.name, entry.name)}": format_iso_time(entry.before)
         for entry in after.ended
         if entry not in known
     }
 
 
-def _by_id(entries: tuple[T, ...]) -> dict[str, T]:
+def _index_by_unique_id(entries: tuple[T, ...]) -> dict[str, T]:
     """Return entries by unique id, which does not change when a user is renamed."""
     return {entry.unique_id: entry for entry in entries}
 
 
-def _entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterator[tuple[str, Mapping[str, str]]]:
+def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterator[tuple[str, Mapping[str, str]]]:
     for unique_id in {**before, **after}:
         old, new = before.get(unique_id), after.get(unique_id)
         if new is None and old is not None:
-            yield old.arn, {CHANGE: _GONE}
+            yield old.arn, {CHANGE_DETAIL: _DELETED}
         elif new is not None and new != old:
-            moved = {} if old is None or old.arn == new.arn else {"formerArn": old.arn}
-            yield new.arn, _details(old, new) | moved
+            former_arn = {} if old is None or old.arn == new.arn else {"formerArn": old.arn}
+            yield new.arn, _describe_change(old, new) | former_arn
 
 
-def _details(before: _Compared | None, after: _Compared) -> dict[str, str]:
-    changed = _MADE if before is None else _changed_members(before, after)
-    details = {CHANGE: changed} if changed else {}
-    former = _parts(before)
-    for name, parts in _parts(after).items():
-        fates = ", ".join(_fates(former.get(name, {}), parts))
-        details |= {name: fates} if fates else {}
+def _describe_change(before: _AuditedValue | None, after: _AuditedValue) -> dict[str, str]:
+    changed = _CREATED if before is None else _list_changed_fields(before, after)
+    details = {CHANGE_DETAIL: changed} if changed else {}
+    old_collections = _get_collections(before)
+    for name, items in _get_collections(after).items():
+        item_changes = ", ".join(_describe_item_changes(old_collections.get(name, {}), items))
+        details |= {name: item_changes} if item_changes else {}
     return details
 
 
-def _changed_members(before: Struct, after: Struct) -> str:
+def _list_changed_fields(before: Struct, after: Struct) -> str:
     """Return the audit names of the fields that differ, separated by commas."""
     old, new = asdict(before), asdict(after)
-    return ", ".join([word for name, word in MEMBERS[type(after)].items() if old[name] != new[name]])
+    return ", ".join([audit_name for name, audit_name in AUDITED_FIELDS[type(after)].items() if old[name] != new[name]])
 
 
-def _parts(entry: _Compared | None) -> _Parts:
+def _get_collections(entry: _AuditedValue | None) -> _Collections:
     """Return the collections of an identity or of the store, such as access keys, with their items by name or id."""
-    if isinstance(entry, StoredRegister):
+    if isinstance(entry, IdentityStore):
         return {"issuers": {issuer.name: issuer for issuer in entry.issuers}}
     if not isinstance(entry, Identity):
         return {}
     return {
         "accessKeys": {key.id: key.active for key in entry.keys},
-        "policies": entry.inline,
+        "policies": entry.inline_policies,
         "managedPolicies": dict.fromkeys(entry.managed),
     }
 
 
-def _fates(before: Mapping[str, object], after: Mapping[str, object]) -> Iterator[str]:
+def _describe_item_changes(before: Mapping[str, object], after: Mapping[str, object]) -> Iterator[str]:
     """Yield a description of each item that was created, changed or deleted."""
     for name in {**before, **after}:
         if name not in after:
-            yield f"{name} {_GONE}"
+            yield f"{name} {_DELETED}"
         elif name not in before:
-            yield f"{name} {_MADE}"
+            yield f"{name} {_CREATED}"
         elif before[name] != after[name]:
-            yield f"{name} {_SWITCHED.get(after[name], 'changed')}"
+            yield f"{name} {_KEY_STATUS_CHANGES.get(after[name], 'changed')}"

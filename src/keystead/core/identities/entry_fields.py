@@ -8,9 +8,9 @@ from msgspec.structs import asdict, replace
 from keystead.core.identities.history import FieldPath, History, add_version
 from keystead.core.identities.issuers import Issuer
 from keystead.core.identities.managed_policies import ManagedPolicy
-from keystead.core.identities.register import Identity
-from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.principals import Identity
 from keystead.core.identities.splice import find_splice
+from keystead.core.identities.store import IdentityStore
 from keystead.identifiers import OperatorId
 
 Entry: TypeAlias = Identity | ManagedPolicy | Issuer
@@ -19,7 +19,7 @@ Fields: TypeAlias = dict[tuple[str, str], Any]
 _ISSUER_PREFIX: Final = "issuer:"
 
 
-def index_entries(stored: StoredRegister) -> dict[str, Entry]:
+def index_entries(stored: IdentityStore) -> dict[str, Entry]:
     """Return all identities, managed policies and issuers by the ids that a history uses for them."""
     return {
         **{identity.unique_id: identity for identity in stored.identities},
@@ -30,22 +30,22 @@ def index_entries(stored: StoredRegister) -> dict[str, Entry]:
 
 def split_entry(entry: Entry) -> Fields:
     """Return the fields of an entry."""
-    whole = asdict(entry)
+    plain_fields = asdict(entry)
     collections: dict[str, Mapping[str, object]] = {}
     if isinstance(entry, ManagedPolicy):
-        whole["versions"] = (entry.versions, whole.pop("default"), whole.pop("newest"))
-        collections["tags"] = whole.pop("tags")
+        plain_fields["versions"] = (entry.versions, plain_fields.pop("default"), plain_fields.pop("newest"))
+        collections["tags"] = plain_fields.pop("tags")
     elif isinstance(entry, Identity):
-        del whole["policies"], whole["policy_names"]
-        collections["tags"] = whole.pop("tags")
-        collections["keys"] = {key.id: key for key in whole.pop("keys")}
-        collections["managed"] = {arn: arn for arn in whole.pop("managed")}
+        del plain_fields["policies"], plain_fields["policy_names"]
+        collections["tags"] = plain_fields.pop("tags")
+        collections["keys"] = {key.id: key for key in plain_fields.pop("keys")}
+        collections["managed"] = {arn: arn for arn in plain_fields.pop("managed")}
         if entry.kind == "root":  # an account without any policy is unrestricted, so they form one field
-            whole["policies"] = entry.policies
+            plain_fields["policies"] = entry.policies
         else:
-            collections["inline"] = entry.inline
+            collections["inline"] = entry.inline_policies
     items = {(name, item): value for name, values in collections.items() for item, value in values.items()}
-    return {(name, ""): value for name, value in whole.items()} | items
+    return {(name, ""): value for name, value in plain_fields.items()} | items
 
 
 def assemble_entry(template: Entry, fields: Fields) -> Entry:
@@ -54,18 +54,25 @@ def assemble_entry(template: Entry, fields: Fields) -> Entry:
     def collect(collection: str) -> dict[str, Any]:
         return {item: value for (name, item), value in fields.items() if name == collection and item}
 
-    whole = {name: value for (name, item), value in fields.items() if not item}
+    plain_fields = {name: value for (name, item), value in fields.items() if not item}
     if isinstance(template, ManagedPolicy):
-        whole["versions"], whole["default"], whole["newest"] = whole["versions"]
-        whole["tags"] = collect("tags")
+        plain_fields["versions"], plain_fields["default"], plain_fields["newest"] = plain_fields["versions"]
+        plain_fields["tags"] = collect("tags")
     elif isinstance(template, Identity):
-        whole |= {"tags": collect("tags"), "keys": tuple(collect("keys").values()), "managed": (*collect("managed"),)}
+        plain_fields |= {
+            "tags": collect("tags"),
+            "keys": tuple(collect("keys").values()),
+            "managed": (*collect("managed"),),
+        }
         inline = collect("inline")
-        whole |= {"policies": whole.get("policies", tuple(inline.values())), "policy_names": tuple(inline)}
-    return replace(template, **whole)
+        plain_fields |= {
+            "policies": plain_fields.get("policies", tuple(inline.values())),
+            "policy_names": tuple(inline),
+        }
+    return replace(template, **plain_fields)
 
 
-def record_version(before: StoredRegister, after: StoredRegister, writer: OperatorId, now: int) -> StoredRegister:
+def record_version(before: IdentityStore, after: IdentityStore, writer: OperatorId, now: int) -> IdentityStore:
     """Return ``after`` with the history of ``before``, extended by a version that lists the changed fields."""
     identities = find_splice(before.identities, after.identities)
     policies = find_splice(before.policies, after.policies)

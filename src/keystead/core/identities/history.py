@@ -12,7 +12,7 @@ import msgspec
 from keystead.core.encoding import Milliseconds, OperatorIdField
 from keystead.identifiers import OperatorId
 
-HISTORY_LEVEL: Final = 4
+HISTORY_FORMAT_LEVEL: Final = 4
 """Format level from which the identity store has a history."""
 MAX_HISTORY_ITEMS: Final = 1_000
 """Maximum number of versions plus changed fields in a history."""
@@ -64,7 +64,7 @@ def join_histories(first: History, second: History) -> History:
     return _compact([version for version in listed if version.time > compacted.get(version.writer, -1)], compacted)
 
 
-def includes(history: History, other: History) -> bool:
+def includes_history(history: History, other: History) -> bool:
     """Whether ``history`` has every version of ``other``."""
     return not _find_missing_versions(other, history) and not _lacks_compacted_version(other, history)
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.identities.sealing_keys import SealingKey, SealingKeys
+from keystead.core.identities.store import SealingKey, SealingKeys
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
 
@@ -21,21 +21,21 @@ def derive_merged_key(first: bytes, second: bytes) -> bytearray:
 
 def merge_data_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
     """Return all keys of both sides, because buckets or key stores may be sealed under any of them."""
-    keys = _unite(first, second)
+    keys = _unite_keys(first, second)
     if not first or not second or _is_ahead(first, second) or _is_ahead(second, first):
         return keys
-    newest = _derive_newest(first[0], second[0])
-    return (newest, *[replace(key, closed=key.closed or newest.made or 1) for key in keys])
+    newest = _derive_newest_key(first[0], second[0])
+    return (newest, *[replace(key, retired_at=key.retired_at or newest.created_at or 1) for key in keys])
 
 
 def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
     """Merge the session keys. A key that either side dropped stays dropped, since that may revoke all sessions."""
     shared = _collect_ids(first) & _collect_ids(second)
-    keys = _unite(first, second)
+    keys = _unite_keys(first, second)
     if _is_ahead(first, second) or _is_ahead(second, first):
         last_shared = min(first[0].generation, second[0].generation)
         return tuple([key for key in keys if key.generation > last_shared or (key.generation, key.secret) in shared])
-    return (_derive_newest(first[0], second[0]), *[key for key in keys if (key.generation, key.secret) in shared])
+    return (_derive_newest_key(first[0], second[0]), *[key for key in keys if (key.generation, key.secret) in shared])
 
 
 def _is_ahead(keys: SealingKeys, other: SealingKeys) -> bool:
@@ -47,16 +47,20 @@ def _collect_ids(keys: Iterable[SealingKey]) -> set[tuple[int, bytes]]:
     return {(key.generation, key.secret) for key in keys}
 
 
-def _unite(first: SealingKeys, second: SealingKeys) -> SealingKeys:
+def _unite_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
     """Return the keys of both sides once each, newest first. A key that either side retired stays retired."""
     united: dict[tuple[int, bytes], SealingKey] = {}
     for key in (*first, *second):
         known = united.get((key.generation, key.secret), key)
-        closed = min(filter(None, (key.closed, known.closed)), default=0)
-        united[key.generation, key.secret] = replace(key, closed=closed, made=max(key.made, known.made))
+        closed = min(filter(None, (key.retired_at, known.retired_at)), default=0)
+        united[key.generation, key.secret] = replace(
+            key, retired_at=closed, created_at=max(key.created_at, known.created_at)
+        )
     return tuple([united[key_id] for key_id in sorted(united, reverse=True)])
 
 
-def _derive_newest(first: SealingKey, second: SealingKey) -> SealingKey:
+def _derive_newest_key(first: SealingKey, second: SealingKey) -> SealingKey:
     secret = bytes(derive_merged_key(first.secret, second.secret))
-    return SealingKey(max(first.generation, second.generation) + 1, secret, made=max(first.made, second.made))
+    return SealingKey(
+        max(first.generation, second.generation) + 1, secret, created_at=max(first.created_at, second.created_at)
+    )

@@ -8,9 +8,9 @@ import msgspec
 from keystead.core.encoding import StrictCodec
 from keystead.core.identities.session import StsSession
 
-FORMAT_LEVEL: Final = 4
+LAST_USED_FORMAT_LEVEL: Final = 4
 """The format level from which last uses are stored."""
-RESOLUTION_MS: Final = 3_600_000
+LAST_USED_RESOLUTION_MS: Final = 3_600_000
 """A new use is recorded only if the previous one is at least this old."""
 _Name: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"\A[!-~]{1,128}\Z")]
 
@@ -27,8 +27,8 @@ class LastUse(msgspec.Struct, frozen=True, array_like=True, gc=False, order=True
 
 LastUses: TypeAlias = Mapping[str, LastUse]
 """Last uses by access key id, or by the unique id of a role."""
-_Stored: TypeAlias = tuple[Literal[1], dict[_Name, LastUse]]
-_CODEC: Final[StrictCodec[_Stored]] = StrictCodec(_Stored, "last uses of access keys")
+_StoredLastUses: TypeAlias = tuple[Literal[1], dict[_Name, LastUse]]
+_CODEC: Final[StrictCodec[_StoredLastUses]] = StrictCodec(_StoredLastUses, "last uses of access keys")
 
 
 def encode_last_uses(uses: LastUses) -> bytes:
@@ -61,5 +61,5 @@ class LastUseTracker:
         """Record that an access key, or the role of a session, has signed a request at ``now`` milliseconds."""
         name = access_key_id if session is None else session.unique_id
         known = self.uses.get(name)
-        if known is None or now - known.time >= RESOLUTION_MS:
+        if known is None or now - known.time >= LAST_USED_RESOLUTION_MS:
             self.uses[name] = LastUse(now, service, region)

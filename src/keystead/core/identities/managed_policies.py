@@ -8,11 +8,11 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from keystead.core.encoding import Milliseconds
-from keystead.core.identities.register import Identity, Register
+from keystead.core.identities.principals import Identities, Identity
 from keystead.identifiers import AccountId
 
 VersionNumber = Annotated[int, Meta(ge=1)]
-_NOTHING: Final = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
+_DENY_ALL_POLICY: Final = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
 """Substitute for an attached policy that is missing, which could have denied anything."""
 
 
@@ -52,21 +52,21 @@ class ManagedPolicy(msgspec.Struct, frozen=True, array_like=True):
         return next(version.text for version in self.versions if version.number == self.default)
 
 
-def effective(identities: Register, policies: Iterable[ManagedPolicy]) -> Register:
+def resolve_all_managed_policies(identities: Identities, policies: Iterable[ManagedPolicy]) -> Identities:
     """Return the identities as proofs describe them, with each managed policy replaced by its document."""
-    texts = texts_in_force(policies)
-    return tuple([resolved(identity, texts) for identity in identities])
+    texts = index_default_versions(policies)
+    return tuple([resolve_managed_policies(identity, texts) for identity in identities])
 
 
-def texts_in_force(policies: Iterable[ManagedPolicy]) -> dict[str, str]:
+def index_default_versions(policies: Iterable[ManagedPolicy]) -> dict[str, str]:
     """Return the document of each managed policy's default version, by ARN."""
     return {policy.arn: policy.text for policy in policies}
 
 
-def resolved(identity: Identity, texts: Mapping[str, str]) -> Identity:
+def resolve_managed_policies(identity: Identity, texts: Mapping[str, str]) -> Identity:
     """Return the identity with documents in place of policy ARNs. Managed policies follow the inline ones."""
     if not identity.managed and not identity.has_managed_boundary:
         return identity
-    boundary = texts.get(identity.boundary, _NOTHING) if identity.has_managed_boundary else identity.boundary
-    attached = [texts.get(arn, _NOTHING) for arn in identity.managed]
+    boundary = texts.get(identity.boundary, _DENY_ALL_POLICY) if identity.has_managed_boundary else identity.boundary
+    attached = [texts.get(arn, _DENY_ALL_POLICY) for arn in identity.managed]
     return replace(identity, policies=(*identity.policies, *attached), boundary=boundary, managed=())

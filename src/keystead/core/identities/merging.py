@@ -12,19 +12,19 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from keystead.core.identities.entry_fields import Entry, Fields, assemble_entry, index_entries, split_entry
-from keystead.core.identities.history import ChangedFields, History, find_own_changes, includes, join_histories
+from keystead.core.identities.history import ChangedFields, History, find_own_changes, includes_history, join_histories
 from keystead.core.identities.issuers import Issuer
 from keystead.core.identities.key_merging import merge_data_keys, merge_session_keys
-from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion, texts_in_force
-from keystead.core.identities.policy_intersection import DENY_ALL, intersect_policies
-from keystead.core.identities.register import Identity
-from keystead.core.identities.sealing_keys import StoredRegister
-from keystead.core.identities.session_ends import EndedSessions
+from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion, index_default_versions
+from keystead.core.identities.policy_intersection import DENY_ALL_POLICY, intersect_policies
+from keystead.core.identities.principals import Identity
+from keystead.core.identities.revocations import Revocation
+from keystead.core.identities.store import IdentityStore
 
 _ISSUER_TRUST_FIELDS: Final = frozenset({"url", "subject", "is_fetched"})
 """Issuer fields that determine which tokens are accepted, and whose values cannot be ranked by restrictiveness."""
 _MAX_POLICY_NAME_CHARACTERS: Final = 128
-_NO_EFFECT: Final = '{"Statement":{"Effect":"Deny","NotAction":"*","Resource":"*"}}'
+_NO_EFFECT_POLICY: Final = '{"Statement":{"Effect":"Deny","NotAction":"*","Resource":"*"}}'
 """A policy that neither allows nor denies anything."""
 
 
@@ -41,17 +41,20 @@ class Reconciliation(Enum):
 class MergeResult(NamedTuple):
     """A merged identity store."""
 
-    stored: StoredRegister
+    stored: IdentityStore
     conflicts: tuple[str, ...]
     """ARNs and issuer names for which one side's change may have been lost."""
 
 
 def choose_reconciliation(
-    own: StoredRegister, own_generation: int, other: StoredRegister, other_generation: int
+    own: IdentityStore, own_generation: int, other: IdentityStore, other_generation: int
 ) -> Reconciliation:
     """Decide whether to keep this host's identity store, adopt the other one, or merge both."""
     if own.history is not None and other.history is not None:
-        has_other, is_in_other = includes(own.history, other.history), includes(other.history, own.history)
+        has_other, is_in_other = (
+            includes_history(own.history, other.history),
+            includes_history(other.history, own.history),
+        )
     else:
         # Without two histories, only the generations can be compared. A store never loses its history.
         has_other = other.history is None and (own_generation > other_generation or own == other)
@@ -63,10 +66,10 @@ def choose_reconciliation(
     return Reconciliation.EITHER if has_other and is_in_other else Reconciliation.MERGE
 
 
-def merge_stores(first: StoredRegister, second: StoredRegister) -> MergeResult:
+def merge_stores(first: IdentityStore, second: IdentityStore) -> MergeResult:
     """Merge both sides of a fork."""
     first, second = sorted((first, second), key=msgspec.msgpack.encode)  # so that all hosts break ties alike
-    merger = _EntryMerger(_Side.compare(first, second), _Side.compare(second, first))
+    merger = _EntryMerger(_ForkSide.compare(first, second), _ForkSide.compare(second, first))
     entries = merger.merge_entries()
     policies = merger.merge_policies_by_arn([entry for entry in entries if isinstance(entry, ManagedPolicy)])
     identities = merger.select_identities([entry for entry in entries if isinstance(entry, Identity)])
@@ -75,8 +78,8 @@ def merge_stores(first: StoredRegister, second: StoredRegister) -> MergeResult:
     storage = {entry.operator: entry for entry in sorted((*first.storage, *second.storage), key=astuple, reverse=True)}
     trail = {end.operator: end for end in sorted((*first.trail, *second.trail), key=astuple)}
     has_history = first.history is not None or second.history is not None
-    stored = StoredRegister(
-        identities=tuple([merger.keep_denials(identity, policies) for identity in identities]),
+    stored = IdentityStore(
+        identities=tuple([merger.preserve_deny_statements(identity, policies) for identity in identities]),
         session_keys=merge_session_keys(first.session_keys, second.session_keys),
         bucket_keys=merge_data_keys(first.bucket_keys, second.bucket_keys),
         holders=max(first.holders, second.holders, key=astuple),
@@ -84,33 +87,33 @@ def merge_stores(first: StoredRegister, second: StoredRegister) -> MergeResult:
         key_store_keys=merge_data_keys(first.key_store_keys, second.key_store_keys),
         policies=tuple(policies.values()),
         trail=tuple(trail.values()),
-        ended=tuple([EndedSessions(name, before) for name, before in ended.items()]),
+        ended=tuple([Revocation(name, before) for name, before in ended.items()]),
         issuers=tuple(sorted([entry for entry in entries if isinstance(entry, Issuer)], key=lambda entry: entry.name)),
         history=join_histories(first.history or History(), second.history or History()) if has_history else None,
     )
     return MergeResult(stored, tuple(sorted(merger.conflicts)))
 
 
-class _Side(NamedTuple):
+class _ForkSide(NamedTuple):
     entries: Mapping[str, Entry]
     changed: ChangedFields
     policy_texts: Mapping[str, str]
 
     @classmethod
-    def compare(cls, stored: StoredRegister, other: StoredRegister) -> "_Side":
+    def compare(cls, stored: IdentityStore, other: IdentityStore) -> "_ForkSide":
         changed = ChangedFields(is_unknown=True)
         if stored.history is not None and other.history is not None:
             changed = find_own_changes(stored.history, other.history)
-        return cls(index_entries(stored), changed, texts_in_force(stored.policies))
+        return cls(index_entries(stored), changed, index_default_versions(stored.policies))
 
     def find_policy_text(self, text_or_arn: str) -> str:
-        return self.policy_texts.get(text_or_arn, DENY_ALL) if text_or_arn.startswith("arn:") else text_or_arn
+        return self.policy_texts.get(text_or_arn, DENY_ALL_POLICY) if text_or_arn.startswith("arn:") else text_or_arn
 
 
 class _EntryMerger:
     """Merges identities, managed policies and issuers, and collects the conflicts."""
 
-    def __init__(self, first: _Side, second: _Side) -> None:
+    def __init__(self, first: _ForkSide, second: _ForkSide) -> None:
         self._first = first
         self._second = second
         self.conflicts: set[str] = set()
@@ -125,7 +128,7 @@ class _EntryMerger:
             elif (author := self._find_author(entry_id, "", "")) is not None:
                 merged.append(author.entries.get(entry_id))
             else:
-                self.conflicts.add(_name_entry(entry))
+                self.conflicts.add(_get_entry_name(entry))
         return [entry for entry in merged if entry is not None]
 
     def merge_policies_by_arn(self, policies: Iterable[ManagedPolicy]) -> dict[str, ManagedPolicy]:
@@ -155,7 +158,7 @@ class _EntryMerger:
         self.conflicts |= {identity.arn for identity in identities if identity.unique_id not in kept}
         return [identity for identity in identities if identity.unique_id in kept]
 
-    def keep_denials(self, identity: Identity, policies: Mapping[str, ManagedPolicy]) -> Identity:
+    def preserve_deny_statements(self, identity: Identity, policies: Mapping[str, ManagedPolicy]) -> Identity:
         """Detach managed policies whose attachment is in doubt, and keep their Deny statements as inline policies."""
         denials: dict[str, str] = {}
         for side in (self._first, self._second):
@@ -165,16 +168,16 @@ class _EntryMerger:
                 is_settled = self._find_author(identity.unique_id, "managed", arn) is not None
                 if (arn not in policies) if is_attached else not is_settled:
                     name = f"merged-{arn.rpartition('/')[2]}"[:_MAX_POLICY_NAME_CHARACTERS]
-                    earlier = denials.get(name) or identity.inline.get(name, "")
+                    earlier = denials.get(name) or identity.inline_policies.get(name, "")
                     denials[name] = intersect_policies([side.find_policy_text(arn), earlier], [])
         if not denials:
             return identity
         self.conflicts.add(identity.arn)
-        inline = identity.inline | {name: text for name, text in denials.items() if text}
+        inline = identity.inline_policies | {name: text for name, text in denials.items() if text}
         managed = tuple([arn for arn in identity.managed if arn in policies])
         return replace(identity, policies=tuple(inline.values()), policy_names=tuple(inline), managed=managed)
 
-    def _find_author(self, entry_id: str, field: str, item: str) -> _Side | None:
+    def _find_author(self, entry_id: str, field: str, item: str) -> _ForkSide | None:
         """Return the only side that changed a field; None if that cannot be determined."""
         authors = [side for side in (self._first, self._second) if (entry_id, field, item) in side.changed]
         return authors[0] if len(authors) == 1 else None
@@ -191,16 +194,16 @@ class _EntryMerger:
             if first_value == second_value or author is not None:
                 merged[field] = first_value if author is self._first else second_value
                 continue
-            self.conflicts.add(_name_entry(first))
+            self.conflicts.add(_get_entry_name(first))
             if isinstance(first, Issuer) and field[0] in _ISSUER_TRUST_FIELDS:
                 return None
             if isinstance(first, ManagedPolicy) and isinstance(second, ManagedPolicy) and field[0] == "versions":
                 merged[field] = split_entry(_intersect_managed_policies(first, second))[field]
             else:
-                merged[field] = self._restrict(field, first_value, second_value)
+                merged[field] = self._choose_restrictive_value(field, first_value, second_value)
         return assemble_entry(first, {field: value for field, value in merged.items() if value is not None})
 
-    def _restrict(self, field: tuple[str, str], first: Any, second: Any) -> object:  # noqa: ANN401, C901, PLR0911 - by field
+    def _choose_restrictive_value(self, field: tuple[str, str], first: Any, second: Any) -> object:  # noqa: ANN401, C901, PLR0911 - by field
         """Return the more restrictive combination of two different values; None stands for an absent item."""
         match field:
             case "inline", _:
@@ -210,10 +213,10 @@ class _EntryMerger:
             case (("policies" | "boundary"), _) if not (first and second):
                 return first or second
             case "policies", _:
-                return (intersect_policies(first, second) or DENY_ALL,)
+                return (intersect_policies(first, second) or DENY_ALL_POLICY,)
             case "boundary", _:
                 texts = [self._first.find_policy_text(first)], [self._second.find_policy_text(second)]
-                return intersect_policies(*texts) or DENY_ALL
+                return intersect_policies(*texts) or DENY_ALL_POLICY
             case (("keys" | "audiences"), ""):  # of an issuer
                 return tuple([value for value in first if value in second])
             case "keys", _ if first is not None and second is not None:
@@ -228,9 +231,13 @@ def _intersect_managed_policies(first: ManagedPolicy, second: ManagedPolicy) -> 
     """Return ``first`` with a single, new version that permits nothing which either default version forbids."""
     number = max(first.newest, second.newest) + 1
     created = max(version.created for version in (*first.versions, *second.versions))
-    text = first.text if first.text == second.text else intersect_policies([first.text], [second.text]) or _NO_EFFECT
+    text = (
+        first.text
+        if first.text == second.text
+        else intersect_policies([first.text], [second.text]) or _NO_EFFECT_POLICY
+    )
     return replace(first, versions=(PolicyVersion(number, text, created),), default=number, newest=number)
 
 
-def _name_entry(entry: Entry) -> str:
+def _get_entry_name(entry: Entry) -> str:
     return entry.name if isinstance(entry, Issuer) else entry.arn

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-DENY_ALL: Final = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
+DENY_ALL_POLICY: Final = '{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}'
 
 
 class _Document(msgspec.Struct, rename="pascal"):
@@ -26,12 +26,14 @@ def intersect_policies(first: Iterable[str], second: Iterable[str]) -> str:
     # Variables are plain text in the older version of the language, where a Deny statement would then match nothing.
     version = max(version for version, _ in statements)
     # For the same reason, an older Allow statement with a variable would begin to match.
-    kept = {
+    retained = {
         text
         for own_version, text in statements
         if own_version == version or b"${" not in text or (own_version, text) in first_denies | second_denies
     }
-    return msgspec.json.encode({"Version": version, "Statement": [msgspec.Raw(text) for text in sorted(kept)]}).decode()
+    return msgspec.json.encode(
+        {"Version": version, "Statement": [msgspec.Raw(text) for text in sorted(retained)]}
+    ).decode()
 
 
 def _split_statements(policies: Iterable[str]) -> tuple[set[tuple[str, bytes]], set[tuple[str, bytes]]]:

@@ -11,17 +11,17 @@ from typing import Final
 
 from keystead.errors import ServiceError
 
-STS_REQUESTS: Final = "StsRequests"
-IAM_READS: Final = "IamReads"
-IAM_CHANGES: Final = "IamChanges"
-RECORDED_REFUSALS: Final = "IdentityRefusals"
+STS_REQUESTS_QUOTA: Final = "StsRequests"
+IAM_READS_QUOTA: Final = "IamReads"
+IAM_CHANGES_QUOTA: Final = "IamChanges"
+AUDITED_DENIALS_QUOTA: Final = "IdentityRefusals"
 """Limits how many denied or failed requests of one user or role are written to the audit trail."""
 DEFAULT_RATES: Final[Mapping[str, float]] = MappingProxyType(
-    {STS_REQUESTS: 600.0, IAM_READS: 50.0, IAM_CHANGES: 10.0, RECORDED_REFUSALS: 1.0}
+    {STS_REQUESTS_QUOTA: 600.0, IAM_READS_QUOTA: 50.0, IAM_CHANGES_QUOTA: 10.0, AUDITED_DENIALS_QUOTA: 1.0}
 )
 """Requests per second, by quota."""
 BURST_SECONDS: Final[Mapping[str, float]] = MappingProxyType(
-    {STS_REQUESTS: 1.0, IAM_READS: 10.0, IAM_CHANGES: 10.0, RECORDED_REFUSALS: 60.0}
+    {STS_REQUESTS_QUOTA: 1.0, IAM_READS_QUOTA: 10.0, IAM_CHANGES_QUOTA: 10.0, AUDITED_DENIALS_QUOTA: 60.0}
 )
 """How many seconds of unused quota can accumulate. Tools such as Terraform send requests in bursts."""
 RESPONSE_BYTES_PER_REQUEST: Final = 8_192
@@ -43,14 +43,14 @@ class RequestLimiter:
 
     def admit(self, quota: str, payer: Hashable) -> None:
         """Count a request; raises ServiceError Throttling instead if it exceeds the quota."""
-        interval = self._compute_interval(quota)
+        interval = self._compute_interval_ns(quota)
         if self.charge(quota, payer, 0) + interval > max(BURST_SECONDS[quota] * _NANOSECONDS_PER_SECOND, interval):
             raise ServiceError("Throttling", f"Rate exceeded: {quota}")
         self.charge(quota, payer, 1)
 
     def charge(self, quota: str, payer: Hashable, requests: int) -> int:
         """Count requests even if they exceed the quota; return how many nanoseconds of future quota are used up."""
-        now_ns, interval = int(self._monotonic() * _NANOSECONDS_PER_SECOND), self._compute_interval(quota)
+        now_ns, interval = int(self._monotonic() * _NANOSECONDS_PER_SECOND), self._compute_interval_ns(quota)
         ahead = max(0, self._used_until.get((quota, payer), 0) - now_ns) + requests * interval
         self._used_until[quota, payer] = now_ns + ahead
         if len(self._used_until) > self._prune_at:
@@ -58,12 +58,12 @@ class RequestLimiter:
             self._prune_at = max(_MIN_ENTRIES_TO_PRUNE, 2 * len(self._used_until))
         return ahead
 
-    def _compute_interval(self, quota: str) -> int:
+    def _compute_interval_ns(self, quota: str) -> int:
         """Return the time between two requests at the quota's rate."""
         return int(_NANOSECONDS_PER_SECOND / self._rates.get(quota, inf))
 
 
-class RequestBill:
+class QuotaCharge:
     """Charges one request to its quota exactly once, even if the service retries it."""
 
     def __init__(self, limiter: RequestLimiter) -> None:
@@ -71,10 +71,10 @@ class RequestBill:
         self._limiter = limiter
         self._counted: tuple[str, Hashable] | None = None
 
-    def admit(self, service: str, account: str, *, changes: bool, is_root: bool) -> None:
+    def admit(self, service: str, account: str, *, mutates: bool, is_root: bool) -> None:
         """Charge the request unless that has already happened; raises ServiceError Throttling."""
         if self._counted is None:
-            quota = STS_REQUESTS if service == "sts" else IAM_CHANGES if changes else IAM_READS
+            quota = STS_REQUESTS_QUOTA if service == "sts" else IAM_CHANGES_QUOTA if mutates else IAM_READS_QUOTA
             # The root user has a separate quota, so that it can revoke a user who uses up the account's quota.
             self._limiter.admit(quota, (account, is_root))
             self._counted = quota, (account, is_root)

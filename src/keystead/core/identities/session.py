@@ -6,30 +6,30 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.encoding import StrictCodec, shortened
-from keystead.core.identities.register import AccessKey, Identity, check_tags
-from keystead.core.policy.condition_keys import ignoring_case
-from keystead.core.policy.principals import principal
+from keystead.core.encoding import StrictCodec, build_trimming_encoder
+from keystead.core.identities.principals import AccessKey, Identity, check_tags
+from keystead.core.policy.condition_keys import fold_case
+from keystead.core.policy.principals import build_principal
 from keystead.core.protocols.proof import SESSION_ORIGIN, AttachedClaims
 from keystead.errors import FormatError, UsageError
 from keystead.identifiers import PARTITION, PrincipalArn
 
-SHORTEST: Final = 900
-LONGEST: Final = {"root": 3_600, "user": 129_600, "role": 43_200}
+MIN_SESSION_SECONDS: Final = 900
+MAX_SESSION_SECONDS: Final = {"root": 3_600, "user": 129_600, "role": 43_200}
 """The limit for each kind of identity, as in AWS STS."""
-SIZE: Final = 4_096
+MAX_PACKED_BYTES: Final = 4_096
 """Limit for a session's policies and tags, which are part of its token and therefore of a request header."""
-CHAIN: Final = 43_200
+MAX_CHAIN_SECONDS: Final = 43_200
 """A role chain, in which each session is obtained with the previous one, ends this long after its first login."""
-LINK: Final = 3_600
+MAX_CHAINED_SESSION_SECONDS: Final = 3_600
 """Limit for a session that was obtained with a role session, as in AWS STS."""
-_ROLE_ID: Final = "AROA"
+_ROLE_ID_PREFIX: Final = "AROA"
 _SESSION_KEY_PREFIX: Final = "ASIA"
 _MAX_TIME_MS: Final = 253_402_300_799_000
 """The end of the year 9999, the last time that can be formatted."""
 
 
-def iso_time(moment: int) -> str:
+def format_iso_time(moment: int) -> str:
     """Format milliseconds since the Unix epoch as an ISO 8601 time in whole seconds, as AWS does."""
     return datetime.fromtimestamp(moment // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
@@ -66,67 +66,78 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """The source identity, as set by the first session in the role chain that had one."""
 
     @property
-    def began(self) -> int:
+    def chain_started_at(self) -> int:
         """When the first session of the role chain was issued."""
         return self.first or self.issued
 
     @property
-    def past(self) -> tuple[str, ...]:
+    def revocable_names(self) -> tuple[str, ...]:
         """All names by which an operator can revoke the session: origin, identity, access key and chain members.
 
         ``issuer|`` stands for all sessions obtained with that issuer's tokens.
         """
-        issuer, mark, _ = self.origin.partition("|")
-        return (self.origin, issuer + mark, self.unique_id, self.key.id, *self.chain)
+        issuer, separator, _ = self.origin.partition("|")
+        return (self.origin, issuer + separator, self.unique_id, self.key.id, *self.chain)
 
     @property
-    def size(self) -> int:
+    def packed_bytes(self) -> int:
         """The size that counts against ``MAX_PACKED_BYTES``."""
-        further = self.chain[1:]  # every assumed role has a first entry, so that one is free
-        texts = (*self.policies, *self.tags.keys(), *self.tags.values(), *self.transitive, *further)
+        later_principals = self.chain[1:]  # every assumed role has a first entry, so that one is free
+        texts = (*self.policies, *self.tags.keys(), *self.tags.values(), *self.transitive, *later_principals)
         return sum([len(text.encode()) for text in texts])
 
     @property
-    def longest(self) -> int:
+    def max_duration_seconds(self) -> int:
         """The longest duration that the rest of the role chain's lifetime allows."""
-        return min(self.longest_link, (self.began + CHAIN * 1000 - self.issued) // 1000)
+        return min(
+            self.chaining_limit_seconds, (self.chain_started_at + MAX_CHAIN_SECONDS * 1000 - self.issued) // 1000
+        )
 
     @property
-    def longest_link(self) -> int:
+    def chaining_limit_seconds(self) -> int:
         """The longest duration regardless of the chain's age: one hour after role chaining, otherwise 12 hours."""
-        return LINK if any(one.startswith(_ROLE_ID) for one in self.chain) else CHAIN
+        return (
+            MAX_CHAINED_SESSION_SECONDS
+            if any(unique_id.startswith(_ROLE_ID_PREFIX) for unique_id in self.chain)
+            else MAX_CHAIN_SECONDS
+        )
 
 
-_BEFORE_CHAINS: Final = 9
+_LEGACY_FIELD_COUNT: Final = 9
 """Number of fields that a session has in versions 0.1 and 0.2."""
-SESSION: Final[StrictCodec[StsSession]] = StrictCodec(StsSession, "a session", shortened(StsSession, _BEFORE_CHAINS))
+SESSION_CODEC: Final[StrictCodec[StsSession]] = StrictCodec(
+    StsSession, "a session", build_trimming_encoder(StsSession, _LEGACY_FIELD_COUNT)
+)
 
 
 def check_session(session: StsSession, identity: Identity) -> None:
     """Raise UsageError if the session is not valid for the identity."""
-    seconds, longest = (session.expires - session.issued) // 1000, LONGEST[identity.kind]
+    seconds, limit = (session.expires - session.issued) // 1000, MAX_SESSION_SECONDS[identity.kind]
     if session.first:
-        longest = min(longest, session.longest)
-    if not SHORTEST <= seconds <= longest:
+        limit = min(limit, session.max_duration_seconds)
+    if not MIN_SESSION_SECONDS <= seconds <= limit:
         raise UsageError(
-            f"a session duration of {seconds} seconds is out of range", f"give {SHORTEST} to {longest} with --duration"
+            f"a session duration of {seconds} seconds is out of range",
+            f"give {MIN_SESSION_SECONDS} to {limit} with --duration",
         )
     if identity.kind != "role":
         if session.name or session.policies or session.tags:
             raise UsageError(f"{identity.arn} is not a role", "leave out --name, --policy and --tag")
         return
     check_tags(session.tags)
-    if session.size > SIZE:
-        raise UsageError("policies and tags of the session are too long", f"shorten them to {SIZE} bytes together")
+    if session.packed_bytes > MAX_PACKED_BYTES:
+        raise UsageError(
+            "policies and tags of the session are too long", f"shorten them to {MAX_PACKED_BYTES} bytes together"
+        )
     try:
-        principal(session_principal(identity, session), role=identity.arn)
+        build_principal(format_principal_arn(identity, session), role=identity.arn)
     except FormatError:
         raise UsageError(
             f"{session.name!r} is not a valid session name", "specify --name with letters and digits"
         ) from None
 
 
-def is_usable(session: StsSession, identity: Identity, closed: int) -> bool:
+def is_usable(session: StsSession, identity: Identity, key_retired_at: int) -> bool:
     """Whether a decrypted session may be used. It is validated again, as it was at its creation.
 
     Anyone with a copy of the sealing key could have forged the token. ``key_retired_at`` is when that key was replaced,
@@ -140,15 +151,15 @@ def is_usable(session: StsSession, identity: Identity, closed: int) -> bool:
         return False
     if identity.kind == "root" and session.issued < identity.created:
         return False  # the session belongs to a deleted root user, whose unique id was also the account id
-    is_strong = identity.kind == "root" or session.second_factor
-    return not closed or (session.issued <= closed and not is_strong)
+    is_privileged = identity.kind == "root" or session.second_factor
+    return not key_retired_at or (session.issued <= key_retired_at and not is_privileged)
 
 
 def _is_consistent(session: StsSession) -> bool:
     """Whether the service could have created a session with these fields."""
     return (
         # A first login in the future would give the chain no end, and escape every ``end-sessions``.
-        0 <= session.began <= session.issued <= session.expires <= _MAX_TIME_MS
+        0 <= session.chain_started_at <= session.issued <= session.expires <= _MAX_TIME_MS
         and session.key.id.startswith(_SESSION_KEY_PREFIX)
         and session.tags.keys() >= set(session.transitive)
     )
@@ -161,7 +172,7 @@ def describe_session(session: StsSession) -> dict[str, str]:
         "sessionName": session.name,
         "origin": session.origin,
         "sourceIdentity": session.source_identity,
-        "expires": iso_time(session.expires),
+        "expires": format_iso_time(session.expires),
         "mfaAuthenticated": "true" if session.second_factor else "false",
         "transitiveTagKeys": ", ".join(session.transitive),
     }
@@ -169,7 +180,7 @@ def describe_session(session: StsSession) -> dict[str, str]:
     return {name: value for name, value in details.items() if value} | tags
 
 
-def session_principal(identity: Identity, session: StsSession | None) -> PrincipalArn:
+def format_principal_arn(identity: Identity, session: StsSession | None) -> PrincipalArn:
     """Return the ARN of the caller that uses these credentials."""
     if identity.kind != "role" or session is None:
         return PrincipalArn(identity.arn)
@@ -177,7 +188,7 @@ def session_principal(identity: Identity, session: StsSession | None) -> Princip
     return PrincipalArn(f"arn:{PARTITION}:sts::{identity.account}:assumed-role/{name}/{session.name}")
 
 
-def attached_claims(identity: Identity, session: StsSession | None) -> AttachedClaims | None:
+def build_attached_claims(identity: Identity, session: StsSession | None) -> AttachedClaims | None:
     """Return the caller's unique id, role and policies as proofs contain them; None for a root user."""
     if identity.kind == "root":
         return None
@@ -186,25 +197,27 @@ def attached_claims(identity: Identity, session: StsSession | None) -> AttachedC
     return AttachedClaims(identity.unique_id, role, identity.policies, identity.boundary, session_policies)
 
 
-def request_context(identity: Identity, session: StsSession | None) -> dict[str, str]:
+def build_credential_conditions(identity: Identity, session: StsSession | None) -> dict[str, str]:
     """Return the condition keys that depend on the credentials alone."""
-    tags = {**_by_key(identity.tags), **({} if session is None else _by_key(session.tags))}
-    known = {f"aws:principaltag/{key}": value for key, value in tags.items()}
+    tags = {**_normalize_tag_keys(identity.tags), **({} if session is None else _normalize_tag_keys(session.tags))}
+    conditions = {f"aws:principaltag/{key}": value for key, value in tags.items()}
     if identity.kind != "root":
-        known["aws:userid"] = f"{identity.unique_id}:{session.name}" if session and session.name else identity.unique_id
+        conditions["aws:userid"] = (
+            f"{identity.unique_id}:{session.name}" if session and session.name else identity.unique_id
+        )
     if session is not None:
-        known["aws:tokenissuetime"] = iso_time(session.issued)
-        known["aws:multifactorauthpresent"] = "true" if session.second_factor else "false"
+        conditions["aws:tokenissuetime"] = format_iso_time(session.issued)
+        conditions["aws:multifactorauthpresent"] = "true" if session.second_factor else "false"
         if session.source_identity:
-            known["aws:sourceidentity"] = session.source_identity
+            conditions["aws:sourceidentity"] = session.source_identity
         # The caller chooses the name of a session, so the audit trail also needs a verified identity.
         if "|" in session.origin:
-            known[SESSION_ORIGIN] = session.origin
+            conditions[SESSION_ORIGIN] = session.origin
         elif session.chain:
-            known[SESSION_ORIGIN] = session.chain[0]
-    return known
+            conditions[SESSION_ORIGIN] = session.chain[0]
+    return conditions
 
 
-def _by_key(tags: Mapping[str, str]) -> dict[str, str]:
+def _normalize_tag_keys(tags: Mapping[str, str]) -> dict[str, str]:
     """Return the tags with normalized keys, because condition keys are case-insensitive."""
-    return {ignoring_case(key): value for key, value in tags.items()}
+    return {fold_case(key): value for key, value in tags.items()}

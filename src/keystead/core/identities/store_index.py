@@ -4,19 +4,19 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.identities.managed_policies import ManagedPolicy
-from keystead.core.identities.register import Identity, PrincipalNames
-from keystead.core.identities.sealing_keys import StoredRegister
-from keystead.core.identities.session_ends import SessionEnds
+from keystead.core.identities.principals import Identity, PrincipalNames
+from keystead.core.identities.revocations import RevocationChecker
 from keystead.core.identities.splice import Splice, find_splice
+from keystead.core.identities.store import IdentityStore
 from keystead.identifiers import AccountId
 
-_EMPTY_STORE = StoredRegister()
+_EMPTY_STORE = IdentityStore()
 
 
 class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """Immutable lookup tables, which contain no secret access keys. The default instance indexes an empty store."""
 
-    stored: StoredRegister = _EMPTY_STORE
+    stored: IdentityStore = _EMPTY_STORE
     """The store without secret access keys, with its entries in the same order."""
     identities: dict[str, Identity] = {}
     """Identities by ARN."""
@@ -33,14 +33,14 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     account_bytes: dict[AccountId, int] = {}
     """Encoded size of the identities and managed policies of each account."""
     names: PrincipalNames = PrincipalNames(())
-    session_ends: SessionEnds = SessionEnds((), ())
+    revocation_checker: RevocationChecker = RevocationChecker((), ())
     valid_ids: dict[str, None] = {}
     """The unique ids of all identities, and the ids of all active access keys."""
 
     def __repr__(self) -> str:
         return f"StoreIndex({len(self.identities)} identities)"
 
-    def apply_change(self, before: StoredRegister, after: StoredRegister) -> "StoreIndex":
+    def apply_change(self, before: IdentityStore, after: IdentityStore) -> "StoreIndex":
         """Return the index of ``after``. This index must be that of ``before``."""
         index = self.update_tables(before, after)
         # Only a faulty host can make entries share a name. Updating one of them could then hide the other.
@@ -48,7 +48,7 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
             return StoreIndex().update_tables(_EMPTY_STORE, after)
         return index
 
-    def update_tables(self, before: StoredRegister, after: StoredRegister) -> "StoreIndex":
+    def update_tables(self, before: IdentityStore, after: IdentityStore) -> "StoreIndex":
         """Return the index with the entries replaced that differ; ``apply_change`` also handles duplicate names."""
         changed = find_splice(before.identities, after.identities)
         policies = find_splice(before.policies, after.policies)
@@ -71,11 +71,11 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
             kind_counts=public.apply_to_totals(self.kind_counts, lambda identity: (identity.name[:2], 1)),
             account_bytes=self.compute_account_bytes(before, after),
             names=self.names.apply_change(public),
-            session_ends=SessionEnds(valid_ids, after.ended, [issuer.name for issuer in after.issuers]),
+            revocation_checker=RevocationChecker(valid_ids, after.ended, [issuer.name for issuer in after.issuers]),
             valid_ids=valid_ids,
         )
 
-    def compute_account_bytes(self, before: StoredRegister, after: StoredRegister) -> dict[AccountId, int]:
+    def compute_account_bytes(self, before: IdentityStore, after: IdentityStore) -> dict[AccountId, int]:
         """Return ``account_bytes`` of ``after``. This index must be that of ``before``."""
         sizes = find_splice(before.identities, after.identities).apply_to_totals(self.account_bytes, _measure_entry)
         return find_splice(before.policies, after.policies).apply_to_totals(sizes, _measure_entry)

@@ -10,32 +10,34 @@ from typing import Any, Final
 
 import msgspec
 
-from keystead.core.identities.issuers import Issuer, IssuerKey, strict_json
-from keystead.core.identities.session import iso_time
-from keystead.core.policy.condition_keys import Values, ignoring_case, values_by_key
+from keystead.core.identities.issuers import Issuer, IssuerKey, parse_strict_json
+from keystead.core.identities.session import format_iso_time
+from keystead.core.policy.condition_keys import ConditionValue, fold_case, group_by_condition_key
 from keystead.errors import FormatError, ServiceError, SignatureError
-from keystead.primitives.web_keys import decode_base64url, is_algorithm, verify_web_signature
+from keystead.primitives.web_keys import decode_base64url, is_supported_algorithm, verify_web_signature
 
-_AHEAD: Final = 300_000
+_MAX_CLOCK_SKEW_MS: Final = 300_000
 """How far the issuer's clock may be ahead; the same as for request signatures."""
-_OWN: Final = ("aud", "sub")
+_VERIFIED_CLAIM_KEYS: Final = ("aud", "sub")
 """Condition keys that hold the verified audience and subject rather than the raw claims of these names."""
-_TYPES: Final = (None, "jwt")
+_ACCEPTED_TOKEN_TYPES: Final = (None, "jwt")
 """Values of ``typ``, in lower case. Issuers also sign other tokens, such as logout tokens, with the same keys."""
-_REQUESTS: Final = "https://aws.amazon.com/"
+_AWS_CLAIM_PREFIX: Final = "https://aws.amazon.com/"
 """Prefix of the claims with which an issuer sets session tags and a source identity on AWS."""
-_PARTS: Final = 3
-_LONGEST_SUBJECT: Final = 255
+_JWT_PART_COUNT: Final = 3
+_MAX_SUBJECT_CHARACTERS: Final = 255
 _MAX_CLAIM_PATH_CHARACTERS: Final = 512
 """No policy can have a longer condition key."""
-_INVALID: Final = "InvalidIdentityToken"
+_INVALID_TOKEN_CODE: Final = "InvalidIdentityToken"  # noqa: S105 - not a secret
 
 
 class UnknownIssuerKey(ServiceError):
     """None of the issuer's known keys matches the token. The issuer may have published a new key."""
 
     def __init__(self, issuer: str) -> None:
-        super().__init__(_INVALID, "No key of the identity provider has the id and the algorithm in the token.")
+        super().__init__(
+            _INVALID_TOKEN_CODE, "No key of the identity provider has the id and the algorithm in the token."
+        )
         self.issuer = issuer
         """The issuer's URL."""
 
@@ -47,122 +49,134 @@ class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
     subject: str
     audience: str
     """The first of the token's audiences that is registered for the issuer."""
-    conditions: Mapping[str, Values]
+    conditions: Mapping[str, ConditionValue]
     """The condition keys that derive from the claims, such as ``token.actions.githubusercontent.com:sub``.
 
     The names of nested claims are joined by dots. Slashes within names also become dots.
     """
 
-    def select_conditions(self, keys: Iterable[str]) -> dict[str, Values]:
+    def select_conditions(self, keys: Iterable[str]) -> dict[str, ConditionValue]:
         """Return the values of these condition keys, which may separate nested claims by dots or by slashes."""
-        prefix = ignoring_case(f"{self.issuer.name}:")
+        prefix = fold_case(f"{self.issuer.name}:")
         own_keys = {key: prefix + key.removeprefix(prefix).replace("/", ".") for key in keys if key.startswith(prefix)}
         return {key: self.conditions[own] for key, own in own_keys.items() if own in self.conditions}
 
 
-def read_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity:
+def verify_token(token: str, issuers: Iterable[Issuer], now: int) -> WebIdentity:
     """Verify a token and return its subject; ``now`` is in milliseconds.
 
     Raises ServiceError InvalidIdentityToken unless a registered issuer signed it for a registered audience,
     ExpiredTokenException, or IDPRejectedClaim if it is not valid yet or lacks a claim.
     """
     try:
-        header, claims, signed, signature = _parts(token)
+        header, claims, signed, signature = _parse_token(token)
     except FormatError as error:
-        raise _invalid(f"The ID Token provided is not a valid JWT: {error}.") from None
+        raise _build_invalid_token_error(f"The ID Token provided is not a valid JWT: {error}.") from None
     url = claims.get("iss")
     # Keys that an operator supplied come first: a compromised fetcher could attribute them to another issuer.
-    known = sorted([entry for entry in issuers if entry.url == url], key=lambda entry: entry.is_fetched)
-    if not known:
-        raise _invalid(f"No OpenIDConnect provider found in your account for {url}")
-    issuer = _signer(known, header, signed, signature)
+    matching_issuers = sorted([entry for entry in issuers if entry.url == url], key=lambda entry: entry.is_fetched)
+    if not matching_issuers:
+        raise _build_invalid_token_error(f"No OpenIDConnect provider found in your account for {url}")
+    issuer = _verify_signature(matching_issuers, header, signed, signature)
     _check_times(claims, now)
-    audiences = _texts(claims.get("aud"))
-    accepted = [one for one in audiences if one in issuer.audiences]
+    audiences = _list_strings(claims.get("aud"))
+    accepted = [audience for audience in audiences if audience in issuer.audiences]
     if not accepted:
-        raise _invalid("Incorrect token audience")
+        raise _build_invalid_token_error("Incorrect token audience")
     subject = claims.get(issuer.subject)
-    if not isinstance(subject, str) or not 0 < len(subject) <= _LONGEST_SUBJECT or not subject.isprintable():
-        raise _rejected(f"The claim {issuer.subject} must be a string of 1 to {_LONGEST_SUBJECT} printable characters.")
-    if any(name.startswith(_REQUESTS) for name in claims):
-        raise _rejected("The token asks for session tags or a source identity, which is not supported.")
+    if not isinstance(subject, str) or not 0 < len(subject) <= _MAX_SUBJECT_CHARACTERS or not subject.isprintable():
+        raise _build_rejected_claim_error(
+            f"The claim {issuer.subject} must be a string of 1 to {_MAX_SUBJECT_CHARACTERS} printable characters."
+        )
+    if any(name.startswith(_AWS_CLAIM_PREFIX) for name in claims):
+        raise _build_rejected_claim_error(
+            "The token asks for session tags or a source identity, which is not supported."
+        )
     return WebIdentity(
         issuer=issuer,
         subject=subject,
         audience=accepted[0],
-        conditions=_conditions(issuer, claims, subject, accepted),
+        conditions=_build_claim_conditions(issuer, claims, subject, accepted),
     )
 
 
-def _parts(token: str) -> tuple[dict[str, Any], dict[str, Any], bytes, bytes]:
+def _parse_token(token: str) -> tuple[dict[str, Any], dict[str, Any], bytes, bytes]:
     """Return the header, the claims, the signed bytes and the signature; raises FormatError."""
     parts = token.split(".")
-    if len(parts) != _PARTS:
+    if len(parts) != _JWT_PART_COUNT:
         raise FormatError("it does not have three parts")
-    header, claims = (strict_json(decode_base64url(part)) for part in parts[:2])
+    header, claims = (parse_strict_json(decode_base64url(part)) for part in parts[:2])
     if not isinstance(header, dict) or not isinstance(claims, dict):
         raise FormatError("header and claims are not objects")
     if "crit" in header:
         raise FormatError("it requires unsupported extensions")
     kind = header.get("typ")
-    if (kind.lower() if isinstance(kind, str) else kind) not in _TYPES:
+    if (kind.lower() if isinstance(kind, str) else kind) not in _ACCEPTED_TOKEN_TYPES:
         raise FormatError("it is a token of another type")
     return header, claims, ".".join(parts[:2]).encode(), decode_base64url(parts[2])
 
 
-def _signer(known: Sequence[Issuer], header: Mapping[str, Any], signed: bytes, signature: bytes) -> Issuer:
+def _verify_signature(
+    matching_issuers: Sequence[Issuer], header: Mapping[str, Any], signed: bytes, signature: bytes
+) -> Issuer:
     """Return the issuer that signed the token, among those that share its URL; raises ServiceError."""
-    if not is_algorithm(header.get("alg")):
-        raise _invalid("The token does not name a supported public-key signature algorithm.")
-    candidates = [(issuer, key) for issuer in known for key in issuer.keys if _is_named(key, header)]
+    if not is_supported_algorithm(header.get("alg")):
+        raise _build_invalid_token_error("The token does not name a supported public-key signature algorithm.")
+    candidates = [
+        (issuer, key) for issuer in matching_issuers for key in issuer.keys if _is_key_for_header(key, header)
+    ]
     if not candidates:
-        raise UnknownIssuerKey(known[0].url)
+        raise UnknownIssuerKey(matching_issuers[0].url)
     for issuer, key in candidates:
         try:
             verify_web_signature(key.algorithm, key.public, signed, signature)
         except SignatureError:
             continue
         return issuer
-    raise _invalid("The token's signature does not match any key of the identity provider.")
+    raise _build_invalid_token_error("The token's signature does not match any key of the identity provider.")
 
 
-def _is_named(key: IssuerKey, header: Mapping[str, Any]) -> bool:
+def _is_key_for_header(key: IssuerKey, header: Mapping[str, Any]) -> bool:
     return header.get("alg") == key.algorithm and key.id in ("", header.get("kid", key.id))
 
 
 def _check_times(claims: Mapping[str, Any], now: int) -> None:
-    expires = _moment(claims, "exp")
+    expires = _parse_time_claim(claims, "exp")
     if expires is None:
-        raise _rejected("The token has no expiry time.")
+        raise _build_rejected_claim_error("The token has no expiry time.")
     if expires <= now:
         raise ServiceError(
             "ExpiredTokenException",
-            f"Token expired: current date/time {iso_time(now)} must be before the expiration date/time "
-            f"{iso_time(expires)}",
+            f"Token expired: current date/time {format_iso_time(now)} must be before the expiration date/time "
+            f"{format_iso_time(expires)}",
         )
-    if any((_moment(claims, name) or 0) > now + _AHEAD for name in ("nbf", "iat")):
-        raise _rejected("The token is not valid yet.")
+    if any((_parse_time_claim(claims, name) or 0) > now + _MAX_CLOCK_SKEW_MS for name in ("nbf", "iat")):
+        raise _build_rejected_claim_error("The token is not valid yet.")
 
 
-def _moment(claims: Mapping[str, Any], name: str) -> int | None:
+def _parse_time_claim(claims: Mapping[str, Any], name: str) -> int | None:
     """Return a time claim in milliseconds; None if the claim is absent."""
     seconds = claims.get(name)
     if seconds is None:
         return None
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 <= seconds < 2**40:
-        raise _rejected(f"The claim {name} is not a valid timestamp.")
+        raise _build_rejected_claim_error(f"The claim {name} is not a valid timestamp.")
     return int(seconds * 1000)
 
 
-def _conditions(issuer: Issuer, claims: Mapping[str, Any], subject: str, audiences: Iterable[str]) -> dict[str, Values]:
-    others = _flatten_claims({name: value for name, value in claims.items() if ignoring_case(name) not in _OWN})
-    own = [("sub", subject), *(("aud", one) for one in audiences)]
-    return values_by_key(ignoring_case(f"{issuer.name}:"), [*own, *others])
+def _build_claim_conditions(
+    issuer: Issuer, claims: Mapping[str, Any], subject: str, audiences: Iterable[str]
+) -> dict[str, ConditionValue]:
+    others = _flatten_claims(
+        {name: value for name, value in claims.items() if fold_case(name) not in _VERIFIED_CLAIM_KEYS}
+    )
+    verified = [("sub", subject), *(("aud", audience) for audience in audiences)]
+    return group_by_condition_key(fold_case(f"{issuer.name}:"), [*verified, *others])
 
 
-def _texts(value: object) -> tuple[str, ...]:
-    listed = value if isinstance(value, list) else [value]
-    return tuple([one for one in listed if isinstance(one, str)])
+def _list_strings(value: object) -> tuple[str, ...]:
+    items = value if isinstance(value, list) else [value]
+    return tuple([item for item in items if isinstance(item, str)])
 
 
 def _flatten_claims(claims: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -180,9 +194,9 @@ def _flatten_claims(claims: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             yield path.replace("/", "."), str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _invalid(message: str) -> ServiceError:
-    return ServiceError(_INVALID, message)
+def _build_invalid_token_error(message: str) -> ServiceError:
+    return ServiceError(_INVALID_TOKEN_CODE, message)
 
 
-def _rejected(message: str) -> ServiceError:
+def _build_rejected_claim_error(message: str) -> ServiceError:
     return ServiceError("IDPRejectedClaim", message)

@@ -9,9 +9,9 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import structs
 
-from keystead.core.key_stores.store import CLUSTER, EXTERNAL, KeyStore, bindings
-from keystead.core.keys.description import seconds
-from keystead.core.operations.paging import page
+from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, EXTERNAL_STORE_TYPE, KeyStore, iter_live_bindings
+from keystead.core.keys.description import to_api_timestamp
+from keystead.core.operations.paging import paginate
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import ServiceError
 
@@ -20,24 +20,24 @@ StoresById: TypeAlias = Mapping[str, KeyStore]
 TrustAnchors: TypeAlias = Mapping[str, str]
 """The trust anchor certificate of each configured cluster, by id."""
 
-MOST: Final = 10
+MAX_KEY_STORES: Final = 10
 """Per account and region."""
-_VERSION: Final = "/kms/xks/v1"
-_OF_CLUSTERS: Final = {
+_XKS_PATH_SUFFIX: Final = "/kms/xks/v1"
+_CLUSTER_MEMBERS: Final = {
     "cloud_hsm_cluster_id": "cluster",
     "trust_anchor_certificate": "trust_anchor",
     "key_store_password": "password",
 }
 """The request members for a CloudHSM key store, mapped to their fields in ``KeyStore``."""
-_OF_PROXIES: Final = {
+_PROXY_MEMBERS: Final = {
     "xks_proxy_uri_endpoint": "endpoint",
     "xks_proxy_uri_path": "path",
     "xks_proxy_authentication_credential": "access_key_id",
     "xks_proxy_connectivity": "",
 }
-_OF_ENDPOINT_SERVICES: Final = ("xks_proxy_vpc_endpoint_service_name", "xks_proxy_vpc_endpoint_service_owner")
-_WHILE_CONNECTED: Final = frozenset(("xks_proxy_uri_path", "xks_proxy_authentication_credential"))
-_MEMBERS: Final = {CLUSTER: _OF_CLUSTERS, EXTERNAL: _OF_PROXIES}
+_VPC_ENDPOINT_MEMBERS: Final = ("xks_proxy_vpc_endpoint_service_name", "xks_proxy_vpc_endpoint_service_owner")
+_UPDATABLE_WHILE_CONNECTED: Final = frozenset(("xks_proxy_uri_path", "xks_proxy_authentication_credential"))
+_MEMBERS_BY_STORE_TYPE: Final = {CLOUDHSM_STORE_TYPE: _CLUSTER_MEMBERS, EXTERNAL_STORE_TYPE: _PROXY_MEMBERS}
 
 
 def find_store(stores: StoresById, account: str, store: str) -> KeyStore:
@@ -45,33 +45,35 @@ def find_store(stores: StoresById, account: str, store: str) -> KeyStore:
     found = stores.get(store)
     # Another account's key store looks like a missing one, so callers can neither use it nor probe for it.
     if found is None or found.account != account:
-        raise not_found(store)
+        raise build_store_not_found_error(store)
     return found
 
 
-def not_found(store: str) -> ServiceError:
+def build_store_not_found_error(store: str) -> ServiceError:
     """Return the error for an unknown key store id or name."""
     return ServiceError("CustomKeyStoreNotFoundException", f"Custom key store {store} does not exist.")
 
 
-def created(
+def create_key_store(
     stores: StoresById, trust_anchors: TrustAnchors, new: KeyStore, request: shapes.CreateCustomKeyStoreRequest
 ) -> KeyStore:
     """Validate CreateCustomKeyStore, and return ``new`` with the requested settings; raises ServiceError.
 
     ``new`` needs to have only its id and account set.
     """
-    kind = request.custom_key_store_type or CLUSTER
-    settings = _settings(request, kind)
-    if missing := sorted(set(_MEMBERS[kind]) - set(settings)):
-        raise ServiceError("ValidationException", f"A custom key store of type {kind} requires {_listed(missing)}.")
-    if sum(store.account == new.account for store in stores.values()) >= MOST:
-        raise ServiceError("LimitExceededException", f"An account can have at most {MOST} custom key stores.")
-    named = _renamed(stores, structs.replace(new, type=kind), request.custom_key_store_name)
-    if kind == EXTERNAL:
-        return _with_proxy(stores, named, request)
+    kind = request.custom_key_store_type or CLOUDHSM_STORE_TYPE
+    settings = _extract_settings(request, kind)
+    if missing := sorted(set(_MEMBERS_BY_STORE_TYPE[kind]) - set(settings)):
+        raise ServiceError(
+            "ValidationException", f"A custom key store of type {kind} requires {_format_member_names(missing)}."
+        )
+    if sum(store.account == new.account for store in stores.values()) >= MAX_KEY_STORES:
+        raise ServiceError("LimitExceededException", f"An account can have at most {MAX_KEY_STORES} custom key stores.")
+    named = _rename_store(stores, structs.replace(new, type=kind), request.custom_key_store_name)
+    if kind == EXTERNAL_STORE_TYPE:
+        return _apply_proxy_settings(stores, named, request)
     anchor = settings["trust_anchor_certificate"].split()
-    if _anchor(trust_anchors, settings["cloud_hsm_cluster_id"]) != anchor:
+    if _get_trust_anchor(trust_anchors, settings["cloud_hsm_cluster_id"]) != anchor:
         raise ServiceError(
             "IncorrectTrustAnchorException", "TrustAnchorCertificate does not match the certificate of the cluster."
         )
@@ -79,40 +81,40 @@ def created(
         raise ServiceError(
             "CloudHsmClusterInUseException", "The cluster is already in use by another custom key store."
         )
-    return structs.replace(named, **{_OF_CLUSTERS[name]: value for name, value in settings.items()})
+    return structs.replace(named, **{_CLUSTER_MEMBERS[name]: value for name, value in settings.items()})
 
 
-def updated(
+def update_key_store(
     stores: StoresById, trust_anchors: TrustAnchors, store: KeyStore, request: shapes.UpdateCustomKeyStoreRequest
 ) -> KeyStore:
     """Validate UpdateCustomKeyStore, and return the changed key store; raises ServiceError."""
-    settings = _settings(request, store.type)
-    if store.state != "DISCONNECTED" and (store.state != "CONNECTED" or settings.keys() - _WHILE_CONNECTED):
-        raise store.invalid_state()
+    settings = _extract_settings(request, store.type)
+    if store.state != "DISCONNECTED" and (store.state != "CONNECTED" or settings.keys() - _UPDATABLE_WHILE_CONNECTED):
+        raise store.build_invalid_state_error()
     if request.new_custom_key_store_name is not None:
-        store = _renamed(stores, store, request.new_custom_key_store_name)
-    if store.type == EXTERNAL:
-        return _with_proxy(stores, store, request) if settings else store
+        store = _rename_store(stores, store, request.new_custom_key_store_name)
+    if store.type == EXTERNAL_STORE_TYPE:
+        return _apply_proxy_settings(stores, store, request) if settings else store
     cluster = settings.get("cloud_hsm_cluster_id", store.cluster)
-    if _anchor(trust_anchors, cluster) != store.trust_anchor.split():
+    if _get_trust_anchor(trust_anchors, cluster) != store.trust_anchor.split():
         raise ServiceError(
             "CloudHsmClusterNotRelatedException",
             "The cluster does not have the same trust anchor certificate as the custom key store.",
         )
-    return structs.replace(store, **{_OF_CLUSTERS[name]: value for name, value in settings.items()})
+    return structs.replace(store, **{_CLUSTER_MEMBERS[name]: value for name, value in settings.items()})
 
 
 def require_deletable(store: KeyStore) -> None:
     """Raise ServiceError unless the key store is disconnected and has no keys."""
     if store.state != "DISCONNECTED":
-        raise store.invalid_state()
-    if any(bindings(store)):
+        raise store.build_invalid_state_error()
+    if any(iter_live_bindings(store)):
         raise ServiceError(
             "CustomKeyStoreHasCMKsException", "The custom key store still contains KMS keys. Delete them first."
         )
 
 
-def described(
+def describe_key_stores(
     stores: StoresById, account: str, request: shapes.DescribeCustomKeyStoresRequest
 ) -> shapes.DescribeCustomKeyStoresResponse:
     """Return a page of the account's key stores, or the requested one; raises ServiceError."""
@@ -125,28 +127,33 @@ def described(
     elif name is not None:
         found = [listed for listed in found if listed.name == name]
         if not found:
-            raise not_found(name)
-    shown, marker = page("DescribeCustomKeyStores", account, found, _id, request.limit, request.marker)
+            raise build_store_not_found_error(name)
+    page_items, marker = paginate(
+        "DescribeCustomKeyStores", account, found, _get_store_id, request.limit, request.marker
+    )
     return shapes.DescribeCustomKeyStoresResponse(
-        custom_key_stores=[_entry(listed) for listed in shown], next_marker=marker, truncated=marker is not None
+        custom_key_stores=[_build_list_entry(listed) for listed in page_items],
+        next_marker=marker,
+        truncated=marker is not None,
     )
 
 
-def _id(store: KeyStore) -> str:
+def _get_store_id(store: KeyStore) -> str:
     return store.id
 
 
-def _settings(
+def _extract_settings(
     request: shapes.CreateCustomKeyStoreRequest | shapes.UpdateCustomKeyStoreRequest, kind: shapes.CustomKeyStoreType
 ) -> dict[str, Any]:
     """Return the request's members for this type of key store; raises ValidationException for any of another type."""
-    present = [name for name in request.present() if name in {**_OF_CLUSTERS, **_OF_PROXIES}]
-    if strange := [name for name in present if name not in _MEMBERS[kind]]:
+    present = [name for name in request.list_present_members() if name in {**_CLUSTER_MEMBERS, **_PROXY_MEMBERS}]
+    if unexpected := [name for name in present if name not in _MEMBERS_BY_STORE_TYPE[kind]]:
         raise ServiceError(
-            "ValidationException", f"A custom key store of type {kind} does not accept {_listed(strange)}."
+            "ValidationException",
+            f"A custom key store of type {kind} does not accept {_format_member_names(unexpected)}.",
         )
     if request.xks_proxy_connectivity == "VPC_ENDPOINT_SERVICE" or any(
-        getattr(request, name) for name in _OF_ENDPOINT_SERVICES
+        getattr(request, name) for name in _VPC_ENDPOINT_MEMBERS
     ):
         raise ServiceError(
             "XksProxyVpcEndpointServiceNotFoundException",
@@ -155,17 +162,17 @@ def _settings(
     return {name: getattr(request, name) for name in present}
 
 
-def _listed(members: list[str]) -> str:
+def _format_member_names(members: list[str]) -> str:
     return ", ".join("".join(part.capitalize() for part in name.split("_")) for name in members)
 
 
-def _renamed(stores: StoresById, store: KeyStore, name: str) -> KeyStore:
+def _rename_store(stores: StoresById, store: KeyStore, name: str) -> KeyStore:
     if any(other.name == name and other.account == store.account and other.id != store.id for other in stores.values()):
         raise ServiceError("CustomKeyStoreNameInUseException", f"A custom key store named {name} already exists.")
     return structs.replace(store, name=name)
 
 
-def _anchor(trust_anchors: TrustAnchors, cluster: str) -> list[str]:
+def _get_trust_anchor(trust_anchors: TrustAnchors, cluster: str) -> list[str]:
     """Return a cluster's trust anchor, split at whitespace; raises CloudHsmClusterNotFoundException."""
     anchor = trust_anchors.get(cluster)
     if anchor is None:
@@ -173,36 +180,38 @@ def _anchor(trust_anchors: TrustAnchors, cluster: str) -> list[str]:
     return anchor.split()
 
 
-def _with_proxy(
+def _apply_proxy_settings(
     stores: StoresById,
     store: KeyStore,
     request: shapes.CreateCustomKeyStoreRequest | shapes.UpdateCustomKeyStoreRequest,
 ) -> KeyStore:
     path = request.xks_proxy_uri_path or store.path
-    if not path.endswith(_VERSION):
-        raise ServiceError("XksProxyInvalidConfigurationException", f"XksProxyUriPath must end with {_VERSION}.")
+    if not path.endswith(_XKS_PATH_SUFFIX):
+        raise ServiceError(
+            "XksProxyInvalidConfigurationException", f"XksProxyUriPath must end with {_XKS_PATH_SUFFIX}."
+        )
     changed = structs.replace(store, endpoint=request.xks_proxy_uri_endpoint or store.endpoint, path=path)
     credential = request.xks_proxy_authentication_credential
     if credential is not None:
         changed = structs.replace(
             changed, access_key_id=credential.access_key_id, secret_access_key=credential.raw_secret_access_key
         )
-    place = (changed.endpoint.lower(), changed.path)
-    if any((other.endpoint.lower(), other.path) == place for other in stores.values() if other.id != store.id):
+    proxy_uri = (changed.endpoint.lower(), changed.path)
+    if any((other.endpoint.lower(), other.path) == proxy_uri for other in stores.values() if other.id != store.id):
         raise ServiceError("XksProxyUriInUseException", "The proxy URI is already in use by another custom key store.")
     return changed
 
 
-def _entry(store: KeyStore) -> shapes.CustomKeyStoresListEntry:
+def _build_list_entry(store: KeyStore) -> shapes.CustomKeyStoresListEntry:
     entry = shapes.CustomKeyStoresListEntry(
         custom_key_store_id=store.id,
         custom_key_store_name=store.name,
         custom_key_store_type=store.type,
         connection_state=store.state,
         connection_error_code=store.error,
-        creation_date=seconds(store.created),
+        creation_date=to_api_timestamp(store.created),
     )
-    if store.type == CLUSTER:
+    if store.type == CLOUDHSM_STORE_TYPE:
         return structs.replace(entry, cloud_hsm_cluster_id=store.cluster, trust_anchor_certificate=store.trust_anchor)
     proxy = shapes.XksProxyConfigurationType(
         connectivity="PUBLIC_ENDPOINT",

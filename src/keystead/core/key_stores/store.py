@@ -15,7 +15,7 @@ from msgspec import structs
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.protocols.aws_json.shapes import ConnectionErrorCodeType, ConnectionStateType, CustomKeyStoreType
-from keystead.core.protocols.key_store_requests import BindingStatus, KeyBinding, KeyFate
+from keystead.core.protocols.key_store_requests import BindingStatus, BoundKeyState, KeyBinding
 from keystead.errors import KeysteadError, ServiceError
 
 _INVALID_STATE = "CustomKeyStoreInvalidStateException"
@@ -24,84 +24,93 @@ _INVALID_RESPONSE = "XksProxyInvalidResponseException"
 _INVALID_CONFIGURATION = "XksProxyInvalidConfigurationException"
 _UNREACHABLE = "XksProxyUriUnreachableException"
 _TIMEOUT = "DependencyTimeoutException"
-CLUSTER: Final[CustomKeyStoreType] = "AWS_CLOUDHSM"
-EXTERNAL: Final[CustomKeyStoreType] = "EXTERNAL_KEY_STORE"
-GRACE: Final = 60_000
+CLOUDHSM_STORE_TYPE: Final[CustomKeyStoreType] = "AWS_CLOUDHSM"
+EXTERNAL_STORE_TYPE: Final[CustomKeyStoreType] = "EXTERNAL_KEY_STORE"
+BINDING_GRACE_PERIOD_MS: Final = 60_000
 """After this time, a bound key that has no record is treated as never created.
 
 The proof of a CreateKey request is valid for half as long, so the record is written by then or never.
 """
 
 
-class ErrorCodes(NamedTuple):
+class FailureReport(NamedTuple):
     """The message for a key store failure, and its error code for each kind of operation."""
 
-    words: str
+    message: str
     connection: ConnectionErrorCodeType
     """The ConnectionErrorCode if the failure occurs while connecting."""
-    placing: str = _INVALID_STATE
+    create_key_code: str = _INVALID_STATE
     """The error code for CreateKey."""
-    managing: str = _INVALID_RESPONSE
+    management_code: str = _INVALID_RESPONSE
     """The error code for CreateCustomKeyStore and UpdateCustomKeyStore, which contact only external key stores."""
-    using: str = "KMSInvalidStateException"
+    usage_code: str = "KMSInvalidStateException"
     """The error code for cryptographic operations."""
 
 
-class Failure(Enum):
+class KeyStoreFailure(Enum):
     """Failures of HSMs and external key store proxies."""
 
-    UNREADABLE = ErrorCodes("The external key store proxy returned an invalid response.", "XKS_PROXY_INVALID_RESPONSE")
-    UNSUPPORTED = ErrorCodes(
+    UNREADABLE = FailureReport(
+        "The external key store proxy returned an invalid response.", "XKS_PROXY_INVALID_RESPONSE"
+    )
+    UNSUPPORTED = FailureReport(
         "The external key store proxy does not support the operation.", "XKS_PROXY_INVALID_RESPONSE"
     )
-    BROKEN = ErrorCodes("The external key store proxy cannot use its external key manager.", "XKS_PROXY_NOT_REACHABLE")
-    WRONG_CIPHERTEXT = ErrorCodes("The external key store proxy rejected the ciphertext.", "XKS_PROXY_INVALID_RESPONSE")
-    KEY_DISABLED = ErrorCodes("The external key is not enabled.", "XKS_PROXY_INVALID_RESPONSE", _INVALID_KEY)
-    KEY_UNSUITED = ErrorCodes(
+    BROKEN = FailureReport(
+        "The external key store proxy cannot use its external key manager.", "XKS_PROXY_NOT_REACHABLE"
+    )
+    WRONG_CIPHERTEXT = FailureReport(
+        "The external key store proxy rejected the ciphertext.", "XKS_PROXY_INVALID_RESPONSE"
+    )
+    KEY_DISABLED = FailureReport("The external key is not enabled.", "XKS_PROXY_INVALID_RESPONSE", _INVALID_KEY)
+    KEY_UNSUITED = FailureReport(
         "The external key must be an AES-256 key that can encrypt and decrypt.",
         "XKS_PROXY_INVALID_RESPONSE",
         _INVALID_KEY,
     )
-    NO_SUCH_KEY = ErrorCodes(
+    NO_SUCH_KEY = FailureReport(
         "The external key store proxy cannot find the external key.",
         "XKS_PROXY_INVALID_RESPONSE",
         "XksKeyNotFoundException",
     )
-    NOT_AUTHENTIC = ErrorCodes(
+    NOT_AUTHENTIC = FailureReport(
         "The external key store proxy rejected the authentication credential.",
         "INVALID_CREDENTIALS",
-        managing="XksProxyIncorrectAuthenticationCredentialException",
+        management_code="XksProxyIncorrectAuthenticationCredentialException",
     )
-    DENIED = ErrorCodes(
-        "The external key store proxy denied access.", "XKS_PROXY_ACCESS_DENIED", managing=_INVALID_CONFIGURATION
+    DENIED = FailureReport(
+        "The external key store proxy denied access.", "XKS_PROXY_ACCESS_DENIED", management_code=_INVALID_CONFIGURATION
     )
-    WRONG_PATH = ErrorCodes(
+    WRONG_PATH = FailureReport(
         "The external key store proxy does not recognize the URI path.",
         "XKS_PROXY_INVALID_CONFIGURATION",
-        managing=_INVALID_CONFIGURATION,
+        management_code=_INVALID_CONFIGURATION,
     )
-    BUSY = ErrorCodes(
-        "The external key store proxy is throttling requests.", "XKS_PROXY_TIMED_OUT", managing=_UNREACHABLE
+    BUSY = FailureReport(
+        "The external key store proxy is throttling requests.", "XKS_PROXY_TIMED_OUT", management_code=_UNREACHABLE
     )
-    LATE = ErrorCodes(
-        "The external key store proxy did not respond in time.", "XKS_PROXY_TIMED_OUT", managing=_UNREACHABLE
+    LATE = FailureReport(
+        "The external key store proxy did not respond in time.", "XKS_PROXY_TIMED_OUT", management_code=_UNREACHABLE
     )
-    UNREACHABLE = ErrorCodes(
-        "The external key store proxy cannot be reached.", "XKS_PROXY_NOT_REACHABLE", managing=_UNREACHABLE
+    UNREACHABLE = FailureReport(
+        "The external key store proxy cannot be reached.", "XKS_PROXY_NOT_REACHABLE", management_code=_UNREACHABLE
     )
-    NO_TLS = ErrorCodes(
+    NO_TLS = FailureReport(
         "The TLS identity of the external key store proxy could not be verified.",
         "XKS_PROXY_INVALID_TLS_CONFIGURATION",
-        managing=_UNREACHABLE,
+        management_code=_UNREACHABLE,
     )
-    NO_TOKEN = ErrorCodes("The cluster's PKCS #11 token was not found on its HSMs.", "CLUSTER_NOT_FOUND")
-    WRONG_PASSWORD = ErrorCodes("The HSM rejected the password.", "INVALID_CREDENTIALS")
-    LOCKED_OUT = ErrorCodes("The HSM has locked the user out.", "USER_LOCKED_OUT")
-    NO_USER = ErrorCodes("The user does not exist on the HSM.", "USER_NOT_FOUND")
-    NO_HSM_KEY = ErrorCodes("The HSM cannot find the key.", "INTERNAL_ERROR")
-    HSM_FAILED = ErrorCodes("The HSM failed to perform the operation.", "INTERNAL_ERROR")
-    HSM_UNAVAILABLE = ErrorCodes(
-        "The HSM is busy or cannot be reached. Try again.", "INTERNAL_ERROR", placing=_TIMEOUT, using=_TIMEOUT
+    NO_TOKEN = FailureReport("The cluster's PKCS #11 token was not found on its HSMs.", "CLUSTER_NOT_FOUND")
+    WRONG_PASSWORD = FailureReport("The HSM rejected the password.", "INVALID_CREDENTIALS")
+    LOCKED_OUT = FailureReport("The HSM has locked the user out.", "USER_LOCKED_OUT")
+    NO_USER = FailureReport("The user does not exist on the HSM.", "USER_NOT_FOUND")
+    NO_HSM_KEY = FailureReport("The HSM cannot find the key.", "INTERNAL_ERROR")
+    HSM_FAILED = FailureReport("The HSM failed to perform the operation.", "INTERNAL_ERROR")
+    HSM_UNAVAILABLE = FailureReport(
+        "The HSM is busy or cannot be reached. Try again.",
+        "INTERNAL_ERROR",
+        create_key_code=_TIMEOUT,
+        usage_code=_TIMEOUT,
     )
     """SDKs retry a request after this error."""
 
@@ -109,21 +118,21 @@ class Failure(Enum):
 class KeyStoreError(KeysteadError):
     """An HSM or an external key store proxy failed."""
 
-    def __init__(self, failure: Failure) -> None:
-        super().__init__(failure.value.words)
+    def __init__(self, failure: KeyStoreFailure) -> None:
+        super().__init__(failure.value.message)
         self.codes = failure.value
 
-    def managing(self) -> ServiceError:
+    def to_management_error(self) -> ServiceError:
         """Return the error for operations on key stores."""
-        return ServiceError(self.codes.managing, self.codes.words)
+        return ServiceError(self.codes.management_code, self.codes.message)
 
-    def placing(self) -> ServiceError:
+    def to_create_key_error(self) -> ServiceError:
         """Return the error for CreateKey."""
-        return ServiceError(self.codes.placing, self.codes.words)
+        return ServiceError(self.codes.create_key_code, self.codes.message)
 
-    def using(self) -> ServiceError:
+    def to_usage_error(self) -> ServiceError:
         """Return the error for cryptographic operations."""
-        return ServiceError(self.codes.using, self.codes.words)
+        return ServiceError(self.codes.usage_code, self.codes.message)
 
 
 @unique
@@ -192,14 +201,14 @@ class KeyStore(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         """The connection settings of the proxy."""
         return self.endpoint, self.path, self.access_key_id, self.secret_access_key
 
-    def after(self, event: KeyStoreEvent, error: ConnectionErrorCodeType | None = None) -> "KeyStore":
+    def apply_event(self, event: KeyStoreEvent, error: ConnectionErrorCodeType | None = None) -> "KeyStore":
         """Return the key store after an event; raises CustomKeyStoreInvalidStateException if the state forbids it."""
         state = TRANSITIONS.get((self.state, event))
         if state is None:
-            raise self.invalid_state()
+            raise self.build_invalid_state_error()
         return msgspec.structs.replace(self, state=state, error=error)
 
-    def invalid_state(self) -> ServiceError:
+    def build_invalid_state_error(self) -> ServiceError:
         """Return the error for an operation that the current connection state does not allow."""
         return ServiceError(
             "CustomKeyStoreInvalidStateException", f"The ConnectionState of the custom key store is {self.state}."
@@ -211,18 +220,22 @@ def bind_key(store: KeyStore, key: str, resource: str, now: int) -> KeyStore:
 
     Raises XksKeyAlreadyInUseException if ``key`` is bound to another KMS key.
     """
-    held = store.keys.get(key)
-    if held is None:
-        return _with(store, key, BoundKey(resource=resource, made=now))
-    if held.resource != resource:
+    bound_key = store.keys.get(key)
+    if bound_key is None:
+        return _add_binding(store, key, BoundKey(resource=resource, made=now))
+    if bound_key.resource != resource:
         raise ServiceError("XksKeyAlreadyInUseException", "The external key is already in use by another KMS key.")
     return store
 
 
-def fate(binding: KeyBinding, metadata: KeyMetadata) -> KeyFate | None:
+def get_bound_key_state(binding: KeyBinding, metadata: KeyMetadata) -> BoundKeyState | None:
     """Return whether the KMS key in a binding is living or ended; None if the metadata does not match the binding."""
-    place = metadata.store
-    if place is None or (metadata.arn, place.store, place.key) != (binding.resource, binding.store, binding.key):
+    store_key = metadata.store
+    if store_key is None or (metadata.arn, store_key.store, store_key.key) != (
+        binding.resource,
+        binding.store,
+        binding.key,
+    ):
         return None
     return "ended" if metadata.shredded else "living"
 
@@ -235,35 +248,35 @@ def apply_statuses(store: KeyStore, statuses: Iterable[BindingStatus], now: int)
     """
     keys = dict(store.keys)
     for status in statuses:
-        binding, held = status.binding, keys.get(status.binding.key)
-        if held is None or (binding.store, binding.resource) != (store.id, held.resource):
+        binding, bound_key = status.binding, keys.get(status.binding.key)
+        if bound_key is None or (binding.store, binding.resource) != (store.id, bound_key.resource):
             continue
         match status.fate:
-            case "ended" if store.type != EXTERNAL:
-                keys[binding.key] = structs.replace(held, ended=True)
+            case "ended" if store.type != EXTERNAL_STORE_TYPE:
+                keys[binding.key] = structs.replace(bound_key, ended=True)
             case "ended":
                 del keys[binding.key]
-            case "missing" if not held.ended and held.made + GRACE <= now:
+            case "missing" if not bound_key.ended and bound_key.made + BINDING_GRACE_PERIOD_MS <= now:
                 del keys[binding.key]
     return store if keys == store.keys else structs.replace(store, keys=keys)
 
 
 def unbind_keys(store: KeyStore, *keys: str) -> KeyStore:
     """Return the key store without the bindings of these keys."""
-    return structs.replace(store, keys={name: held for name, held in store.keys.items() if name not in keys})
+    return structs.replace(store, keys={name: bound_key for name, bound_key in store.keys.items() if name not in keys})
 
 
-def bindings(store: KeyStore) -> Iterator[KeyBinding]:
+def iter_live_bindings(store: KeyStore) -> Iterator[KeyBinding]:
     """Yield the bindings of KMS keys that may still exist."""
-    for key, held in store.keys.items():
-        if not held.ended:
-            yield KeyBinding(held.resource, store.id, key)
+    for key, bound_key in store.keys.items():
+        if not bound_key.ended:
+            yield KeyBinding(bound_key.resource, store.id, key)
 
 
-def orphaned_keys(store: KeyStore) -> list[str]:
+def list_orphaned_keys(store: KeyStore) -> list[str]:
     """Return the HSM keys to destroy because their KMS keys have ended."""
-    return [key for key, held in store.keys.items() if held.ended]
+    return [key for key, bound_key in store.keys.items() if bound_key.ended]
 
 
-def _with(store: KeyStore, key: str, held: BoundKey) -> KeyStore:
-    return structs.replace(store, keys={**store.keys, key: held})
+def _add_binding(store: KeyStore, key: str, bound_key: BoundKey) -> KeyStore:
+    return structs.replace(store, keys={**store.keys, key: bound_key})

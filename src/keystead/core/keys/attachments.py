@@ -13,7 +13,7 @@ from keystead.identifiers import AccountId, AliasName
 
 T = TypeVar("T")
 
-PAGE: Final = 100
+ALIAS_CACHE_ENTRIES: Final = 100
 """Equals the largest page of ListAliases, which searches the aliases of a key for every entry."""
 
 
@@ -55,64 +55,64 @@ class KeyGrant(msgspec.Struct, frozen=True, array_like=True, gc=False):
     name: str
 
 
-_TAGS: Final = StrictCodec[tuple[KeyTag, ...]](tuple[KeyTag, ...], "tags")
-_ALIASES: Final = StrictCodec[tuple[KeyAlias, ...]](tuple[KeyAlias, ...], "aliases")
-_GRANTS: Final = StrictCodec[tuple[KeyGrant, ...]](tuple[KeyGrant, ...], "grants")
+_TAGS_CODEC: Final = StrictCodec[tuple[KeyTag, ...]](tuple[KeyTag, ...], "tags")
+_ALIASES_CODEC: Final = StrictCodec[tuple[KeyAlias, ...]](tuple[KeyAlias, ...], "aliases")
+_GRANTS_CODEC: Final = StrictCodec[tuple[KeyGrant, ...]](tuple[KeyGrant, ...], "grants")
 
 
-def write_tags(tags: tuple[KeyTag, ...]) -> bytes:
+def encode_tags(tags: tuple[KeyTag, ...]) -> bytes:
     """Encode tags, in the order in which they were added."""
-    return _TAGS.encode(tags) if tags else b""
+    return _TAGS_CODEC.encode(tags) if tags else b""
 
 
-def read_tags(written: bytes) -> tuple[KeyTag, ...]:
+def decode_tags(encoded: bytes) -> tuple[KeyTag, ...]:
     """Decode tags; raises RecordError for anything but the output of ``encode_tags``."""
-    tags = _read(_TAGS, written)
+    tags = _decode_attachment(_TAGS_CODEC, encoded)
     if len({tag.key for tag in tags}) != len(tags):
         raise RecordError("duplicate tag key")
     return tags
 
 
-def write_aliases(aliases: tuple[KeyAlias, ...]) -> bytes:
+def encode_aliases(aliases: tuple[KeyAlias, ...]) -> bytes:
     """Encode aliases, sorted by name."""
-    return _ALIASES.encode(tuple(sorted(aliases, key=_name))) if aliases else b""
+    return _ALIASES_CODEC.encode(tuple(sorted(aliases, key=_get_alias_name))) if aliases else b""
 
 
-@lru_cache(maxsize=PAGE)
-def read_aliases(written: bytes) -> tuple[KeyAlias, ...]:
+@lru_cache(maxsize=ALIAS_CACHE_ENTRIES)
+def decode_aliases(encoded: bytes) -> tuple[KeyAlias, ...]:
     """Decode aliases, sorted by name; raises RecordError for anything but the output of ``encode_aliases``."""
-    aliases = _read(_ALIASES, written)
+    aliases = _decode_attachment(_ALIASES_CODEC, encoded)
     if any(low.name >= high.name for low, high in pairwise(aliases)):
         raise RecordError("the aliases are not sorted")
     return aliases
 
 
-def write_grants(grants: tuple[KeyGrant, ...]) -> bytes:
+def encode_grants(grants: tuple[KeyGrant, ...]) -> bytes:
     """Encode grants, sorted by id."""
-    return _GRANTS.encode(tuple(sorted(grants, key=_grant_id))) if grants else b""
+    return _GRANTS_CODEC.encode(tuple(sorted(grants, key=_get_grant_id))) if grants else b""
 
 
-def read_grants(written: bytes) -> tuple[KeyGrant, ...]:
+def decode_grants(encoded: bytes) -> tuple[KeyGrant, ...]:
     """Decode grants, sorted by id; raises RecordError for anything but the output of ``encode_grants``."""
-    grants = _read(_GRANTS, written)
+    grants = _decode_attachment(_GRANTS_CODEC, encoded)
     if any(low.grant_id >= high.grant_id for low, high in pairwise(grants)):
         raise RecordError("the grants are not sorted")
     return grants
 
 
-def _grant_id(grant: KeyGrant) -> str:
+def _get_grant_id(grant: KeyGrant) -> str:
     return grant.grant_id
 
 
-def _name(alias: KeyAlias) -> AliasName:
+def _get_alias_name(alias: KeyAlias) -> AliasName:
     return alias.name
 
 
-def _read(codec: StrictCodec[tuple[T, ...]], written: bytes) -> tuple[T, ...]:
-    if not written:
+def _decode_attachment(codec: StrictCodec[tuple[T, ...]], encoded: bytes) -> tuple[T, ...]:
+    if not encoded:
         return ()
     try:
-        values = codec.decode(written)
+        values = codec.decode(encoded)
     except FormatError as error:
         raise RecordError("an attachment is malformed") from error
     if not values:

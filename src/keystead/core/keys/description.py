@@ -2,92 +2,96 @@
 
 from typing import Any, Final, get_args
 
-from keystead.core.keys.imported import is_complete, valid_to
-from keystead.core.keys.metadata import EXTERNAL, KeyMetadata, KeyVersion
-from keystead.core.keys.specs import SYMMETRIC, algorithms
-from keystead.core.keys.states import effective_state
+from keystead.core.keys.imported import get_earliest_expiry, has_all_material
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN, KeyMetadata, KeyVersion
+from keystead.core.keys.specs import SYMMETRIC_DEFAULT, get_algorithms
+from keystead.core.keys.states import get_effective_state
 from keystead.core.protocols.aws_json import shapes
 from keystead.identifiers import Region, key_arn
 
-_MEMBERS: Final[dict[shapes.KeyUsageType, str]] = {
+_ALGORITHM_MEMBER_BY_USAGE: Final[dict[shapes.KeyUsageType, str]] = {
     "ENCRYPT_DECRYPT": "encryption_algorithms",
     "SIGN_VERIFY": "signing_algorithms",
     "GENERATE_VERIFY_MAC": "mac_algorithms",
     "KEY_AGREEMENT": "key_agreement_algorithms",
     "ENCAPSULATE_DECAPSULATE": "encapsulation_algorithms",
 }
-_FORMER: Final[dict[str, shapes.CustomerMasterKeySpec]] = {
+_DEPRECATED_KEY_SPECS: Final[dict[str, shapes.CustomerMasterKeySpec]] = {
     spec: spec for spec in get_args(shapes.CustomerMasterKeySpec)
 }
 
 
-def seconds(moment: int) -> float:
+def to_api_timestamp(time_ms: int) -> float:
     """Convert milliseconds since the epoch to the seconds that API responses use."""
-    return moment / 1000
+    return time_ms / 1000
 
 
-def describe(metadata: KeyMetadata, now: int, *, connected: bool = True) -> shapes.KeyMetadata:
+def describe_key_metadata(metadata: KeyMetadata, now: int, *, connected: bool = True) -> shapes.KeyMetadata:
     """Return the KeyMetadata of a DescribeKey response; for ``connected``, see ``get_effective_state``."""
-    state = effective_state(metadata, now, connected=connected)
+    state = get_effective_state(metadata, now, connected=connected)
     return shapes.KeyMetadata(
         aws_account_id=metadata.account,
         key_id=metadata.key_id,
         arn=metadata.arn,
-        creation_date=seconds(metadata.created),
+        creation_date=to_api_timestamp(metadata.created),
         enabled=state == "Enabled",
         description=metadata.description,
         key_usage=metadata.usage,
         key_state=state,
-        deletion_date=seconds(metadata.deletion) if metadata.deletion else None,
+        deletion_date=to_api_timestamp(metadata.deletion) if metadata.deletion else None,
         pending_deletion_window_in_days=metadata.deletion_window if state == "PendingReplicaDeletion" else None,
         origin=metadata.origin,
         key_manager=metadata.manager,
-        customer_master_key_spec=former_spec(metadata.spec),
+        customer_master_key_spec=get_deprecated_key_spec(metadata.spec),
         key_spec=metadata.spec,
         multi_region=metadata.multi_region is not None,
-        multi_region_configuration=_regions(metadata),
-        current_key_material_id=_current_material_id(metadata),
-        **algorithm_members(metadata),
-        **_expiration(metadata, now),
-        **_place(metadata),
+        multi_region_configuration=_build_multi_region_configuration(metadata),
+        current_key_material_id=_get_current_material_id(metadata),
+        **build_algorithm_members(metadata),
+        **_build_key_expiration_members(metadata, now),
+        **_build_key_store_members(metadata),
     )
 
 
-def algorithm_members(metadata: KeyMetadata) -> dict[str, Any]:
+def build_algorithm_members(metadata: KeyMetadata) -> dict[str, Any]:
     """Return the response member that lists the key's algorithms; its name depends on the key usage."""
-    return {_MEMBERS[metadata.usage]: list(algorithms(metadata.spec, metadata.usage))}
+    return {_ALGORITHM_MEMBER_BY_USAGE[metadata.usage]: list(get_algorithms(metadata.spec, metadata.usage))}
 
 
-def former_spec(spec: shapes.KeySpec) -> shapes.CustomerMasterKeySpec | None:
+def get_deprecated_key_spec(spec: shapes.KeySpec) -> shapes.CustomerMasterKeySpec | None:
     """Return the value of the deprecated CustomerMasterKeySpec member, which newer specs do not have."""
-    return _FORMER.get(spec)
+    return _DEPRECATED_KEY_SPECS.get(spec)
 
 
-def shown_material_id(metadata: KeyMetadata, version: KeyVersion) -> str | None:
+def get_visible_material_id(metadata: KeyMetadata, version: KeyVersion) -> str | None:
     """Return the key material id for responses; None unless the key is a symmetric encryption key."""
-    return version.material_id.hex() if metadata.spec == SYMMETRIC else None
+    return version.material_id.hex() if metadata.spec == SYMMETRIC_DEFAULT else None
 
 
-def _current_material_id(metadata: KeyMetadata) -> str | None:
+def _get_current_material_id(metadata: KeyMetadata) -> str | None:
     """Return the id of the newest material, unless the key is in a custom key store or still being created."""
-    if metadata.outer_store is not None or not metadata.versions or metadata.state == "Creating":
+    if metadata.outside_backing_key is not None or not metadata.versions or metadata.state == "Creating":
         return None
-    return shown_material_id(metadata, metadata.newest)
+    return get_visible_material_id(metadata, metadata.newest_version)
 
 
-def expiration_members(expires: int) -> dict[str, Any]:
+def build_expiration_members(expires: int) -> dict[str, Any]:
     """Return the ExpirationModel and ValidTo members for imported material that expires at ``expires`` (0: never)."""
     if not expires:
         return {"expiration_model": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
-    return {"expiration_model": "KEY_MATERIAL_EXPIRES", "valid_to": seconds(expires)}
+    return {"expiration_model": "KEY_MATERIAL_EXPIRES", "valid_to": to_api_timestamp(expires)}
 
 
-def _expiration(metadata: KeyMetadata, now: int) -> dict[str, Any]:
+def _build_key_expiration_members(metadata: KeyMetadata, now: int) -> dict[str, Any]:
     """Return the members for the version that expires first; none if the key lacks material."""
-    return expiration_members(valid_to(metadata)) if metadata.origin == EXTERNAL and is_complete(metadata, now) else {}
+    return (
+        build_expiration_members(get_earliest_expiry(metadata))
+        if metadata.origin == EXTERNAL_ORIGIN and has_all_material(metadata, now)
+        else {}
+    )
 
 
-def _place(metadata: KeyMetadata) -> dict[str, Any]:
+def _build_key_store_members(metadata: KeyMetadata) -> dict[str, Any]:
     """Return the members for the custom key store of a key, if it is in one."""
     if metadata.store is None:
         return {}
@@ -99,7 +103,7 @@ def _place(metadata: KeyMetadata) -> dict[str, Any]:
     return members | {"xks_key_configuration": shapes.XksKeyConfigurationType(id=metadata.store.key)}
 
 
-def _regions(metadata: KeyMetadata) -> shapes.MultiRegionConfiguration | None:
+def _build_multi_region_configuration(metadata: KeyMetadata) -> shapes.MultiRegionConfiguration | None:
     related = metadata.multi_region
     if related is None:
         return None
@@ -107,10 +111,10 @@ def _regions(metadata: KeyMetadata) -> shapes.MultiRegionConfiguration | None:
     replicas = {*related.replicas, metadata.region} - {related.primary}
     return shapes.MultiRegionConfiguration(
         multi_region_key_type="REPLICA" if metadata.is_replica else "PRIMARY",
-        primary_key=_related_key(metadata, related.primary),
-        replica_keys=[_related_key(metadata, region) for region in sorted(replicas)],
+        primary_key=_build_related_key_entry(metadata, related.primary),
+        replica_keys=[_build_related_key_entry(metadata, region) for region in sorted(replicas)],
     )
 
 
-def _related_key(metadata: KeyMetadata, region: Region) -> shapes.MultiRegionKey:
+def _build_related_key_entry(metadata: KeyMetadata, region: Region) -> shapes.MultiRegionKey:
     return shapes.MultiRegionKey(arn=key_arn(region, metadata.account, metadata.key_id), region=region)

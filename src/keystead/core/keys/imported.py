@@ -4,28 +4,28 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import PENDING, KeyMetadata, KeyVersion
+from keystead.core.keys.metadata import PENDING_VERSION, KeyMetadata, KeyVersion
 from keystead.identifiers import DomainKeyId
 
 
-def is_complete(metadata: KeyMetadata, now: int) -> bool:
+def has_all_material(metadata: KeyMetadata, now: int) -> bool:
     """Whether the key has a version, and the material of every version is usable."""
     return bool(metadata.versions) and all(version.is_usable(now) for version in metadata.versions)
 
 
-def valid_to(metadata: KeyMetadata) -> int:
+def get_earliest_expiry(metadata: KeyMetadata) -> int:
     """Return the earliest time at which a version's material expires; 0 if none expires."""
     return min((version.expires for version in metadata.versions if version.expires), default=0)
 
 
-def expired_versions(metadata: KeyMetadata, moment: int) -> tuple[int, ...]:
+def find_expired_versions(metadata: KeyMetadata, time_ms: int) -> tuple[int, ...]:
     """Return the numbers of the versions whose material expires by ``time_ms`` and has not been removed yet."""
-    return tuple(version.number for version in metadata.materials if 0 < version.expires <= moment)
+    return tuple(version.number for version in metadata.all_versions if 0 < version.expires <= time_ms)
 
 
-def as_of(metadata: KeyMetadata, now: int, newest: DomainKeyId) -> KeyMetadata:
+def remove_expired_material(metadata: KeyMetadata, now: int, newest: DomainKeyId) -> KeyMetadata:
     """Return a copy of the metadata as if all material that has expired by ``now`` had been removed."""
-    return replace(metadata, **remove_material(metadata, expired_versions(metadata, now), newest))
+    return replace(metadata, **remove_material(metadata, find_expired_versions(metadata, now), newest))
 
 
 def insert_version(metadata: KeyMetadata, version: KeyVersion) -> dict[str, Any]:
@@ -41,15 +41,15 @@ def remove_material(metadata: KeyMetadata, numbers: tuple[int, ...], newest: Dom
 
     ``newest`` is the newest domain key. It is recorded because no later domain key can have sealed the removed tokens.
     """
-    left = {
+    emptied = {
         version.number: replace(version, expires=0, removed_from=newest)
-        for version in metadata.materials
+        for version in metadata.all_versions
         if version.number in numbers
     }
-    fields: dict[str, Any] = {"versions": tuple(left.get(version.number, version) for version in metadata.versions)}
-    if PENDING not in numbers:
+    fields: dict[str, Any] = {"versions": tuple(emptied.get(version.number, version) for version in metadata.versions)}
+    if PENDING_VERSION not in numbers:
         return fields
     # A primary drops pending material, and so do its replicas. A replica only removes its own copy, for a new import.
     if metadata.is_replica:
-        return fields | {"pending": left.get(PENDING)}
+        return fields | {"pending": emptied.get(PENDING_VERSION)}
     return fields | {"pending": None, "left_under": newest}

@@ -9,41 +9,41 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
-from keystead.core.keys.specs import kind as kind_of
+from keystead.core.keys.specs import get_material_kind as kind_of
 from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, KeyId, Region, is_key_id, key_arn
 
-FORMAT: Final = 1
+FORMAT_1: Final = 1
 FORMAT_2: Final = 2
 FORMAT_3: Final = 3
 FORMAT_4: Final = 4
-_MISSING: Final = {FORMAT: 4, FORMAT_2: 3, FORMAT_3: 1}
+_OMITTED_FIELD_COUNTS: Final = {FORMAT_1: 4, FORMAT_2: 3, FORMAT_3: 1}
 """How many trailing fields each format omits, of ``left_under``, ``old_uses``, ``rekeyed_from`` and ``signers``."""
-MOST_SIGNERS: Final = 2
-EXTERNAL: Final = "EXTERNAL"
+MAX_SIGNERS: Final = 2
+EXTERNAL_ORIGIN: Final = "EXTERNAL"
 """The origin of keys with imported material."""
-STORES: Final[frozenset[shapes.OriginType]] = frozenset(("AWS_CLOUDHSM", "EXTERNAL_KEY_STORE"))
+KEY_STORE_ORIGINS: Final[frozenset[shapes.OriginType]] = frozenset(("AWS_CLOUDHSM", "EXTERNAL_KEY_STORE"))
 """Origins of keys in a custom key store; each is also the name of a key store type."""
-OWN_HSMS: Final = "hsm"
+DOMAIN_HSM_STORE_ID: Final = "hsm"
 """The id of the built-in custom key store of a domain whose members are all HSMs; it stands for those members."""
-PENDING: Final = 0
+PENDING_VERSION: Final = 0
 """The version number of material that is waiting to become the next version."""
 AttachmentDigest: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=32)]
 """SHA-256 of an attachment; empty if the key has none."""
-Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
-Count: TypeAlias = Annotated[int, msgspec.Meta(ge=1)]
-Moment: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
+NonNegativeInt: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
+PositiveInt: TypeAlias = Annotated[int, msgspec.Meta(ge=1)]
+TimestampMs: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 """Milliseconds since the epoch, or 0 for none."""
 Days: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 _encoder: Final = msgspec.msgpack.Encoder()
-_ARRAY: Final = 3
+_ARRAY_HEADER_BYTES: Final = 3
 """Size of the header of a MessagePack array with 16 or more elements."""
-DAY: Final = 86_400_000
-SHORTEST_NOTICE: Final = 7 * DAY
+DAY_MS: Final = 86_400_000
+MIN_SHREDDING_NOTICE_MS: Final = 7 * DAY_MS
 """A shredding rule takes effect no sooner than this, which equals the shortest deletion waiting period of AWS KMS."""
-GRAIN: Final = 3_600_000
+LAST_USED_RESOLUTION_MS: Final = 3_600_000
 """Minimum interval between two recorded uses of a key, so that few uses cause a metadata write."""
 
 
@@ -68,18 +68,18 @@ class MultiRegion(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 class KeyVersion(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """One version of a key, with its own material."""
 
-    number: Number
+    number: NonNegativeInt
     """Counts from 1 without gaps; 0 for pending material."""
     material_id: Bytes32
     """Identifies the material without revealing it."""
     token: Bytes32
     """SHA-256 of the newest key token of the material."""
-    created: Moment
+    created: TimestampMs
     kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"]
     """Whether the key was created with it, or how it was rotated."""
     domain_key: Bytes16
     """The domain key that sealed its first key token; unchanged when the token is rewrapped."""
-    expires: Moment = 0
+    expires: TimestampMs = 0
     """When imported material expires; 0 for never, and after its removal."""
     description: str = ""
     """The KeyMaterialDescription of imported material; otherwise the name that a caller gave the material, if any."""
@@ -87,27 +87,27 @@ class KeyVersion(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=
     """The newest domain key when the material was removed; None if it was not."""
 
     @property
-    def is_there(self) -> bool:
+    def has_material(self) -> bool:
         """Whether the material has not been removed."""
         return self.removed_from is None
 
     def is_usable(self, now: int) -> bool:
         """Whether the material is neither removed nor expired."""
-        return self.is_there and not 0 < self.expires <= now
+        return self.has_material and not 0 < self.expires <= now
 
 
 class RecentProof(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The proof of a request that changed the key, stored until it expires so that the request cannot be replayed."""
 
     proof: Bytes16
-    expires: Moment
+    expires: TimestampMs
 
 
-class OldUse(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class OldVersionUse(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The last recorded use of a version that is not the newest."""
 
-    version: Count
-    used: Count
+    version: PositiveInt
+    used: PositiveInt
     """Milliseconds since the epoch."""
     used_for: shapes.KeyLastUsageTrackingOperation
     used_by: Bytes16
@@ -121,11 +121,11 @@ class ShreddingRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True, 
     """Days after creation; 0 for no limit."""
     unused: Days = 0
     """Days without use; 0 for no limit."""
-    since: Count
+    since: PositiveInt
     """When the rule was set, or took effect again after the last replica ended, in milliseconds since the epoch."""
 
 
-class StoreKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
+class BackingKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """The key in a custom key store that backs a KMS key, and is needed for every use of it."""
 
     store: str
@@ -136,17 +136,17 @@ class StoreKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=Fa
     """Id of the HSM cluster; empty for an external key store."""
 
 
-HANDED_OVER: Final = b"\x00"
+HANDOVER_STARTED: Final = b"\x00"
 """A value of ``Suspension.lock``: the sealed key was given to the owner, and the service still has a copy."""
-CONFIRMED: Final = b"\x01"
+HANDOVER_CONFIRMED: Final = b"\x01"
 """A value of ``Suspension.lock``: only the owner has the sealed key."""
-_SHORTEST_LOCK: Final = 384
+_MIN_LOCK_BYTES: Final = 384
 
 
 class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The state of a suspended key, which is either locked to its owner's public key or handed over."""
 
-    since: Count
+    since: PositiveInt
     """Milliseconds since the epoch."""
     holder: Bytes32
     """SHA-256 of the owner's public key (SubjectPublicKeyInfo), whose private key reinstates the key.
@@ -164,19 +164,19 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def is_handed_over(self) -> bool:
         """Whether the owner has the sealed key instead of a private key."""
-        return self.lock in {HANDED_OVER, CONFIRMED}
+        return self.lock in {HANDOVER_STARTED, HANDOVER_CONFIRMED}
 
 
 class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """All fields of a key except its material."""
 
-    format: Literal[1, 2, 3, 4] = FORMAT
+    format: Literal[1, 2, 3, 4] = FORMAT_1
     account: AccountId
     region: Region
     key_id: KeyId
-    generation: Count
+    generation: PositiveInt
     """Starts at 1, and increases with every change of the key."""
-    created: Moment
+    created: TimestampMs
     spec: shapes.KeySpec
     usage: shapes.KeyUsageType
     origin: shapes.OriginType
@@ -185,17 +185,17 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     """None for a single-Region key."""
     state: shapes.KeyState = "Enabled"
     description: str = ""
-    deletion: Moment = 0
+    deletion: TimestampMs = 0
     """Deletion date; only while the key is pending deletion."""
     deletion_window: Days = 0
     """Requested waiting period in days; only while the key is pending deletion."""
-    shredded: Moment = 0
+    shredded: TimestampMs = 0
     """When the key was marked for shredding. From then on, callers get NotFoundException for it."""
     suspended: Suspension | None = None
     """Set while the key is suspended: no module can open its tokens, and every use is rejected."""
     rotation_period: Days = 0
     """Days between automatic rotations; 0 if disabled."""
-    rotation_due: Moment = 0
+    rotation_due: TimestampMs = 0
     """Date of the next automatic rotation; 0 if and only if rotation is disabled."""
     versions: tuple[KeyVersion, ...]
     """Oldest first; only the newest encrypts. Empty until the first import of a key with imported material."""
@@ -208,26 +208,26 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     grants: AttachmentDigest = b""
     recent: tuple[RecentProof, ...] = ()
     """Proofs of recent changes, for replay protection."""
-    used: Moment = 0
+    used: TimestampMs = 0
     """Last recorded use (``core.operations.lifecycle.last_usage``)."""
     used_for: shapes.KeyLastUsageTrackingOperation | None = None
     """Operation of the last recorded use."""
     rule: ShreddingRule | None = None
     """Rule for automatic shredding, if any."""
-    store: StoreKey | None = None
+    store: BackingKey | None = None
     """Set if and only if the origin is a custom key store."""
     used_by: Bytes16 | None = None
     """Proof id of the last recorded use."""
     left_under: Bytes16 | None = None
     """The newest domain key when pending material was last discarded."""
-    old_uses: tuple[OldUse, ...] = ()
+    old_uses: tuple[OldVersionUse, ...] = ()
     """Last uses of older versions, sorted by version.
 
     A version without an entry has not been used since it was superseded, or since format 3 was introduced.
     """
     rekeyed_from: KeyId | None = None
     """If ReKey created this key: the source key, from which it inherited its policy and tags."""
-    signers: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=MOST_SIGNERS)] = ()
+    signers: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=MAX_SIGNERS)] = ()
     """Sorted SHA-256 digests of public keys, one of which must sign each request that uses or changes the key.
 
     The signers never change. If there are none, the authentication service's proof is sufficient.
@@ -241,10 +241,10 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     @property
     def is_in_hsms(self) -> bool:
         """Whether only the domain's own hardware security modules have the material."""
-        return self.store is not None and self.store.store == OWN_HSMS
+        return self.store is not None and self.store.store == DOMAIN_HSM_STORE_ID
 
     @property
-    def outer_store(self) -> StoreKey | None:
+    def outside_backing_key(self) -> BackingKey | None:
         """The backing key in a key store outside the domain; None if the key has none or is in the domain's HSMs."""
         return None if self.is_in_hsms else self.store
 
@@ -259,34 +259,34 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         return () if self.multi_region is None or self.is_replica else self.multi_region.replicas
 
     @property
-    def newest(self) -> KeyVersion:
+    def newest_version(self) -> KeyVersion:
         """The version that encrypts. A key that still awaits its first import has none."""
         return self.versions[-1]
 
     @property
-    def materials(self) -> tuple[KeyVersion, ...]:
+    def all_versions(self) -> tuple[KeyVersion, ...]:
         """Every version, including the pending one."""
         return self.versions if self.pending is None else (*self.versions, self.pending)
 
-    def ends_after(self, before: "KeyMetadata") -> bool:
+    def is_newly_shredded(self, before: "KeyMetadata") -> bool:
         """Whether the change from ``before`` marks the key for shredding."""
         return self.shredded > 0 and before.shredded == 0
 
-    def version(self, number: int) -> KeyVersion | None:
+    def get_version(self, number: int) -> KeyVersion | None:
         """Return the version of that number (0: the pending one), or None."""
-        if number == PENDING:
+        if number == PENDING_VERSION:
             return self.pending
         return self.versions[number - 1] if 1 <= number <= len(self.versions) else None
 
-    def held_as(self, number: int) -> int:
+    def get_local_version_number(self, number: int) -> int:
         """Return the number under which this region stores a version.
 
         A version may still be pending here while another region already uses it.
         """
-        waits = self.multi_region is not None and self.pending is not None and self.pending.is_there
-        return PENDING if waits and number == len(self.versions) + 1 else number
+        has_pending = self.multi_region is not None and self.pending is not None and self.pending.has_material
+        return PENDING_VERSION if has_pending and number == len(self.versions) + 1 else number
 
-    def digest_of(self, kind: str) -> bytes:
+    def get_attachment_digest(self, kind: str) -> bytes:
         """Return the digest of the attachment of this kind; empty if the key has none."""
         match kind:
             case "policy":
@@ -298,80 +298,90 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
             case "grants":
                 return self.grants
             case "public_key":
-                return self.newest.material_id if self.versions and kind_of(self.spec) == "pair" else b""
+                return self.newest_version.material_id if self.versions and kind_of(self.spec) == "pair" else b""
             case _:
                 return b""
 
 
-def format_level(metadata: KeyMetadata) -> int:
+def get_required_format_level(metadata: KeyMetadata) -> int:
     """Return the lowest format level at which all processes can read this metadata."""
-    is_damaged = metadata.origin != EXTERNAL and not all(version.is_there for version in metadata.materials)
+    is_damaged = metadata.origin != EXTERNAL_ORIGIN and not all(
+        version.has_material for version in metadata.all_versions
+    )
     is_handed_over = metadata.suspended is not None and metadata.suspended.is_handed_over
-    is_new = is_handed_over or metadata.is_in_hsms or metadata.format != FORMAT
+    is_new = is_handed_over or metadata.is_in_hsms or metadata.format != FORMAT_1
     if metadata.signers:
         return 3
     return 2 if is_damaged or is_new else 1
 
 
-def in_oldest_format(metadata: KeyMetadata) -> KeyMetadata:
+def convert_to_oldest_format(metadata: KeyMetadata) -> KeyMetadata:
     """Return the metadata in the oldest format that can hold all of its fields."""
-    needed = _oldest_format(metadata)
+    needed = _get_oldest_format(metadata)
     return metadata if metadata.format == needed else replace(metadata, format=needed)
 
 
-def _oldest_format(metadata: KeyMetadata) -> int:
+def _get_oldest_format(metadata: KeyMetadata) -> int:
     if metadata.signers:
         return FORMAT_4
     if metadata.old_uses or metadata.rekeyed_from is not None:
         return FORMAT_3
-    return FORMAT if metadata.left_under is None else FORMAT_2
+    return FORMAT_1 if metadata.left_under is None else FORMAT_2
 
 
-def _write(metadata: KeyMetadata) -> bytes:
+def _encode_array(metadata: KeyMetadata) -> bytes:
     """Encode the metadata as an array, and cut off the empty one-byte fields that an older format omits."""
-    written = _encoder.encode(metadata)
-    missing = _MISSING.get(metadata.format, 0)
+    encoded = _encoder.encode(metadata)
+    missing = _OMITTED_FIELD_COUNTS.get(metadata.format, 0)
     if not missing:
-        return written
-    size = int.from_bytes(written[1:_ARRAY], "big")
-    return written[:1] + (size - missing).to_bytes(_ARRAY - 1, "big") + written[_ARRAY:-missing]
+        return encoded
+    size = int.from_bytes(encoded[1:_ARRAY_HEADER_BYTES], "big")
+    return (
+        encoded[:1] + (size - missing).to_bytes(_ARRAY_HEADER_BYTES - 1, "big") + encoded[_ARRAY_HEADER_BYTES:-missing]
+    )
 
 
-_CODEC: Final = StrictCodec[KeyMetadata](KeyMetadata, "key metadata", _write)
+_CODEC: Final = StrictCodec[KeyMetadata](KeyMetadata, "key metadata", _encode_array)
 
 
-def encode(metadata: KeyMetadata) -> bytes:
+def encode_metadata(metadata: KeyMetadata) -> bytes:
     """Return the canonical encoding."""
     return _CODEC.encode(metadata)
 
 
-def decode(written: Buffer) -> KeyMetadata:
+def decode_metadata(encoded: Buffer) -> KeyMetadata:
     """Decode and validate key metadata.
 
     Raises:
         FormatError: the encoding is not canonical, or the fields contradict one another.
     """
-    metadata = _CODEC.decode(written)
-    if not _consistent(metadata):
+    metadata = _CODEC.decode(encoded)
+    if not _is_consistent(metadata):
         raise FormatError("the fields of the key metadata contradict one another")
     return metadata
 
 
-def _consistent(metadata: KeyMetadata) -> bool:
+def _is_consistent(metadata: KeyMetadata) -> bool:
     for number, version in enumerate(metadata.versions, 1):
         if version.number != number:
             return False
-    deleting = (metadata.state == "PendingDeletion") is (metadata.deletion > 0)
-    rotating = (metadata.rotation_period > 0) is (metadata.rotation_due > 0)
-    used = (metadata.used > 0) is (metadata.used_for is not None) is (metadata.used_by is not None)
-    ruled = metadata.rule is None or metadata.rule.age > 0 or metadata.rule.unused > 0
-    stored = (metadata.store is not None) is (metadata.origin in STORES)
+    deletion_ok = (metadata.state == "PendingDeletion") is (metadata.deletion > 0)
+    rotation_ok = (metadata.rotation_period > 0) is (metadata.rotation_due > 0)
+    last_use_ok = (metadata.used > 0) is (metadata.used_for is not None) is (metadata.used_by is not None)
+    rule_ok = metadata.rule is None or metadata.rule.age > 0 or metadata.rule.unused > 0
+    store_ok = (metadata.store is not None) is (metadata.origin in KEY_STORE_ORIGINS)
     suspended = metadata.suspended
-    has_lock = suspended is None or suspended.is_handed_over or len(suspended.lock) >= _SHORTEST_LOCK
-    if metadata.format != _oldest_format(metadata) or not has_lock or not _are_sorted(metadata.signers):
+    has_lock = suspended is None or suspended.is_handed_over or len(suspended.lock) >= _MIN_LOCK_BYTES
+    if metadata.format != _get_oldest_format(metadata) or not has_lock or not _are_sorted(metadata.signers):
         return False
     return (
-        _has_material(metadata) and deleting and rotating and used and ruled and stored and is_key_id(metadata.key_id)
+        _has_valid_versions(metadata)
+        and deletion_ok
+        and rotation_ok
+        and last_use_ok
+        and rule_ok
+        and store_ok
+        and is_key_id(metadata.key_id)
     )
 
 
@@ -379,7 +389,7 @@ def _are_sorted(signers: tuple[bytes, ...]) -> bool:
     return list(signers) == sorted(set(signers))
 
 
-def _has_material(metadata: KeyMetadata) -> bool:
+def _has_valid_versions(metadata: KeyMetadata) -> bool:
     """Whether versions and pending material are possible for the key's origin.
 
     Only a key with imported material can have no version, and only such a key or a multi-Region key can have pending
@@ -387,15 +397,15 @@ def _has_material(metadata: KeyMetadata) -> bool:
     """
     related = metadata.multi_region is not None
     if metadata.pending is not None and (
-        metadata.pending.number != PENDING or not (metadata.pending.is_there or related)
+        metadata.pending.number != PENDING_VERSION or not (metadata.pending.has_material or related)
     ):
         return False
-    if metadata.origin != EXTERNAL:
+    if metadata.origin != EXTERNAL_ORIGIN:
         return bool(metadata.versions) and (metadata.pending is None or related)
     return True
 
 
-def end_date(metadata: KeyMetadata) -> int:
+def get_end_date(metadata: KeyMetadata) -> int:
     """Return when the key will be deleted or shredded, in milliseconds since the epoch; 0 for never.
 
     Idle time counts from the last recorded use, or from when the rule took effect. It is extended by
@@ -408,13 +418,13 @@ def end_date(metadata: KeyMetadata) -> int:
         return metadata.deletion
     dates = [metadata.deletion] if metadata.deletion else []
     if rule.age:
-        dates.append(max(metadata.created + rule.age * DAY, rule.since + SHORTEST_NOTICE))
+        dates.append(max(metadata.created + rule.age * DAY_MS, rule.since + MIN_SHREDDING_NOTICE_MS))
     if rule.unused:
-        dates.append(max(metadata.used, rule.since) + rule.unused * DAY + GRAIN)
+        dates.append(max(metadata.used, rule.since) + rule.unused * DAY_MS + LAST_USED_RESOLUTION_MS)
     return min(dates)
 
 
-def rule_beside(metadata: KeyMetadata, related: MultiRegion, now: int) -> ShreddingRule | None:
+def adjust_shredding_rule(metadata: KeyMetadata, related: MultiRegion, now: int) -> ShreddingRule | None:
     """Return the key's shredding rule for the new replication state ``related``.
 
     A rule has no effect while the key has replicas, and its date may pass meanwhile. So its notice period restarts when

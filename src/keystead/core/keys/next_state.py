@@ -5,14 +5,26 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from keystead.core.format_level import OLDEST
-from keystead.core.keys.metadata import KeyMetadata, KeyVersion, encode, format_level, in_oldest_format
-from keystead.core.keys.record import PUBLIC_KEY, KeyChange, OpenedKey, TokenChange, attachment_digest
+from keystead.core.format_level import OLDEST_LEVEL
+from keystead.core.keys.metadata import (
+    KeyMetadata,
+    KeyVersion,
+    convert_to_oldest_format,
+    encode_metadata,
+    get_required_format_level,
+)
+from keystead.core.keys.record import (
+    PUBLIC_KEY_ATTACHMENT,
+    KeyChange,
+    OpenedKey,
+    TokenChange,
+    compute_attachment_digest,
+)
 from keystead.core.keys.vault import Vault
-from keystead.core.replication.shared import announced
+from keystead.core.replication.shared import mark_for_replication
 from keystead.primitives.digest import sha256
 
-NOTHING: Final[Mapping[str, bytes]] = {}
+NO_ATTACHMENTS: Final[Mapping[str, bytes]] = {}
 
 
 def may_have_pending_replication(metadata: KeyMetadata) -> bool:
@@ -26,12 +38,12 @@ def may_have_pending_replication(metadata: KeyMetadata) -> bool:
     return bool(metadata.multi_region.unacknowledged) or metadata.pending is not None or ends
 
 
-def next_state(
+def build_next_state(
     vault: Vault,
     key: OpenedKey,
     *,
     tokens: tuple[TokenChange, ...] = (),
-    attachments: Mapping[str, bytes] = NOTHING,
+    attachments: Mapping[str, bytes] = NO_ATTACHMENTS,
     removed: tuple[int, ...] = (),
     **fields: Any,  # noqa: ANN401, fields of KeyMetadata by name
 ) -> KeyChange:
@@ -39,7 +51,9 @@ def next_state(
 
     Raises the same errors as ``write_metadata``.
     """
-    metadata = announced(key.metadata, replace(key.metadata, generation=key.metadata.generation + 1, **fields))
+    metadata = mark_for_replication(
+        key.metadata, replace(key.metadata, generation=key.metadata.generation + 1, **fields)
+    )
     return write_metadata(
         vault,
         metadata,
@@ -50,16 +64,16 @@ def next_state(
     )
 
 
-def token_fields(metadata: KeyMetadata, tokens: tuple[TokenChange, ...]) -> dict[str, Any]:
+def build_token_digest_fields(metadata: KeyMetadata, tokens: tuple[TokenChange, ...]) -> dict[str, Any]:
     """Return the metadata changes that record the digests of these key tokens."""
     digests = {token.version: sha256(token.token) for token in tokens}
 
-    def named(version: KeyVersion) -> KeyVersion:
+    def update_digest(version: KeyVersion) -> KeyVersion:
         return replace(version, token=digests.get(version.number, version.token))
 
     return {
-        "versions": tuple(map(named, metadata.versions)),
-        "pending": metadata.pending and named(metadata.pending),
+        "versions": tuple(map(update_digest, metadata.versions)),
+        "pending": metadata.pending and update_digest(metadata.pending),
     }
 
 
@@ -69,7 +83,7 @@ def write_metadata(
     *,
     replaced: OpenedKey | None = None,
     tokens: tuple[TokenChange, ...] = (),
-    attachments: Mapping[str, bytes] = NOTHING,
+    attachments: Mapping[str, bytes] = NO_ATTACHMENTS,
     removed: tuple[int, ...] = (),
     revives: bool = False,
 ) -> KeyChange:
@@ -78,17 +92,17 @@ def write_metadata(
     ``replaced`` is the key's current record, or None for a new key. Raises the errors of ``Vault.require_level`` if the
     metadata needs a higher format level than that record.
     """
-    metadata = in_oldest_format(metadata)
-    level = format_level(metadata)
-    if level > (OLDEST if replaced is None else format_level(replaced.metadata)):
+    metadata = convert_to_oldest_format(metadata)
+    level = get_required_format_level(metadata)
+    if level > (OLDEST_LEVEL if replaced is None else get_required_format_level(replaced.metadata)):
         vault.require_level(level)
     digests: dict[str, Any] = {
-        kind: attachment_digest(content)
+        kind: compute_attachment_digest(content)
         for kind, content in attachments.items()
-        if kind != PUBLIC_KEY  # its digest is the material id of its version
+        if kind != PUBLIC_KEY_ATTACHMENT  # its digest is the material id of its version
     }
     metadata = replace(metadata, **digests)
-    sealed = vault.seal_head(encode(metadata))
+    sealed = vault.seal_head(encode_metadata(metadata))
     return KeyChange(
         metadata.key_id,
         metadata.account,
@@ -99,7 +113,7 @@ def write_metadata(
         tokens,
         dict(attachments),
         removed,
-        replaced is not None and metadata.ends_after(replaced.metadata),
+        replaced is not None and metadata.is_newly_shredded(replaced.metadata),
         revives,
         may_have_pending_replication(metadata),
     )

@@ -10,21 +10,21 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import DomainState, DroppedKey, Fate, Holder, Version
+from keystead.core.domain.state import DomainState, DroppedKey, Holder, HolderStatus, Version
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.record import OpenedKey
-from keystead.core.keys.shredding import Shredding, domain_keys_between, shredding_progress
+from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, list_domain_keys_between
 from keystead.errors import NotShredded, ReceiptRefused, RecordError, SignatureError
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
 from keystead.primitives.signatures import IdentityKey, verify
 
-NAMESPACE: Final = "keystead.receipt.v1"
+RECEIPT_REQUEST_NAMESPACE: Final = "keystead.receipt.v1"
 """Signature namespace of an operator's request for a receipt. The operator signs the digest of the sealed metadata."""
 
 
-class LeftBehind(msgspec.Struct, frozen=True, array_like=True):
+class DestroyedMaterial(msgspec.Struct, frozen=True, array_like=True):
     """The material of one version, and the domain keys that were dropped to destroy it."""
 
     version: Annotated[int, Meta(ge=0)]
@@ -52,16 +52,18 @@ class ReceiptBody(msgspec.Struct, frozen=True, array_like=True):
     """When the key was marked for shredding, in milliseconds since the epoch."""
     head: Bytes32
     """SHA-256 of the sealed metadata that contains the shredding mark."""
-    materials: tuple[LeftBehind, ...]
+    materials: tuple[DestroyedMaterial, ...]
     holders: tuple[Holder, ...]
     """Every sealing key that ever received one of the domain keys, in the order of the domain."""
     given_up: str
     """The region of a primary key that never acknowledged this key's end and is no longer waited for; else empty."""
 
     @property
-    def outstanding(self) -> tuple[Holder, ...]:
+    def outstanding_holders(self) -> tuple[Holder, ...]:
         """The holders that are not known to be destroyed; shredding is complete if there are none."""
-        return tuple(holder for holder in self.holders if holder.fate not in {Fate.RENEWED, Fate.DESTROYED})
+        return tuple(
+            holder for holder in self.holders if holder.fate not in {HolderStatus.RENEWED, HolderStatus.DESTROYED}
+        )
 
 
 class ReceiptSignature(msgspec.Struct, frozen=True, array_like=True):
@@ -78,11 +80,11 @@ class Receipt(msgspec.Struct, frozen=True, array_like=True):
     signatures: tuple[ReceiptSignature, ...]
 
 
-BODY_CODEC: Final[DocumentCodec[ReceiptBody]] = DocumentCodec(ReceiptBody, "keystead shredding receipt body", 1)
-CODEC: Final[DocumentCodec[Receipt]] = DocumentCodec(Receipt, "keystead shredding receipt", 1)
+RECEIPT_BODY_CODEC: Final[DocumentCodec[ReceiptBody]] = DocumentCodec(ReceiptBody, "keystead shredding receipt body", 1)
+RECEIPT_CODEC: Final[DocumentCodec[Receipt]] = DocumentCodec(Receipt, "keystead shredding receipt", 1)
 
 
-def receipt_body(key: OpenedKey, state: DomainState, token: bytes) -> bytes:
+def build_receipt_body(key: OpenedKey, state: DomainState, token: bytes) -> bytes:
     """Return the receipt body for this key and domain state.
 
     Raises:
@@ -90,12 +92,13 @@ def receipt_body(key: OpenedKey, state: DomainState, token: bytes) -> bytes:
         RecordError: the record lacks a key token.
     """
     metadata = key.metadata
-    found = shredding_progress(metadata, key.resting(), state)
-    if found.status == "NONE" or not metadata.materials:
+    progress = compute_shredding_progress(metadata, key.get_token_domain_keys(), state)
+    if progress.status == "NONE" or not metadata.all_versions:
         raise NotShredded("the key is not marked for shredding, or never had any material")
-    if found.awaited:
+    if progress.awaited_region:
         raise NotShredded(
-            f"the primary key in {found.awaited} has not acknowledged this key's end, and may still send its material"
+            f"the primary key in {progress.awaited_region} has not acknowledged this key's end, "
+            "and may still send its material"
         )
     body = ReceiptBody(
         domain=state.domain,
@@ -107,23 +110,28 @@ def receipt_body(key: OpenedKey, state: DomainState, token: bytes) -> bytes:
         marked=metadata.shredded,
         head=sha256(key.sealed),
         materials=tuple(
-            LeftBehind(version.number, version.material_id, version.token, _dropped(found, version.number))
-            for version in metadata.materials
+            DestroyedMaterial(
+                version.number,
+                version.material_id,
+                version.token,
+                _require_dropped_domain_keys(progress, version.number),
+            )
+            for version in metadata.all_versions
         ),
-        holders=found.holders,
-        given_up=found.given_up or "",
+        holders=progress.holders,
+        given_up=progress.given_up_region or "",
     )
-    return BODY_CODEC.encode(body)
+    return RECEIPT_BODY_CODEC.encode(body)
 
 
-def sign_body(body: bytes, member: ModuleId, key: IdentityKey) -> ReceiptSignature:
+def sign_receipt_body(body: bytes, member: ModuleId, key: IdentityKey) -> ReceiptSignature:
     """Sign a receipt body. The member must have built the body itself."""
     return ReceiptSignature(member, key.sign(Label.SHREDDING_RECEIPT, body))
 
 
 def encode_receipt(body: bytes, signatures: Iterable[ReceiptSignature]) -> bytes:
     """Encode the receipt with these signatures."""
-    return CODEC.encode(Receipt(body, tuple(sorted(signatures, key=lambda signature: signature.member))))
+    return RECEIPT_CODEC.encode(Receipt(body, tuple(sorted(signatures, key=lambda signature: signature.member))))
 
 
 def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> ReceiptBody:
@@ -132,8 +140,8 @@ def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> Recei
     ``states`` maps token digests to the verified states of the domain, from the genesis on.
     Raises FormatError, SignatureError, or ReceiptRefused if the history contradicts the receipt.
     """
-    receipt = CODEC.decode(encoded)
-    body = BODY_CODEC.decode(receipt.body)
+    receipt = RECEIPT_CODEC.decode(encoded)
+    body = RECEIPT_BODY_CODEC.decode(receipt.body)
     state = states.get(body.token)
     if state is None or (state.domain, state.version) != (body.domain, body.version):
         raise ReceiptRefused("the receipt refers to a domain version that is not in the domain's verified history")
@@ -142,10 +150,10 @@ def verify_receipt(encoded: bytes, states: Mapping[bytes, DomainState]) -> Recei
     return body
 
 
-def _dropped(found: Shredding, version: int) -> tuple[DroppedKey, ...]:
-    reached = found.reaches[version]
-    dropped = tuple(domain_key for domain_key in reached if isinstance(domain_key, DroppedKey))
-    if dropped != reached:
+def _require_dropped_domain_keys(progress: ShreddingProgress, version: int) -> tuple[DroppedKey, ...]:
+    domain_keys = progress.domain_keys_to_drop[version]
+    dropped = tuple(domain_key for domain_key in domain_keys if isinstance(domain_key, DroppedKey))
+    if dropped != domain_keys:
         raise NotShredded("a domain key that may have sealed the key material has not been dropped yet")
     return dropped
 
@@ -154,20 +162,20 @@ def _check_history(body: ReceiptBody, state: DomainState) -> None:
     if not body.materials:
         raise ReceiptRefused("the receipt lists no key material")
     for version in body.materials:
-        _check_span(version, state)
+        _check_domain_key_range(version, state)
     keys = {DomainKeyId(key.id) for version in body.materials for key in version.domain_keys}
     # Stops a receipt from claiming complete destruction by omitting a module that could still open a domain key.
     if body.holders != tuple(
-        holder for holder in state.holders if any(holder in state.holders_of(key) for key in keys)
+        holder for holder in state.holders if any(holder in state.list_holders(key) for key in keys)
     ):
         raise ReceiptRefused("the holders in the receipt do not match the domain's history")
 
 
-def _check_span(version: LeftBehind, state: DomainState) -> None:
+def _check_domain_key_range(version: DestroyedMaterial, state: DomainState) -> None:
     """Raise ReceiptRefused unless the domain keys from first to last are exactly those that the domain dropped."""
     first, last = version.domain_keys[0], version.domain_keys[-1]
     try:
-        known = domain_keys_between(state, DomainKeyId(first.id), DomainKeyId(last.id))
+        known = list_domain_keys_between(state, DomainKeyId(first.id), DomainKeyId(last.id))
     except RecordError as error:
         raise ReceiptRefused(str(error)) from None
     if version.domain_keys != known:
@@ -175,7 +183,7 @@ def _check_span(version: LeftBehind, state: DomainState) -> None:
 
 
 def _check_signatures(receipt: Receipt, state: DomainState) -> None:
-    members = [member for member in state.members if member.id in state.active]
+    members = [member for member in state.members if member.id in state.active_member_ids]
     # All members must sign, so that one compromised module cannot certify a destruction that did not happen.
     if [signature.member for signature in receipt.signatures] != [member.id for member in members]:
         raise SignatureError("the receipt is not signed by every active member")

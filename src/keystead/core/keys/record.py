@@ -8,22 +8,28 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.core.keys.metadata import KeyMetadata, KeyVersion, decode
-from keystead.core.tokens.envelope import named_domain_key
+from keystead.core.keys.metadata import KeyMetadata, KeyVersion, decode_metadata
+from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import FormatError, MaterialLost, RecordError
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
 from keystead.primitives.digest import sha256
 
-POLICY: Final = "policy"
-TAGS: Final = "tags"
-ALIASES: Final = "aliases"
-GRANTS: Final = "grants"
-PUBLIC_KEY: Final = "public_key"
-UNLIMITED: Final = 2**63 - 1
+POLICY_ATTACHMENT: Final = "policy"
+TAGS_ATTACHMENT: Final = "tags"
+ALIASES_ATTACHMENT: Final = "aliases"
+GRANTS_ATTACHMENT: Final = "grants"
+PUBLIC_KEY_ATTACHMENT: Final = "public_key"
+UNLIMITED_KEYS: Final = 2**63 - 1
 """The key quota of an account that has no limit."""
-Owner: TypeAlias = tuple[AccountId, Region]
+KeyOwner: TypeAlias = tuple[AccountId, Region]
 """The account and region of a key, as the repository indexes them."""
-ATTACHMENTS: Final = (POLICY, TAGS, ALIASES, GRANTS, PUBLIC_KEY)
+ATTACHMENT_KINDS: Final = (
+    POLICY_ATTACHMENT,
+    TAGS_ATTACHMENT,
+    ALIASES_ATTACHMENT,
+    GRANTS_ATTACHMENT,
+    PUBLIC_KEY_ATTACHMENT,
+)
 """Attachments are not encrypted; each is authenticated by its SHA-256 in the key's metadata."""
 NO_ATTACHMENT: Final = b""
 
@@ -90,7 +96,7 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
     aliases: tuple[AliasChange, ...] = ()
 
 
-def merged(record: KeyRecord, change: KeyChange) -> KeyRecord:
+def apply_key_change(record: KeyRecord, change: KeyChange) -> KeyRecord:
     """Return the record with the change applied."""
     tokens = record.tokens | {token.version: token.token for token in change.tokens}
     for version in change.removed:
@@ -117,7 +123,7 @@ class OpenedKey(msgspec.Struct, frozen=True, gc=False):
         """Size of the record in bytes."""
         return len(self.sealed) + sum(map(len, self.tokens.values())) + sum(map(len, self.attachments.values()))
 
-    def token(self, version: int) -> bytes:
+    def get_token(self, version: int) -> bytes:
         """Return the key token of a version.
 
         Raises RecordError if it was not supplied, MaterialLost if the material was removed.
@@ -125,28 +131,28 @@ class OpenedKey(msgspec.Struct, frozen=True, gc=False):
         try:
             return self.tokens[version]
         except KeyError as error:
-            expected = self.metadata.version(version)
-            if expected is not None and not expected.is_there:
+            expected = self.metadata.get_version(version)
+            if expected is not None and not expected.has_material:
                 raise MaterialLost(
                     f"{self.metadata.arn} no longer has the key material that this request needs."
                 ) from None
             raise RecordError("the record lacks the key token of a version") from error
 
-    def resting(self) -> dict[int, DomainKeyId]:
+    def get_token_domain_keys(self) -> dict[int, DomainKeyId]:
         """Return the domain key that seals each version's token; for removed material, the last that can have.
 
         Raises RecordError if a token was not supplied.
         """
-        return {version.number: self._home(version) for version in self.metadata.materials}
+        return {version.number: self._get_token_domain_key(version) for version in self.metadata.all_versions}
 
-    def _home(self, version: KeyVersion) -> DomainKeyId:
+    def _get_token_domain_key(self, version: KeyVersion) -> DomainKeyId:
         if version.removed_from is not None:
             return DomainKeyId(version.removed_from)
-        return named_domain_key(self.token(version.number))
+        return read_domain_key_id(self.get_token(version.number))
 
-    def attachment(self, kind: str) -> bytes:
+    def get_attachment(self, kind: str) -> bytes:
         """Return the attachment of this kind, empty if the key has none; raises RecordError if it was not supplied."""
-        if self.metadata.digest_of(kind) == NO_ATTACHMENT:
+        if self.metadata.get_attachment_digest(kind) == NO_ATTACHMENT:
             return NO_ATTACHMENT
         try:
             return self.attachments[kind]
@@ -154,12 +160,12 @@ class OpenedKey(msgspec.Struct, frozen=True, gc=False):
             raise RecordError("the record lacks an attachment") from error
 
 
-def attachment_digest(content: bytes) -> bytes:
+def compute_attachment_digest(content: bytes) -> bytes:
     """Return the digest of an attachment as the metadata stores it; empty if there is no content."""
     return sha256(content) if content else NO_ATTACHMENT
 
 
-def open_record(written_head: bytes, record: KeyRecord) -> OpenedKey:
+def open_record(encoded_metadata: bytes, record: KeyRecord) -> OpenedKey:
     """Verify a record against its decrypted metadata, and return the opened key.
 
     This does not check that the record is for the requested key; ``core.operations.references`` does.
@@ -168,17 +174,17 @@ def open_record(written_head: bytes, record: KeyRecord) -> OpenedKey:
         RecordError: the metadata is malformed, or a token or attachment does not match its digest.
     """
     try:
-        metadata = decode(written_head)
+        metadata = decode_metadata(encoded_metadata)
     except FormatError as error:
         raise RecordError("the key metadata is malformed") from error
     # Stops anyone who controls the database or a front end from supplying another key's token, or a token whose
     # material was removed.
     for number, token in record.tokens.items():
-        version = metadata.version(number)
-        if version is None or not version.is_there or sha256(token) != version.token:
+        version = metadata.get_version(number)
+        if version is None or not version.has_material or sha256(token) != version.token:
             raise RecordError("a key token does not match its digest in the metadata")
     # Stops the database or a front end from substituting a forged or outdated policy, grant, tag or alias.
     for kind, content in record.attachments.items():
-        if attachment_digest(content) != metadata.digest_of(kind):
+        if compute_attachment_digest(content) != metadata.get_attachment_digest(kind):
             raise RecordError("an attachment does not match its digest in the metadata")
     return OpenedKey(metadata, record.head, record.tokens, record.attachments)

@@ -5,56 +5,58 @@ Every method may raise RepositoryUnavailable. Data from a reader is untrusted un
 
 from typing import Protocol
 
-from keystead.core.keys.record import Change, KeyRecord, Owner
+from keystead.core.keys.record import Change, KeyOwner, KeyRecord
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Region
 
 
 class KeyReader(Protocol):
     """Reads the keys that requests name."""
 
-    async def record(self, key_id: KeyId, owner: Owner | None = None) -> KeyRecord | None:
+    async def get_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Return a consistent snapshot of one key with all tokens and attachments, or None.
 
         With ``owner``, also None if the key belongs to another account or region.
         """
 
-    async def alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
+    async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the id of the key that an alias points to according to the index, or None."""
 
-    async def page_of_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
+    async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
         """Return up to ``limit`` records with ids above ``after``, sorted by id. They hold only the sealed metadata."""
 
-    async def page_of_aliases(
+    async def list_aliases(
         self, account: AccountId, region: Region, after: AliasName, limit: int
     ) -> list[tuple[AliasName, KeyRecord]]:
         """Return up to ``limit`` sorted alias names above ``after``, each with its key's metadata and aliases."""
 
-    async def page_with_labels(
+    async def list_keys_with_aliases_and_tags(
         self, account: AccountId, region: Region, after: KeyId, limit: int
     ) -> list[tuple[KeyId, KeyRecord]]:
         """Return up to ``limit`` sorted key ids above ``after``, each with its key's metadata, aliases and tags."""
 
-    async def page_of_retirable(self, region: Region, principal: str, start: KeyId, limit: int) -> list[KeyRecord]:
+    async def list_keys_with_retirable_grants(
+        self, region: Region, principal: str, start: KeyId, limit: int
+    ) -> list[KeyRecord]:
         """Return up to ``limit`` keys of any account, from ``start`` on, with a grant that the principal may retire.
 
         The records hold sealed metadata and grants, and are sorted by key id. ``principal`` must be a result of
         ``grant_index.normalize_grant_principal``.
         """
 
-    async def count(self) -> int:
+    async def count_keys(self) -> int:
         """Return the number of keys that were not deleted, for status output only."""
 
 
 class HeadReader(Protocol):
     """Scans the sealed metadata (heads) of all accounts' keys, for maintenance."""
 
-    async def page_of_heads(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
+    async def list_heads(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         """Return up to ``limit`` sorted key ids above ``after``, each with its sealed metadata."""
 
-    async def page_of_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
+    async def list_heads_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
         """Like ``list_heads``, but only for keys with pending replication; an index makes this fast."""
 
-    async def record(self, key_id: KeyId) -> KeyRecord | None:
+    async def get_record(self, key_id: KeyId) -> KeyRecord | None:
         """Return a consistent snapshot of one key with all tokens and attachments, or None."""
 
 

@@ -18,15 +18,15 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedKey, Fate, Holder
-from keystead.core.keys.metadata import EXTERNAL, HANDED_OVER, KeyMetadata, KeyVersion
+from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedKey, Holder, HolderStatus
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN, HANDOVER_STARTED, KeyMetadata, KeyVersion
 from keystead.core.protocols.aws_json.extension import ShreddingStatus, SuspensionStatus
-from keystead.core.replication.shared import unacknowledged_end
+from keystead.core.replication.shared import get_primary_unaware_of_end
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import DomainKeyId, Region
 
-KnownKey: TypeAlias = DomainKeyEntry | DroppedKey
-CREATED_HERE: Final = "AWS_KMS"
+KnownDomainKey: TypeAlias = DomainKeyEntry | DroppedKey
+AWS_KMS_ORIGIN: Final = "AWS_KMS"
 """The origin of keys whose material a security module generated."""
 
 
@@ -45,26 +45,28 @@ TRANSITIONS: Final[Mapping[tuple[ShreddingStatus, ShreddingEvent], ShreddingStat
 """Life cycle of shredding."""
 
 
-class Shredding(msgspec.Struct, frozen=True):
+class ShreddingProgress(msgspec.Struct, frozen=True):
     """Progress of shredding a key."""
 
     status: ShreddingStatus
-    resting: Mapping[int, KnownKey]
+    token_domain_keys: Mapping[int, KnownDomainKey]
     """The domain key that seals each version's token; for removed material, the last that can have."""
-    reaches: Mapping[int, tuple[KnownKey, ...]]
+    domain_keys_to_drop: Mapping[int, tuple[KnownDomainKey, ...]]
     """For each version, every domain key that may have sealed its material, oldest first.
 
     This includes domain keys added while a related key could still send the material, or pending material was stored.
     """
     holders: tuple[Holder, ...]
     """Every sealing key that ever received one of these domain keys, in the order of the domain."""
-    awaited: Region | None
+    awaited_region: Region | None
     """The region of a primary key that has not acknowledged this key's end, and may still send material here."""
-    given_up: Region | None
+    given_up_region: Region | None
     """The region of such a primary key if it is no longer waited for, because its domain was excluded."""
 
 
-def shredding_progress(metadata: KeyMetadata, resting: Mapping[int, DomainKeyId], state: DomainState) -> Shredding:
+def compute_shredding_progress(
+    metadata: KeyMetadata, token_domain_keys: Mapping[int, DomainKeyId], state: DomainState
+) -> ShreddingProgress:
     """Return the progress of shredding; ``token_domain_keys`` has the domain key of each version's token.
 
     Shredding is complete when no related key can send material here, every domain key that may have sealed the material
@@ -72,24 +74,26 @@ def shredding_progress(metadata: KeyMetadata, resting: Mapping[int, DomainKeyId]
 
     Raises RecordError for a domain key that this domain never had.
     """
-    related = None if metadata.origin == EXTERNAL else metadata.multi_region  # each region imports the material itself
+    related = (
+        None if metadata.origin == EXTERNAL_ORIGIN else metadata.multi_region
+    )  # each region imports the material itself
     sent_until = related.sent_until if related else None
-    silent = unacknowledged_end(metadata) if related else None
-    awaited, given_up = (None, silent) if sent_until else (silent, None)
+    unacknowledged_region = get_primary_unaware_of_end(metadata) if related else None
+    awaited, given_up = (None, unacknowledged_region) if sent_until else (unacknowledged_region, None)
     until = [DomainKeyId(last) for last in (sent_until, metadata.left_under) if last]
-    reaches = {
-        version.number: domain_keys_of(metadata, version, state, resting[version.number], *until)
-        for version in metadata.materials
+    domain_keys_to_drop = {
+        version.number: find_exposing_domain_keys(metadata, version, state, token_domain_keys[version.number], *until)
+        for version in metadata.all_versions
     }
-    holders = holders_of(state, chain.from_iterable(reaches.values()))
-    found = {version: _known(state, domain_key) for version, domain_key in resting.items()}
-    status = _status(metadata, reaches, holders, awaited)
-    return Shredding(status, found, reaches, holders, awaited, given_up)
+    holders = find_holders(state, chain.from_iterable(domain_keys_to_drop.values()))
+    found = {version: _get_known_domain_key(state, domain_key) for version, domain_key in token_domain_keys.items()}
+    status = _get_shredding_status(metadata, domain_keys_to_drop, holders, awaited)
+    return ShreddingProgress(status, found, domain_keys_to_drop, holders, awaited, given_up)
 
 
-def domain_keys_of(
+def find_exposing_domain_keys(
     metadata: KeyMetadata, version: KeyVersion, state: DomainState, *last: DomainKeyId
-) -> tuple[KnownKey, ...]:
+) -> tuple[KnownDomainKey, ...]:
     """Return every domain key that may have protected a copy of this material, up to the newest of ``last``.
 
     The range normally starts with the domain key that sealed the first key token. Imported or replicated material needs
@@ -99,43 +103,49 @@ def domain_keys_of(
 
     Raises RecordError if the domain's history has no such range.
     """
-    first = _known(state, DomainKeyId(version.domain_key))
-    if metadata.origin == EXTERNAL or metadata.multi_region is not None:
-        there: list[KnownKey] = [entry for entry in state.dropped if entry.dropped > first.since]
-        first = min([*there, *state.domain_keys], key=_since)
-    return domain_keys_between(state, DomainKeyId(first.id), *last)
+    first = _get_known_domain_key(state, DomainKeyId(version.domain_key))
+    if metadata.origin == EXTERNAL_ORIGIN or metadata.multi_region is not None:
+        dropped_later: list[KnownDomainKey] = [
+            entry for entry in state.dropped if entry.dropped_version > first.added_version
+        ]
+        first = min([*dropped_later, *state.domain_keys], key=_get_added_version)
+    return list_domain_keys_between(state, DomainKeyId(first.id), *last)
 
 
-def domain_keys_between(state: DomainState, first: DomainKeyId, *last: DomainKeyId) -> tuple[KnownKey, ...]:
+def list_domain_keys_between(state: DomainState, first: DomainKeyId, *last: DomainKeyId) -> tuple[KnownDomainKey, ...]:
     """Return the domain keys from ``first`` to the newest of ``last``, oldest first.
 
     Rewrapping always uses the newest domain key, so a copy may exist under each key added in that time. Raises
     RecordError if the domain's history has no such range.
     """
-    begun, ended = _known(state, first).since, max(_known(state, domain_key).since for domain_key in last)
-    every: list[KnownKey] = [*state.dropped, *state.domain_keys]
+    begun, ended = (
+        _get_known_domain_key(state, first).added_version,
+        max(_get_known_domain_key(state, domain_key).added_version for domain_key in last),
+    )
+    all_domain_keys: list[KnownDomainKey] = [*state.dropped, *state.domain_keys]
     found = sorted(
-        (domain_key for domain_key in every if begun <= domain_key.since <= ended), key=lambda known: known.since
+        (domain_key for domain_key in all_domain_keys if begun <= domain_key.added_version <= ended),
+        key=lambda known: known.added_version,
     )
     if not found:
         raise RecordError("a key token is sealed under an older domain key than its material was created under")
     return tuple(found)
 
 
-def holders_of(state: DomainState, domain_keys: Iterable[KnownKey]) -> tuple[Holder, ...]:
+def find_holders(state: DomainState, domain_keys: Iterable[KnownDomainKey]) -> tuple[Holder, ...]:
     """Return every sealing key that ever received one of these domain keys, in the order of the domain."""
     domain_key_ids = {DomainKeyId(domain_key.id) for domain_key in domain_keys}
-    return tuple(holder for holder in state.holders if any(holder in state.holders_of(key) for key in domain_key_ids))
+    return tuple(holder for holder in state.holders if any(holder in state.list_holders(key) for key in domain_key_ids))
 
 
-def are_destroyed(domain_keys: Iterable[KnownKey], holders: Iterable[Holder]) -> bool:
+def are_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[Holder]) -> bool:
     """Whether nobody can decrypt copies sealed under these domain keys any more."""
     dropped = all(isinstance(domain_key, DroppedKey) for domain_key in domain_keys)
-    return dropped and all(holder.fate in {Fate.RENEWED, Fate.DESTROYED} for holder in holders)
+    return dropped and all(holder.fate in {HolderStatus.RENEWED, HolderStatus.DESTROYED} for holder in holders)
 
 
-def _known(state: DomainState, domain_key: DomainKeyId) -> KnownKey:
-    listed = state.domain_key(domain_key)
+def _get_known_domain_key(state: DomainState, domain_key: DomainKeyId) -> KnownDomainKey:
+    listed = state.find_domain_key(domain_key)
     if listed is not None:
         return listed
     dropped = next((entry for entry in state.dropped if entry.id == domain_key), None)
@@ -144,45 +154,47 @@ def _known(state: DomainState, domain_key: DomainKeyId) -> KnownKey:
     return dropped
 
 
-def _status(
+def _get_shredding_status(
     metadata: KeyMetadata,
-    reaches: Mapping[int, tuple[KnownKey, ...]],
+    domain_keys_to_drop: Mapping[int, tuple[KnownDomainKey, ...]],
     holders: tuple[Holder, ...],
     awaited: Region | None,
 ) -> ShreddingStatus:
     if not metadata.shredded:
         return "NONE"
     marked = TRANSITIONS["NONE", ShreddingEvent.MARKED]
-    is_over = awaited is None and are_destroyed(chain.from_iterable(reaches.values()), holders)
-    return TRANSITIONS[marked, ShreddingEvent.COPIES_UNREADABLE] if is_over else marked
+    is_complete = awaited is None and are_destroyed(chain.from_iterable(domain_keys_to_drop.values()), holders)
+    return TRANSITIONS[marked, ShreddingEvent.COPIES_UNREADABLE] if is_complete else marked
 
 
-class Copies(msgspec.Struct, frozen=True):
+class SuspensionProgress(msgspec.Struct, frozen=True):
     """Progress of a suspension: which old copies of the material may still be readable without the owner."""
 
     status: SuspensionStatus
-    domain_keys: tuple[KnownKey, ...]
+    domain_keys: tuple[KnownDomainKey, ...]
     """The domain keys that may have sealed those copies; empty if the key is not suspended."""
     holders: tuple[Holder, ...]
     """Every sealing key that ever received one of these domain keys."""
 
 
-def suspension_progress(metadata: KeyMetadata, state: DomainState) -> Copies:
+def compute_suspension_progress(metadata: KeyMetadata, state: DomainState) -> SuspensionProgress:
     """Return the progress of a suspension; raises RecordError for a domain key that this domain never had."""
     if metadata.suspended is None:
-        return Copies("NONE", (), ())
+        return SuspensionProgress("NONE", (), ())
     last = DomainKeyId(metadata.suspended.domain_key)
     domain_keys = {
-        domain_key for version in metadata.versions for domain_key in domain_keys_of(metadata, version, state, last)
+        domain_key
+        for version in metadata.versions
+        for domain_key in find_exposing_domain_keys(metadata, version, state, last)
     }
-    every = tuple(sorted(domain_keys, key=_since))
-    holders = holders_of(state, every)
-    is_complete = metadata.suspended.lock != HANDED_OVER and are_destroyed(every, holders)
-    return Copies("SUSPEND_COMPLETE" if is_complete else "SUSPEND_PENDING", every, holders)
+    all_domain_keys = tuple(sorted(domain_keys, key=_get_added_version))
+    holders = find_holders(state, all_domain_keys)
+    is_complete = metadata.suspended.lock != HANDOVER_STARTED and are_destroyed(all_domain_keys, holders)
+    return SuspensionProgress("SUSPEND_COMPLETE" if is_complete else "SUSPEND_PENDING", all_domain_keys, holders)
 
 
-def _since(domain_key: KnownKey) -> int:
-    return domain_key.since
+def _get_added_version(domain_key: KnownDomainKey) -> int:
+    return domain_key.added_version
 
 
 def require_suspendable(metadata: KeyMetadata) -> None:
@@ -198,13 +210,13 @@ def require_suspendable(metadata: KeyMetadata) -> None:
             "KMSInvalidStateException",
             f"{metadata.arn} has a rule that shreds it when unused. Delete the shredding rule before suspending it.",
         )
-    if metadata.origin != CREATED_HERE:
-        raise _unsupported(
+    if metadata.origin != AWS_KMS_ORIGIN:
+        raise _build_unsupported_error(
             f"{metadata.arn} cannot be suspended because its key material is imported or in a custom key store. "
             "Delete the imported material, or disable the key in its key store."
         )
     if metadata.multi_region is not None:
-        raise _unsupported(
+        raise _build_unsupported_error(
             f"{metadata.arn} is a multi-Region key and cannot be suspended: its related keys have the same material."
         )
 
@@ -215,5 +227,5 @@ def require_not_suspended(metadata: KeyMetadata) -> None:
         raise ServiceError("KMSInvalidStateException", f"{metadata.arn} is suspended.")
 
 
-def _unsupported(message: str) -> ServiceError:
+def _build_unsupported_error(message: str) -> ServiceError:
     return ServiceError("UnsupportedOperationException", message)

@@ -19,7 +19,7 @@ from keystead.identifiers import DomainKeyId
 from keystead.primitives.secret import Secret
 
 
-class NewToken(msgspec.Struct, frozen=True, gc=False):
+class NewKeyToken(msgspec.Struct, frozen=True, gc=False):
     """A key token with new material."""
 
     change: TokenChange
@@ -45,7 +45,7 @@ class ImportToken(msgspec.Struct, frozen=True, gc=False):
     private_key: Secret
 
 
-class Material(msgspec.Struct, frozen=True, gc=False):
+class PlaintextMaterial(msgspec.Struct, frozen=True, gc=False):
     """Imported or replicated material that is valid for the key spec.
 
     The caller must wipe it, and may pass it only to the vault.
@@ -58,7 +58,7 @@ class Material(msgspec.Struct, frozen=True, gc=False):
     """See ``NewKeyToken.public_key``."""
 
 
-class NewPair(msgspec.Struct, frozen=True, gc=False):
+class DataKeyPair(msgspec.Struct, frozen=True, gc=False):
     """A data key pair."""
 
     private_key: bytearray
@@ -77,7 +77,7 @@ class SuspendedMaterial(msgspec.Struct, frozen=True, gc=False):
     """These replace all of the key's tokens."""
 
 
-class HandedOver(msgspec.Struct, frozen=True, gc=False):
+class HandoverMaterial(msgspec.Struct, frozen=True, gc=False):
     """The two halves of a key that is being handed over to its owner."""
 
     sealed_key: bytes
@@ -89,13 +89,13 @@ class HandedOver(msgspec.Struct, frozen=True, gc=False):
 class Handover(Protocol):
     """Hands keys over to their owners. Every method raises RecordError if a key token does not open for the key."""
 
-    def begin(self, key: OpenedKey) -> HandedOver:
+    def begin(self, key: OpenedKey) -> HandoverMaterial:
         """Seal the material of every version for the owner."""
 
-    def repeat(self, key: OpenedKey) -> bytes:
+    def reproduce_sealed_key(self, key: OpenedKey) -> bytes:
         """Return the same sealed key again. This is possible until ``discard_sealed_key`` is called."""
 
-    def forget(self, key: OpenedKey) -> tuple[TokenChange, ...]:
+    def discard_sealed_key(self, key: OpenedKey) -> tuple[TokenChange, ...]:
         """Return replacement key tokens that can no longer reproduce the sealed key."""
 
     def take_back(self, key: OpenedKey, sealed_key: bytes) -> tuple[TokenChange, ...]:
@@ -113,14 +113,14 @@ class Vault(Protocol):
     """Encrypts and decrypts with domain keys and customers' keys. The caller is responsible for authorization."""
 
     @property
-    def newest(self) -> DomainKeyId:
+    def newest_domain_key(self) -> DomainKeyId:
         """The domain key that seals new records."""
 
     @property
     def handover(self) -> Handover:
         """The part of the vault that hands keys over to their owners."""
 
-    def encryptor(self, key: OpenedKey, encryption_context: Mapping[str, str]) -> Callable[[Buffer], bytes]:
+    def make_encryptor(self, key: OpenedKey, encryption_context: Mapping[str, str]) -> Callable[[Buffer], bytes]:
         """Return a function that encrypts a plaintext to a ciphertext blob, for all plaintexts of one request.
 
         The blobs are encrypted under the key's newest version, and bound to the encryption context.
@@ -129,7 +129,7 @@ class Vault(Protocol):
             RecordError: the key token was not supplied, or does not open for this key.
         """
 
-    def series(self) -> AbstractContextManager[None]:
+    def share_message_keys(self) -> AbstractContextManager[None]:
         """Let ciphertexts under the same key version share a message key until the end of the ``with`` block.
 
         Sharing is faster, but anyone who sees the ciphertexts can tell that they were made together. It ends early if
@@ -144,17 +144,17 @@ class Vault(Protocol):
             SealError: the blob was altered, or has another encryption context.
         """
 
-    def generate(self, size: int) -> bytearray:
+    def generate_random(self, size: int) -> bytearray:
         """Return random bytes in a buffer that the caller wipes."""
 
-    def new_token(self, metadata: KeyMetadata, version: int) -> NewToken:
+    def generate_token(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
         """Generate material and return its key token.
 
         Raises:
             ServiceError: ThrottlingException if no pregenerated RSA key is available.
         """
 
-    def new_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> WrappingKey:
+    def generate_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> WrappingKey:
         """Return a fresh wrapping key, with an import token bound to this key and these claims.
 
         Raises:
@@ -169,7 +169,7 @@ class Vault(Protocol):
             FormatError, SealError: not an import token for this key.
         """
 
-    def unwrap(self, metadata: KeyMetadata, token: ImportToken, wrapped: bytes) -> Material:
+    def unwrap(self, metadata: KeyMetadata, token: ImportToken, wrapped: bytes) -> PlaintextMaterial:
         """Unwrap imported material.
 
         Raises:
@@ -178,10 +178,10 @@ class Vault(Protocol):
             ServiceError: ThrottlingException if the rate limit for validating RSA keys is exceeded.
         """
 
-    def seal_material(self, metadata: KeyMetadata, version: int, material: Material) -> NewToken:
+    def seal_material(self, metadata: KeyMetadata, version: int, material: PlaintextMaterial) -> NewKeyToken:
         """Return a key token for existing material."""
 
-    def promote(self, key: OpenedKey, version: int) -> TokenChange:
+    def promote_pending(self, key: OpenedKey, version: int) -> TokenChange:
         """Return the key token that turns the pending material into this version.
 
         Raises:
@@ -213,7 +213,7 @@ class Vault(Protocol):
             RecordError: a key token was not supplied, or does not belong to this key.
         """
 
-    def new_pair(self, spec: DataKeyPairSpec) -> NewPair:
+    def generate_key_pair(self, spec: DataKeyPairSpec) -> DataKeyPair:
         """Generate a data key pair; raises ThrottlingException if no pregenerated RSA key is available."""
 
     def compute_mac(self, key: OpenedKey, algorithm: str, message: Buffer) -> bytes:
@@ -222,13 +222,13 @@ class Vault(Protocol):
     def sign(self, key: OpenedKey, algorithm: str, message_type: str, message: Buffer) -> bytes:
         """Return the signature. The caller has checked that message type, algorithm and key match."""
 
-    def encrypt_to(self, public_key: bytes, algorithm: str, plaintext: Buffer) -> bytes:
+    def encrypt_rsa(self, public_key: bytes, algorithm: str, plaintext: Buffer) -> bytes:
         """Encrypt to an RSA public key; raises SealError if the plaintext is too long."""
 
-    def decrypt_with(self, key: OpenedKey, algorithm: str, ciphertext: bytes) -> bytearray:
+    def decrypt_rsa(self, key: OpenedKey, algorithm: str, ciphertext: bytes) -> bytearray:
         """Decrypt with an RSA key into a buffer that the caller wipes; raises SealError."""
 
-    def agree(self, key: OpenedKey, public_key: bytes) -> bytearray:
+    def derive_shared_secret(self, key: OpenedKey, public_key: bytes) -> bytearray:
         """Return the ECDH shared secret in a buffer that the caller wipes.
 
         Raises FormatError if ``public_key`` is not a public key on the same curve.

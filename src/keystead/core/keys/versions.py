@@ -4,18 +4,18 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import DAY, PENDING, KeyMetadata, KeyVersion
-from keystead.core.keys.next_state import next_state
+from keystead.core.keys.metadata import DAY_MS, PENDING_VERSION, KeyMetadata, KeyVersion
+from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import Change, OpenedKey, TokenChange
-from keystead.core.keys.states import effective_state, is_gone
-from keystead.core.keys.vault import NewToken, Vault
+from keystead.core.keys.states import get_effective_state, has_ended
+from keystead.core.keys.vault import NewKeyToken, Vault
 from keystead.errors import RecordError, RotationNotDue
 from keystead.primitives.digest import sha256
 
 
 def schedule_rotation(period: int, now: int) -> dict[str, Any]:
     """Return the metadata changes that enable automatic rotation every ``period`` days from now."""
-    return {"rotation_period": period, "rotation_due": now + period * DAY}
+    return {"rotation_period": period, "rotation_due": now + period * DAY_MS}
 
 
 def require_rotation_due(metadata: KeyMetadata, now: int) -> None:
@@ -23,7 +23,11 @@ def require_rotation_due(metadata: KeyMetadata, now: int) -> None:
 
     Among related multi-Region keys, only the primary rotates, and only while it has no pending material.
     """
-    if not 0 < metadata.rotation_due <= now or effective_state(metadata, now) != "Enabled" or is_gone(metadata, now):
+    if (
+        not 0 < metadata.rotation_due <= now
+        or get_effective_state(metadata, now) != "Enabled"
+        or has_ended(metadata, now)
+    ):
         raise RotationNotDue("by this module's clock, the key is not due for rotation")
     if metadata.is_replica or metadata.pending is not None:
         raise RotationNotDue("the key is a replica, or its rotation is already in progress")
@@ -36,19 +40,25 @@ def rotate_due_key(vault: Vault, key: OpenedKey, now: int) -> Change:
     """
     metadata = key.metadata
     require_rotation_due(metadata, now)
-    token, fields = renew_material(vault, metadata, "AUTOMATIC", now)
-    return Change((next_state(vault, key, tokens=(token,), rotation_due=_next_day(metadata, now), **fields),))
+    token, fields = generate_next_version(vault, metadata, "AUTOMATIC", now)
+    return Change(
+        (
+            build_next_state(
+                vault, key, tokens=(token,), rotation_due=_compute_next_rotation_date(metadata, now), **fields
+            ),
+        )
+    )
 
 
-def _next_day(metadata: KeyMetadata, now: int) -> int:
+def _compute_next_rotation_date(metadata: KeyMetadata, now: int) -> int:
     """Return the due date plus one period; if that has passed too, as for a key that was disabled, count from now."""
-    period = metadata.rotation_period * DAY
+    period = metadata.rotation_period * DAY_MS
     unchanged = metadata.rotation_due + period
     return unchanged if unchanged > now else now + period
 
 
-def new_version(
-    new: NewToken, now: int, kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"], name: str = ""
+def build_key_version(
+    new: NewKeyToken, now: int, kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"], name: str = ""
 ) -> KeyVersion:
     """Build the key version for a new key token. ``name`` is the caller's name for the material, if any."""
     return KeyVersion(
@@ -62,7 +72,7 @@ def new_version(
     )
 
 
-def renew_material(
+def generate_next_version(
     vault: Vault, metadata: KeyMetadata, kind: Literal["AUTOMATIC", "ON_DEMAND"], now: int, name: str = ""
 ) -> tuple[TokenChange, dict[str, Any]]:
     """Generate new material, and return its key token and the metadata changes.
@@ -70,14 +80,14 @@ def renew_material(
     The material becomes the next version immediately. If the key has replicas, it is pending first, so that every
     region can decrypt with it before any region encrypts with it.
     """
-    number = PENDING if metadata.replicas else metadata.newest.number + 1
-    new = vault.new_token(metadata, number)
-    version = new_version(new, now, kind, name)
+    number = PENDING_VERSION if metadata.replicas else metadata.newest_version.number + 1
+    new = vault.generate_token(metadata, number)
+    version = build_key_version(new, now, kind, name)
     fields: dict[str, Any] = {"pending": version} if metadata.replicas else {"versions": (*metadata.versions, version)}
     return new.change, fields
 
 
-def promote_pending(vault: Vault, key: OpenedKey, now: int) -> tuple[TokenChange, dict[str, Any]]:
+def promote_pending_version(vault: Vault, key: OpenedKey, now: int) -> tuple[TokenChange, dict[str, Any]]:
     """Return the key token and the metadata changes that turn pending material into the next version.
 
     Raises RecordError if no material is pending, or its token was not supplied.
@@ -85,6 +95,6 @@ def promote_pending(vault: Vault, key: OpenedKey, now: int) -> tuple[TokenChange
     metadata = key.metadata
     if metadata.pending is None:
         raise RecordError("the key has no pending material")
-    token = vault.promote(key, len(metadata.versions) + 1)
+    token = vault.promote_pending(key, len(metadata.versions) + 1)
     version = replace(metadata.pending, number=token.version, token=sha256(token.token), created=now)
     return token, {"versions": (*metadata.versions, version), "pending": None}

@@ -7,29 +7,39 @@ from typing import Final
 import msgspec
 
 from keystead.core.objects.buckets import Bucket
-from keystead.core.objects.conditions import FROM_HEADERS, FROM_PARAMETERS, FROM_UNSIGNED_HEADERS
+from keystead.core.objects.conditions import (
+    CONDITION_KEY_BY_HEADER,
+    CONDITION_KEY_BY_PARAMETER,
+    CONDITION_KEY_BY_UNSIGNED_HEADER,
+)
 from keystead.core.objects.data_keys import StoredDataKey
-from keystead.core.objects.headers import ACL, BYPASS, ENCRYPTION, KEY, OWN_ACLS
+from keystead.core.objects.headers import (
+    ACL_HEADER,
+    BYPASS_GOVERNANCE_HEADER,
+    ENCRYPTION_HEADER,
+    KMS_KEY_HEADER,
+    OWNER_ONLY_ACLS,
+)
 from keystead.core.objects.requests import ObjectName, ObjectRequest
 from keystead.core.policy.compiled import CompiledPolicy
-from keystead.core.policy.condition_keys import Values
-from keystead.core.protocols.sigv4.any_request import PAYLOAD, SignatureClaims
+from keystead.core.policy.condition_keys import ConditionValue
+from keystead.core.protocols.sigv4.s3 import PAYLOAD_HASH_HEADER, SignatureClaims
 
-ALL_BUCKETS: Final = "arn:aws:s3:::*"
+ALL_BUCKETS_ARN: Final = "arn:aws:s3:::*"
 """The resource of ``s3:ListAllMyBuckets``, as in Amazon S3."""
 _OBJECT_LOCK_ACTIONS: Final = ("s3:PutBucketObjectLockConfiguration", "s3:PutBucketVersioning")
 """CreateBucket needs these too if it turns on Object Lock, and with it versioning."""
-_ALSO: Final = {
+_EXTRA_ACTION_BY_HEADER: Final = {
     "x-amz-tagging": "s3:PutObjectTagging",
     "x-amz-object-lock-mode": "s3:PutObjectRetention",
     "x-amz-object-lock-legal-hold": "s3:PutObjectLegalHold",
-    BYPASS: "s3:BypassGovernanceRetention",
+    BYPASS_GOVERNANCE_HEADER: "s3:BypassGovernanceRetention",
 }
 """The additional permission that each of these headers needs."""
-_OLDEST_TLS: Final = "1.2"
+_MIN_TLS_VERSION: Final = "1.2"
 """The storage service accepts no older version, and does not report which version a client uses."""
 _WILDCARD: Final = re.compile(r"[*?$]")
-_OF_UPLOADS: Final = ("CompleteMultipartUpload", "UploadPart", "UploadPartCopy")
+_UPLOAD_PART_OPERATIONS: Final = ("CompleteMultipartUpload", "UploadPart", "UploadPartCopy")
 """Operations that continue an upload, whose encryption and ACL headers came with CreateMultipartUpload."""
 
 
@@ -48,11 +58,11 @@ class ObjectAccess(msgspec.Struct, frozen=True, gc=False):
     def resource(self) -> str:
         """The ARN that policies match against."""
         if not self.name.bucket:
-            return ALL_BUCKETS
+            return ALL_BUCKETS_ARN
         return self.name.arn if self.name.key else f"arn:aws:s3:::{self.name.bucket}"
 
 
-def accesses(
+def list_required_accesses(
     request: ObjectRequest, deleted: Sequence[tuple[str, str]] = (), *, copies_tags: bool = False
 ) -> tuple[ObjectAccess, ...]:
     """Return the permissions that a request needs.
@@ -67,7 +77,10 @@ def accesses(
     actions = (operation.permission, operation.version_permission or operation.permission)
     needed = [ObjectAccess(actions[bool(name.version)], name) for name in names]
     needed += [
-        ObjectAccess(also, name) for header, also in _ALSO.items() if header in request.headers for name in names
+        ObjectAccess(extra_action, name)
+        for header, extra_action in _EXTRA_ACTION_BY_HEADER.items()
+        if header in request.headers
+        for name in names
     ]
     if request.headers.get("x-amz-bucket-object-lock-enabled", "false").lower() != "false":
         needed += [ObjectAccess(action, target) for action in _OBJECT_LOCK_ACTIONS]
@@ -85,25 +98,33 @@ def accesses(
     return tuple(needed)
 
 
-def of_request(request: ObjectRequest, claims: SignatureClaims, now: int, *, secure: bool) -> dict[str, Values]:
+def build_request_conditions(
+    request: ObjectRequest, claims: SignatureClaims, now: int, *, secure: bool
+) -> dict[str, ConditionValue]:
     """Return the condition keys that are the same for all permissions of a request."""
     return {
-        **({"s3:tlsversion": _OLDEST_TLS} if secure else {}),
+        **({"s3:tlsversion": _MIN_TLS_VERSION} if secure else {}),
         "s3:authtype": "REST-QUERY-STRING" if claims.is_url else "REST-HEADER",
         "s3:signatureage": str(max(0, now - claims.issued)),
         "s3:signatureversion": "AWS4-HMAC-SHA256",
-        **_present({PAYLOAD: "s3:x-amz-content-sha256", **FROM_UNSIGNED_HEADERS}, request.headers),
+        **_map_to_condition_keys(
+            {PAYLOAD_HASH_HEADER: "s3:x-amz-content-sha256", **CONDITION_KEY_BY_UNSIGNED_HEADER}, request.headers
+        ),
     }
 
 
-def of_access(request: ObjectRequest, access: ObjectAccess, bucket: Bucket | None) -> dict[str, Values]:
+def build_access_conditions(
+    request: ObjectRequest, access: ObjectAccess, bucket: Bucket | None
+) -> dict[str, ConditionValue]:
     """Return the condition keys for one permission on this bucket.
 
     A request's headers describe the object that it creates, so they do not apply to the source of a copy.
     """
-    values: dict[str, Values] = {}
+    values: dict[str, ConditionValue] = {}
     if not access.in_source:
-        values = _present(FROM_PARAMETERS, request.parameters) | _present(FROM_HEADERS, request.headers)
+        values = _map_to_condition_keys(CONDITION_KEY_BY_PARAMETER, request.parameters) | _map_to_condition_keys(
+            CONDITION_KEY_BY_HEADER, request.headers
+        )
     if access.name.version:
         values["s3:versionid"] = access.name.version
     if bucket is not None:
@@ -111,37 +132,43 @@ def of_access(request: ObjectRequest, access: ObjectAccess, bucket: Bucket | Non
     return values
 
 
-def inherited(
+def list_inherited_conditions(
     request: ObjectRequest, access: ObjectAccess, stored: Sequence[StoredDataKey]
-) -> Iterator[dict[str, Values]]:
+) -> Iterator[dict[str, ConditionValue]]:
     """Yield the sets of condition keys that a request may inherit from its multipart upload.
 
     Requests for parts carry no encryption or ACL headers. The headers of CreateMultipartUpload were authorized then,
     and are unknown here: they were absent, ``AES256``, or named the KMS key of the data key. The request is allowed if
     it is allowed with any of these sets.
     """
-    if request.operation.name not in _OF_UPLOADS or access.in_source:
+    if request.operation.name not in _UPLOAD_PART_OPERATIONS or access.in_source:
         return
-    by_key: dict[str, Values] = {FROM_HEADERS[ENCRYPTION]: "aws:kms"}
+    by_key: dict[str, ConditionValue] = {CONDITION_KEY_BY_HEADER[ENCRYPTION_HEADER]: "aws:kms"}
     if stored:
-        by_key[FROM_HEADERS[KEY]] = stored[-1].key_arn
-    encryptions: tuple[dict[str, Values], ...] = ({}, by_key, {FROM_HEADERS[ENCRYPTION]: "AES256"})
+        by_key[CONDITION_KEY_BY_HEADER[KMS_KEY_HEADER]] = stored[-1].key_arn
+    encryptions: tuple[dict[str, ConditionValue], ...] = (
+        {},
+        by_key,
+        {CONDITION_KEY_BY_HEADER[ENCRYPTION_HEADER]: "AES256"},
+    )
     yield from encryptions[1:]
-    for acl in OWN_ACLS:
-        yield from [{FROM_HEADERS[ACL]: acl, **encryption} for encryption in encryptions]
+    for acl in OWNER_ONLY_ACLS:
+        yield from [{CONDITION_KEY_BY_HEADER[ACL_HEADER]: acl, **encryption} for encryption in encryptions]
 
 
-def _present(names: Mapping[str, str], found: Mapping[str, str]) -> dict[str, Values]:
-    return {key: found[name] for name, key in names.items() if name in found}
+def _map_to_condition_keys(names: Mapping[str, str], request_values: Mapping[str, str]) -> dict[str, ConditionValue]:
+    return {key: request_values[name] for name, key in names.items() if name in request_values}
 
 
-def concerns_bucket(policy: CompiledPolicy, bucket: str) -> bool:
+def is_scoped_to_bucket(policy: CompiledPolicy, bucket: str) -> bool:
     """Whether every resource in the policy is this bucket, its objects, or a wildcard that may cover them."""
-    own = f"arn:aws:s3:::{bucket}"
+    bucket_arn = f"arn:aws:s3:::{bucket}"
 
     def may_cover(text: str) -> bool:
         fixed = _WILDCARD.split(text)[0]
-        return text == own or fixed.startswith(f"{own}/") or (fixed != text and own.startswith(fixed))
+        return (
+            text == bucket_arn or fixed.startswith(f"{bucket_arn}/") or (fixed != text and bucket_arn.startswith(fixed))
+        )
 
     listed = [statement.source.resources for statement in policy.statements]
     return all(

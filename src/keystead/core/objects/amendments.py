@@ -13,15 +13,15 @@ from msgspec.structs import replace
 
 from keystead.core.encoding import StrictCodec
 from keystead.core.objects.data_keys import StoredDataKey
-from keystead.core.objects.names import stored_name
+from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.primitives.digest import sha256
 
-LEVEL: Final = 3
+AMENDMENTS_FORMAT_LEVEL: Final = 3
 """The first format level that has amendments."""
 AMENDMENTS_PREFIX: Final = "amendments/"
 """In the system bucket."""
-MOST_DATA_KEYS: Final = 32
+MAX_DATA_KEYS: Final = 32
 """Limit on an object's encrypted data keys. Those under earlier key material are kept for restored backups."""
 
 
@@ -37,14 +37,18 @@ class Amendment(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=
     seal: bytes = b""
     """Authenticates ``description``. Empty if the object was stored without a seal."""
 
-    def rewrapped(self, new: StoredDataKey) -> "Amendment":
+    def with_data_key(self, new: StoredDataKey) -> "Amendment":
         """Return this amendment with a newly encrypted data key.
 
         Earlier ones under the same KMS key are kept, one per key material, because a restored backup may lack the
         newest material.
         """
-        former = [one for one in self.data_keys if one.key_arn == new.key_arn and one.material != new.material]
-        return replace(self, data_keys=(new, *former[: MOST_DATA_KEYS - 1]))
+        former = [
+            data_key
+            for data_key in self.data_keys
+            if data_key.key_arn == new.key_arn and data_key.material_version != new.material_version
+        ]
+        return replace(self, data_keys=(new, *former[: MAX_DATA_KEYS - 1]))
 
 
 _codec: Final[StrictCodec[Amendment]] = StrictCodec(Amendment, "an amendment of a stored object")
@@ -53,17 +57,17 @@ decode_amendment: Final = _codec.decode
 """Raises FormatError."""
 
 
-def mark_of(bucket: str) -> str:
+def amendment_marker_path(bucket: str) -> str:
     """Return the path of the marker object that shows that a bucket has amendments."""
     return f"{SYSTEM_BUCKET}/amended/{bucket}"
 
 
-def amendments_of(name: ObjectName) -> str:
+def amendment_path_prefix(name: ObjectName) -> str:
     """Return the path prefix of all amendments for an object key, or for the whole bucket if the key is empty."""
-    digest = f"{sha256(stored_name(name.key).encode()).hex()}-" if name.key else ""
+    digest = f"{sha256(encode_object_key(name.key).encode()).hex()}-" if name.key else ""
     return f"{SYSTEM_BUCKET}/{AMENDMENTS_PREFIX}{name.bucket}/{digest}"
 
 
-def amendment_name(name: ObjectName, original: str) -> str:
+def amendment_path(name: ObjectName, envelope: str) -> str:
     """Return the path of the amendment for the stored object with this unique envelope metadata."""
-    return amendments_of(name) + sha256(original.encode()).hex()
+    return amendment_path_prefix(name) + sha256(envelope.encode()).hex()

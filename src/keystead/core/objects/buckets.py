@@ -12,24 +12,24 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.encoding import StrictCodec
-from keystead.core.identities.sealing_keys import SealingKeys
-from keystead.core.objects.documents import document, parse_document
+from keystead.core.identities.store import SealingKeys
+from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.policy.evaluation import STORAGE_KEY_ALIAS
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, Region, alias_arn, is_key_id, key_arn, parse_arn
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE, seal, unseal
+from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 
-DEFAULT_KEY: Final = STORAGE_KEY_ALIAS
+DEFAULT_KEY_ALIAS: Final = STORAGE_KEY_ALIAS
 """Alias of the key that the storage service creates when an account first needs one."""
-_FIRST: Final = b"\x01"
+_FORMAT_SINGLE_KEY: Final = b"\x01"
 """Format byte of a record under the sealing key of generation 1, the only key that version 0.2 has."""
-_LATER: Final = b"\x02"
-_ROOM: Final = 32_768
+_FORMAT_ROTATED_KEYS: Final = b"\x02"
+_MAX_OLD_COPIES_BYTES: Final = 32_768
 """Limit for the copies under former sealing keys. Every request for a bucket carries its record."""
-_KEY: Final = "KMSMasterKeyID"
-_ALGORITHM: Final = "SSEAlgorithm"
+_KEY_ID_ELEMENT: Final = "KMSMasterKeyID"
+_ALGORITHM_ELEMENT: Final = "SSEAlgorithm"
 
 
 class Bucket(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
@@ -49,13 +49,13 @@ class Bucket(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     @property
     def key(self) -> str:
         """The ARN of the key or alias for objects whose request names none."""
-        return self.default_key or alias_arn(self.region, self.account, DEFAULT_KEY)
+        return self.default_key or alias_arn(self.region, self.account, DEFAULT_KEY_ALIAS)
 
 
 _codec: Final[StrictCodec[Bucket]] = StrictCodec(Bucket, "the record of a bucket")
 
 
-class _Form(NamedTuple):
+class _SealedCopy(NamedTuple):
     """A bucket record sealed under one generation of the sealing key."""
 
     generation: int
@@ -63,67 +63,81 @@ class _Form(NamedTuple):
     """The nonce, followed by the ciphertext."""
 
 
-_forms: Final[StrictCodec[tuple[_Form, ...]]] = StrictCodec(tuple[_Form, ...], "the forms of a bucket's record")
+_copies_codec: Final[StrictCodec[tuple[_SealedCopy, ...]]] = StrictCodec(
+    tuple[_SealedCopy, ...], "the forms of a bucket's record"
+)
 
 
-def seal_bucket(bucket: Bucket, keys: SealingKeys, randomness: Randomness, before: bytes = b"") -> bytes:
+def seal_bucket(bucket: Bucket, keys: SealingKeys, randomness: Randomness, previous: bytes = b"") -> bytes:
     """Seal a bucket record that replaces the sealed record ``previous``.
 
     The result retains the last copy under each former sealing key. The installation no longer uses those keys, but a
     backup from their time can then be restored beside today's object store.
     """
-    generation, nonce = keys[0].generation, randomness.token(NONCE)
-    sealed = seal(keys[0].secret, Label.BUCKET, nonce, _codec.encode(bucket), _bound(generation, bucket.name))
-    newest = _Form(generation, nonce + sealed)
+    generation, nonce = keys[0].generation, randomness.token(NONCE_BYTES)
+    sealed = seal(
+        keys[0].secret, Label.BUCKET, nonce, _codec.encode(bucket), _build_associated_data(generation, bucket.name)
+    )
+    newest = _SealedCopy(generation, nonce + sealed)
     if generation == 1:
-        return _FIRST + newest.sealed
-    older, room = [], _ROOM
-    for form in _read_forms(before) if before else ():
-        room -= len(form.sealed)
-        if form.generation < generation and room >= 0:
-            older.append(form)
-    return _LATER + _forms.encode((newest, *older))
+        return _FORMAT_SINGLE_KEY + newest.sealed
+    older, remaining_bytes = [], _MAX_OLD_COPIES_BYTES
+    for copy in _parse_sealed_copies(previous) if previous else ():
+        remaining_bytes -= len(copy.sealed)
+        if copy.generation < generation and remaining_bytes >= 0:
+            older.append(copy)
+    return _FORMAT_ROTATED_KEYS + _copies_codec.encode((newest, *older))
 
 
 def open_bucket(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
     """Return the record of the bucket with this name; raises SealError or FormatError for anything else."""
-    for generation, form in _read_forms(sealed):
+    for generation, copy in _parse_sealed_copies(sealed):
         # After a merge of the identity store, two keys can have one generation.
         secrets = [key.secret for key in keys if key.generation == generation]
         for secret in secrets:
             with suppress(SealError):
-                return _codec.decode(unseal(secret, Label.BUCKET, form[:NONCE], form[NONCE:], _bound(generation, name)))
+                return _codec.decode(
+                    unseal(
+                        secret,
+                        Label.BUCKET,
+                        copy[:NONCE_BYTES],
+                        copy[NONCE_BYTES:],
+                        _build_associated_data(generation, name),
+                    )
+                )
         if secrets:  # an older copy must not stand in for one that was damaged
             raise SealError("the bucket record failed authentication")
     raise SealError("the record of a bucket is sealed under a key that is not in use")
 
 
-def renewed(sealed: bytes, name: str, keys: SealingKeys, randomness: Randomness) -> bytes:
+def reseal_bucket(sealed: bytes, name: str, keys: SealingKeys, randomness: Randomness) -> bytes:
     """Reseal a record under the newest key; return empty bytes if it is already current or does not open."""
     try:
-        if _read_forms(sealed)[0].generation >= keys[0].generation:
+        if _parse_sealed_copies(sealed)[0].generation >= keys[0].generation:
             return b""
         return seal_bucket(open_bucket(sealed, name, keys), keys, randomness, sealed)
     except (SealError, FormatError):
         return b""
 
 
-def _read_forms(sealed: bytes) -> tuple[_Form, ...]:
+def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedCopy, ...]:
     """Return the sealed copies in a record, newest first."""
-    if sealed[:1] == _FIRST:
-        return (_Form(1, sealed[1:]),)
-    if sealed[:1] != _LATER:
+    if sealed[:1] == _FORMAT_SINGLE_KEY:
+        return (_SealedCopy(1, sealed[1:]),)
+    if sealed[:1] != _FORMAT_ROTATED_KEYS:
         raise SealError("the record of a bucket has an unknown format")
-    forms = _forms.decode(sealed[1:])
-    generations = [form.generation for form in forms]
-    if not forms or generations != sorted(set(generations), reverse=True):
+    copies = _copies_codec.decode(sealed[1:])
+    generations = [copy.generation for copy in copies]
+    if not copies or generations != sorted(set(generations), reverse=True):
         raise FormatError("the sealed copies in a bucket record are out of order")
-    return forms
+    return copies
 
 
-def _bound(generation: int, name: str) -> bytes:
+def _build_associated_data(generation: int, name: str) -> bytes:
     """Return the associated data that binds a sealed copy to its key generation and bucket name."""
-    return (_FIRST if generation == 1 else _LATER + generation.to_bytes(4, "big")) + name.encode()
+    return (
+        _FORMAT_SINGLE_KEY if generation == 1 else _FORMAT_ROTATED_KEYS + generation.to_bytes(4, "big")
+    ) + name.encode()
 
 
 def with_encryption(bucket: Bucket, configuration: bytes) -> Bucket:
@@ -133,31 +147,31 @@ def with_encryption(bucket: Bucket, configuration: bytes) -> Bucket:
     name such a key.
     """
     root = parse_document(configuration)
-    algorithm, key = root.findtext(f".//{{*}}{_ALGORITHM}"), root.findtext(f".//{{*}}{_KEY}")
+    algorithm, key = root.findtext(f".//{{*}}{_ALGORITHM_ELEMENT}"), root.findtext(f".//{{*}}{_KEY_ID_ELEMENT}")
     if algorithm not in ("aws:kms", "AES256"):
         raise ServiceError("InvalidArgument", "SSEAlgorithm must be aws:kms or AES256.")
-    return replace(bucket, default_key=_in_own_account(bucket, (key or "").strip()))
+    return replace(bucket, default_key=_resolve_key_arn(bucket, (key or "").strip()))
 
 
-def _in_own_account(bucket: Bucket, named: str) -> str:
+def _resolve_key_arn(bucket: Bucket, key_reference: str) -> str:
     """Return the ARN of a key or alias, which must be in the bucket's account and region."""
-    if not named:
+    if not key_reference:
         return ""
-    arn = parse_arn(named)
+    arn = parse_arn(key_reference)
     if arn is not None and (arn.account, arn.region) == (bucket.account, bucket.region):
-        return named
-    if named.startswith("alias/"):
-        return alias_arn(bucket.region, bucket.account, named)
-    if is_key_id(named):
-        return key_arn(bucket.region, bucket.account, named)
+        return key_reference
+    if key_reference.startswith("alias/"):
+        return alias_arn(bucket.region, bucket.account, key_reference)
+    if is_key_id(key_reference):
+        return key_arn(bucket.region, bucket.account, key_reference)
     raise ServiceError(
         "InvalidArgument",
         "A bucket's default key must be in the bucket's account and region. Individual requests may name other keys.",
     )
 
 
-def encryption_of(bucket: Bucket) -> str:
+def render_encryption_configuration(bucket: Bucket) -> str:
     """Return the ServerSideEncryptionConfiguration, which every bucket has."""
-    by_default = {_ALGORITHM: "aws:kms", _KEY: bucket.key}
+    by_default = {_ALGORITHM_ELEMENT: "aws:kms", _KEY_ID_ELEMENT: bucket.key}
     rule = {"ApplyServerSideEncryptionByDefault": by_default, "BucketKeyEnabled": "false"}
-    return document("ServerSideEncryptionConfiguration", {"Rule": rule}).decode()
+    return encode_document("ServerSideEncryptionConfiguration", {"Rule": rule}).decode()

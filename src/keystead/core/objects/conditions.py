@@ -11,12 +11,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.objects.headers import ACL, COPY_SOURCE, ENCRYPTION, KEY
-from keystead.core.policy.condition_keys import ignoring_case
+from keystead.core.objects.headers import ACL_HEADER, COPY_SOURCE_HEADER, ENCRYPTION_HEADER, KMS_KEY_HEADER
+from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.conditions import Condition
 from keystead.core.policy.document import Effect, ElementValues, PolicyDocument, Statement
-from keystead.core.policy.malformed import malformed
-from keystead.core.policy.variables import variables_of
+from keystead.core.policy.malformed import build_malformed_policy_error
+from keystead.core.policy.variables import find_variables
 
 
 class ValueSource(Enum):
@@ -28,34 +28,34 @@ class ValueSource(Enum):
     NOBODY = "nobody: the storage service refuses requests that would have it"
 
 
-FROM_PARAMETERS: Final[Mapping[str, str]] = {
+CONDITION_KEY_BY_PARAMETER: Final[Mapping[str, str]] = {
     "prefix": "s3:prefix",
     "delimiter": "s3:delimiter",
     "max-keys": "s3:max-keys",
 }
-FROM_HEADERS: Final[Mapping[str, str]] = {
-    ENCRYPTION: "s3:x-amz-server-side-encryption",
-    KEY: "s3:x-amz-server-side-encryption-aws-kms-key-id",
-    COPY_SOURCE: "s3:x-amz-copy-source",
-    ACL: "s3:x-amz-acl",
+CONDITION_KEY_BY_HEADER: Final[Mapping[str, str]] = {
+    ENCRYPTION_HEADER: "s3:x-amz-server-side-encryption",
+    KMS_KEY_HEADER: "s3:x-amz-server-side-encryption-aws-kms-key-id",
+    COPY_SOURCE_HEADER: "s3:x-amz-copy-source",
+    ACL_HEADER: "s3:x-amz-acl",
     "x-amz-metadata-directive": "s3:x-amz-metadata-directive",
     "x-amz-storage-class": "s3:x-amz-storage-class",
     "if-match": "s3:if-match",
     "if-none-match": "s3:if-none-match",
 }
-FROM_UNSIGNED_HEADERS: Final[Mapping[str, str]] = {"referer": "aws:referer", "user-agent": "aws:useragent"}
+CONDITION_KEY_BY_UNSIGNED_HEADER: Final[Mapping[str, str]] = {"referer": "aws:referer", "user-agent": "aws:useragent"}
 """Clients need not sign these."""
-_CLIENT: Final = (
-    *FROM_PARAMETERS.values(),
-    *FROM_HEADERS.values(),
+_CLIENT_KEYS: Final = (
+    *CONDITION_KEY_BY_PARAMETER.values(),
+    *CONDITION_KEY_BY_HEADER.values(),
     *("s3:authtype", "s3:signatureage", "s3:signatureversion", "s3:versionid", "s3:x-amz-content-sha256"),
     "aws:requestedregion",
 )
-_STORAGE_SERVICE: Final = (
-    *FROM_UNSIGNED_HEADERS.values(),
+_STORAGE_SERVICE_KEYS: Final = (
+    *CONDITION_KEY_BY_UNSIGNED_HEADER.values(),
     *("aws:securetransport", "aws:sourceip", "s3:tlsversion"),
 )
-_AUTHENTICATION_SERVICE: Final = (
+_AUTHENTICATION_SERVICE_KEYS: Final = (
     *("aws:currenttime", "aws:epochtime", "aws:resourceaccount", "s3:resourceaccount"),
     *(
         "aws:principalaccount",
@@ -68,7 +68,7 @@ _AUTHENTICATION_SERVICE: Final = (
     "aws:sourceidentity",
     *("aws:viaawsservice", "kms:calleraccount"),
 )
-_NOBODY: Final = (
+_ALWAYS_ABSENT_KEYS: Final = (
     # access points, jobs, replication and inventories
     *("s3:accessgrantsinstancearn", "s3:accesspointnetworkorigin", "s3:dataaccesspointaccount"),
     *("s3:dataaccesspointarn", "s3:destinationregion", "s3:existingjoboperation", "s3:existingjobpriority"),
@@ -85,80 +85,88 @@ _NOBODY: Final = (
     *("aws:sourceorgpaths", "aws:sourcevpc", "aws:sourcevpcarn", "aws:sourcevpce", "aws:vpceaccount"),
     *("aws:vpceorgid", "aws:vpceorgpaths", "aws:vpcsourceip"),
 )
-SOURCES: Final[Mapping[str, ValueSource]] = {
-    **dict.fromkeys(_CLIENT, ValueSource.CLIENT),
-    **dict.fromkeys(_STORAGE_SERVICE, ValueSource.STORAGE_SERVICE),
-    **dict.fromkeys(_AUTHENTICATION_SERVICE, ValueSource.AUTHENTICATION_SERVICE),
-    **dict.fromkeys(_NOBODY, ValueSource.NOBODY),
+CONDITION_KEY_SOURCES: Final[Mapping[str, ValueSource]] = {
+    **dict.fromkeys(_CLIENT_KEYS, ValueSource.CLIENT),
+    **dict.fromkeys(_STORAGE_SERVICE_KEYS, ValueSource.STORAGE_SERVICE),
+    **dict.fromkeys(_AUTHENTICATION_SERVICE_KEYS, ValueSource.AUTHENTICATION_SERVICE),
+    **dict.fromkeys(_ALWAYS_ABSENT_KEYS, ValueSource.NOBODY),
 }
 """The supported condition keys in lower case, and the source of each. A trailing slash is followed by a name."""
-_OF_OBJECTS: Final = "s3:"
+_S3_KEY_PREFIX: Final = "s3:"
 
 
-def keys_in(document: PolicyDocument) -> tuple[str, ...]:
+def list_object_condition_keys(document: PolicyDocument) -> tuple[str, ...]:
     """Return the condition keys that a policy depends on, in conditions and variables."""
-    found = [key for statement in document.statements for key in _keys(statement, variables=document.variables)]
+    found = [
+        key
+        for statement in document.statements
+        for key in _list_statement_keys(statement, variables=document.supports_variables)
+    ]
     return tuple(dict.fromkeys(found))
 
 
-def unknown_keys(document: PolicyDocument, service: str = _OF_OBJECTS) -> tuple[str, ...]:
+def find_unknown_keys(document: PolicyDocument, service: str = _S3_KEY_PREFIX) -> tuple[str, ...]:
     """Return the condition keys with this service prefix that a policy uses and that S3 requests do not support."""
-    return tuple(key for key in keys_in(document) if key.startswith(service) and not _is_known(key))
+    return tuple(key for key in list_object_condition_keys(document) if key.startswith(service) and not _is_known(key))
 
 
 def require_known_keys(document: PolicyDocument) -> None:
     """Raise MalformedPolicyDocumentException for a condition key that S3 requests do not support."""
-    for key in unknown_keys(document, ""):
-        raise malformed(f"The storage service does not support the condition key {key}.")
+    for key in find_unknown_keys(document, ""):
+        raise build_malformed_policy_error(f"The storage service does not support the condition key {key}.")
 
 
-def refusing_unknown(document: PolicyDocument) -> PolicyDocument:
+def restrict_unknown_keys(document: PolicyDocument) -> PolicyDocument:
     """Rewrite an identity policy so that unsupported S3 condition keys cannot grant any access."""
-    unknown = unknown_keys(document)
+    unknown = find_unknown_keys(document)
     if not unknown:
         return document
-    variables = document.variables
+    variables = document.supports_variables
 
-    def judged(statement: Statement) -> Statement:
-        if not _depends(_keys(statement, variables=variables), unknown):
+    def restrict(statement: Statement) -> Statement:
+        if not _has_unknown_key(_list_statement_keys(statement, variables=variables), unknown):
             return statement
         if statement.effect is Effect.ALLOW:
             return replace(statement, actions=None)  # which matches no request
-        return _widened(statement, unknown, variables=variables)
+        return _widen_deny(statement, unknown, variables=variables)
 
-    return replace(document, statements=tuple([judged(statement) for statement in document.statements]))
+    return replace(document, statements=tuple([restrict(statement) for statement in document.statements]))
 
 
-def _widened(statement: Statement, unknown: tuple[str, ...], *, variables: bool) -> Statement:
+def _widen_deny(statement: Statement, unknown: tuple[str, ...], *, variables: bool) -> Statement:
     """Return a Deny statement without the conditions and resource limits that cannot be evaluated."""
     resources = statement.resources
-    if resources is not None and _depends(_named(resources.texts, variables=variables), unknown):
+    if resources is not None and _has_unknown_key(_list_variable_keys(resources.texts, variables=variables), unknown):
         resources = ElementValues(("*",))
-    kept = [one for one in statement.conditions if not _depends(_keys_of(one, variables=variables), unknown)]
+    kept = [
+        condition
+        for condition in statement.conditions
+        if not _has_unknown_key(_list_keys_of_condition(condition, variables=variables), unknown)
+    ]
     return replace(statement, resources=resources, conditions=tuple(kept))
 
 
 def _is_known(key: str) -> bool:
     name, slash, _ = key.partition("/")
-    return name + slash in SOURCES
+    return name + slash in CONDITION_KEY_SOURCES
 
 
-def _depends(keys: Iterable[str], unknown: tuple[str, ...]) -> bool:
+def _has_unknown_key(keys: Iterable[str], unknown: tuple[str, ...]) -> bool:
     return any(key in unknown for key in keys)
 
 
-def _keys(statement: Statement, *, variables: bool) -> list[str]:
+def _list_statement_keys(statement: Statement, *, variables: bool) -> list[str]:
     """Return the condition keys in conditions and variables of a statement."""
     resources = statement.resources.texts if statement.resources else ()
-    found = _named(resources, variables=variables)
+    found = _list_variable_keys(resources, variables=variables)
     for condition in statement.conditions:
-        found += _keys_of(condition, variables=variables)
+        found += _list_keys_of_condition(condition, variables=variables)
     return found
 
 
-def _keys_of(condition: Condition, *, variables: bool) -> list[str]:
-    return [ignoring_case(condition.key), *_named(condition.values, variables=variables)]
+def _list_keys_of_condition(condition: Condition, *, variables: bool) -> list[str]:
+    return [fold_case(condition.key), *_list_variable_keys(condition.values, variables=variables)]
 
 
-def _named(texts: Iterable[str], *, variables: bool) -> list[str]:
-    return [variable.key for variable in variables_of(texts, variables=variables)]
+def _list_variable_keys(texts: Iterable[str], *, variables: bool) -> list[str]:
+    return [variable.key for variable in find_variables(texts, variables=variables)]

@@ -11,15 +11,15 @@ from typing import Annotated, Final, Literal, TypeAlias
 import msgspec
 
 from keystead.core.encoding import StrictCodec
-from keystead.core.objects.documents import document as write_document
+from keystead.core.objects.documents import encode_document as write_document
 from keystead.core.objects.documents import parse_document
-from keystead.core.tokens.ciphertext_blob import decode_any
+from keystead.core.tokens.ciphertext_blob import decode_any_blob
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, Region, key_arn
 from keystead.primitives.labels import Label
 
-METADATA: Final = "x-amz-meta-keystead"
-TAG: Final = "keystead"
+ENVELOPE_HEADER: Final = "x-amz-meta-keystead"
+DATA_KEY_TAG: Final = "keystead"
 """The tag in which version 0.2.0 stored a rewrapped data key. Clients can neither see nor set it."""
 
 
@@ -43,35 +43,37 @@ class StoredDataKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def key_arn(self) -> str:
         """The ARN of the KMS key; raises FormatError if the ciphertext blob is malformed."""
-        return key_arn(self.region, self.account, decode_any(self.encrypted).key_id)
+        return key_arn(self.region, self.account, decode_any_blob(self.encrypted).key_id)
 
     @property
-    def material(self) -> int:
+    def material_version(self) -> int:
         """The version of the key material that encrypted the data key; raises FormatError like ``key_arn``."""
-        return decode_any(self.encrypted).version
+        return decode_any_blob(self.encrypted).version
 
 
 _codec: Final[StrictCodec[StoredDataKey]] = StrictCodec(StoredDataKey, "the data key of an object")
-_Described: TypeAlias = tuple[Literal[2], StoredDataKey, Annotated[bytes, msgspec.Meta(min_length=1)], tuple[str, ...]]
-_described: Final[StrictCodec[_Described]] = StrictCodec(_Described, "the data key of an object")
-_DESCRIBED: Final = b"\x94\x02"
+_SealedEnvelope: TypeAlias = tuple[
+    Literal[2], StoredDataKey, Annotated[bytes, msgspec.Meta(min_length=1)], tuple[str, ...]
+]
+_sealed_envelope_codec: Final[StrictCodec[_SealedEnvelope]] = StrictCodec(_SealedEnvelope, "the data key of an object")
+_SEALED_ENVELOPE_PREFIX: Final = b"\x94\x02"
 """The first bytes of a MessagePack array of four elements whose first element is 2."""
 
 
-class Original(msgspec.Struct, frozen=True, gc=False):
+class EnvelopeMetadata(msgspec.Struct, frozen=True, gc=False):
     """The encrypted data key and seal that an object is stored with. They never change in the object store."""
 
     data_key: StoredDataKey
     seal: bytes = b""
     """Authenticates the content headers and user metadata. Empty for objects from releases that did not seal them."""
-    empty: tuple[str, ...] = ()
+    empty_headers: tuple[str, ...] = ()
     """The metadata headers that have an empty value, which object stores drop."""
 
     def encode(self) -> str:
         """Return the value of the envelope header."""
         if not self.seal:
             return self.data_key.encode()
-        return b64encode(_described.encode((2, self.data_key, self.seal, self.empty))).decode()
+        return b64encode(_sealed_envelope_codec.encode((2, self.data_key, self.seal, self.empty_headers))).decode()
 
     @property
     def label(self) -> Label:
@@ -81,32 +83,32 @@ class Original(msgspec.Struct, frozen=True, gc=False):
 
 def decode_data_key(text: str | bytes) -> StoredDataKey:
     """Return the data key in a tag; raises FormatError."""
-    return _codec.decode(_decoded(text))
+    return _codec.decode(_decode_base64(text))
 
 
-def decode_original(text: str | bytes) -> Original:
+def decode_envelope(text: str | bytes) -> EnvelopeMetadata:
     """Parse the value of the envelope header; raises FormatError."""
-    content = _decoded(text)
-    if not content.startswith(_DESCRIBED):
-        return Original(_codec.decode(content))
-    _, data_key, seal, empty = _described.decode(content)
-    return Original(data_key, seal, empty)
+    content = _decode_base64(text)
+    if not content.startswith(_SEALED_ENVELOPE_PREFIX):
+        return EnvelopeMetadata(_codec.decode(content))
+    _, data_key, seal, empty = _sealed_envelope_codec.decode(content)
+    return EnvelopeMetadata(data_key, seal, empty)
 
 
-def _decoded(text: str | bytes) -> bytes:
+def _decode_base64(text: str | bytes) -> bytes:
     try:
         return b64decode(text, validate=True)
     except ValueError:
         raise FormatError("the object's encrypted data key is not valid Base64") from None
 
 
-def read_tagging(document: bytes) -> dict[str, str]:
+def parse_tagging_document(document: bytes) -> dict[str, str]:
     """Return the tags in a Tagging document; raises ServiceError MalformedXML."""
     found = parse_document(document).iterfind(".//{*}Tag")
     return {tag.findtext("{*}Key", ""): tag.findtext("{*}Value", "") for tag in found}
 
 
-def write_tagging(tags: Mapping[str, str]) -> bytes:
+def render_tagging_document(tags: Mapping[str, str]) -> bytes:
     """Return a Tagging document."""
     listed = [("Tag", {"Key": key, "Value": value}) for key, value in tags.items()]
     return write_document("Tagging", {"TagSet": listed})

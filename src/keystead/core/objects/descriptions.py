@@ -6,15 +6,15 @@ from typing import Final
 from urllib.parse import parse_qsl, quote, urlencode
 
 from keystead.core.encoding import StrictCodec
-from keystead.core.objects.data_keys import METADATA, TAG
+from keystead.core.objects.data_keys import DATA_KEY_TAG, ENVELOPE_HEADER
 from keystead.errors import ServiceError
 
-MOST_METADATA: Final = 2_048
+MAX_USER_METADATA_BYTES: Final = 2_048
 """As in Amazon S3."""
-TAGGING: Final = "x-amz-tagging"
-_LOCK: Final = "x-amz-object-lock-"
-_OF_METADATA: Final = "x-amz-meta-"
-_OWN: Final = (
+TAGGING_HEADER: Final = "x-amz-tagging"
+_OBJECT_LOCK_PREFIX: Final = "x-amz-object-lock-"
+_USER_METADATA_PREFIX: Final = "x-amz-meta-"
+_PERSISTENT_HEADERS: Final = (
     "cache-control",
     "content-disposition",
     "content-encoding",
@@ -22,57 +22,71 @@ _OWN: Final = (
     "content-type",
     "expires",
     "x-amz-storage-class",
-    _OF_METADATA,
+    _USER_METADATA_PREFIX,
 )
 """Names or prefixes of the headers that stay with an object until a client changes them."""
-_HINTS: Final = ("cache-control", "expires", "x-amz-storage-class")
-_pairs: Final[StrictCodec[list[tuple[str, str]]]] = StrictCodec(list[tuple[str, str]], "a description")
-_NOT_COPIED: Final = (_LOCK, "x-amz-storage-class")
+_UNSEALED_HEADERS: Final = ("cache-control", "expires", "x-amz-storage-class")
+_header_pairs_codec: Final[StrictCodec[list[tuple[str, str]]]] = StrictCodec(list[tuple[str, str]], "a description")
+_NOT_COPIED_PREFIXES: Final = (_OBJECT_LOCK_PREFIX, "x-amz-storage-class")
 """A copy gets these headers only from its own request, never from its source."""
-_ENCODING: Final = "aws-chunked"
-_MOST_TAGS: Final = 10
-_LONGEST_TAG: Final = 128
-_LONGEST_VALUE: Final = 256
-_IN_TAGS: Final = re.compile(r"[\w .:/=+@-]*")
+_CHUNKED_ENCODING: Final = "aws-chunked"
+_MAX_OBJECT_TAGS: Final = 10
+_MAX_TAG_KEY_LENGTH: Final = 128
+_MAX_TAG_VALUE_LENGTH: Final = 256
+_TAG_PATTERN: Final = re.compile(r"[\w .:/=+@-]*")
 
 
-def description(headers: Mapping[str, str]) -> dict[str, str]:
+def parse_description(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the request headers that describe a new object, including its tags and locks.
 
     Raises ServiceError: MetadataTooLarge, or InvalidArgument or InvalidTag for a name that the storage service
     reserves.
     """
-    found = {
-        name: value for name, value in headers.items() if is_kept_by_stores(name) or name.startswith((_LOCK, TAGGING))
+    selected_headers = {
+        name: value
+        for name, value in headers.items()
+        if is_kept_by_stores(name) or name.startswith((_OBJECT_LOCK_PREFIX, TAGGING_HEADER))
     }
-    if METADATA in found:
-        raise ServiceError("InvalidArgument", f"The header {METADATA} is reserved for the storage service.")
-    given = [len(name) - len(_OF_METADATA) + len(value) for name, value in found.items() if _OF_METADATA in name]
-    if sum(given) > MOST_METADATA:
+    if ENVELOPE_HEADER in selected_headers:
+        raise ServiceError("InvalidArgument", f"The header {ENVELOPE_HEADER} is reserved for the storage service.")
+    metadata_sizes = [
+        len(name) - len(_USER_METADATA_PREFIX) + len(value)
+        for name, value in selected_headers.items()
+        if _USER_METADATA_PREFIX in name
+    ]
+    if sum(metadata_sizes) > MAX_USER_METADATA_BYTES:
         raise ServiceError("MetadataTooLarge", "Your metadata headers exceed the maximum allowed metadata size")
-    tags = parse_tagging(found.get(TAGGING, ""))
+    tags = parse_tagging_header(selected_headers.get(TAGGING_HEADER, ""))
     check_tags(tags)
-    found[TAGGING] = format_tagging(tags)
-    if "content-encoding" in found:
-        encodings = [one.strip() for one in found["content-encoding"].split(",")]
-        found["content-encoding"] = ",".join(one for one in encodings if one != _ENCODING)
-    found["content-type"] = found.get("content-type") or "binary/octet-stream"  # otherwise the object store chooses one
-    return {name: value for name, value in found.items() if value or name.startswith(_OF_METADATA)}
+    selected_headers[TAGGING_HEADER] = format_tagging_header(tags)
+    if "content-encoding" in selected_headers:
+        encodings = [encoding.strip() for encoding in selected_headers["content-encoding"].split(",")]
+        selected_headers["content-encoding"] = ",".join(
+            encoding for encoding in encodings if encoding != _CHUNKED_ENCODING
+        )
+    selected_headers["content-type"] = (
+        selected_headers.get("content-type") or "binary/octet-stream"
+    )  # otherwise the object store chooses one
+    return {name: value for name, value in selected_headers.items() if value or name.startswith(_USER_METADATA_PREFIX)}
 
 
 def is_kept_by_stores(header: str) -> bool:
     """Whether object stores return this header with the object. Sealing any other makes the object unreadable."""
-    return header in _OWN or header.startswith(_OF_METADATA)
+    return header in _PERSISTENT_HEADERS or header.startswith(_USER_METADATA_PREFIX)
 
 
-def own_description(headers: Mapping[str, str]) -> dict[str, str]:
+def select_persistent_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Return an object's content headers and user metadata, by lower-case name."""
     # By prefix, because amendments of release 0.3.0 may have sealed a header such as Expires-In.
     lowered = {name.lower(): value for name, value in headers.items()}
-    return {name: value for name, value in lowered.items() if name.startswith(_OWN) and name != METADATA}
+    return {
+        name: value
+        for name, value in lowered.items()
+        if name.startswith(_PERSISTENT_HEADERS) and name != ENVELOPE_HEADER
+    }
 
 
-def sealed_description(headers: Mapping[str, str]) -> bytes:
+def encode_sealed_description(headers: Mapping[str, str]) -> bytes:
     """Return the canonical encoding of the headers that the seal authenticates.
 
     Object stores may add caching and storage class headers, and may re-encode non-ASCII characters. Neither must make
@@ -80,25 +94,27 @@ def sealed_description(headers: Mapping[str, str]) -> bytes:
     """
     kept = [
         (name, " ".join(value.split()) if value.isascii() else "?")
-        for name, value in sorted(own_description(headers).items())
-        if name not in _HINTS and (value.strip(" \t") or name.startswith(_OF_METADATA))
+        for name, value in sorted(select_persistent_headers(headers).items())
+        if name not in _UNSEALED_HEADERS and (value.strip(" \t") or name.startswith(_USER_METADATA_PREFIX))
     ]
-    return _pairs.encode(kept)
+    return _header_pairs_codec.encode(kept)
 
 
-def empty_metadata(headers: Mapping[str, str]) -> tuple[str, ...]:
+def list_empty_metadata(headers: Mapping[str, str]) -> tuple[str, ...]:
     """Return the names of the user metadata headers whose value is empty."""
-    metadata = [(name, value.strip(" \t")) for name, value in sorted(headers.items()) if name.startswith(_OF_METADATA)]
+    metadata = [
+        (name, value.strip(" \t")) for name, value in sorted(headers.items()) if name.startswith(_USER_METADATA_PREFIX)
+    ]
     return tuple([name for name, value in metadata if not value])
 
 
-def copied_description(before: Mapping[str, str], given: Mapping[str, str]) -> dict[str, str]:
+def merge_copy_description(source_headers: Mapping[str, str], request_headers: Mapping[str, str]) -> dict[str, str]:
     """Return the description of a copy that keeps its source's metadata, given the headers of its request."""
-    kept = {name: value for name, value in before.items() if not name.startswith(_NOT_COPIED)}
-    return kept | {name: value for name, value in given.items() if name.startswith(_NOT_COPIED)}
+    kept = {name: value for name, value in source_headers.items() if not name.startswith(_NOT_COPIED_PREFIXES)}
+    return kept | {name: value for name, value in request_headers.items() if name.startswith(_NOT_COPIED_PREFIXES)}
 
 
-def parse_tagging(header: str) -> dict[str, str]:
+def parse_tagging_header(header: str) -> dict[str, str]:
     """Return the tags in a header; raises ServiceError InvalidTag for a repeated one."""
     pairs = parse_qsl(header, keep_blank_values=True)
     tags = dict(pairs)
@@ -107,18 +123,18 @@ def parse_tagging(header: str) -> dict[str, str]:
     return tags
 
 
-def format_tagging(tags: Mapping[str, str]) -> str:
+def format_tagging_header(tags: Mapping[str, str]) -> str:
     """Return the header with these tags. A space is ``%20``, because Ceph takes ``+`` literally."""
     return urlencode(tags, quote_via=quote)
 
 
-def check_tags(tags: Mapping[str, str], most: int = _MOST_TAGS) -> None:
+def check_tags(tags: Mapping[str, str], max_tags: int = _MAX_OBJECT_TAGS) -> None:
     """Raise ServiceError for tags that no object or bucket can have: BadRequest for too many, else InvalidTag."""
-    if TAG in tags:
-        raise ServiceError("InvalidTag", f"The tag {TAG} is reserved for the storage service.")
-    if len(tags) > most:
-        raise ServiceError("BadRequest", f"Object tags cannot be greater than {most}")
-    if any(not 0 < len(key) <= _LONGEST_TAG or _IN_TAGS.fullmatch(key) is None for key in tags):
+    if DATA_KEY_TAG in tags:
+        raise ServiceError("InvalidTag", f"The tag {DATA_KEY_TAG} is reserved for the storage service.")
+    if len(tags) > max_tags:
+        raise ServiceError("BadRequest", f"Object tags cannot be greater than {max_tags}")
+    if any(not 0 < len(key) <= _MAX_TAG_KEY_LENGTH or _TAG_PATTERN.fullmatch(key) is None for key in tags):
         raise ServiceError("InvalidTag", "The TagKey you have provided is invalid")
-    if any(len(value) > _LONGEST_VALUE or _IN_TAGS.fullmatch(value) is None for value in tags.values()):
+    if any(len(value) > _MAX_TAG_VALUE_LENGTH or _TAG_PATTERN.fullmatch(value) is None for value in tags.values()):
         raise ServiceError("InvalidTag", "The TagValue you have provided is invalid")

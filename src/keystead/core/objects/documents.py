@@ -9,12 +9,12 @@ from keystead.errors import ServiceError
 NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
 ET.register_namespace("", NAMESPACE)  # for documents that are passed on
 DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
-_DECLARES: Final = b"<!"
-_DEEPEST: Final = 32
+_MARKUP_DECLARATION_PREFIX: Final = b"<!"
+_MAX_ELEMENT_DEPTH: Final = 32
 """Deeper than any Amazon S3 document. Serializing thousands of levels again would fail."""
-NOT_IN_XML: Final = [chr(code) for code in (*range(0x20), 0xFFFE, 0xFFFF) if chr(code) not in "\t\n\r"]
+FORBIDDEN_XML_CHARACTERS: Final = [chr(code) for code in (*range(0x20), 0xFFFE, 0xFFFF) if chr(code) not in "\t\n\r"]
 """Characters that no XML document can contain (XML 1.0, section 2.2)."""
-Content: TypeAlias = Any
+XmlContent: TypeAlias = Any
 """A string, an integer, or child elements as a mapping or as (name, content) pairs."""
 
 
@@ -24,32 +24,32 @@ def parse_document(content: bytes) -> ET.Element:
     Document type declarations are rejected, because they can define entities that exhaust memory. UTF-16 is rejected
     because it could hide such a declaration.
     """
-    if _DECLARES in content or b"\0" in content:
-        raise _malformed()
+    if _MARKUP_DECLARATION_PREFIX in content or b"\0" in content:
+        raise _make_malformed_xml_error()
     try:
         root = ET.fromstring(content)  # noqa: S314 - there are no entities
     except (ET.ParseError, LookupError, ValueError):  # the last two come from invalid encodings
-        raise _malformed() from None
+        raise _make_malformed_xml_error() from None
     level = [root]
-    for _ in range(_DEEPEST):
+    for _ in range(_MAX_ELEMENT_DEPTH):
         level = [child for element in level for child in element]
     if level:
-        raise _malformed()
+        raise _make_malformed_xml_error()
     return root
 
 
-def name_of(element: ET.Element) -> str:
+def get_local_name(element: ET.Element) -> str:
     """Return the name of an element without its namespace."""
     return element.tag.rpartition("}")[2]
 
 
-def _malformed() -> ServiceError:
+def _make_malformed_xml_error() -> ServiceError:
     return ServiceError(
         "MalformedXML",
         "The XML you provided was not well-formed or did not validate against our published schema",
     )
 
 
-def document(root: str, content: Content, namespace: str = NAMESPACE) -> bytes:
+def encode_document(root: str, content: XmlContent, namespace: str = NAMESPACE) -> bytes:
     """Return a document with this root element. Characters that XML forbids become question marks."""
     return (DECLARATION + write_xml(root, content, namespace, replacement="?")).encode(errors="replace")

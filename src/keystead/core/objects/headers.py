@@ -8,43 +8,43 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from keystead.core.objects.attributes import MARKER, MOST, WANTED
+from keystead.core.objects.attributes import ATTRIBUTES_HEADER, MAX_PARTS_HEADER, PART_MARKER_HEADER
 from keystead.errors import ServiceError
 
-PREFIX: Final = "x-amz-"
-COPY_SOURCE: Final = "x-amz-copy-source"
-ACL: Final = "x-amz-acl"
-ENCRYPTION: Final = "x-amz-server-side-encryption"
-KEY: Final = f"{ENCRYPTION}-aws-kms-key-id"
-BYPASS: Final = "x-amz-bypass-governance-retention"
-STORAGE_CLASS: Final = "x-amz-storage-class"
-WHOLE_SIZE: Final = "x-amz-mp-object-size"
-_MAKING: Final = frozenset({"CopyObject", "CreateMultipartUpload", "PutObject"})
-_COPYING: Final = frozenset({"CopyObject", "UploadPartCopy"})
-_HONOURED: Final[Mapping[str, frozenset[str]]] = {
-    BYPASS: frozenset({"DeleteObject", "DeleteObjects", "PutObjectRetention"}),
-    COPY_SOURCE: _COPYING,
-    ENCRYPTION: _MAKING,
-    KEY: _MAKING | {"RewrapObject"},
-    WHOLE_SIZE: frozenset({"CompleteMultipartUpload"}),
-    **dict.fromkeys((WANTED, MOST, MARKER), frozenset({"GetObjectAttributes"})),
+AMZ_HEADER_PREFIX: Final = "x-amz-"
+COPY_SOURCE_HEADER: Final = "x-amz-copy-source"
+ACL_HEADER: Final = "x-amz-acl"
+ENCRYPTION_HEADER: Final = "x-amz-server-side-encryption"
+KMS_KEY_HEADER: Final = f"{ENCRYPTION_HEADER}-aws-kms-key-id"
+BYPASS_GOVERNANCE_HEADER: Final = "x-amz-bypass-governance-retention"
+STORAGE_CLASS_HEADER: Final = "x-amz-storage-class"
+OBJECT_SIZE_HEADER: Final = "x-amz-mp-object-size"
+_CREATE_OPERATIONS: Final = frozenset({"CopyObject", "CreateMultipartUpload", "PutObject"})
+_COPY_OPERATIONS: Final = frozenset({"CopyObject", "UploadPartCopy"})
+_OPERATIONS_BY_HEADER: Final[Mapping[str, frozenset[str]]] = {
+    BYPASS_GOVERNANCE_HEADER: frozenset({"DeleteObject", "DeleteObjects", "PutObjectRetention"}),
+    COPY_SOURCE_HEADER: _COPY_OPERATIONS,
+    ENCRYPTION_HEADER: _CREATE_OPERATIONS,
+    KMS_KEY_HEADER: _CREATE_OPERATIONS | {"RewrapObject"},
+    OBJECT_SIZE_HEADER: frozenset({"CompleteMultipartUpload"}),
+    **dict.fromkeys((ATTRIBUTES_HEADER, MAX_PARTS_HEADER, PART_MARKER_HEADER), frozenset({"GetObjectAttributes"})),
     "x-amz-bucket-object-lock-enabled": frozenset({"CreateBucket"}),
-    "x-amz-copy-source-if-match": _COPYING,
-    "x-amz-copy-source-if-modified-since": _COPYING,
-    "x-amz-copy-source-if-none-match": _COPYING,
-    "x-amz-copy-source-if-unmodified-since": _COPYING,
+    "x-amz-copy-source-if-match": _COPY_OPERATIONS,
+    "x-amz-copy-source-if-modified-since": _COPY_OPERATIONS,
+    "x-amz-copy-source-if-none-match": _COPY_OPERATIONS,
+    "x-amz-copy-source-if-unmodified-since": _COPY_OPERATIONS,
     "x-amz-copy-source-range": frozenset({"UploadPartCopy"}),
     "x-amz-metadata-directive": frozenset({"CopyObject"}),
-    "x-amz-object-lock-legal-hold": _MAKING,
-    "x-amz-object-lock-mode": _MAKING,
-    "x-amz-object-lock-retain-until-date": _MAKING,
-    STORAGE_CLASS: _MAKING,
-    "x-amz-tagging": _MAKING,
+    "x-amz-object-lock-legal-hold": _CREATE_OPERATIONS,
+    "x-amz-object-lock-mode": _CREATE_OPERATIONS,
+    "x-amz-object-lock-retain-until-date": _CREATE_OPERATIONS,
+    STORAGE_CLASS_HEADER: _CREATE_OPERATIONS,
+    "x-amz-tagging": _CREATE_OPERATIONS,
     "x-amz-tagging-directive": frozenset({"CopyObject"}),
 }
 """Operation-specific headers, and the operations that honor each."""
-_METADATA: Final = "x-amz-meta-"
-_ANYWHERE: Final = frozenset(
+_USER_METADATA_PREFIX: Final = "x-amz-meta-"
+_ALWAYS_ACCEPTED_HEADERS: Final = frozenset(
     (
         # verified with the signature, the bucket's record or the body
         "x-amz-content-sha256",
@@ -55,7 +55,7 @@ _ANYWHERE: Final = frozenset(
         "x-amz-source-expected-bucket-owner",
         "x-amz-trailer",
         # rejected unless it grants nothing to anyone else
-        ACL,
+        ACL_HEADER,
         # about the client, or about features of Amazon S3 alone: fees, storage classes, bucket keys, ACL policies
         "x-amz-api-version",
         "x-amz-confirm-remove-self-bucket-access",
@@ -73,58 +73,62 @@ _ANYWHERE: Final = frozenset(
     )
 )
 """Headers that every operation honors, and headers that clients add but that restrict nothing here."""
-_CHECKSUM: Final = "x-amz-checksum-"
-_ENCRYPTIONS: Final = ("aws:kms", "AES256")
-OWN_ACLS: Final = ("private", "bucket-owner-full-control", "bucket-owner-read")
+_CHECKSUM_PREFIX: Final = "x-amz-checksum-"
+_ENCRYPTION_ALGORITHMS: Final = ("aws:kms", "AES256")
+OWNER_ONLY_ACLS: Final = ("private", "bucket-owner-full-control", "bucket-owner-read")
 """Canned ACLs that grant nothing to anyone but the owner."""
 _STORAGE_CLASSES: Final = frozenset(
     ("STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR")
 )
 """The storage classes whose objects can be read immediately."""
-ARCHIVES: Final = ("GLACIER", "DEEP_ARCHIVE")
+ARCHIVE_STORAGE_CLASSES: Final = ("GLACIER", "DEEP_ARCHIVE")
 """Objects in these classes must be restored before they are read, which the storage service does not support."""
-_NAME: Final = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]+")
-_VALUE: Final = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f]*")
-_WITHOUT_CONTENT: Final = ("x-amz-checksum-crc32", "AAAAAA==")
+_HEADER_NAME_PATTERN: Final = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]+")
+_HEADER_VALUE_PATTERN: Final = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f]*")
+_EMPTY_BODY_CHECKSUM: Final = ("x-amz-checksum-crc32", "AAAAAA==")
 """The AWS SDK for JavaScript signs this into every presigned upload URL, whatever the content."""
 
 
 def check_headers(operation: str, headers: Mapping[str, str]) -> None:
     """Raise ServiceError for a header that the operation would ignore, or that requests an unsupported feature."""
     for name in headers:
-        if not name.startswith(PREFIX) or name in _ANYWHERE or name.startswith(_CHECKSUM):
+        if (
+            not name.startswith(AMZ_HEADER_PREFIX)
+            or name in _ALWAYS_ACCEPTED_HEADERS
+            or name.startswith(_CHECKSUM_PREFIX)
+        ):
             continue
-        honouring = _MAKING if name.startswith(_METADATA) else _HONOURED.get(name)
-        if honouring is None:
+        operations = _CREATE_OPERATIONS if name.startswith(_USER_METADATA_PREFIX) else _OPERATIONS_BY_HEADER.get(name)
+        if operations is None:
             raise ServiceError("NotImplemented", f"The storage service does not support the header {name}.")
-        if operation not in honouring:
+        if operation not in operations:
             raise ServiceError("InvalidArgument", f"{name} header is not supported for this operation.")
-    _check_storage_class(headers.get(STORAGE_CLASS, "STANDARD"))
-    if headers.get(ENCRYPTION, _ENCRYPTIONS[0]) not in _ENCRYPTIONS:
+    _check_storage_class(headers.get(STORAGE_CLASS_HEADER, "STANDARD"))
+    if headers.get(ENCRYPTION_HEADER, _ENCRYPTION_ALGORITHMS[0]) not in _ENCRYPTION_ALGORITHMS:
         raise ServiceError("NotImplemented", "Server-side encryption must be aws:kms or AES256.")
-    if headers.get(ACL, OWN_ACLS[0]) not in OWN_ACLS:
+    if headers.get(ACL_HEADER, OWNER_ONLY_ACLS[0]) not in OWNER_ONLY_ACLS:
         raise ServiceError("AccessControlListNotSupported", "The bucket does not allow ACLs")
-    if headers.get(ENCRYPTION) == _ENCRYPTIONS[1] and KEY in headers:
+    if headers.get(ENCRYPTION_HEADER) == _ENCRYPTION_ALGORITHMS[1] and KMS_KEY_HEADER in headers:
         raise ServiceError("InvalidArgument", "Server Side Encryption with AWS KMS managed key requires aws:kms.")
 
 
 def _check_storage_class(name: str) -> None:
-    if name in ARCHIVES:
+    if name in ARCHIVE_STORAGE_CLASSES:
         raise ServiceError("NotImplemented", "The storage service does not support archive storage classes.")
     if name not in _STORAGE_CLASSES:
         raise ServiceError("InvalidStorageClass", "The storage class you specified is not valid")
 
 
-def with_those_in_url(headers: Mapping[str, str], in_url: Iterable[tuple[str, str]]) -> dict[str, str]:
+def merge_query_headers(headers: Mapping[str, str], query_headers: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Return a request's headers together with those in its query string.
 
     Raises ServiceError InvalidArgument if two values conflict, or if a name or value is not valid in a header.
     """
     complete = dict(headers)
-    for written, text in in_url:
-        name, value = written.lower(), text.encode().decode("latin-1")  # as headers are received
-        if _NAME.fullmatch(name) is None or _VALUE.fullmatch(value) is None:
+    for raw_name, text in query_headers:
+        name, value = raw_name.lower(), text.encode().decode("latin-1")  # as headers are received
+        if _HEADER_NAME_PATTERN.fullmatch(name) is None or _HEADER_VALUE_PATTERN.fullmatch(value) is None:
             raise ServiceError("InvalidArgument", "A header in the query string contains invalid characters.")
-        if (name, value) != _WITHOUT_CONTENT and complete.setdefault(name, value) != value:
+        if (name, value) != _EMPTY_BODY_CHECKSUM and complete.setdefault(name, value) != value:
             raise ServiceError("InvalidArgument", f"The request has the header {name} with two values.")
     return complete

@@ -8,11 +8,11 @@ import msgspec
 
 from keystead.core.objects import layout
 from keystead.core.objects.documents import parse_document
-from keystead.core.objects.headers import ARCHIVES
-from keystead.core.objects.names import key_of, stored_prefix
+from keystead.core.objects.headers import ARCHIVE_STORAGE_CLASSES
+from keystead.core.objects.key_encoding import decode_object_key, encode_key_prefix
 from keystead.errors import ServiceError
 
-_SIZES: Final = ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
+_SIZE_FILTER_ELEMENTS: Final = ("ObjectSizeGreaterThan", "ObjectSizeLessThan")
 
 
 class TagFilter(msgspec.Struct, frozen=True, gc=False):
@@ -41,29 +41,29 @@ def find_tag_filters(document: bytes) -> list[TagFilter]:
     return [tag_filter for tag_filter in filters if tag_filter.tags]
 
 
-def stored_rules(document: bytes) -> bytes:
+def to_store_rules(document: bytes) -> bytes:
     """Translate a client's lifecycle rules for the object store.
 
     Raises ServiceError NotImplemented for a transition to an archive storage class, from which objects could not be
     read.
     """
-    if any(name.text in ARCHIVES for name in parse_document(document).iterfind(".//{*}StorageClass")):
+    if any(name.text in ARCHIVE_STORAGE_CLASSES for name in parse_document(document).iterfind(".//{*}StorageClass")):
         raise ServiceError("NotImplemented", "The storage service does not support archive storage classes.")
-    return _translated(document, stored_prefix, layout.object_size)
+    return _translate_rules(document, encode_key_prefix, layout.object_size)
 
 
-def shown_rules(document: bytes) -> bytes:
+def to_client_rules(document: bytes) -> bytes:
     """Translate the object store's lifecycle rules back to those that the client sent."""
-    return _translated(document, key_of, lambda size: layout.plain_size(size) or 0)
+    return _translate_rules(document, decode_object_key, lambda size: layout.plain_size(size) or 0)
 
 
-def _translated(document: bytes, name: Callable[[str], str], size: Callable[[int], int]) -> bytes:
+def _translate_rules(document: bytes, convert_name: Callable[[str], str], convert_size: Callable[[int], int]) -> bytes:
     root = parse_document(document)
     for prefix in root.iterfind(".//{*}Prefix"):
-        prefix.text = name(prefix.text or "")
-    for limit in (found for tag in _SIZES for found in root.iterfind(f".//{{*}}{tag}")):
+        prefix.text = convert_name(prefix.text or "")
+    for limit in (found for tag in _SIZE_FILTER_ELEMENTS for found in root.iterfind(f".//{{*}}{tag}")):
         text = (limit.text or "").strip()
         if not (text.isascii() and text.isdecimal() and len(text) < 20):  # noqa: PLR2004 - the largest object has fewer
             raise ServiceError("MalformedXML", "An object size in a filter must be a non-negative integer.")
-        limit.text = str(size(int(text)))
+        limit.text = str(convert_size(int(text)))
     return tostring(root)

@@ -39,9 +39,9 @@ class ObjectOperation(msgspec.Struct, frozen=True, gc=False):
 
 
 _NEW, _READ, _COPY = KeyNeed.NEW, KeyNeed.READ, KeyNeed.COPY
-_PAGE: Final = frozenset({"prefix", "delimiter", "encoding-type"})
-_VERSION: Final = frozenset({"versionId"})
-_SHOWN: Final = frozenset(
+_LISTING_PARAMETERS: Final = frozenset({"prefix", "delimiter", "encoding-type"})
+_VERSION_PARAMETERS: Final = frozenset({"versionId"})
+_RESPONSE_OVERRIDE_PARAMETERS: Final = frozenset(
     f"response-{name}"
     for name in (
         "cache-control",
@@ -53,101 +53,115 @@ _SHOWN: Final = frozenset(
     )
 )
 """Parameters that replace response headers."""
-_ANY: Final = frozenset({"x-id"})
+_IGNORED_PARAMETERS: Final = frozenset({"x-id"})
 """SDKs add these to any request, and they have no meaning."""
 
 
-def _op(name: str, permission: str = "", key_use: KeyNeed = KeyNeed.NONE, *parameters: str) -> ObjectOperation:
+def _define_operation(
+    name: str, permission: str = "", key_use: KeyNeed = KeyNeed.NONE, *parameters: str
+) -> ObjectOperation:
     return ObjectOperation(name, f"s3:{permission or name}", key_use, frozenset(parameters))
 
 
-def _versioned(name: str, key_use: KeyNeed = KeyNeed.NONE, more: Collection[str] = ()) -> ObjectOperation:
+def _define_versioned_operation(
+    name: str, key_use: KeyNeed = KeyNeed.NONE, extra_parameters: Collection[str] = ()
+) -> ObjectOperation:
     """Return an operation on an object that may name a version."""
-    about = name.removesuffix("Tagging").removesuffix("Attributes")
-    versioned = f"s3:{about}Version{name.removeprefix(about)}"
-    return ObjectOperation(name, f"s3:{name}", key_use, _VERSION | frozenset(more), versioned)
+    base_name = name.removesuffix("Tagging").removesuffix("Attributes")
+    versioned = f"s3:{base_name}Version{name.removeprefix(base_name)}"
+    return ObjectOperation(name, f"s3:{name}", key_use, _VERSION_PARAMETERS | frozenset(extra_parameters), versioned)
 
 
 OPERATIONS: Final[Mapping[tuple[Scope, str, str], ObjectOperation]] = {
-    ("service", "GET", ""): _op(
+    ("service", "GET", ""): _define_operation(
         "ListBuckets", "ListAllMyBuckets", KeyNeed.NONE, *("prefix", "max-buckets", "continuation-token")
     ),
-    ("bucket", "PUT", ""): _op("CreateBucket"),
-    ("bucket", "HEAD", ""): _op("HeadBucket", "ListBucket"),
-    ("bucket", "DELETE", ""): _op("DeleteBucket"),
-    ("bucket", "GET", ""): _op(
+    ("bucket", "PUT", ""): _define_operation("CreateBucket"),
+    ("bucket", "HEAD", ""): _define_operation("HeadBucket", "ListBucket"),
+    ("bucket", "DELETE", ""): _define_operation("DeleteBucket"),
+    ("bucket", "GET", ""): _define_operation(
         "ListObjects",
         "ListBucket",
         KeyNeed.NONE,
-        *_PAGE,
+        *_LISTING_PARAMETERS,
         *("marker", "max-keys", "list-type", "continuation-token", "start-after", "fetch-owner"),
     ),
-    ("bucket", "GET", "versions"): _op(
+    ("bucket", "GET", "versions"): _define_operation(
         "ListObjectVersions",
         "ListBucketVersions",
         KeyNeed.NONE,
-        *_PAGE,
+        *_LISTING_PARAMETERS,
         *("key-marker", "version-id-marker", "max-keys"),
     ),
-    ("bucket", "GET", "uploads"): _op(
+    ("bucket", "GET", "uploads"): _define_operation(
         "ListMultipartUploads",
         "ListBucketMultipartUploads",
         KeyNeed.NONE,
-        *_PAGE,
+        *_LISTING_PARAMETERS,
         *("key-marker", "upload-id-marker", "max-uploads"),
     ),
-    ("bucket", "GET", "location"): _op("GetBucketLocation"),
-    ("bucket", "GET", "versioning"): _op("GetBucketVersioning"),
-    ("bucket", "PUT", "versioning"): _op("PutBucketVersioning"),
-    ("bucket", "GET", "lifecycle"): _op("GetBucketLifecycleConfiguration", "GetLifecycleConfiguration"),
-    ("bucket", "PUT", "lifecycle"): _op("PutBucketLifecycleConfiguration", "PutLifecycleConfiguration"),
-    ("bucket", "DELETE", "lifecycle"): _op("DeleteBucketLifecycle", "PutLifecycleConfiguration"),
-    ("bucket", "GET", "object-lock"): _op("GetObjectLockConfiguration", "GetBucketObjectLockConfiguration"),
-    ("bucket", "PUT", "object-lock"): _op("PutObjectLockConfiguration", "PutBucketObjectLockConfiguration"),
-    ("bucket", "GET", "cors"): _op("GetBucketCors", "GetBucketCORS"),
-    ("bucket", "PUT", "cors"): _op("PutBucketCors", "PutBucketCORS"),
-    ("bucket", "DELETE", "cors"): _op("DeleteBucketCors", "PutBucketCORS"),
-    ("bucket", "GET", "tagging"): _op("GetBucketTagging"),
-    ("bucket", "PUT", "tagging"): _op("PutBucketTagging"),
-    ("bucket", "DELETE", "tagging"): _op("DeleteBucketTagging", "PutBucketTagging"),
-    ("bucket", "GET", "policy"): _op("GetBucketPolicy"),
-    ("bucket", "PUT", "policy"): _op("PutBucketPolicy"),
-    ("bucket", "DELETE", "policy"): _op("DeleteBucketPolicy"),
-    ("bucket", "GET", "encryption"): _op("GetBucketEncryption", "GetEncryptionConfiguration"),
-    ("bucket", "PUT", "encryption"): _op("PutBucketEncryption", "PutEncryptionConfiguration"),
-    ("bucket", "DELETE", "encryption"): _op("DeleteBucketEncryption", "PutEncryptionConfiguration"),
+    ("bucket", "GET", "location"): _define_operation("GetBucketLocation"),
+    ("bucket", "GET", "versioning"): _define_operation("GetBucketVersioning"),
+    ("bucket", "PUT", "versioning"): _define_operation("PutBucketVersioning"),
+    ("bucket", "GET", "lifecycle"): _define_operation("GetBucketLifecycleConfiguration", "GetLifecycleConfiguration"),
+    ("bucket", "PUT", "lifecycle"): _define_operation("PutBucketLifecycleConfiguration", "PutLifecycleConfiguration"),
+    ("bucket", "DELETE", "lifecycle"): _define_operation("DeleteBucketLifecycle", "PutLifecycleConfiguration"),
+    ("bucket", "GET", "object-lock"): _define_operation(
+        "GetObjectLockConfiguration", "GetBucketObjectLockConfiguration"
+    ),
+    ("bucket", "PUT", "object-lock"): _define_operation(
+        "PutObjectLockConfiguration", "PutBucketObjectLockConfiguration"
+    ),
+    ("bucket", "GET", "cors"): _define_operation("GetBucketCors", "GetBucketCORS"),
+    ("bucket", "PUT", "cors"): _define_operation("PutBucketCors", "PutBucketCORS"),
+    ("bucket", "DELETE", "cors"): _define_operation("DeleteBucketCors", "PutBucketCORS"),
+    ("bucket", "GET", "tagging"): _define_operation("GetBucketTagging"),
+    ("bucket", "PUT", "tagging"): _define_operation("PutBucketTagging"),
+    ("bucket", "DELETE", "tagging"): _define_operation("DeleteBucketTagging", "PutBucketTagging"),
+    ("bucket", "GET", "policy"): _define_operation("GetBucketPolicy"),
+    ("bucket", "PUT", "policy"): _define_operation("PutBucketPolicy"),
+    ("bucket", "DELETE", "policy"): _define_operation("DeleteBucketPolicy"),
+    ("bucket", "GET", "encryption"): _define_operation("GetBucketEncryption", "GetEncryptionConfiguration"),
+    ("bucket", "PUT", "encryption"): _define_operation("PutBucketEncryption", "PutEncryptionConfiguration"),
+    ("bucket", "DELETE", "encryption"): _define_operation("DeleteBucketEncryption", "PutEncryptionConfiguration"),
     ("bucket", "POST", "delete"): ObjectOperation(
         "DeleteObjects", "s3:DeleteObject", version_permission="s3:DeleteObjectVersion"
     ),
-    ("object", "GET", ""): _versioned("GetObject", _READ, {*_SHOWN, "partNumber"}),
-    ("object", "HEAD", ""): ObjectOperation(
-        "HeadObject", "s3:GetObject", KeyNeed.PARTS, _VERSION | _SHOWN | {"partNumber"}, "s3:GetObjectVersion"
+    ("object", "GET", ""): _define_versioned_operation(
+        "GetObject", _READ, {*_RESPONSE_OVERRIDE_PARAMETERS, "partNumber"}
     ),
-    ("object", "PUT", ""): _op("PutObject", "", _NEW),
-    ("object", "PUT", "copy"): _op("CopyObject", "PutObject", _COPY),
-    ("object", "DELETE", ""): _versioned("DeleteObject"),
-    ("object", "GET", "attributes"): _versioned("GetObjectAttributes", KeyNeed.PARTS),
-    ("object", "GET", "tagging"): _versioned("GetObjectTagging"),
-    ("object", "PUT", "tagging"): _versioned("PutObjectTagging"),
-    ("object", "DELETE", "tagging"): _versioned("DeleteObjectTagging"),
-    ("object", "GET", "retention"): _op("GetObjectRetention", "", KeyNeed.NONE, *_VERSION),
-    ("object", "PUT", "retention"): _op("PutObjectRetention", "", KeyNeed.NONE, *_VERSION),
-    ("object", "GET", "legal-hold"): _op("GetObjectLegalHold", "", KeyNeed.NONE, *_VERSION),
-    ("object", "PUT", "legal-hold"): _op("PutObjectLegalHold", "", KeyNeed.NONE, *_VERSION),
-    ("object", "POST", "uploads"): _op("CreateMultipartUpload", "PutObject", _NEW),
-    ("object", "PUT", "uploadId"): _op("UploadPart", "PutObject", _READ, "partNumber"),
-    ("object", "PUT", "copy part"): _op("UploadPartCopy", "PutObject", _READ, "partNumber"),
-    ("object", "POST", "uploadId"): _op("CompleteMultipartUpload", "PutObject", _READ),
-    ("object", "DELETE", "uploadId"): _op("AbortMultipartUpload"),
-    ("object", "GET", "uploadId"): _op(
+    ("object", "HEAD", ""): ObjectOperation(
+        "HeadObject",
+        "s3:GetObject",
+        KeyNeed.PARTS,
+        _VERSION_PARAMETERS | _RESPONSE_OVERRIDE_PARAMETERS | {"partNumber"},
+        "s3:GetObjectVersion",
+    ),
+    ("object", "PUT", ""): _define_operation("PutObject", "", _NEW),
+    ("object", "PUT", "copy"): _define_operation("CopyObject", "PutObject", _COPY),
+    ("object", "DELETE", ""): _define_versioned_operation("DeleteObject"),
+    ("object", "GET", "attributes"): _define_versioned_operation("GetObjectAttributes", KeyNeed.PARTS),
+    ("object", "GET", "tagging"): _define_versioned_operation("GetObjectTagging"),
+    ("object", "PUT", "tagging"): _define_versioned_operation("PutObjectTagging"),
+    ("object", "DELETE", "tagging"): _define_versioned_operation("DeleteObjectTagging"),
+    ("object", "GET", "retention"): _define_operation("GetObjectRetention", "", KeyNeed.NONE, *_VERSION_PARAMETERS),
+    ("object", "PUT", "retention"): _define_operation("PutObjectRetention", "", KeyNeed.NONE, *_VERSION_PARAMETERS),
+    ("object", "GET", "legal-hold"): _define_operation("GetObjectLegalHold", "", KeyNeed.NONE, *_VERSION_PARAMETERS),
+    ("object", "PUT", "legal-hold"): _define_operation("PutObjectLegalHold", "", KeyNeed.NONE, *_VERSION_PARAMETERS),
+    ("object", "POST", "uploads"): _define_operation("CreateMultipartUpload", "PutObject", _NEW),
+    ("object", "PUT", "uploadId"): _define_operation("UploadPart", "PutObject", _READ, "partNumber"),
+    ("object", "PUT", "copy part"): _define_operation("UploadPartCopy", "PutObject", _READ, "partNumber"),
+    ("object", "POST", "uploadId"): _define_operation("CompleteMultipartUpload", "PutObject", _READ),
+    ("object", "DELETE", "uploadId"): _define_operation("AbortMultipartUpload"),
+    ("object", "GET", "uploadId"): _define_operation(
         "ListParts", "ListMultipartUploadParts", KeyNeed.NONE, "max-parts", "part-number-marker"
     ),
     ("object", "POST", "rewrap"): ObjectOperation(
-        "RewrapObject", "keystead:RewrapObject", _COPY, _VERSION, "keystead:RewrapObject"
+        "RewrapObject", "keystead:RewrapObject", _COPY, _VERSION_PARAMETERS, "keystead:RewrapObject"
     ),
 }
 """By scope, method and subresource. Requests with a copy source have pseudo-subresources of their own."""
-_COPIES: Final = {"": "copy", "uploadId": "copy part"}
+_COPY_SUBRESOURCES: Final = {"": "copy", "uploadId": "copy part"}
 _SUBRESOURCES: Final = frozenset(subresource for _, _, subresource in OPERATIONS) - {"", "copy", "copy part"}
 
 
@@ -156,11 +170,11 @@ def find_operation(scope: Scope, method: str, parameters: Collection[str], *, ha
 
     Raises ServiceError: NotImplemented for a subresource, a parameter or a combination that is not in the table.
     """
-    named = _SUBRESOURCES.intersection(parameters)
-    subresource = "&".join(named)  # the table has none with several
+    subresources = _SUBRESOURCES.intersection(parameters)
+    subresource = "&".join(subresources)  # the table has none with several
     if has_source:
-        subresource = _COPIES.get(subresource, "no copy")
+        subresource = _COPY_SUBRESOURCES.get(subresource, "no copy")
     found = OPERATIONS.get((scope, method, subresource))
-    if found is None or not found.parameters | named | _ANY >= set(parameters):
+    if found is None or not found.parameters | subresources | _IGNORED_PARAMETERS >= set(parameters):
         raise ServiceError("NotImplemented", "The storage service does not support this operation or parameter.")
     return found

@@ -5,22 +5,22 @@ from typing import Final
 
 from keystead.errors import ServiceError
 
-_COPIED: Final = re.compile(r"bytes=(\d{1,20})-(\d{1,20})", re.ASCII)
+_COPY_RANGE_PATTERN: Final = re.compile(r"bytes=(\d{1,20})-(\d{1,20})", re.ASCII)
 
 
-def copied_range(text: str, size: int) -> tuple[int, int]:
+def parse_copy_range(text: str, size: int) -> tuple[int, int]:
     """Return the byte range to copy from an object of this size, with an exclusive end.
 
     Raises ServiceError InvalidArgument unless the object contains the whole range, because a shorter part would go
     unnoticed.
     """
-    found = _COPIED.fullmatch(text.strip())
-    if found is None or int(found[1]) > int(found[2]):
+    match = _COPY_RANGE_PATTERN.fullmatch(text.strip())
+    if match is None or int(match[1]) > int(match[2]):
         raise ServiceError(
             "InvalidArgument",
             "The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the "
             "zero-based offsets of the first and last bytes to copy",
         )
-    if int(found[2]) >= size:
+    if int(match[2]) >= size:
         raise ServiceError("InvalidArgument", f"Range specified is not valid for source object of size: {size}")
-    return int(found[1]), int(found[2]) + 1
+    return int(match[1]), int(match[2]) + 1

@@ -7,21 +7,27 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
-from keystead.core.objects.headers import COPY_SOURCE, KEY, PREFIX, check_headers, with_those_in_url
+from keystead.core.objects.headers import (
+    AMZ_HEADER_PREFIX,
+    COPY_SOURCE_HEADER,
+    KMS_KEY_HEADER,
+    check_headers,
+    merge_query_headers,
+)
 from keystead.core.objects.operations import ObjectOperation, Scope, find_operation
 from keystead.errors import ServiceError
 
 SYSTEM_BUCKET: Final = "keystead-system"
 """The bucket in which the storage service stores its own records. Clients cannot access it."""
-LONGEST_KEY: Final = 1024
+MAX_KEY_BYTES: Final = 1024
 """Maximum length of an object key in UTF-8."""
-_BUCKET: Final = re.compile(r"(?!\d+\.\d+\.\d+\.\d+$)[a-z0-9](?:[a-z0-9.-]{1,61})[a-z0-9]")
-_SIGNATURE: Final = frozenset(
+_BUCKET_NAME_PATTERN: Final = re.compile(r"(?!\d+\.\d+\.\d+\.\d+$)[a-z0-9](?:[a-z0-9.-]{1,61})[a-z0-9]")
+_SIGNATURE_PARAMETERS: Final = frozenset(
     f"X-Amz-{name}"
     for name in ("Algorithm", "Credential", "Date", "Expires", "Security-Token", "Signature", "SignedHeaders")
 )
 """The query parameters that make up the signature of a presigned URL."""
-_FORMER_SIGNATURE: Final = "AWSAccessKeyId"
+_SIGV2_PARAMETER: Final = "AWSAccessKeyId"
 """Marks a URL that is presigned with Signature Version 2."""
 
 
@@ -55,20 +61,20 @@ class ObjectRequest(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     @property
     def key_id(self) -> str | None:
         """The KMS key that the request names for a new object."""
-        return self.headers.get(KEY)
+        return self.headers.get(KMS_KEY_HEADER)
 
 
-def parse(method: str, path: bytes, query: bytes, headers: Mapping[str, str], domain: str) -> ObjectRequest:
+def parse_s3_request(method: str, path: bytes, query: bytes, headers: Mapping[str, str], domain: str) -> ObjectRequest:
     """Parse an S3 request; raises ServiceError with Amazon S3's error code.
 
     ``domain`` is the storage service's own host name. The bucket is the label before it in the Host header, or else the
     first segment of the path.
     """
-    bucket, key = address(path, headers.get("host", ""), domain)
-    given = parse_query(query)
-    parameters = {name: value for name, value in given.items() if not name.lower().startswith(PREFIX)}
-    headers = with_those_in_url(headers, [pair for pair in given.items() if pair[0] not in parameters])
-    source = headers.get(COPY_SOURCE)
+    bucket, key = parse_bucket_and_key(path, headers.get("host", ""), domain)
+    query_values = parse_query(query)
+    parameters = {name: value for name, value in query_values.items() if not name.lower().startswith(AMZ_HEADER_PREFIX)}
+    headers = merge_query_headers(headers, [pair for pair in query_values.items() if pair[0] not in parameters])
+    source = headers.get(COPY_SOURCE_HEADER)
     scope: Scope = "object" if key else "bucket" if bucket else "service"
     operation = find_operation(scope, method, parameters, has_source=source is not None)
     if bucket or key:
@@ -77,7 +83,7 @@ def parse(method: str, path: bytes, query: bytes, headers: Mapping[str, str], do
     return ObjectRequest(
         operation=operation,
         target=ObjectName(bucket, key, parameters.get("versionId", "")),
-        source=None if source is None else _source(source),
+        source=None if source is None else _parse_copy_source(source),
         parameters=parameters,
         headers=headers,
     )
@@ -85,7 +91,7 @@ def parse(method: str, path: bytes, query: bytes, headers: Mapping[str, str], do
 
 def check_bucket_name(bucket: str) -> None:
     """Raise ServiceError InvalidBucketName, or AccessDenied for the service's own bucket."""
-    if _BUCKET.fullmatch(bucket) is None:
+    if _BUCKET_NAME_PATTERN.fullmatch(bucket) is None:
         raise ServiceError("InvalidBucketName", "The specified bucket is not valid.")
     if bucket == SYSTEM_BUCKET:
         raise ServiceError("AccessDenied", "This bucket belongs to the storage service.")
@@ -96,44 +102,44 @@ def parse_query(query: bytes) -> dict[str, str]:
     found: dict[str, str] = {}
     for part in query.split(b"&") if query else ():
         name, _, value = part.partition(b"=")
-        text = _text(name)
-        if text in _SIGNATURE:
+        text = _decode_url_component(name)
+        if text in _SIGNATURE_PARAMETERS:
             continue
-        if text == _FORMER_SIGNATURE:
+        if text == _SIGV2_PARAMETER:
             raise ServiceError("InvalidRequest", "Please use AWS4-HMAC-SHA256.")
         if text in found:
             raise ServiceError("InvalidArgument", f"The parameter {text} is repeated.")
-        found[text] = _text(value)
+        found[text] = _decode_url_component(value)
     return found
 
 
-def address(path: bytes, host: str, domain: str) -> tuple[str, str]:
+def parse_bucket_and_key(path: bytes, host: str, domain: str) -> tuple[str, str]:
     """Return the bucket and the object key that a request addresses; either may be empty. Raises ServiceError."""
     name = host.rpartition(":")[0] if re.search(r":\d+$", host) else host
-    rest = _text(path.removeprefix(b"/"))
+    rest = _decode_url_component(path.removeprefix(b"/"))
     if domain and name.lower().endswith(f".{domain}"):
         bucket, key = name[: -len(domain) - 1].lower(), rest
     else:
         bucket, _, key = rest.partition("/")
-    if len(key.encode()) > LONGEST_KEY:
+    if len(key.encode()) > MAX_KEY_BYTES:
         raise ServiceError("KeyTooLongError", "Your key is too long.")
     return bucket, key
 
 
-def _source(header: str) -> ObjectName:
+def _parse_copy_source(header: str) -> ObjectName:
     """Parse a copy source: ``/BUCKET/KEY``, URL-encoded, with an optional version ID.
 
     A plus sign means a space, because URL-encoding functions of Go and Java write it that way.
     """
     path, _, version = header.partition("?versionId=")
-    bucket, _, key = _text(path.encode("latin-1").replace(b"+", b" ").removeprefix(b"/")).partition("/")
+    bucket, _, key = _decode_url_component(path.encode("latin-1").replace(b"+", b" ").removeprefix(b"/")).partition("/")
     if not key:
         raise ServiceError("InvalidArgument", "Copy Source must mention the source bucket and key: sourcebucket/key")
     check_bucket_name(bucket)
     return ObjectName(bucket, key, version)
 
 
-def _text(encoded: bytes) -> str:
+def _decode_url_component(encoded: bytes) -> str:
     try:
         return unquote_to_bytes(encoded).decode()
     except UnicodeDecodeError:

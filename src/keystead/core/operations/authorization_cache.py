@@ -10,13 +10,13 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Final, Generic, TypeVar
 
 from keystead.core.operations.context import AuthorizationRequest
-from keystead.core.policy.condition_keys import Values
+from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.request import RequestContext
 
 T = TypeVar("T")
-_REQUEST_OVERHEAD: Final = 512
+_REQUEST_OVERHEAD_BYTES: Final = 512
 """Upper bound of an authorization request's size without its keys and attached policies."""
-_VALUES_OVERHEAD: Final = 256
+_VALUES_OVERHEAD_BYTES: Final = 256
 """Upper bound of the overhead of a few condition values."""
 
 
@@ -74,17 +74,20 @@ class AuthorizationCache:
         keys_read = self._requests.get(authorization)
         if keys_read is None:
             return False
-        return not keys_read.any_read or self._allowed.get((keys_read, keys_read.values(request_context()))) is not None
+        return (
+            not keys_read.any_read
+            or self._allowed.get((keys_read, keys_read.read_values(request_context()))) is not None
+        )
 
     def add(self, authorization: AuthorizationRequest, request_context: Sequence[RequestContext]) -> None:
         """Add an allowed request, with one request context for each permission."""
         keys_read = self._requests.get(authorization) or _ConditionKeysRead(() for _ in request_context)
         if not keys_read.covers(request_context):
-            keys_read = keys_read.merged_with(request_context)
-        self._requests.put(authorization, keys_read, _size(authorization))
+            keys_read = keys_read.merge(request_context)
+        self._requests.put(authorization, keys_read, _estimate_size(authorization))
         if keys_read.any_read:
-            values = keys_read.values(request_context)
-            self._allowed.put((keys_read, values), True, _VALUES_OVERHEAD + sum(map(len, map(str, values))))  # noqa: FBT003
+            values = keys_read.read_values(request_context)
+            self._allowed.put((keys_read, values), True, _VALUES_OVERHEAD_BYTES + sum(map(len, map(str, values))))  # noqa: FBT003
 
 
 class _ConditionKeysRead:
@@ -101,12 +104,12 @@ class _ConditionKeysRead:
             context.keys_read.issubset(names) for context, names in zip(request_context, self.names, strict=True)
         )
 
-    def merged_with(self, request_context: Sequence[RequestContext]) -> "_ConditionKeysRead":
+    def merge(self, request_context: Sequence[RequestContext]) -> "_ConditionKeysRead":
         return _ConditionKeysRead(
             context.keys_read.union(names) for context, names in zip(request_context, self.names, strict=True)
         )
 
-    def values(self, request_context: Sequence[RequestContext]) -> tuple[Values, ...]:
+    def read_values(self, request_context: Sequence[RequestContext]) -> tuple[ConditionValue, ...]:
         return tuple(
             [
                 context.get(name, ())
@@ -116,11 +119,11 @@ class _ConditionKeysRead:
         )
 
 
-def _size(authorization: AuthorizationRequest) -> int:
+def _estimate_size(authorization: AuthorizationRequest) -> int:
     attached = authorization.attached
-    own = () if attached is None else (*attached.policies, attached.boundary, *attached.session_policies)
+    caller_policies = () if attached is None else (*attached.policies, attached.boundary, *attached.session_policies)
     return (
-        _REQUEST_OVERHEAD
+        _REQUEST_OVERHEAD_BYTES
         + sum(key.size for key in authorization.keys)
-        + sum(map(len, (*own, *authorization.account_policies)))
+        + sum(map(len, (*caller_policies, *authorization.account_policies)))
     )

@@ -10,15 +10,15 @@ import msgspec
 
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.metadata import RecentProof
-from keystead.core.keys.next_state import next_state
-from keystead.core.keys.record import Change, KeyChange, KeyRecord, OpenedKey, merged, open_record
+from keystead.core.keys.next_state import build_next_state
+from keystead.core.keys.record import Change, KeyChange, KeyRecord, OpenedKey, apply_key_change, open_record
 from keystead.core.keys.vault import Vault
 from keystead.core.operations.key_store_port import KeyStores, NoKeyStores
 from keystead.core.operations.lookup import Lookup
-from keystead.core.operations.quotas import throttled
-from keystead.core.operations.recipients import Attestation, AttestedRecipient, NoTrustedRoots
+from keystead.core.operations.quotas import build_throttling_error
+from keystead.core.operations.recipients import AttestedRecipient, NoTrustedRoots, RecipientVerifier
 from keystead.core.operations.required_permissions import RequiredPermissions
-from keystead.core.policy.condition_keys import Values
+from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.grants import Grant, NewGrant
 from keystead.core.policy.request import RequestContext
 from keystead.core.protocols.aws_json.extension import END_KEY_MATERIAL, HAND_OVER_KEY, SHRED_KEY, SUSPEND_KEY
@@ -29,20 +29,20 @@ from keystead.core.replication.message import Replication
 from keystead.errors import ProofReplayed, ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 
-PermitEvents: TypeAlias = Callable[[EventPage, int], bytes]
+EventPermitIssuer: TypeAlias = Callable[[EventPage, int], bytes]
 """Returns a module's permit to read a page of events until a time, in milliseconds since the Unix epoch."""
 ConstraintInputs: TypeAlias = tuple[Mapping[str, str], NewGrant | None]
 """The values that grant constraints test: the encryption context and, for ``kms:CreateGrant``, the new grant."""
-MOST_RECENT: Final = 256
+MAX_RECENT_CHANGES: Final = 256
 """Limit on the changes to one key within the lifetime of a proof."""
-MOST_REVOKED: Final = 384
+MAX_RECENT_CHANGES_FOR_REVOKE: Final = 384
 """A higher limit for RevokeGrant, so that an attacker cannot block it by creating grants."""
-MOST_CLOSED: Final = 512
+MAX_RECENT_CHANGES_FOR_LOCKDOWN: Final = 512
 """The highest limit, for operations that restrict a key, so that less privileged callers cannot block them."""
-_OWN_CLOSING: Final = (END_KEY_MATERIAL, HAND_OVER_KEY, SHRED_KEY, SUSPEND_KEY)
-_MOST: Final = {"RevokeGrant": MOST_REVOKED} | dict.fromkeys(
-    ("DeleteImportedKeyMaterial", "DisableKey", "PutKeyPolicy", "ScheduleKeyDeletion", *_OWN_CLOSING),
-    MOST_CLOSED,
+_KEYSTEAD_LOCKDOWN_OPERATIONS: Final = (END_KEY_MATERIAL, HAND_OVER_KEY, SHRED_KEY, SUSPEND_KEY)
+_MAX_RECENT_CHANGES_BY_OPERATION: Final = {"RevokeGrant": MAX_RECENT_CHANGES_FOR_REVOKE} | dict.fromkeys(
+    ("DeleteImportedKeyMaterial", "DisableKey", "PutKeyPolicy", "ScheduleKeyDeletion", *_KEYSTEAD_LOCKDOWN_OPERATIONS),
+    MAX_RECENT_CHANGES_FOR_LOCKDOWN,
 )
 
 
@@ -55,7 +55,7 @@ class ResourceAccess(msgspec.Struct, frozen=True, gc=False):
     """ARN of the key or alias; ``*`` for operations on neither."""
     key: OpenedKey | None
     """The key whose policy applies; None if identity policies alone decide."""
-    conditions: Callable[[], Mapping[str, Values]] = dict
+    conditions: Callable[[], Mapping[str, ConditionValue]] = dict
     """Returns the operation's condition keys. Called only if a policy reads one."""
     constraint_inputs: Callable[[], ConstraintInputs] = lambda: ({}, None)
     """Returns the values that grant constraints test. Called only if the key has grants that depend on them."""
@@ -76,7 +76,7 @@ class AuthorizationRequest(msgspec.Struct, frozen=True, gc=False):
     account_policies: tuple[str, ...]
 
 
-class AdmittedPolicy(msgspec.Struct, frozen=True, gc=False):
+class ValidatedPolicy(msgspec.Struct, frozen=True, gc=False):
     """A valid new key policy."""
 
     text: str
@@ -120,14 +120,14 @@ class Authorizer(Protocol):
             ServiceError: ThrottlingException if the account has used too many.
         """
 
-    def admit_retirement(
+    def authorize_retirement(
         self, context: "OperationContext", access: ResourceAccess, grant: Grant, issuer: AccountId
     ) -> None:
         """Raise AccessDeniedException unless the caller may retire this grant, which the account ``issuer`` created."""
 
-    def admit_policy(
+    def validate_policy(
         self, context: "OperationContext", access: ResourceAccess, policy: str, *, bypass_lockout_check: bool
-    ) -> AdmittedPolicy:
+    ) -> ValidatedPolicy:
         """Validate a new key policy, and return it in its stored form.
 
         Raises:
@@ -145,7 +145,7 @@ class BatchPart(msgspec.Struct, frozen=True, gc=False):
     """Returns whether the time for this part, multiplied by the argument, has run out."""
 
 
-WHOLE: Final = BatchPart()
+WHOLE_BATCH: Final = BatchPart()
 
 
 class KeyUse(msgspec.Struct, frozen=True, gc=False):
@@ -171,7 +171,7 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     replication: Replication
     names: tuple[AliasName, ...] = ()
     """The alias names of a page of aliases, in the order of its keys."""
-    attestation: Attestation = NoTrustedRoots()
+    attestation: RecipientVerifier = NoTrustedRoots()
     recipient: AttestedRecipient | None = None
     """The attested recipient of the secret in the response; None if the secret goes to the caller."""
     key_stores: KeyStores = NoKeyStores()
@@ -179,8 +179,8 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     """The responses of custom key stores to the key store requests that a module made for this request."""
     replication_message: bytes = b""
     """The other region's message about this request; empty in the first round."""
-    part: BatchPart = WHOLE
-    permit_events: PermitEvents = lambda _page, _expires: b""
+    part: BatchPart = WHOLE_BATCH
+    permit_events: EventPermitIssuer = lambda _page, _expires: b""
 
     @property
     def account(self) -> AccountId:
@@ -190,13 +190,13 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     @property
     def region(self) -> Region:
         """The region whose modules the proof is for."""
-        return self.claims.proven_to
+        return self.claims.target_region
 
 
 class OperationResult(msgspec.Struct, frozen=True, gc=False):
     """The result of a successful request."""
 
-    answer: Shape | None
+    response: Shape | None
     """None if the operation's response has no body."""
     change: Change | None = None
     secrets: tuple[bytearray, ...] = ()
@@ -211,28 +211,28 @@ class OperationResult(msgspec.Struct, frozen=True, gc=False):
     """Whether items of the batch remain. If so, the response has only the results of this part."""
 
 
-def changed_key(context: OperationContext, change: Change, before: OpenedKey | None = None) -> OpenedKey:
+def open_changed_key(context: OperationContext, change: Change, before: OpenedKey | None = None) -> OpenedKey:
     """Return the opened key that results from a change to exactly one key; ``before`` is None for a new key."""
     (changed,) = change.keys
     if before is None:
         record = KeyRecord(b"", {}, {})
     else:
         record = KeyRecord(before.sealed, dict(before.tokens), dict(before.attachments))
-    record = merged(record, changed)
+    record = apply_key_change(record, changed)
     return open_record(context.vault.open_head(record.head), record)
 
 
-def key_change(context: OperationContext, key: OpenedKey, **change: Any) -> KeyChange:  # noqa: ANN401, passed on as they are
+def build_key_change(context: OperationContext, key: OpenedKey, **change: Any) -> KeyChange:  # noqa: ANN401, passed on as they are
     """Return a change to an existing key, with replay protection. ``change`` is passed to ``build_next_state``.
 
     Raises:
         ProofReplayed: the proof was already used to change the key.
         ServiceError: ThrottlingException if the key has too many recent changes, or one by the same signed request.
     """
-    return next_state(context.vault, key, recent=recent_proofs(context, key.metadata.recent), **change)
+    return build_next_state(context.vault, key, recent=add_recent_proof(context, key.metadata.recent), **change)
 
 
-def signature_remembered(context: OperationContext, key: OpenedKey) -> Change | None:
+def record_signed_request(context: OperationContext, key: OpenedKey) -> Change | None:
     """Return a change that only records a client-signed request; None if it is unsigned or already recorded.
 
     A signed request that has no effect now could otherwise be replayed later, after someone has undone the earlier
@@ -241,18 +241,18 @@ def signature_remembered(context: OperationContext, key: OpenedKey) -> Change | 
     signed = context.claims.signed
     if signed is None or any(recent.proof == signed.id for recent in key.metadata.recent):
         return None
-    return Change((key_change(context, key),))
+    return Change((build_key_change(context, key),))
 
 
-def recent_proofs(context: OperationContext, before: tuple[RecentProof, ...] = ()) -> tuple[RecentProof, ...]:
+def add_recent_proof(context: OperationContext, before: tuple[RecentProof, ...] = ()) -> tuple[RecentProof, ...]:
     """Return the key's unexpired proofs plus this request's; raises the same errors as ``build_key_change``."""
     live = tuple(recent for recent in before if recent.expires > context.now)
     claims = context.claims
     # A compromised authentication service could issue a new proof for the same signed request, so record the request.
     signed = claims.signed
-    once = RecentProof(claims.id, claims.expires) if signed is None else RecentProof(signed.id, signed.expires)
+    entry = RecentProof(claims.id, claims.expires) if signed is None else RecentProof(signed.id, signed.expires)
     # Stops a front end from replaying a change, such as an EnableKey after the owner has disabled the key.
-    if any(recent.proof == once.proof for recent in live):
+    if any(recent.proof == entry.proof for recent in live):
         if signed is None:
             raise ProofReplayed("the proof was already used to change this key")
         # This may be a legitimate repeat. Clients back off after this error, so their retry has a new signing time.
@@ -260,6 +260,6 @@ def recent_proofs(context: OperationContext, before: tuple[RecentProof, ...] = (
             "ThrottlingException",
             "An identical request that was signed in the same second has already changed the key. Sign it again.",
         )
-    if len(live) >= _MOST.get(context.claims.action, MOST_RECENT):
-        raise throttled()
-    return (*live, once)
+    if len(live) >= _MAX_RECENT_CHANGES_BY_OPERATION.get(context.claims.action, MAX_RECENT_CHANGES):
+        raise build_throttling_error()
+    return (*live, entry)

@@ -9,27 +9,29 @@ from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.shapes import CreateGrantRequest, GrantConstraints, ReEncryptRequest
 from keystead.errors import ServiceError
 
-MOST_PAIRS: Final = 8
-LONGEST_PAIR: Final = 384
+MAX_CONSTRAINT_PAIRS: Final = 8
+MAX_CONSTRAINT_STRING_LENGTH: Final = 384
 """In characters, for each key and each value."""
-NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
+EMPTY_ENCRYPTION_CONTEXT: Final[Mapping[str, str]] = MappingProxyType({})
 
 
-def encryption_context_of(request: Shape, place: int | None) -> Mapping[str, str]:
+def get_encryption_context(request: Shape, key_index: int | None) -> Mapping[str, str]:
     """Return the request's encryption context for the key at this index; empty if there is none."""
     if isinstance(request, ReEncryptRequest):
-        return (request.destination_encryption_context if place else request.source_encryption_context) or NOTHING
-    return getattr(request, "encryption_context", None) or NOTHING
+        return (
+            request.destination_encryption_context if key_index else request.source_encryption_context
+        ) or EMPTY_ENCRYPTION_CONTEXT
+    return getattr(request, "encryption_context", None) or EMPTY_ENCRYPTION_CONTEXT
 
 
-def new_grant_of(request: Shape) -> NewGrant | None:
+def get_requested_grant(request: Shape) -> NewGrant | None:
     """Return the operations and constraint that a CreateGrant request asks for; None for other requests."""
     if not isinstance(request, CreateGrantRequest):
         return None
-    return NewGrant(frozenset(request.operations), constraint_of(request.constraints))
+    return NewGrant(frozenset(request.operations), parse_grant_constraint(request.constraints))
 
 
-def constraint_of(constraints: GrantConstraints | None) -> ContextConstraint | None:
+def parse_grant_constraint(constraints: GrantConstraints | None) -> ContextConstraint | None:
     """Return the constraint on the encryption context, or None.
 
     Raises ValidationException for more than one constraint, and for one that is empty or too long.
@@ -40,15 +42,17 @@ def constraint_of(constraints: GrantConstraints | None) -> ContextConstraint | N
     if equals is not None and subset is not None:
         raise ServiceError("ValidationException", "More than one constraint supplied")
     if equals is not None:
-        return ContextConstraint("Equals", _short(equals))
-    return None if subset is None else ContextConstraint("Subset", _short(subset))
+        return ContextConstraint("Equals", _check_constraint_size(equals))
+    return None if subset is None else ContextConstraint("Subset", _check_constraint_size(subset))
 
 
-def _short(pairs: Mapping[str, str]) -> Mapping[str, str]:
-    if 0 < len(pairs) <= MOST_PAIRS and all(len(text) <= LONGEST_PAIR for pair in pairs.items() for text in pair):
+def _check_constraint_size(pairs: Mapping[str, str]) -> Mapping[str, str]:
+    if 0 < len(pairs) <= MAX_CONSTRAINT_PAIRS and all(
+        len(text) <= MAX_CONSTRAINT_STRING_LENGTH for pair in pairs.items() for text in pair
+    ):
         return pairs
     raise ServiceError(
         "ValidationException",
-        f"A grant constraint must have 1 to {MOST_PAIRS} pairs, "
-        f"with keys and values of at most {LONGEST_PAIR} characters.",
+        f"A grant constraint must have 1 to {MAX_CONSTRAINT_PAIRS} pairs, "
+        f"with keys and values of at most {MAX_CONSTRAINT_STRING_LENGTH} characters.",
     )

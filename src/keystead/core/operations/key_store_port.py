@@ -11,13 +11,13 @@ from typing import Protocol
 import msgspec
 
 from keystead.core.domain.state import DomainState
-from keystead.core.key_stores.administration import described, not_found
-from keystead.core.key_stores.store import EXTERNAL
-from keystead.core.protocols.aws_json.decoding import decode
+from keystead.core.key_stores.administration import build_store_not_found_error, describe_key_stores
+from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE
+from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.model import Shape
-from keystead.core.protocols.aws_json.rendering import encode
+from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.aws_json.shapes import CreateCustomKeyStoreRequest, DescribeCustomKeyStoresRequest
-from keystead.core.protocols.key_store_requests import Task
+from keystead.core.protocols.key_store_requests import KeyStoreTask
 from keystead.core.protocols.proof import Claims
 from keystead.errors import ServiceError
 
@@ -25,7 +25,7 @@ from keystead.errors import ServiceError
 class KeyStoreAction(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """An action for a key store to perform. The actions of one operation differ in task or resource."""
 
-    task: Task
+    task: KeyStoreTask
     account: str
     store: str = ""
     key: str = ""
@@ -66,7 +66,7 @@ class KeyStoreContext(Protocol):
 class KeyStores(Protocol):
     """Sends requests to custom key stores and verifies their responses."""
 
-    def response_to(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
+    def get_response(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
         """Return the key store's response.
 
         Raises:
@@ -79,35 +79,35 @@ class KeyStores(Protocol):
 class NoKeyStores:
     """The ``KeyStores`` of a module without a key store service. Keys in a key store are unavailable."""
 
-    def response_to(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
+    def get_response(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
         """Report every key store as disconnected and list none; raise ServiceError for any other action."""
         match action.task:
             case "look":
                 return KeyStoreResult(b"", b"")
             case "encrypt" | "decrypt":
-                raise key_unavailable(action.resource)
+                raise build_key_unavailable_error(action.resource)
             case "manage":
-                request = decode(context.claims.action, action.content())
-                return KeyStoreResult(b"", encode(_without_any(action.account, request)))
+                request = decode_request(context.claims.action, action.content())
+                return KeyStoreResult(b"", encode_response_body(_respond_without_key_stores(action.account, request)))
             case _:
-                raise not_found(action.store)
+                raise build_store_not_found_error(action.store)
 
 
-def _without_any(account: str, request: Shape) -> Shape:
+def _respond_without_key_stores(account: str, request: Shape) -> Shape:
     """Return the response to a key store operation when no key stores exist; raises ServiceError."""
     match request:
         case DescribeCustomKeyStoresRequest():
-            return described({}, account, request)
+            return describe_key_stores({}, account, request)
         case CreateCustomKeyStoreRequest():
-            external = request.custom_key_store_type == EXTERNAL
+            external = request.custom_key_store_type == EXTERNAL_STORE_TYPE
             raise ServiceError(
                 "XksProxyUriUnreachableException" if external else "CloudHsmClusterNotFoundException",
                 "No HSM cluster or external key store proxy is configured for this service (keystead up --key-stores).",
             )
         case _:
-            raise not_found(getattr(request, "custom_key_store_id", ""))
+            raise build_store_not_found_error(getattr(request, "custom_key_store_id", ""))
 
 
-def key_unavailable(resource: str) -> ServiceError:
+def build_key_unavailable_error(resource: str) -> ServiceError:
     """Return the error for a key whose key store is disconnected; ``resource`` is the key's ARN."""
     return ServiceError("KMSInvalidStateException", f"{resource} is unavailable.")

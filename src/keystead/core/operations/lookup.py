@@ -8,32 +8,38 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from keystead.core.keys.metadata import PENDING, KeyMetadata
-from keystead.core.keys.record import ALIASES, TAGS, KeyRecord, OpenedKey
-from keystead.core.operations.references import AliasNamed, KeyNamed, Reference, is_in_account, verify_reference
+from keystead.core.keys.metadata import PENDING_VERSION, KeyMetadata
+from keystead.core.keys.record import ALIASES_ATTACHMENT, TAGS_ATTACHMENT, KeyRecord, OpenedKey
+from keystead.core.operations.references import (
+    AliasReference,
+    KeyIdReference,
+    KeyReference,
+    is_in_account,
+    verify_reference,
+)
 from keystead.errors import AliasMoved, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region, is_key_id
 
-Token: TypeAlias = int | Literal["none", "newest", "pending", "all"]
+TokenSelector: TypeAlias = int | Literal["none", "newest", "pending", "all"]
 """Which key tokens to send with the record: one version's, the newest, the pending one, all, or none."""
 
 
-class Wanted(msgspec.Struct, frozen=True, gc=False):
+class KeyLookup(msgspec.Struct, frozen=True, gc=False):
     """A lookup of one key's record, with the key tokens to include."""
 
-    reference: Reference
-    token: Token
+    reference: KeyReference
+    token: TokenSelector
 
-    def is_met_by(self, record: KeyRecord) -> bool:
+    def is_satisfied_by(self, record: KeyRecord) -> bool:
         """Whether the record has the required token. If not, a newer copy of the record might have it."""
         return not isinstance(self.token, int) or self.token in record.tokens
 
-    def trimmed(self, record: KeyRecord) -> KeyRecord:
+    def trim_record(self, record: KeyRecord) -> KeyRecord:
         """Return the record with only the tokens that the module needs."""
-        tokens = self._tokens(record.tokens)
+        tokens = self._select_tokens(record.tokens)
         return record if tokens is record.tokens else KeyRecord(record.head, tokens, record.attachments)
 
-    def _tokens(self, tokens: dict[int, bytes]) -> dict[int, bytes]:
+    def _select_tokens(self, tokens: dict[int, bytes]) -> dict[int, bytes]:
         match self.token:
             case "none":
                 return {}
@@ -42,36 +48,38 @@ class Wanted(msgspec.Struct, frozen=True, gc=False):
             case "newest":
                 return {max(tokens): tokens[max(tokens)]} if len(tokens) > 1 else tokens
             case "pending":
-                return {PENDING: tokens[PENDING]} if PENDING in tokens else {}
+                return {PENDING_VERSION: tokens[PENDING_VERSION]} if PENDING_VERSION in tokens else {}
             case number:
-                held = number if number in tokens else PENDING  # still pending here, but in use in another region
+                held = (
+                    number if number in tokens else PENDING_VERSION
+                )  # still pending here, but in use in another region
                 return {held: tokens[held]} if held in tokens else {}
 
 
-class Keys(msgspec.Struct, frozen=True, gc=False):
+class RequiredKeys(msgspec.Struct, frozen=True, gc=False):
     """A lookup of keys that must all exist, in this order. Empty for operations that need no key."""
 
-    wanted: tuple[Wanted, ...] = ()
+    lookups: tuple[KeyLookup, ...] = ()
 
-    def list_own_first(self, account: str) -> list[tuple[int, Wanted]]:
+    def list_own_first(self, account: str) -> list[tuple[int, KeyLookup]]:
         """Return the lookups with their indexes, in the order in which missing keys must be reported.
 
         If the account's own keys came last, an error about one of them would reveal that the other account's key
         exists.
         """
-        return sorted(enumerate(self.wanted), key=lambda entry: not is_in_account(entry[1].reference, account))
+        return sorted(enumerate(self.lookups), key=lambda entry: not is_in_account(entry[1].reference, account))
 
 
-class EachKey(msgspec.Struct, frozen=True, gc=False):
+class OptionalKeys(msgspec.Struct, frozen=True, gc=False):
     """A lookup that returns those of these keys that exist, in order. Only the items that need a missing key fail."""
 
-    wanted: tuple[Wanted, ...]
+    lookups: tuple[KeyLookup, ...]
 
 
-class KeyIfAny(msgspec.Struct, frozen=True, gc=False):
+class OptionalKey(msgspec.Struct, frozen=True, gc=False):
     """A lookup of one key in any state, without tokens. It returns no record if the id or alias does not exist."""
 
-    reference: KeyNamed | AliasNamed
+    reference: KeyIdReference | AliasReference
 
 
 class KeysPage(msgspec.Struct, frozen=True, gc=False):
@@ -95,7 +103,7 @@ class AliasesPage(msgspec.Struct, frozen=True, gc=False):
     limit: int
 
 
-class SearchedPage(msgspec.Struct, frozen=True, gc=False):
+class SearchPage(msgspec.Struct, frozen=True, gc=False):
     """A page of an account's keys above ``after`` that may contain all ``words`` in their ids, aliases or tags.
 
     It has up to ``limit + 1`` records, sorted by id, with aliases and tags. If more keys follow, the list of names that
@@ -109,16 +117,18 @@ class SearchedPage(msgspec.Struct, frozen=True, gc=False):
     """Case-folded with ``str.casefold``."""
     limit: int
 
-    def may_have(self, key_id: KeyId, record: KeyRecord) -> bool:
+    def may_match(self, key_id: KeyId, record: KeyRecord) -> bool:
         """Whether the record contains all words. Nothing is decoded, so false positives are possible."""
         if not self.words:
             return True
-        written = b"".join((record.attachments.get(ALIASES, b""), record.attachments.get(TAGS, b"")))
-        text = key_id + written.decode("utf-8", "ignore").casefold()
+        encoded = b"".join(
+            (record.attachments.get(ALIASES_ATTACHMENT, b""), record.attachments.get(TAGS_ATTACHMENT, b""))
+        )
+        text = key_id + encoded.decode("utf-8", "ignore").casefold()
         return all(part in text for word in self.words for part in word.split("="))
 
 
-class RetirablePage(msgspec.Struct, frozen=True, gc=False):
+class RetirableGrantsPage(msgspec.Struct, frozen=True, gc=False):
     """A page of keys with grants that one principal may retire: up to ``limit + 1`` records from ``start`` on.
 
     The keys are sorted by id, and may belong to any account. The records include the grants. The handler filters the
@@ -132,7 +142,9 @@ class RetirablePage(msgspec.Struct, frozen=True, gc=False):
     limit: int
 
 
-Lookup: TypeAlias = Keys | EachKey | KeyIfAny | KeysPage | AliasesPage | RetirablePage | SearchedPage
+Lookup: TypeAlias = (
+    RequiredKeys | OptionalKeys | OptionalKey | KeysPage | AliasesPage | RetirableGrantsPage | SearchPage
+)
 
 
 def verify_lookup(lookup: Lookup, keys: tuple[OpenedKey, ...], names: tuple[AliasName, ...]) -> None:
@@ -144,43 +156,43 @@ def verify_lookup(lookup: Lookup, keys: tuple[OpenedKey, ...], names: tuple[Alia
     Raises:
         RecordError: a wrong key, a wrong order, or a wrong number of keys.
     """
-    if isinstance(lookup, Keys):
-        if len(lookup.wanted) != len(keys):
+    if isinstance(lookup, RequiredKeys):
+        if len(lookup.lookups) != len(keys):
             raise RecordError("the number of records does not match the number of keys in the request")
-        for want, key in zip(lookup.wanted, keys, strict=True):
-            verify_reference(want.reference, key)
-    elif isinstance(lookup, EachKey):
-        _verify_existing(lookup, keys)
-    elif isinstance(lookup, KeyIfAny):
-        verify_lookup(Keys((Wanted(lookup.reference, "none"),)[: len(keys)]), keys, names)
+        for key_lookup, key in zip(lookup.lookups, keys, strict=True):
+            verify_reference(key_lookup.reference, key)
+    elif isinstance(lookup, OptionalKeys):
+        _verify_optional_keys(lookup, keys)
+    elif isinstance(lookup, OptionalKey):
+        verify_lookup(RequiredKeys((KeyLookup(lookup.reference, "none"),)[: len(keys)]), keys, names)
     else:
-        _verify_list(lookup, keys, names)
+        _verify_list_lookup(lookup, keys, names)
 
 
-def _verify_list(
-    lookup: KeysPage | SearchedPage | AliasesPage | RetirablePage,
+def _verify_list_lookup(
+    lookup: KeysPage | SearchPage | AliasesPage | RetirableGrantsPage,
     keys: tuple[OpenedKey, ...],
     names: tuple[AliasName, ...],
 ) -> None:
     match lookup:
         case KeysPage():
             _verify_page(lookup, keys, [key.metadata.key_id for key in keys])
-        case SearchedPage():
-            _verify_searched(lookup, keys, names)
-        case RetirablePage():
+        case SearchPage():
+            _verify_search_page(lookup, keys, names)
+        case RetirableGrantsPage():
             _verify_retirable(lookup, [key.metadata for key in keys])
         case AliasesPage():
             _verify_aliases(lookup, keys, names)
 
 
-def _verify_existing(lookup: EachKey, keys: tuple[OpenedKey, ...]) -> None:
+def _verify_optional_keys(lookup: OptionalKeys, keys: tuple[OpenedKey, ...]) -> None:
     rest = iter(keys)
     key, has_moved = next(rest, None), False
-    for want in lookup.wanted:
-        if key is not None and want.reference.names(key):
+    for key_lookup in lookup.lookups:
+        if key is not None and key_lookup.reference.refers_to(key):
             key = next(rest, None)
         else:
-            has_moved = has_moved or isinstance(want.reference, AliasNamed)
+            has_moved = has_moved or isinstance(key_lookup.reference, AliasReference)
     if key is not None:
         raise AliasMoved("an alias no longer points to the key") if has_moved else RecordError("unrequested record")
 
@@ -190,10 +202,10 @@ def _verify_aliases(page: AliasesPage, keys: tuple[OpenedKey, ...], names: tuple
         raise RecordError("the number of alias names does not match the number of records")
     _verify_page(page, keys, names)
     for name, key in zip(names, keys, strict=True):
-        verify_reference(AliasNamed(page.account, page.region, name), key)
+        verify_reference(AliasReference(page.account, page.region, name), key)
 
 
-def _verify_searched(page: SearchedPage, keys: tuple[OpenedKey, ...], names: tuple[AliasName, ...]) -> None:
+def _verify_search_page(page: SearchPage, keys: tuple[OpenedKey, ...], names: tuple[AliasName, ...]) -> None:
     order = [key.metadata.key_id for key in keys]
     _verify_page(page, keys, order)
     if len(names) > 1 or any(not is_key_id(name) or name < max([page.after, *order]) for name in names):
@@ -201,7 +213,7 @@ def _verify_searched(page: SearchedPage, keys: tuple[OpenedKey, ...], names: tup
 
 
 def _verify_page(
-    page: KeysPage | AliasesPage | SearchedPage, keys: tuple[OpenedKey, ...], order: list[KeyId] | tuple[AliasName, ...]
+    page: KeysPage | AliasesPage | SearchPage, keys: tuple[OpenedKey, ...], order: list[KeyId] | tuple[AliasName, ...]
 ) -> None:
     # Stops a front end from using a list operation to read the metadata of another account's keys.
     if any(key.metadata.account != page.account or key.metadata.region != page.region for key in keys):
@@ -210,7 +222,7 @@ def _verify_page(
         raise RecordError("the records of the page are not in order")
 
 
-def _verify_retirable(page: RetirablePage, listed: list[KeyMetadata]) -> None:
+def _verify_retirable(page: RetirableGrantsPage, listed: list[KeyMetadata]) -> None:
     if any(metadata.region != page.region for metadata in listed):
         raise RecordError("a record of the page belongs to another region")
     order = [metadata.key_id for metadata in listed]

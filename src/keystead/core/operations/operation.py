@@ -19,9 +19,9 @@ from msgspec import structs
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import OpenedKey
-from keystead.core.keys.states import Refusals, admit, is_gone, is_steady
-from keystead.core.operations.access.grant_tokens import require_grant_tokens
-from keystead.core.operations.conditions import ConditionInputs, ConditionKeys, ConditionsOf, no_conditions
+from keystead.core.keys.states import RejectingStates, check_key_state, has_ended, has_static_state
+from keystead.core.operations.access.grant_tokens import validate_grant_tokens
+from keystead.core.operations.conditions import ConditionBuilder, ConditionInputs, ConditionKeys, get_no_conditions
 from keystead.core.operations.context import (
     AuthorizationRequest,
     ConstraintInputs,
@@ -29,43 +29,55 @@ from keystead.core.operations.context import (
     OperationResult,
     ResourceAccess,
 )
-from keystead.core.operations.grant_constraints import encryption_context_of, new_grant_of
-from keystead.core.operations.key_stores import is_connected
-from keystead.core.operations.lifecycle.last_usage import TRACKED, with_last_use
-from keystead.core.operations.lookup import Keys, Lookup, verify_lookup
-from keystead.core.operations.preconditions import dry_run_succeeded
-from keystead.core.operations.quotas import QuotaOf
-from keystead.core.operations.recipients import recipient_of
-from keystead.core.operations.references import CiphertextNamed, Reference, is_in_account, reported_as
-from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissionsOf
+from keystead.core.operations.grant_constraints import get_encryption_context, get_requested_grant
+from keystead.core.operations.key_stores import is_key_store_connected
+from keystead.core.operations.lifecycle.last_usage import TRACKED_OPERATIONS, record_last_use
+from keystead.core.operations.lookup import Lookup, RequiredKeys, verify_lookup
+from keystead.core.operations.preconditions import build_dry_run_error
+from keystead.core.operations.quotas import QuotaSelector
+from keystead.core.operations.recipients import verify_recipient
+from keystead.core.operations.references import (
+    CiphertextReference,
+    KeyReference,
+    choose_reference_for_error,
+    is_in_account,
+)
+from keystead.core.operations.required_permissions import PermissionsGetter, RequiredPermission
 from keystead.core.operations.signers import require_signature, require_signed_after_alias
-from keystead.core.policy.decision import AccessDenied, unknown_resource
-from keystead.core.policy.named_principals import Rename
+from keystead.core.policy.decision import AccessDenied, build_unknown_resource_error
+from keystead.core.policy.named_principals import PrincipalRenamer
 from keystead.core.policy.request import RequestContext
-from keystead.core.protocols.aws_json.constraints import body_limit
+from keystead.core.protocols.aws_json.constraints import get_body_limit
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
-from keystead.core.protocols.aws_json.model import EXTENSION, KMS, WITH_DEFAULT_KEY, Shape
-from keystead.core.protocols.proof import StandingClaims
+from keystead.core.protocols.aws_json.model import (
+    DEFAULT_KEY_OPERATIONS,
+    KEYSTEAD_TARGET_PREFIX,
+    KMS_TARGET_PREFIX,
+    Shape,
+)
+from keystead.core.protocols.proof import SharedClaims
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, Region, alias_arn, key_arn
 from keystead.primitives.secret import wipe
 
-LookupOf: TypeAlias = Callable[[Any, AccountId, Region], Lookup]
+LookupPlanner: TypeAlias = Callable[[Any, AccountId, Region], Lookup]
 """Returns the records that a request needs, given the caller's account and region."""
-NamedPrincipalsOf: TypeAlias = Callable[[Any], Collection[str]]
+PrincipalFinder: TypeAlias = Callable[[Any], Collection[str]]
 """Returns the principals that a request names in a policy or grant."""
-RenamePrincipals: TypeAlias = Callable[[dict[str, Any], Rename], dict[str, Any]]
+ResponseRenamer: TypeAlias = Callable[[dict[str, Any], PrincipalRenamer], dict[str, Any]]
 """Replaces the names of principals in the JSON of a response."""
 Handler: TypeAlias = Callable[[OperationContext, Any, tuple[OpenedKey, ...]], OperationResult]
-Repeated: TypeAlias = Callable[[OperationContext, Any, tuple[OpenedKey, ...]], Callable[[Any], OperationResult]]
+BatchHandlerFactory: TypeAlias = Callable[
+    [OperationContext, Any, tuple[OpenedKey, ...]], Callable[[Any], OperationResult]
+]
 """Returns a handler for this request, and for others with the same keys and encryption context."""
-SizeOf: TypeAlias = Callable[[Any], int]
-RegionOf: TypeAlias = Callable[[Any], str]
+QuotaCostGetter: TypeAlias = Callable[[Any], int]
+RegionGetter: TypeAlias = Callable[[Any], str]
 """Returns the other region that a request concerns."""
-Effect: TypeAlias = Literal["use", "reading", "change"]
+OperationEffect: TypeAlias = Literal["use", "reading", "change"]
 """Whether an operation uses key material, reads stored data, or changes stored data."""
 
-SERVICE: Final = "kms"
+KMS_SERVICE_NAME: Final = "kms"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -73,13 +85,13 @@ class Operation:
     """One row in the table of operations: how to look up, authorize and handle an operation's requests."""
 
     name: str
-    lookup: LookupOf
-    permissions: RequiredPermissionsOf
+    lookup: LookupPlanner
+    permissions: PermissionsGetter
     handler: Handler
-    effect: Effect
-    states: Refusals | None
+    effect: OperationEffect
+    states: RejectingStates | None
     """The key states that reject the operation; None if it has no key, or its steps check their own states."""
-    conditions: ConditionsOf = no_conditions
+    conditions: ConditionBuilder = get_no_conditions
     state_checked: tuple[int, ...] = (0,)
     """Indexes of the keys whose state must allow the operation."""
     cross_account: bool = False
@@ -88,11 +100,11 @@ class Operation:
     """Whether it works on a shredded key. All other operations report such a key as not found."""
     rate: float | None = None
     """The limit, in requests per second, of the operation's own quota; None if it uses a shared quota."""
-    quota: QuotaOf | None = None
+    quota: QuotaSelector | None = None
     """Returns the shared quota that a request counts against."""
-    named_principals: NamedPrincipalsOf = lambda _: ()
+    named_principals: PrincipalFinder = lambda _: ()
     """Returns the principals that the authentication service must confirm before a module gets the request."""
-    rename_principals: RenamePrincipals | None = None
+    rename_principals: ResponseRenamer | None = None
     """Set if the response contains principals, which are stored by unique id and shown by ARN."""
     other_region: "OtherRegionPart | None" = None
     """The other region's part in a multi-Region operation. The regions take turns until one returns a response."""
@@ -103,13 +115,13 @@ class Operation:
     is_permit: bool = False
     """Whether a module returns only a permit, with which the front end fetches the response elsewhere."""
 
-    repeated: Repeated | None = None
+    repeated: BatchHandlerFactory | None = None
     """Builds a faster handler for the items of a batch, if the operation has one."""
 
     creates_named_key: bool = False
     """Whether it creates a key if a name is unused. It is retried if another request takes the name first."""
 
-    size: SizeOf = lambda _: 1
+    size: QuotaCostGetter = lambda _: 1
     """Returns the number of quota units that a request uses."""
 
     takes_default_key: bool = field(init=False)
@@ -120,14 +132,14 @@ class Operation:
 
     def __post_init__(self) -> None:
         """Precompute the flags that every request reads."""
-        object.__setattr__(self, "takes_default_key", self.name in WITH_DEFAULT_KEY)
+        object.__setattr__(self, "takes_default_key", self.name in DEFAULT_KEY_OPERATIONS)
         has_extra_stages = self.mutates or self.is_permit or self.rename_principals is not None
         object.__setattr__(self, "has_extra_stages", has_extra_stages)
 
     @property
     def target(self) -> str:
         """The ``X-Amz-Target`` of its requests."""
-        return self.name if self.name.startswith(EXTENSION) else f"{KMS}{self.name}"
+        return self.name if self.name.startswith(KEYSTEAD_TARGET_PREFIX) else f"{KMS_TARGET_PREFIX}{self.name}"
 
     @property
     def request(self) -> type[Shape]:
@@ -137,31 +149,35 @@ class Operation:
     @property
     def body_limit(self) -> int:
         """The maximum size of a request body in bytes."""
-        return body_limit(self.name)
+        return get_body_limit(self.name)
 
-    def counts_against(self, request: Shape) -> str:
+    def get_quota_name(self, request: Shape) -> str:
         """Return the name of the quota that a request counts against (``core.operations.quotas``)."""
         return self.name if self.quota is None else self.quota(request)
 
-    def with_default_key(self, request: Shape, caller: StandingClaims) -> Shape:
+    def apply_default_key(self, request: Shape, caller: SharedClaims) -> Shape:
         """Fill in the caller's default key, if the request names no key and the operation supports a default."""
         if not (self.takes_default_key and caller.default_key) or getattr(request, "key_id", None) is not None:
             return request
         return structs.replace(request, key_id=caller.default_key)
 
-    def not_found_error(self, request: Shape, caller: StandingClaims, place: int, reference: Reference) -> ServiceError:
+    def build_not_found_error(
+        self, request: Shape, caller: SharedClaims, key_index: int, reference: KeyReference
+    ) -> ServiceError:
         """Return the error for a request whose key at this index does not exist."""
         actions = {permission.key: permission.action for permission in reversed(self.permissions(request))}
-        lookup = self.lookup(request, AccountId(caller.account), caller.proven_to)
-        if isinstance(lookup, Keys):
+        lookup = self.lookup(request, AccountId(caller.account), caller.target_region)
+        if isinstance(lookup, RequiredKeys):
             foreign = [
                 actions[index]
-                for index, wanted in enumerate(lookup.wanted)
-                if index in actions and not is_in_account(wanted.reference, caller.account)
+                for index, key_lookup in enumerate(lookup.lookups)
+                if index in actions and not is_in_account(key_lookup.reference, caller.account)
             ]
             if len(foreign) > 1:  # naming the key that failed would reveal that the other one exists
-                return unknown_resource(caller.principal, " or ".join(foreign))
-        return reference.not_found_error(caller, actions.get(place) or self.first_action or f"{SERVICE}:{self.name}")
+                return build_unknown_resource_error(caller.principal, " or ".join(foreign))
+        return reference.build_missing_key_error(
+            caller, actions.get(key_index) or self.first_action or f"{KMS_SERVICE_NAME}:{self.name}"
+        )
 
     @property
     def mutates(self) -> bool:
@@ -173,11 +189,11 @@ class Operation:
 class OtherRegionPart:
     """The step that the other region's modules perform in a multi-Region operation."""
 
-    region: RegionOf
+    region: RegionGetter
     operation: Operation
 
 
-def perform(
+def perform_operation(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
     """Authorize and perform a verified request on opened keys, and record the use in their metadata.
@@ -188,8 +204,8 @@ def perform(
     if getattr(request, "dry_run", None):
         for secret in result.secrets:
             wipe(secret)
-        raise dry_run_succeeded()
-    return with_last_use(operation.name, context, keys, result) if operation.name in TRACKED else result
+        raise build_dry_run_error()
+    return record_last_use(operation.name, context, keys, result) if operation.name in TRACKED_OPERATIONS else result
 
 
 def perform_unrecorded(
@@ -202,10 +218,10 @@ def perform_unrecorded(
         RecordError: the records do not belong to the requested keys, or are inconsistent.
         ProofReplayed: the proof was already used for a change.
     """
-    return operation.handler(permitted(operation, context, request, keys), request, keys)
+    return operation.handler(authorize_request(operation, context, request, keys), request, keys)
 
 
-def permitted(
+def authorize_request(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[OpenedKey, ...]
 ) -> OperationContext:
     """Run all checks on a request, and return the context for its handler. No handler runs without this.
@@ -216,17 +232,17 @@ def permitted(
     """
     authorization = _build_authorization_request(operation, context, request, keys)
 
-    def accesses() -> tuple[ResourceAccess, ...]:
+    def list_accesses() -> tuple[ResourceAccess, ...]:
         return tuple(
             [
-                _access(operation, context, request, authorization, permission)
+                _build_resource_access(operation, context, request, authorization, permission)
                 for permission in authorization.permissions
             ]
         )
 
-    if _is_cacheable(request) and context.authorizer.was_allowed(context, authorization, accesses):
+    if _is_cacheable(request) and context.authorizer.was_allowed(context, authorization, list_accesses):
         return context
-    context = _authorized(operation, context, request, authorization)
+    context = _authorize_uncached(operation, context, request, authorization)
     if operation.mutates and operation.states is not None:  # a composite operation may change nothing
         require_signed_after_alias(context, authorization.lookup, keys)
     return context
@@ -249,20 +265,22 @@ def _build_authorization_request(
     )
 
 
-def is_hidden(
+def is_key_hidden(
     operation: Operation, context: OperationContext, request: Shape, keys: tuple[OpenedKey, ...], index: int
 ) -> bool:
     """Whether the key at this index belongs to another account, and the caller must not learn that it exists."""
     metadata = keys[index].metadata
     if metadata.account == context.account:
         return False
-    if not operation.cross_account or is_gone(metadata, context.now):
+    if not operation.cross_account or has_ended(metadata, context.now):
         return True
     authorization = _build_authorization_request(operation, context, request, keys)
     try:
         for permission in authorization.permissions:
             if permission.key == index:
-                context.authorizer.authorize(context, _access(operation, context, request, authorization, permission))
+                context.authorizer.authorize(
+                    context, _build_resource_access(operation, context, request, authorization, permission)
+                )
     except AccessDenied as denied:
         return denied.hides_resource
     return False
@@ -273,7 +291,7 @@ def _is_cacheable(request: Shape) -> bool:
     return getattr(request, "grant_tokens", None) is None and getattr(request, "recipient", None) is None
 
 
-def _authorized(
+def _authorize_uncached(
     operation: Operation, context: OperationContext, request: Shape, authorization: AuthorizationRequest
 ) -> OperationContext:
     """Run all checks, and return the context with the request's attested recipient, if it has one.
@@ -282,12 +300,12 @@ def _authorized(
     """
     lookup, keys = authorization.lookup, authorization.keys
     verify_lookup(lookup, keys, context.names)
-    if isinstance(lookup, Keys):
+    if isinstance(lookup, RequiredKeys):
         _require_accessible(operation, context, request, lookup, keys)
     try:
-        require_grant_tokens(request)
-        recipient = recipient_of(request, context.attestation, context.now)
-        require_signature(context, _changed_or_used(operation, lookup, keys))
+        validate_grant_tokens(request)
+        recipient = verify_recipient(request, context.attestation, context.now)
+        require_signature(context, _select_keys_needing_signature(operation, lookup, keys))
     except ServiceError:
         if any(key.metadata.account != context.account for key in keys):
             # A caller without permission gets AccessDeniedException, so it does not learn whether the key exists.
@@ -297,25 +315,31 @@ def _authorized(
         context = structs.replace(context, recipient=recipient)
     request_context = _authorize_all(operation, context, request, authorization)
     if operation.states is not None:
-        for place in operation.state_checked:
-            _require_state(operation.states, context, keys[place].metadata)
-    if request_context is not None and isinstance(lookup, Keys) and all(_is_repeatable(key.metadata) for key in keys):
+        for key_index in operation.state_checked:
+            _require_state(operation.states, context, keys[key_index].metadata)
+    if (
+        request_context is not None
+        and isinstance(lookup, RequiredKeys)
+        and all(_is_key_cacheable(key.metadata) for key in keys)
+    ):
         context.authorizer.cache_allowed(authorization, request_context)
     return context
 
 
-def _changed_or_used(operation: Operation, lookup: Lookup, keys: tuple[OpenedKey, ...]) -> tuple[OpenedKey, ...]:
+def _select_keys_needing_signature(
+    operation: Operation, lookup: Lookup, keys: tuple[OpenedKey, ...]
+) -> tuple[OpenedKey, ...]:
     """Return the keys whose signers must have signed the request.
 
     Reading a key's stored data needs no signature. A composite operation has no ``RequiredKeys`` of its own; its steps
     check their keys.
     """
-    return keys if operation.effect != "reading" and isinstance(lookup, Keys) else ()
+    return keys if operation.effect != "reading" and isinstance(lookup, RequiredKeys) else ()
 
 
-def _is_repeatable(metadata: KeyMetadata) -> bool:
+def _is_key_cacheable(metadata: KeyMetadata) -> bool:
     """Whether decisions about this key can be cached, because neither a signature nor the time affects them."""
-    return not metadata.signers and is_steady(metadata)
+    return not metadata.signers and has_static_state(metadata)
 
 
 def _authorize_all(
@@ -326,54 +350,58 @@ def _authorize_all(
     for permission in authorization.permissions:
         try:
             contexts.append(
-                context.authorizer.authorize(context, _access(operation, context, request, authorization, permission))
+                context.authorizer.authorize(
+                    context, _build_resource_access(operation, context, request, authorization, permission)
+                )
             )
         except AccessDenied as denied:
-            by_ciphertext = _named_by_ciphertext(authorization.lookup, permission.key)
-            raise (denied.of_ciphertext() if by_ciphertext else denied) from None
+            by_ciphertext = _is_named_by_ciphertext(authorization.lookup, permission.key)
+            raise (denied.hide_foreign_key_arn() if by_ciphertext else denied) from None
     without_constraints = [context for context in contexts if context is not None]
     return without_constraints if len(without_constraints) == len(contexts) else None
 
 
 def _require_accessible(
-    operation: Operation, context: OperationContext, request: Shape, lookup: Keys, keys: tuple[OpenedKey, ...]
+    operation: Operation, context: OperationContext, request: Shape, lookup: RequiredKeys, keys: tuple[OpenedKey, ...]
 ) -> None:
     """Report a key as missing if it has ended, or is in another account and the operation does not allow that."""
     if len(keys) > 1:
         # A front end reports a missing key before any check of the other key, so a hidden one must come first too.
-        for index, wanted in enumerate(lookup.wanted):
-            if is_hidden(operation, context, request, keys, index):
-                raise operation.not_found_error(request, context.claims, index, wanted.reference)
-    for place, key in enumerate(keys):
-        ended = not operation.allows_shredded_keys and is_gone(key.metadata, context.now)
+        for index, key_lookup in enumerate(lookup.lookups):
+            if is_key_hidden(operation, context, request, keys, index):
+                raise operation.build_not_found_error(request, context.claims, index, key_lookup.reference)
+    for key_index, key in enumerate(keys):
+        ended = not operation.allows_shredded_keys and has_ended(key.metadata, context.now)
         if ended or not (operation.cross_account or key.metadata.account == context.account):
-            raise operation.not_found_error(
-                request, context.claims, place, reported_as(lookup.wanted[place].reference, key)
+            raise operation.build_not_found_error(
+                request, context.claims, key_index, choose_reference_for_error(lookup.lookups[key_index].reference, key)
             )
 
 
-def _named_by_ciphertext(lookup: Lookup, place: int | None) -> bool:
+def _is_named_by_ciphertext(lookup: Lookup, key_index: int | None) -> bool:
     """Whether the request names the key by a ciphertext alone."""
     return (
-        isinstance(lookup, Keys) and place is not None and isinstance(lookup.wanted[place].reference, CiphertextNamed)
+        isinstance(lookup, RequiredKeys)
+        and key_index is not None
+        and isinstance(lookup.lookups[key_index].reference, CiphertextReference)
     )
 
 
-def _require_state(refusals: Refusals, context: OperationContext, metadata: KeyMetadata) -> None:
+def _require_state(rejecting_states: RejectingStates, context: OperationContext, metadata: KeyMetadata) -> None:
     """Check that the key's state allows the operation.
 
     A disabled key reports "unavailable" instead while its key store is disconnected. For an enabled key the key store
     itself reports that on use.
     """
     try:
-        admit(metadata, refusals, context.now)
+        check_key_state(metadata, rejecting_states, context.now)
     except ServiceError as error:
-        if error.code != "DisabledException" or is_connected(context, metadata):
+        if error.code != "DisabledException" or is_key_store_connected(context, metadata):
             raise
-        admit(metadata, refusals, context.now, connected=False)
+        check_key_state(metadata, rejecting_states, context.now, connected=False)
 
 
-def _access(
+def _build_resource_access(
     operation: Operation,
     context: OperationContext,
     request: Shape,
@@ -381,8 +409,8 @@ def _access(
     permission: RequiredPermission,
 ) -> ResourceAccess:
     """Return the action, resource and condition keys to evaluate for one required permission."""
-    claims, place = context.claims, permission.key
-    key = None if place is None else authorization.keys[place]
+    claims, key_index = context.claims, permission.key
+    key = None if key_index is None else authorization.keys[key_index]
     if key is not None:
         resource = key.metadata.arn
     elif permission.alias is not None:
@@ -392,10 +420,10 @@ def _access(
     else:
         resource = permission.resource
 
-    def conditions() -> ConditionKeys:
-        return operation.conditions(ConditionInputs(claims, request, authorization.keys, place))
+    def get_conditions() -> ConditionKeys:
+        return operation.conditions(ConditionInputs(claims, request, authorization.keys, key_index))
 
-    def constraint_inputs() -> ConstraintInputs:
-        return encryption_context_of(request, place), new_grant_of(request)
+    def get_constraint_inputs() -> ConstraintInputs:
+        return get_encryption_context(request, key_index), get_requested_grant(request)
 
-    return ResourceAccess(permission.action, resource, key, conditions, constraint_inputs)
+    return ResourceAccess(permission.action, resource, key, get_conditions, get_constraint_inputs)

@@ -17,91 +17,95 @@ from keystead.primitives.digest import sha256
 
 T = TypeVar("T")
 
-_OF_IDS: Final = "1"
+_PLAIN_MARKER_VERSION: Final = "1"
 """For markers whose positions are ids or names, in lists that cover a whole account."""
-_OF_TEXTS: Final = "2"
+_CHECKSUM_MARKER_VERSION: Final = "2"
 """For markers with a checksum, in lists that belong to one key. Release 0.1.0 used offsets in these lists."""
-_CHECKSUM: Final = 6
+_CHECKSUM_BYTES: Final = 6
 
 
-class Size(NamedTuple):
+class PageSize(NamedTuple):
     """Default and maximum number of entries per page."""
 
     default: int
-    most: int
+    maximum: int
 
 
-SIZES: Final[Mapping[str, Size]] = MappingProxyType(
+PAGE_SIZES: Final[Mapping[str, PageSize]] = MappingProxyType(
     {
-        LIST_KEY_MATERIALS: Size(100, 1000),
-        SEARCH_KEYS: Size(50, 100),
-        "DescribeCustomKeyStores": Size(100, 1000),
-        "ListAliases": Size(50, 100),
-        "ListGrants": Size(50, 100),
-        "ListKeyPolicies": Size(100, 1000),
-        "ListKeyRotations": Size(100, 1000),
-        "ListKeys": Size(100, 1000),
-        "ListRetirableGrants": Size(50, 100),
-        "ListResourceTags": Size(50, 50),
+        LIST_KEY_MATERIALS: PageSize(100, 1000),
+        SEARCH_KEYS: PageSize(50, 100),
+        "DescribeCustomKeyStores": PageSize(100, 1000),
+        "ListAliases": PageSize(50, 100),
+        "ListGrants": PageSize(50, 100),
+        "ListKeyPolicies": PageSize(100, 1000),
+        "ListKeyRotations": PageSize(100, 1000),
+        "ListKeys": PageSize(100, 1000),
+        "ListRetirableGrants": PageSize(50, 100),
+        "ListResourceTags": PageSize(50, 50),
     }
 )
 
 
-def page_limit(operation: str, limit: int | None) -> int:
+def get_page_size(operation: str, limit: int | None) -> int:
     """Return the page size; ValidationException if the request exceeds the maximum."""
-    size = SIZES[operation]
-    return size.default if limit is None else require_in_range("limit", limit, 1, size.most)
+    size = PAGE_SIZES[operation]
+    return size.default if limit is None else require_in_range("limit", limit, 1, size.maximum)
 
 
-def write_marker(operation: str, place: str) -> str:
+def encode_marker(operation: str, position: str) -> str:
     """Return the marker for a position, which must be an id or name that the decoding side validates.
 
     Front ends and modules of release 0.1.0 use the same format.
     """
-    return _encoded(f"{_OF_IDS}/{operation}/{place}".encode())
+    return _encode_base64url(f"{_PLAIN_MARKER_VERSION}/{operation}/{position}".encode())
 
 
-def read_marker(operation: str, marker: str | None) -> str:
+def decode_marker(operation: str, marker: str | None) -> str:
     """Return the position in a marker, or an empty string for None; raises InvalidMarkerException if invalid."""
-    return _read(operation, marker, _OF_IDS, 0, write_marker)
+    return _decode_and_check_marker(operation, marker, _PLAIN_MARKER_VERSION, 0, encode_marker)
 
 
-def _write_checked(operation: str, place: str) -> str:
+def _encode_checksum_marker(operation: str, position: str) -> str:
     """Return the marker for a position that may be any string."""
-    text = f"{_OF_TEXTS}/{operation}/{place}".encode()
-    return _encoded(sha256(text)[:_CHECKSUM] + text)
+    text = f"{_CHECKSUM_MARKER_VERSION}/{operation}/{position}".encode()
+    return _encode_base64url(sha256(text)[:_CHECKSUM_BYTES] + text)
 
 
-def _read(operation: str, marker: str | None, version: str, begin: int, write: Callable[[str, str], str]) -> str:
+def _decode_and_check_marker(
+    operation: str, marker: str | None, version: str, prefix_bytes: int, write: Callable[[str, str], str]
+) -> str:
     if marker is None:
         return ""
     try:
-        text = urlsafe_b64decode(marker + "=" * (-len(marker) % 4))[begin:].decode()
+        text = urlsafe_b64decode(marker + "=" * (-len(marker) % 4))[prefix_bytes:].decode()
     except ValueError as error:
         raise ServiceError("InvalidMarkerException") from error
-    place = text.removeprefix(f"{version}/{operation}/")
-    if write(operation, place) != marker:
+    position = text.removeprefix(f"{version}/{operation}/")
+    if write(operation, position) != marker:
         raise ServiceError("InvalidMarkerException")
-    return place
+    return position
 
 
-def _encoded(text: bytes) -> str:
+def _encode_base64url(text: bytes) -> str:
     return urlsafe_b64encode(text).decode().rstrip("=")
 
 
-def page(
+def paginate(
     operation: str, owner: str, entries: Iterable[T], name: Callable[[T], str], limit: int | None, marker: str | None
 ) -> tuple[list[T], str | None]:
     """Return one page of an owner's entries, sorted by their unique names, and the marker of the next page or None.
 
     Raises InvalidMarkerException for a marker of another list.
     """
-    size = page_limit(operation, limit)
-    place = _read(operation, marker, _OF_TEXTS, _CHECKSUM, _write_checked)
-    after = place.removeprefix(f"{owner}/")
-    if marker is not None and after == place:
+    size = get_page_size(operation, limit)
+    position = _decode_and_check_marker(
+        operation, marker, _CHECKSUM_MARKER_VERSION, _CHECKSUM_BYTES, _encode_checksum_marker
+    )
+    after = position.removeprefix(f"{owner}/")
+    if marker is not None and after == position:
         raise ServiceError("InvalidMarkerException")
     following = sorted([entry for entry in entries if name(entry) > after], key=name)
-    shown = following[:size]
-    more = len(following) > size
-    return shown, _write_checked(operation, f"{owner}/{name(shown[-1])}") if more else None
+    page_items = following[:size]
+    is_truncated = len(following) > size
+    return page_items, _encode_checksum_marker(operation, f"{owner}/{name(page_items[-1])}") if is_truncated else None

@@ -14,8 +14,8 @@ def describe_placement(
         extension.DescribePlacementResponse(
             region=context.region,
             domain_version=domain.version,
-            module_attributes=list(domain.placement.of_modules),
-            operator_attributes=list(domain.placement.of_operators),
+            module_attributes=list(domain.placement.required_of_modules),
+            operator_attributes=list(domain.placement.required_of_operators),
             is_in_hsms=all(member.device_key for member in domain.members),
         )
     )

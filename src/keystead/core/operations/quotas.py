@@ -13,29 +13,29 @@ from msgspec import Struct
 
 from keystead.errors import ServiceError
 
-QuotaOf: TypeAlias = Callable[[Any], str]
+QuotaSelector: TypeAlias = Callable[[Any], str]
 """Returns the name of the quota that a request counts against."""
 
-SYMMETRIC: Final = "CryptographicOperationsSymmetric"
-RSA: Final = "CryptographicOperationsRsa"
-ECC: Final = "CryptographicOperationsEcc"
-ML_DSA: Final = "CryptographicOperationsMlDsa"
-ML_KEM: Final = "CryptographicOperationsMlKem"
-CREATE_KEY: Final = "CreateKey"
+SYMMETRIC_QUOTA: Final = "CryptographicOperationsSymmetric"
+RSA_QUOTA: Final = "CryptographicOperationsRsa"
+ECC_QUOTA: Final = "CryptographicOperationsEcc"
+ML_DSA_QUOTA: Final = "CryptographicOperationsMlDsa"
+ML_KEM_QUOTA: Final = "CryptographicOperationsMlKem"
+CREATE_KEY_QUOTA: Final = "CreateKey"
 """Limits the rate of new keys, including those that other operations create."""
-KEY_STORE: Final = "CustomKeyStore"
+KEY_STORE_QUOTA: Final = "CustomKeyStore"
 """Limits the requests to each custom key store, in addition to the account's quotas."""
 
-MOST_KEYS: Final = 100_000
+MAX_KEYS_PER_ACCOUNT: Final = 100_000
 """Per region, counting keys in any state."""
-SHARED: Final[Mapping[str, float]] = MappingProxyType(
+SHARED_QUOTA_RATES: Final[Mapping[str, float]] = MappingProxyType(
     {
-        SYMMETRIC: 10_000.0,
-        RSA: 1_000.0,
-        ECC: 1_000.0,
-        ML_DSA: 1_000.0,
-        ML_KEM: 1_000.0,
-        KEY_STORE: 1_800.0,
+        SYMMETRIC_QUOTA: 10_000.0,
+        RSA_QUOTA: 1_000.0,
+        ECC_QUOTA: 1_000.0,
+        ML_DSA_QUOTA: 1_000.0,
+        ML_KEM_QUOTA: 1_000.0,
+        KEY_STORE_QUOTA: 1_800.0,
         "GenerateDataKeyPairEcc": 100.0,
         "GenerateDataKeyPairMlKem": 100.0,
         "GenerateDataKeyPairRsa2048": 20.0,
@@ -44,11 +44,17 @@ SHARED: Final[Mapping[str, float]] = MappingProxyType(
     }
 )
 """Requests per second, by quota, for the quotas that several operations share."""
-_FAMILIES: Final = (("RSA", RSA), ("ECDSA", ECC), ("ED25519", ECC), ("SM2", ECC), ("ML_DSA", ML_DSA))
-_ROUNDING: Final = 1e-9
+_QUOTAS_BY_ALGORITHM_PREFIX: Final = (
+    ("RSA", RSA_QUOTA),
+    ("ECDSA", ECC_QUOTA),
+    ("ED25519", ECC_QUOTA),
+    ("SM2", ECC_QUOTA),
+    ("ML_DSA", ML_DSA_QUOTA),
+)
+_ROUNDING_TOLERANCE_SECONDS: Final = 1e-9
 
 
-def throttled() -> ServiceError:
+def build_throttling_error() -> ServiceError:
     """Return the error for a request over quota."""
     return ServiceError(
         "ThrottlingException",
@@ -56,29 +62,29 @@ def throttled() -> ServiceError:
     )
 
 
-def always(quota: str) -> QuotaOf:
+def select_fixed_quota(quota: str) -> QuotaSelector:
     """Return a selector that counts every request against ``quota``."""
     return lambda _request: quota
 
 
-def by_algorithm(request: Any) -> str:  # noqa: ANN401, any request with an algorithm
+def select_quota_by_algorithm(request: Any) -> str:  # noqa: ANN401, any request with an algorithm
     """Return the quota of the first algorithm that the request names; symmetric if it names none."""
     kind: type[Struct] = type(request)
-    for member in _algorithms(kind):
+    for member in _list_algorithm_members(kind):
         if name := getattr(request, member):
-            for beginning, quota in _FAMILIES:
-                if name.startswith(beginning):
+            for prefix, quota in _QUOTAS_BY_ALGORITHM_PREFIX:
+                if name.startswith(prefix):
                     return quota
-    return SYMMETRIC
+    return SYMMETRIC_QUOTA
 
 
 @cache
-def _algorithms(request: type[Struct]) -> tuple[str, ...]:
+def _list_algorithm_members(request: type[Struct]) -> tuple[str, ...]:
     """Return the members of a request that name algorithms."""
     return tuple(member for member in request.__struct_fields__ if member.endswith("_algorithm"))
 
 
-def by_key_pair_spec(request: Any) -> str:  # noqa: ANN401, a request for a data key pair
+def select_quota_by_key_pair_spec(request: Any) -> str:  # noqa: ANN401, a request for a data key pair
     """Return the quota of generating a key pair. RSA has one for each size; the other families have one each."""
     family, _, size = request.key_pair_spec.partition("_")
     if family == "RSA":
@@ -86,7 +92,7 @@ def by_key_pair_spec(request: Any) -> str:  # noqa: ANN401, a request for a data
     return "GenerateDataKeyPairMlKem" if family == "ML" else "GenerateDataKeyPairEcc"
 
 
-def spend(due: float, now: float, rate: float) -> float | None:
+def spend_quota(due: float, now: float, rate: float) -> float | None:
     """Return the new state of a quota after one more request, or None if the request exceeds the quota.
 
     This is the generic cell rate algorithm (ITU-T I.371). ``due`` is the state that the previous call returned,
@@ -94,4 +100,4 @@ def spend(due: float, now: float, rate: float) -> float | None:
     least one request.
     """
     due = max(due, now) + 1 / rate
-    return None if due > now + max(1.0, 1 / rate) + _ROUNDING else due
+    return None if due > now + max(1.0, 1 / rate) + _ROUNDING_TOLERANCE_SECONDS else due

@@ -6,7 +6,7 @@ from typing import Protocol
 import msgspec
 
 from keystead.core.ports import Buffer
-from keystead.core.protocols.attestation import Document
+from keystead.core.protocols.attestation import AttestationDocument
 from keystead.core.protocols.aws_json.shapes import RecipientInfo
 from keystead.errors import FormatError, ServiceError, SignatureError
 
@@ -20,10 +20,10 @@ class AttestedRecipient(msgspec.Struct, frozen=True, gc=False):
     """Its measurements, by condition key."""
 
 
-class Attestation(Protocol):
+class RecipientVerifier(Protocol):
     """Verifies attestation documents against the configured roots of trust. There are none by default."""
 
-    def attested(self, document: bytes, now: int) -> AttestedRecipient:
+    def verify_document(self, document: bytes, now: int) -> AttestedRecipient:
         """Verify an attestation document, and return the environment that it describes.
 
         Raises:
@@ -36,7 +36,7 @@ class Attestation(Protocol):
 class NoTrustedRoots:
     """The attestation verifier of a module that has no root of trust configured."""
 
-    def attested(self, _document: bytes, _now: int) -> AttestedRecipient:
+    def verify_document(self, _document: bytes, _now: int) -> AttestedRecipient:
         """Raise UnsupportedOperationException."""
         raise ServiceError(
             "UnsupportedOperationException",
@@ -44,7 +44,7 @@ class NoTrustedRoots:
         )
 
 
-def measurements(document: Document) -> dict[str, str]:
+def get_measurement_conditions(document: AttestationDocument) -> dict[str, str]:
     """Return the measurements of a verified document by condition key.
 
     See "Condition keys for attested platforms" in the AWS KMS Developer Guide. PCR0 is the digest of the enclave image.
@@ -57,7 +57,7 @@ def measurements(document: Document) -> dict[str, str]:
     return conditions
 
 
-def recipient_of(request: object, attestation: Attestation, now: int) -> AttestedRecipient | None:
+def verify_recipient(request: object, attestation: RecipientVerifier, now: int) -> AttestedRecipient | None:
     """Verify and return the attested recipient of a request; None if it has none.
 
     Raises:
@@ -70,6 +70,6 @@ def recipient_of(request: object, attestation: Attestation, now: int) -> Atteste
     if recipient.key_encryption_algorithm is None or recipient.attestation_document is None:
         raise ServiceError("ValidationException", "Recipient requires KeyEncryptionAlgorithm and AttestationDocument.")
     try:
-        return attestation.attested(recipient.attestation_document, now)
+        return attestation.verify_document(recipient.attestation_document, now)
     except (FormatError, SignatureError) as error:
         raise ServiceError("ValidationException", "The attestation document is not valid.") from error

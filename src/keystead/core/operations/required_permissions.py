@@ -5,8 +5,8 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from keystead.core.policy.evaluation import DESCRIBE_DOMAIN
-from keystead.core.policy.request import EVERY_KEY, EVERY_MULTI_REGION_KEY
+from keystead.core.policy.evaluation import DESCRIBE_DOMAIN_ACTION
+from keystead.core.policy.request import ANY_KEY_WILDCARD, ANY_MULTI_REGION_KEY_WILDCARD
 from keystead.core.protocols.aws_json import shapes
 
 
@@ -23,68 +23,70 @@ class RequiredPermission(msgspec.Struct, frozen=True, gc=False):
 
 
 RequiredPermissions: TypeAlias = tuple[RequiredPermission, ...]
-RequiredPermissionsOf: TypeAlias = Callable[[Any], RequiredPermissions]
+PermissionsGetter: TypeAlias = Callable[[Any], RequiredPermissions]
 """Returns the permissions that a request requires."""
 
 
-def on_key(operation: str) -> RequiredPermissionsOf:
+def require_on_key(operation: str) -> PermissionsGetter:
     """Require the permission that is named after the operation, on the request's only key."""
-    return _always(RequiredPermission(f"kms:{operation}", 0))
+    return _require_fixed(RequiredPermission(f"kms:{operation}", 0))
 
 
-def without_resource(operation: str) -> RequiredPermissionsOf:
+def require_without_resource(operation: str) -> PermissionsGetter:
     """Require the permission that is named after the operation, without a resource. Only identity policies apply."""
-    return _always(RequiredPermission(f"kms:{operation}"))
+    return _require_fixed(RequiredPermission(f"kms:{operation}"))
 
 
-def _always(*permissions: RequiredPermission) -> RequiredPermissionsOf:
+def _require_fixed(*permissions: RequiredPermission) -> PermissionsGetter:
     return lambda _: permissions
 
 
-of_shred_key: Final = _always(RequiredPermission("keystead:ShredKey", 0))
+get_shred_key_permissions: Final = _require_fixed(RequiredPermission("keystead:ShredKey", 0))
 """ShredKey has its own permission, which ``kms:*`` does not include (ADR 0012)."""
-of_suspend_key: Final = _always(RequiredPermission("keystead:SuspendKey", 0))
+get_suspend_key_permissions: Final = _require_fixed(RequiredPermission("keystead:SuspendKey", 0))
 """SuspendKey has its own permission, because the KMS key is lost if the private key is lost."""
-of_reinstate_key: Final = _always(RequiredPermission("keystead:ReinstateKey", 0))
-of_delete_shredding_rule: Final = _always(RequiredPermission("kms:CancelKeyDeletion", 0))
+get_reinstate_key_permissions: Final = _require_fixed(RequiredPermission("keystead:ReinstateKey", 0))
+get_delete_shredding_rule_permissions: Final = _require_fixed(RequiredPermission("kms:CancelKeyDeletion", 0))
 """Anyone who may cancel a deletion may also delete a shredding rule."""
-of_describe_domain: Final = _always(RequiredPermission(DESCRIBE_DOMAIN))
-of_lookup_events: Final = _always(RequiredPermission("keystead:LookupEvents"))
-of_search_keys: Final = _always(RequiredPermission("keystead:SearchKeys"))
+get_describe_domain_permissions: Final = _require_fixed(RequiredPermission(DESCRIBE_DOMAIN_ACTION))
+get_lookup_events_permissions: Final = _require_fixed(RequiredPermission("keystead:LookupEvents"))
+get_search_keys_permissions: Final = _require_fixed(RequiredPermission("keystead:SearchKeys"))
 """SearchKeys has its own permission, because it returns details that individual key policies could deny."""
-of_parts: Final = _always()
+get_composite_permissions: Final = _require_fixed()
 """No permissions: each step of a composite operation needs its own, or the operation only evaluates policies."""
-of_retire_grant: Final = _always()
+get_retire_grant_permissions: Final = _require_fixed()
 """No permissions: the grant itself determines who may retire it."""
-of_reencrypt: Final = _always(RequiredPermission("kms:ReEncryptFrom", 0), RequiredPermission("kms:ReEncryptTo", 1))
+get_reencrypt_permissions: Final = _require_fixed(
+    RequiredPermission("kms:ReEncryptFrom", 0), RequiredPermission("kms:ReEncryptTo", 1)
+)
 
-of_reencrypt_to: Final = _always(RequiredPermission("kms:ReEncryptTo", 1))
+get_reencrypt_to_permissions: Final = _require_fixed(RequiredPermission("kms:ReEncryptTo", 1))
 """For the second step of ReKey. The first step checks the permissions on the source key."""
 
 
-def of_create_key(request: shapes.CreateKeyRequest) -> RequiredPermissions:
+def get_create_key_permissions(request: shapes.CreateKeyRequest) -> RequiredPermissions:
     """Return ``kms:CreateKey``, and also ``kms:TagResource`` if the request has tags."""
     create = RequiredPermission("kms:CreateKey")
     if not request.tags:
         return (create,)
-    keys = (EVERY_KEY, EVERY_MULTI_REGION_KEY) if request.multi_region else (EVERY_KEY,)
+    keys = (ANY_KEY_WILDCARD, ANY_MULTI_REGION_KEY_WILDCARD) if request.multi_region else (ANY_KEY_WILDCARD,)
     return (create, *(RequiredPermission("kms:TagResource", new_key=key) for key in keys))
 
 
-def of_create_alias(request: shapes.CreateAliasRequest) -> RequiredPermissions:
+def get_create_alias_permissions(request: shapes.CreateAliasRequest) -> RequiredPermissions:
     """Return ``kms:CreateAlias`` on the alias and on its key."""
-    return _on_alias("kms:CreateAlias", request.alias_name, 1)
+    return _build_alias_permissions("kms:CreateAlias", request.alias_name, 1)
 
 
-def of_update_alias(request: shapes.UpdateAliasRequest) -> RequiredPermissions:
+def get_update_alias_permissions(request: shapes.UpdateAliasRequest) -> RequiredPermissions:
     """Return ``kms:UpdateAlias`` on the alias, on its current key and on its new key."""
-    return _on_alias("kms:UpdateAlias", request.alias_name, 2)
+    return _build_alias_permissions("kms:UpdateAlias", request.alias_name, 2)
 
 
-def of_delete_alias(request: shapes.DeleteAliasRequest) -> RequiredPermissions:
+def get_delete_alias_permissions(request: shapes.DeleteAliasRequest) -> RequiredPermissions:
     """Return ``kms:DeleteAlias`` on the alias and on its key."""
-    return _on_alias("kms:DeleteAlias", request.alias_name, 1)
+    return _build_alias_permissions("kms:DeleteAlias", request.alias_name, 1)
 
 
-def _on_alias(action: str, alias: str, keys: int) -> RequiredPermissions:
-    return (RequiredPermission(action, alias=alias), *(RequiredPermission(action, key) for key in range(keys)))
+def _build_alias_permissions(action: str, alias: str, key_count: int) -> RequiredPermissions:
+    return (RequiredPermission(action, alias=alias), *(RequiredPermission(action, key) for key in range(key_count)))

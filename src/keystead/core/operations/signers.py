@@ -6,13 +6,13 @@ authentication service is compromised (``spec/signed-requests.md``, section 4).
 
 from collections.abc import Iterable
 
-from keystead.core.keys.metadata import MOST_SIGNERS
+from keystead.core.keys.metadata import MAX_SIGNERS
 from keystead.core.keys.record import OpenedKey
-from keystead.core.operations.context import AdmittedPolicy, OperationContext
-from keystead.core.operations.lookup import Keys, Lookup
-from keystead.core.operations.references import AliasNamed, any_reference, existing_alias
-from keystead.core.policy.decision import THIS
-from keystead.core.policy.malformed import malformed
+from keystead.core.operations.context import OperationContext, ValidatedPolicy
+from keystead.core.operations.lookup import Lookup, RequiredKeys
+from keystead.core.operations.references import AliasReference, parse_key_reference, require_alias
+from keystead.core.policy.decision import ON_THIS_RESOURCE
+from keystead.core.policy.malformed import build_malformed_policy_error
 from keystead.errors import ServiceError
 
 
@@ -27,7 +27,8 @@ def require_signature(context: OperationContext, keys: Iterable[OpenedKey]) -> N
             raise ServiceError(
                 "AccessDeniedException",
                 f"User: {context.claims.principal} is not authorized to perform: {context.claims.action}"
-                f"{f' on resource: {key.metadata.arn}' if is_own else THIS} because the key requires one of its "
+                f"{f' on resource: {key.metadata.arn}' if is_own else ON_THIS_RESOURCE} because the key requires one "
+                "of its "
                 "signers to sign the request with AWS Signature Version 4A",
             )
 
@@ -39,13 +40,13 @@ def require_signed_after_alias(context: OperationContext, lookup: Lookup, keys: 
     the same signed request on every key that gets the alias within the next five minutes.
     """
     signed = context.claims.signed
-    if signed is None or not isinstance(lookup, Keys):
+    if signed is None or not isinstance(lookup, RequiredKeys):
         return
-    for wanted, key in zip(lookup.wanted, keys, strict=True):
-        reference = wanted.reference
-        if not key.metadata.signers or not isinstance(reference, AliasNamed):
+    for key_lookup, key in zip(lookup.lookups, keys, strict=True):
+        reference = key_lookup.reference
+        if not key.metadata.signers or not isinstance(reference, AliasReference):
             continue
-        if signed.signed_at <= existing_alias(key, reference.alias).updated:
+        if signed.signed_at <= require_alias(key, reference.alias).updated:
             raise ServiceError(
                 "ThrottlingException",
                 f"The request must be signed after {reference.alias} was pointed to this key. Sign it again. "
@@ -59,10 +60,10 @@ def require_signed_destination(context: OperationContext, source: OpenedKey, des
     The signature covers only the ``name`` of the destination. A compromised authentication service could point that
     alias to a key that it controls, and then decrypt the re-encrypted data.
     """
-    signers, theirs = source.metadata.signers, destination.metadata.signers
-    if not signers or (theirs and set(theirs) <= set(signers)):
+    signers, destination_signers = source.metadata.signers, destination.metadata.signers
+    if not signers or (destination_signers and set(destination_signers) <= set(signers)):
         return
-    if isinstance(any_reference(name, context.account, context.region), AliasNamed):
+    if isinstance(parse_key_reference(name, context.account, context.region), AliasReference):
         raise ServiceError(
             "AccessDeniedException",
             f"{name} points to a key that is not restricted to the signers of the source key. "
@@ -70,28 +71,31 @@ def require_signed_destination(context: OperationContext, source: OpenedKey, des
         )
 
 
-def signers_of_new_key(context: OperationContext, policy: AdmittedPolicy, *, bypass: bool | None) -> tuple[bytes, ...]:
+def validate_new_key_signers(
+    context: OperationContext, policy: ValidatedPolicy, *, bypass: bool | None
+) -> tuple[bytes, ...]:
     """Validate and return the signers in the policy of a new key.
 
     Raises MalformedPolicyDocumentException if there are too many, or if none of them signed the request and ``bypass``
     is not set: a mistyped digest would otherwise create a key that nobody can use.
     """
     signers, signed = policy.signers, context.claims.signed
-    if len(signers) > MOST_SIGNERS:
-        raise malformed(f"The policy names more than {MOST_SIGNERS} values of keystead:SignedWith.")
+    if len(signers) > MAX_SIGNERS:
+        raise build_malformed_policy_error(f"The policy names more than {MAX_SIGNERS} values of keystead:SignedWith.")
     if signers and not bypass and (signed is None or signed.signer not in signers):
-        raise malformed(
+        raise build_malformed_policy_error(
             "The new key policy will not allow you to update the key policy in the future: "
             "sign the request with one of the keys in keystead:SignedWith."
         )
     return signers
 
 
-def require_same_signers(policy: AdmittedPolicy, signers: tuple[bytes, ...]) -> None:
+def require_same_signers(policy: ValidatedPolicy, signers: tuple[bytes, ...]) -> None:
     """Raise MalformedPolicyDocumentException unless a policy names exactly the signers that the key has."""
     # The signers in the metadata never change, so a policy that named others would mislead its readers.
     if policy.signers != signers:
-        named = ", ".join(signer.hex() for signer in signers) or "none"
-        raise malformed(
-            f"The values of keystead:SignedWith cannot change after a key is created. This key's signers: {named}."
+        signer_list = ", ".join(signer.hex() for signer in signers) or "none"
+        raise build_malformed_policy_error(
+            "The values of keystead:SignedWith cannot change after a key is created. This key's signers: "
+            f"{signer_list}."
         )

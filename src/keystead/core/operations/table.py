@@ -10,76 +10,95 @@ from keystead.core.keys import states
 from keystead.core.operations import conditions, key_stores, listing, placement, quotas, searching
 from keystead.core.operations import required_permissions as authorization
 from keystead.core.operations.access import aliases, domain, events, grants, permissions, policies, tags
-from keystead.core.operations.conditions import ConditionsOf
+from keystead.core.operations.conditions import ConditionBuilder
 from keystead.core.operations.context import OperationResult
 from keystead.core.operations.lifecycle import (
     creation,
-    designation,
     imports,
     key_material,
     last_usage,
+    named_material,
     replication,
     rotation,
     shredding,
     suspension,
 )
 from keystead.core.operations.lifecycle import states as life_cycle
-from keystead.core.operations.lookup import Keys, Token, Wanted
-from keystead.core.operations.operation import Effect, Handler, LookupOf, Operation, OtherRegionPart, Repeated
-from keystead.core.operations.references import any_reference, key_reference
-from keystead.core.operations.required_permissions import on_key, without_resource
+from keystead.core.operations.lookup import KeyLookup, RequiredKeys, TokenSelector
+from keystead.core.operations.operation import (
+    BatchHandlerFactory,
+    Handler,
+    LookupPlanner,
+    Operation,
+    OperationEffect,
+    OtherRegionPart,
+)
+from keystead.core.operations.references import parse_key_id_reference, parse_key_reference
+from keystead.core.operations.required_permissions import require_on_key, require_without_resource
 from keystead.core.operations.use import agreement, batches, data_keys, encryption, rekeying, signing
 from keystead.core.protocols.aws_json import extension
 from keystead.errors import ServiceError
 
 
-def _no_key(_request: object, _account: object, _region: object) -> Keys:
-    return Keys()
+def _look_up_no_key(_request: object, _account: object, _region: object) -> RequiredKeys:
+    return RequiredKeys()
 
 
-def _any_form(token: Token) -> LookupOf:
-    return lambda request, account, region: Keys((Wanted(any_reference(request.key_id, account, region), token),))
+def _look_up_by_id_or_alias(token: TokenSelector) -> LookupPlanner:
+    return lambda request, account, region: RequiredKeys(
+        (KeyLookup(parse_key_reference(request.key_id, account, region), token),)
+    )
 
 
-def _key_only(token: Token) -> LookupOf:
-    return lambda request, account, region: Keys((Wanted(key_reference(request.key_id, account, region), token),))
+def _look_up_by_id(token: TokenSelector) -> LookupPlanner:
+    return lambda request, account, region: RequiredKeys(
+        (KeyLookup(parse_key_id_reference(request.key_id, account, region), token),)
+    )
 
 
-def _use(
+def _define_crypto_operation(
     name: str,
     handler: Handler,
-    of: ConditionsOf,
-    quota: quotas.QuotaOf,
-    needs: Token = "newest",
-    repeated: Repeated | None = None,
+    condition_keys: ConditionBuilder,
+    quota: quotas.QuotaSelector,
+    needs: TokenSelector = "newest",
+    repeated: BatchHandlerFactory | None = None,
 ) -> Operation:
     """Return the row of a cryptographic operation. ``needs`` selects the key tokens to load."""
     return Operation(
         name=name,
-        lookup=_any_form(needs),
-        permissions=on_key(name),
-        conditions=of,
+        lookup=_look_up_by_id_or_alias(needs),
+        permissions=require_on_key(name),
+        conditions=condition_keys,
         handler=handler,
         effect="use",
-        states=states.USE,
+        states=states.KEY_USE_RULE,
         cross_account=True,
         quota=quota,
         repeated=repeated,
     )
 
 
-def _manage(name: str, handler: Handler, effect: Effect, refusals: states.Refusals, **more: Any) -> Operation:  # noqa: ANN401, fields of Operation
+def _define_management_operation(
+    name: str,
+    handler: Handler,
+    effect: OperationEffect,
+    refusals: states.RejectingStates,
+    **overrides: Any,  # noqa: ANN401, fields of Operation
+) -> Operation:
     """Return the row of an operation on one key of the caller's account, named by key id or ARN."""
-    fields = {"lookup": _key_only("none")} | more
-    return Operation(name=name, permissions=on_key(name), handler=handler, effect=effect, states=refusals, **fields)
+    fields = {"lookup": _look_up_by_id("none")} | overrides
+    return Operation(
+        name=name, permissions=require_on_key(name), handler=handler, effect=effect, states=refusals, **fields
+    )
 
 
-def _on_key_stores(name: str, effect: Effect) -> Operation:
+def _define_key_store_operation(name: str, effect: OperationEffect) -> Operation:
     """Return the row of an operation on custom key stores."""
     return Operation(
         name=name,
-        lookup=_no_key,
-        permissions=without_resource(name),
+        lookup=_look_up_no_key,
+        permissions=require_without_resource(name),
         handler=key_stores.manage_key_stores,
         effect=effect,
         states=None,
@@ -87,85 +106,102 @@ def _on_key_stores(name: str, effect: Effect) -> Operation:
     )
 
 
-def _batch(name: str, operation: Operation, requests_of: batches.RequestsOf, **more: Any) -> Operation:  # noqa: ANN401, fields of Operation
+def _define_batch_operation(
+    name: str,
+    operation: Operation,
+    requests_of: batches.ItemRequestBuilder,
+    **overrides: Any,  # noqa: ANN401, fields of Operation
+) -> Operation:
     """Return the row of a batch operation, which runs ``operation`` for each of its items."""
     return Operation(
         name=name,
-        lookup=batches.want_each(operation, requests_of),
-        permissions=authorization.of_parts,
+        lookup=batches.make_batch_lookup_planner(operation, requests_of),
+        permissions=authorization.get_composite_permissions,
         handler=partial(batches.perform_batch, operation, requests_of),
         states=None,
         cross_account=True,
-        quota=quotas.always(quotas.SYMMETRIC),
+        quota=quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
         size=lambda batch: len(batch.items),
-        **{"effect": "use"} | more,
+        **{"effect": "use"} | overrides,
     )
 
 
 _CREATE_KEY: Final = Operation(
     name="CreateKey",
-    lookup=_no_key,
-    permissions=authorization.of_create_key,
-    conditions=conditions.of_creation,
+    lookup=_look_up_no_key,
+    permissions=authorization.get_create_key_permissions,
+    conditions=conditions.get_create_key_conditions,
     handler=creation.create_key,
     effect="change",
     states=None,
     rate=5.0,
-    named_principals=policies.named_principals,
+    named_principals=policies.find_named_principals,
 )
 _CHECK_ALIAS: Final = Operation(
     name="CreateAlias",
-    lookup=aliases.want_for_any,
-    permissions=authorization.of_create_alias,
+    lookup=aliases.plan_alias_target_lookup,
+    permissions=authorization.get_create_alias_permissions,
     handler=lambda *_: OperationResult(None),
     effect="change",
-    states=states.CHANGE,
+    states=states.METADATA_CHANGE_RULE,
 )
 """Checks only that the caller may create an alias, on behalf of another operation that stores it."""
 _DECRYPT: Final = Operation(
     name="Decrypt",
-    lookup=encryption.want_for_decrypt,
-    permissions=on_key("Decrypt"),
-    conditions=conditions.of_use,
+    lookup=encryption.plan_decrypt_lookup,
+    permissions=require_on_key("Decrypt"),
+    conditions=conditions.get_encrypt_decrypt_conditions,
     handler=encryption.decrypt,
     effect="use",
-    states=states.USE,
+    states=states.KEY_USE_RULE,
     cross_account=True,
-    quota=quotas.by_algorithm,
+    quota=quotas.select_quota_by_algorithm,
 )
-_ENCRYPT: Final = _use(
-    "Encrypt", encryption.encrypt, conditions.of_use, quotas.by_algorithm, repeated=encryption.encryptor
+_ENCRYPT: Final = _define_crypto_operation(
+    "Encrypt",
+    encryption.encrypt,
+    conditions.get_encrypt_decrypt_conditions,
+    quotas.select_quota_by_algorithm,
+    repeated=encryption.make_encrypt_handler,
 )
-_DESIGNATE: Final = _manage(
-    "RotateKeyOnDemand", designation.designate, "change", states.USE, lookup=_any_form("newest"), cross_account=False
+_DESIGNATE_VERSION: Final = _define_management_operation(
+    "RotateKeyOnDemand",
+    named_material.add_named_material,
+    "change",
+    states.KEY_USE_RULE,
+    lookup=_look_up_by_id_or_alias("newest"),
+    cross_account=False,
 )
-_GENERATE_DATA_KEY: Final = _use(
-    "GenerateDataKey", data_keys.generate_data_key, conditions.of_data_key, quotas.always(quotas.SYMMETRIC)
+_GENERATE_DATA_KEY: Final = _define_crypto_operation(
+    "GenerateDataKey",
+    data_keys.generate_data_key,
+    conditions.get_data_key_conditions,
+    quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
 )
 _REKEY: Final = Operation(
     name="ReEncrypt",
-    lookup=rekeying.want_keys,
-    permissions=authorization.of_parts,
+    lookup=rekeying.plan_rekey_lookup,
+    permissions=authorization.get_composite_permissions,
     handler=partial(
         rekeying.rekey,
         Operation(
             name="ReEncrypt",
-            lookup=rekeying.want_for_release,
-            permissions=rekeying.permissions_of_release,
-            conditions=rekeying.conditions_of_release,
+            lookup=rekeying.plan_release_lookup,
+            permissions=rekeying.get_release_permissions,
+            conditions=rekeying.get_release_conditions,
             handler=lambda *_: OperationResult(None),
             effect="use",
-            states=states.USE,
+            states=states.KEY_USE_RULE,
             cross_account=True,
         ),
         Operation(
             name="ReEncrypt",
-            lookup=encryption.want_for_reencrypt,
-            permissions=authorization.of_reencrypt_to,
-            conditions=conditions.of_reencrypt,
+            lookup=encryption.plan_reencrypt_lookup,
+            permissions=authorization.get_reencrypt_to_permissions,
+            conditions=conditions.get_reencrypt_conditions,
             handler=encryption.reencrypt,
             effect="use",
-            states=states.USE,
+            states=states.KEY_USE_RULE,
             state_checked=(0, 1),
             cross_account=True,
         ),
@@ -178,189 +214,228 @@ _REKEY: Final = Operation(
 )
 """The ReKey operation, without recording the key's use."""
 _ROWS: Final = (
-    _manage("CancelKeyDeletion", life_cycle.cancel_key_deletion, "change", states.CANCEL_DELETION, rate=5.0),
-    _on_key_stores("ConnectCustomKeyStore", "change"),
+    _define_management_operation(
+        "CancelKeyDeletion", life_cycle.cancel_key_deletion, "change", states.CANCEL_DELETION_RULE, rate=5.0
+    ),
+    _define_key_store_operation("ConnectCustomKeyStore", "change"),
     Operation(
         name="CreateAlias",
-        lookup=aliases.want_for_create,
-        permissions=authorization.of_create_alias,
+        lookup=aliases.plan_create_alias_lookup,
+        permissions=authorization.get_create_alias_permissions,
         handler=aliases.create_alias,
         effect="change",
-        states=states.CHANGE,
+        states=states.METADATA_CHANGE_RULE,
         rate=5.0,
     ),
-    _on_key_stores("CreateCustomKeyStore", "change"),
-    _manage(
+    _define_key_store_operation("CreateCustomKeyStore", "change"),
+    _define_management_operation(
         "CreateGrant",
         grants.create_grant,
         "change",
-        states.only("Enabled", "Unavailable", "Updating"),
+        states.allow_only("Enabled", "Unavailable", "Updating"),
         rate=50.0,
-        conditions=conditions.of_new_grant,
-        named_principals=grants.named_principals,
+        conditions=conditions.get_create_grant_conditions,
+        named_principals=grants.find_named_principals,
         cross_account=True,
     ),
     _CREATE_KEY,
-    _use("Decapsulate", agreement.decapsulate, conditions.of_encapsulation, quotas.always(quotas.ML_KEM)),
+    _define_crypto_operation(
+        "Decapsulate",
+        agreement.decapsulate,
+        conditions.get_encapsulation_conditions,
+        quotas.select_fixed_quota(quotas.ML_KEM_QUOTA),
+    ),
     _DECRYPT,
     Operation(
         name="DeleteAlias",
-        lookup=aliases.want_for_delete,
-        permissions=authorization.of_delete_alias,
+        lookup=aliases.plan_delete_alias_lookup,
+        permissions=authorization.get_delete_alias_permissions,
         handler=aliases.delete_alias,
         effect="change",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=15.0,
     ),
-    _on_key_stores("DeleteCustomKeyStore", "change"),
-    _manage(
+    _define_key_store_operation("DeleteCustomKeyStore", "change"),
+    _define_management_operation(
         "DeleteImportedKeyMaterial",
         imports.delete_imported_key_material,
         "change",
-        states.only("Enabled", "Disabled", "PendingDeletion", "PendingReplicaDeletion", "PendingImport", "Unavailable"),
+        states.allow_only(
+            "Enabled", "Disabled", "PendingDeletion", "PendingReplicaDeletion", "PendingImport", "Unavailable"
+        ),
         rate=15.0,
     ),
-    _use("DeriveSharedSecret", agreement.derive_shared_secret, conditions.of_agreement, quotas.always(quotas.ECC)),
-    _on_key_stores("DescribeCustomKeyStores", "reading"),
+    _define_crypto_operation(
+        "DeriveSharedSecret",
+        agreement.derive_shared_secret,
+        conditions.get_key_agreement_conditions,
+        quotas.select_fixed_quota(quotas.ECC_QUOTA),
+    ),
+    _define_key_store_operation("DescribeCustomKeyStores", "reading"),
     Operation(
         name="DescribeKey",
-        lookup=_any_form("none"),
-        permissions=on_key("DescribeKey"),
-        conditions=conditions.of_describe,
+        lookup=_look_up_by_id_or_alias("none"),
+        permissions=require_on_key("DescribeKey"),
+        conditions=conditions.get_describe_key_conditions,
         handler=life_cycle.describe_key,
         effect="reading",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=2_000.0,
         cross_account=True,
     ),
-    _manage(
-        "DisableKey", life_cycle.disable_key, "change", states.SWITCH, rate=5.0, conditions=conditions.of_disabling
+    _define_management_operation(
+        "DisableKey",
+        life_cycle.disable_key,
+        "change",
+        states.ENABLE_DISABLE_RULE,
+        rate=5.0,
+        conditions=conditions.get_idle_days_conditions,
     ),
-    _manage("DisableKeyRotation", rotation.disable_key_rotation, "change", states.ROTATION, rate=5.0),
-    _on_key_stores("DisconnectCustomKeyStore", "change"),
-    _manage("EnableKey", life_cycle.enable_key, "change", states.SWITCH, rate=5.0),
-    _manage(
+    _define_management_operation(
+        "DisableKeyRotation", rotation.disable_key_rotation, "change", states.ROTATION_RULE, rate=5.0
+    ),
+    _define_key_store_operation("DisconnectCustomKeyStore", "change"),
+    _define_management_operation("EnableKey", life_cycle.enable_key, "change", states.ENABLE_DISABLE_RULE, rate=5.0),
+    _define_management_operation(
         "EnableKeyRotation",
         rotation.enable_key_rotation,
         "change",
-        states.ROTATION,
+        states.ROTATION_RULE,
         rate=15.0,
-        conditions=conditions.of_rotation,
+        conditions=conditions.get_rotation_conditions,
     ),
-    _use("Encapsulate", agreement.encapsulate, conditions.of_encapsulation, quotas.always(quotas.ML_KEM), "none"),
+    _define_crypto_operation(
+        "Encapsulate",
+        agreement.encapsulate,
+        conditions.get_encapsulation_conditions,
+        quotas.select_fixed_quota(quotas.ML_KEM_QUOTA),
+        "none",
+    ),
     _ENCRYPT,
     _GENERATE_DATA_KEY,
-    _use("GenerateDataKeyPair", data_keys.generate_data_key_pair, conditions.of_data_key_pair, quotas.by_key_pair_spec),
-    _use(
+    _define_crypto_operation(
+        "GenerateDataKeyPair",
+        data_keys.generate_data_key_pair,
+        conditions.get_data_key_pair_conditions,
+        quotas.select_quota_by_key_pair_spec,
+    ),
+    _define_crypto_operation(
         "GenerateDataKeyPairWithoutPlaintext",
         data_keys.generate_data_key_pair_without_plaintext,
-        conditions.of_data_key_pair,
-        quotas.by_key_pair_spec,
+        conditions.get_data_key_pair_conditions,
+        quotas.select_quota_by_key_pair_spec,
     ),
-    _use(
+    _define_crypto_operation(
         "GenerateDataKeyWithoutPlaintext",
         data_keys.generate_data_key_without_plaintext,
-        conditions.of_data_key,
-        quotas.always(quotas.SYMMETRIC),
+        conditions.get_data_key_conditions,
+        quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
     ),
-    _use("GenerateMac", signing.generate_mac, conditions.of_mac, quotas.always(quotas.SYMMETRIC)),
+    _define_crypto_operation(
+        "GenerateMac",
+        signing.generate_mac,
+        conditions.get_mac_conditions,
+        quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
+    ),
     Operation(
         name="GenerateRandom",
-        lookup=_no_key,
-        permissions=without_resource("GenerateRandom"),
+        lookup=_look_up_no_key,
+        permissions=require_without_resource("GenerateRandom"),
         handler=data_keys.generate_random,
         effect="use",
         states=None,
-        quota=quotas.always(quotas.SYMMETRIC),
+        quota=quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
     ),
-    _manage("GetKeyLastUsage", last_usage.get_key_last_usage, "reading", states.ANY, rate=5.0),
-    _manage(
+    _define_management_operation(
+        "GetKeyLastUsage", last_usage.get_key_last_usage, "reading", states.ANY_STATE_RULE, rate=5.0
+    ),
+    _define_management_operation(
         "GetKeyPolicy",
         policies.get_key_policy,
         "reading",
-        states.ANY,
+        states.ANY_STATE_RULE,
         rate=1_000.0,
-        conditions=conditions.of_policy,
+        conditions=conditions.get_read_policy_conditions,
         rename_principals=policies.rename_principals,
     ),
-    _manage(
+    _define_management_operation(
         "GetKeyRotationStatus",
         rotation.get_key_rotation_status,
         "reading",
-        states.ANY,
+        states.ANY_STATE_RULE,
         rate=1_000.0,
         cross_account=True,
     ),
-    _manage(
+    _define_management_operation(
         "GetParametersForImport",
         imports.get_parameters_for_import,
         "reading",
-        states.only("Enabled", "Disabled", "PendingImport", "Unavailable"),
+        states.allow_only("Enabled", "Disabled", "PendingImport", "Unavailable"),
         rate=1.0,
-        conditions=conditions.of_wrapping,
+        conditions=conditions.get_import_parameters_conditions,
     ),
     Operation(
         name="GetPublicKey",
-        lookup=_any_form("none"),
-        permissions=on_key("GetPublicKey"),
-        conditions=conditions.of_describe,
+        lookup=_look_up_by_id_or_alias("none"),
+        permissions=require_on_key("GetPublicKey"),
+        conditions=conditions.get_describe_key_conditions,
         handler=signing.get_public_key,
         effect="reading",
-        states=states.only("Enabled", "PendingImport", "Unavailable", "Updating"),
+        states=states.allow_only("Enabled", "PendingImport", "Unavailable", "Updating"),
         rate=2_000.0,
         cross_account=True,
     ),
-    _manage(
+    _define_management_operation(
         "ImportKeyMaterial",
         imports.import_key_material,
         "change",
-        states.only("Enabled", "Disabled", "PendingImport", "Unavailable", "Updating"),
+        states.allow_only("Enabled", "Disabled", "PendingImport", "Unavailable", "Updating"),
         rate=15.0,
-        conditions=conditions.of_import,
+        conditions=conditions.get_import_conditions,
     ),
     Operation(
         name=extension.CHECK_PERMISSIONS,
-        lookup=_any_form("none"),
-        permissions=authorization.of_parts,
+        lookup=_look_up_by_id_or_alias("none"),
+        permissions=authorization.get_composite_permissions,
         handler=permissions.check_permissions,
         effect="reading",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=50.0,
     ),
     Operation(
         name=extension.CONFIRM_HANDOVER,
-        lookup=_key_only("all"),
-        permissions=authorization.of_suspend_key,
+        lookup=_look_up_by_id("all"),
+        permissions=authorization.get_suspend_key_permissions,
         handler=suspension.confirm_handover,
         effect="change",
-        states=states.CHANGE,
+        states=states.METADATA_CHANGE_RULE,
         rate=5.0,
     ),
     Operation(
         name=extension.CREATE_KEY,
-        lookup=designation.want_named,
-        permissions=authorization.of_parts,
-        handler=partial(designation.create_named, _CREATE_KEY, _CHECK_ALIAS, _DESIGNATE),
+        lookup=named_material.plan_named_key_lookup,
+        permissions=authorization.get_composite_permissions,
+        handler=partial(named_material.create_named_key, _CREATE_KEY, _CHECK_ALIAS, _DESIGNATE_VERSION),
         effect="change",
         states=None,
-        quota=quotas.always(quotas.CREATE_KEY),
-        named_principals=policies.named_principals,
+        quota=quotas.select_fixed_quota(quotas.CREATE_KEY_QUOTA),
+        named_principals=policies.find_named_principals,
         creates_named_key=True,
     ),
-    _batch(extension.DECRYPT_BATCH, _DECRYPT, batches.decrypt_requests),
+    _define_batch_operation(extension.DECRYPT_BATCH, _DECRYPT, batches.build_decrypt_requests),
     Operation(
         name=extension.DELETE_SHREDDING_RULE,
-        lookup=_key_only("none"),
-        permissions=authorization.of_delete_shredding_rule,
+        lookup=_look_up_by_id("none"),
+        permissions=authorization.get_delete_shredding_rule_permissions,
         handler=shredding.delete_shredding_rule,
         effect="change",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=5.0,
     ),
     Operation(
         name=extension.DESCRIBE_DOMAIN,
-        lookup=_no_key,
-        permissions=authorization.of_describe_domain,
+        lookup=_look_up_no_key,
+        permissions=authorization.get_describe_domain_permissions,
         handler=domain.permit_description,
         effect="reading",
         states=None,
@@ -369,8 +444,8 @@ _ROWS: Final = (
     ),
     Operation(
         name=extension.DESCRIBE_PLACEMENT,
-        lookup=_no_key,
-        permissions=without_resource("ListKeys"),
+        lookup=_look_up_no_key,
+        permissions=require_without_resource("ListKeys"),
         handler=placement.describe_placement,
         effect="reading",
         states=None,
@@ -378,67 +453,67 @@ _ROWS: Final = (
     ),
     Operation(
         name=extension.DESCRIBE_SHREDDING,
-        lookup=_key_only("all"),
-        permissions=on_key("DescribeKey"),
+        lookup=_look_up_by_id("all"),
+        permissions=require_on_key("DescribeKey"),
         handler=shredding.describe_shredding,
         effect="reading",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=5.0,
         allows_shredded_keys=True,
     ),
     Operation(
         name=extension.DESCRIBE_SUSPENSION,
-        lookup=_key_only("none"),
-        permissions=on_key("DescribeKey"),
+        lookup=_look_up_by_id("none"),
+        permissions=require_on_key("DescribeKey"),
         handler=suspension.describe_suspension,
         effect="reading",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=5.0,
     ),
     Operation(
         name=extension.ENCRYPT,
-        lookup=designation.want_for_encrypt,
-        permissions=authorization.of_parts,
-        handler=partial(designation.encrypt_under, _ENCRYPT, _DESIGNATE),
+        lookup=named_material.plan_encrypt_lookup,
+        permissions=authorization.get_composite_permissions,
+        handler=partial(named_material.encrypt_with_named_material, _ENCRYPT, _DESIGNATE_VERSION),
         first_action="kms:Encrypt",
         effect="change",
         states=None,
         cross_account=True,
-        quota=quotas.always(quotas.SYMMETRIC),
+        quota=quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
     ),
-    _batch(extension.ENCRYPT_BATCH, _ENCRYPT, batches.encrypt_requests),
+    _define_batch_operation(extension.ENCRYPT_BATCH, _ENCRYPT, batches.build_encrypt_requests),
     Operation(
         name=extension.END_KEY_MATERIAL,
-        lookup=_key_only("none"),
-        permissions=authorization.of_shred_key,
+        lookup=_look_up_by_id("none"),
+        permissions=authorization.get_shred_key_permissions,
         handler=key_material.end_key_material,
         effect="change",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=5.0,
     ),
-    _batch(extension.GENERATE_DATA_KEY_BATCH, _GENERATE_DATA_KEY, batches.data_key_requests),
+    _define_batch_operation(extension.GENERATE_DATA_KEY_BATCH, _GENERATE_DATA_KEY, batches.build_data_key_requests),
     Operation(
         name=extension.HAND_OVER_KEY,
-        lookup=_key_only("all"),
-        permissions=authorization.of_suspend_key,
+        lookup=_look_up_by_id("all"),
+        permissions=authorization.get_suspend_key_permissions,
         handler=suspension.hand_over_key,
         effect="change",
-        states=states.CHANGE,
+        states=states.METADATA_CHANGE_RULE,
         rate=5.0,
     ),
     Operation(
         name=extension.LIST_KEY_MATERIALS,
-        lookup=_key_only("none"),
-        permissions=on_key("ListKeyRotations"),
+        lookup=_look_up_by_id("none"),
+        permissions=require_on_key("ListKeyRotations"),
         handler=key_material.list_key_materials,
         effect="reading",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=100.0,
     ),
     Operation(
         name=extension.LOOKUP_EVENTS,
-        lookup=_no_key,
-        permissions=authorization.of_lookup_events,
+        lookup=_look_up_no_key,
+        permissions=authorization.get_lookup_events_permissions,
         handler=events.permit_lookup,
         effect="reading",
         states=None,
@@ -447,38 +522,40 @@ _ROWS: Final = (
     ),
     Operation(
         name=extension.PUT_SHREDDING_RULE,
-        lookup=_key_only("none"),
-        permissions=authorization.of_shred_key,
+        lookup=_look_up_by_id("none"),
+        permissions=authorization.get_shred_key_permissions,
         handler=shredding.put_shredding_rule,
         effect="change",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=5.0,
     ),
     Operation(
         name=extension.REKEY,
-        lookup=rekeying.want_keys,
-        permissions=authorization.of_parts,
+        lookup=rekeying.plan_rekey_lookup,
+        permissions=authorization.get_composite_permissions,
         handler=partial(rekeying.rekey_one, _REKEY),
         effect="change",
         states=None,
         cross_account=True,
-        quota=quotas.always(quotas.SYMMETRIC),
+        quota=quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
         creates_named_key=True,
     ),
-    _batch(extension.REKEY_BATCH, _REKEY, batches.rekey_requests, effect="change", creates_named_key=True),
+    _define_batch_operation(
+        extension.REKEY_BATCH, _REKEY, batches.build_rekey_requests, effect="change", creates_named_key=True
+    ),
     Operation(
         name=extension.REINSTATE_KEY,
-        lookup=_key_only("all"),
-        permissions=authorization.of_reinstate_key,
+        lookup=_look_up_by_id("all"),
+        permissions=authorization.get_reinstate_key_permissions,
         handler=suspension.reinstate_key,
         effect="change",
-        states=states.CHANGE,
+        states=states.METADATA_CHANGE_RULE,
         rate=5.0,
     ),
     Operation(
         name=extension.SEARCH_KEYS,
-        lookup=searching.want_matching,
-        permissions=authorization.of_search_keys,
+        lookup=searching.plan_search_lookup,
+        permissions=authorization.get_search_keys_permissions,
         handler=searching.search_keys,
         effect="reading",
         states=None,
@@ -486,190 +563,230 @@ _ROWS: Final = (
     ),
     Operation(
         name=extension.SHRED_KEY,
-        lookup=_key_only("none"),
-        permissions=authorization.of_shred_key,
+        lookup=_look_up_by_id("none"),
+        permissions=authorization.get_shred_key_permissions,
         handler=shredding.shred_key,
         effect="change",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=5.0,
         allows_shredded_keys=True,
     ),
     Operation(
         name=extension.SUSPEND_KEY,
-        lookup=_key_only("all"),
-        permissions=authorization.of_suspend_key,
-        conditions=conditions.of_suspension,
+        lookup=_look_up_by_id("all"),
+        permissions=authorization.get_suspend_key_permissions,
+        conditions=conditions.get_suspend_key_conditions,
         handler=suspension.suspend_key,
         effect="change",
-        states=states.CHANGE,
+        states=states.METADATA_CHANGE_RULE,
         rate=5.0,
     ),
     Operation(
         name="ListAliases",
-        lookup=listing.want_aliases,
-        permissions=without_resource("ListAliases"),
+        lookup=listing.plan_list_aliases_lookup,
+        permissions=require_without_resource("ListAliases"),
         handler=listing.list_aliases,
         effect="reading",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=500.0,
         state_checked=(),  # an alias may point to no key
     ),
-    _manage(
+    _define_management_operation(
         "ListGrants",
         grants.list_grants,
         "reading",
-        states.ANY,
+        states.ANY_STATE_RULE,
         rate=100.0,
-        conditions=conditions.of_grants,
-        named_principals=grants.named_principals,
+        conditions=conditions.get_grant_management_conditions,
+        named_principals=grants.find_named_principals,
         rename_principals=grants.rename_principals,
         cross_account=True,
     ),
-    _manage("ListKeyPolicies", policies.list_key_policies, "reading", states.ANY, rate=100.0),
-    _manage("ListKeyRotations", rotation.list_key_rotations, "reading", states.ANY, rate=100.0),
+    _define_management_operation(
+        "ListKeyPolicies", policies.list_key_policies, "reading", states.ANY_STATE_RULE, rate=100.0
+    ),
+    _define_management_operation(
+        "ListKeyRotations", rotation.list_key_rotations, "reading", states.ANY_STATE_RULE, rate=100.0
+    ),
     Operation(
         name="ListKeys",
-        lookup=listing.want_keys,
-        permissions=without_resource("ListKeys"),
+        lookup=listing.plan_list_keys_lookup,
+        permissions=require_without_resource("ListKeys"),
         handler=listing.list_keys,
         effect="reading",
         states=None,
         rate=500.0,
     ),
-    _manage("ListResourceTags", tags.list_resource_tags, "reading", states.ANY, rate=2_000.0),
+    _define_management_operation(
+        "ListResourceTags", tags.list_resource_tags, "reading", states.ANY_STATE_RULE, rate=2_000.0
+    ),
     Operation(
         name="ListRetirableGrants",
-        lookup=listing.want_retirable,
-        permissions=listing.of_list_retirable,
+        lookup=listing.plan_retirable_grants_lookup,
+        permissions=listing.get_list_retirable_permissions,
         handler=listing.list_retirable_grants,
         effect="reading",
         states=None,
         rate=100.0,
-        named_principals=grants.named_principals,
+        named_principals=grants.find_named_principals,
         rename_principals=grants.rename_principals,
         cross_account=True,
     ),
-    _manage(
+    _define_management_operation(
         "PutKeyPolicy",
         policies.put_key_policy,
         "change",
-        states.ANY,
+        states.ANY_STATE_RULE,
         rate=15.0,
-        conditions=conditions.of_new_policy,
-        named_principals=policies.named_principals,
+        conditions=conditions.get_put_policy_conditions,
+        named_principals=policies.find_named_principals,
     ),
     Operation(
         name="ReEncrypt",
-        lookup=encryption.want_for_reencrypt,
-        permissions=authorization.of_reencrypt,
-        conditions=conditions.of_reencrypt,
+        lookup=encryption.plan_reencrypt_lookup,
+        permissions=authorization.get_reencrypt_permissions,
+        conditions=conditions.get_reencrypt_conditions,
         handler=encryption.reencrypt,
         effect="use",
-        states=states.USE,
+        states=states.KEY_USE_RULE,
         state_checked=(0, 1),
         cross_account=True,
-        quota=quotas.by_algorithm,
+        quota=quotas.select_quota_by_algorithm,
     ),
     Operation(
         name="ReplicateKey",
-        lookup=_key_only("all"),
-        permissions=on_key("ReplicateKey"),
-        conditions=conditions.of_replication,
+        lookup=_look_up_by_id("all"),
+        permissions=require_on_key("ReplicateKey"),
+        conditions=conditions.get_replicate_key_conditions,
         handler=replication.offer_replica,
         effect="change",
-        states=states.only("Enabled", "Creating"),  # only replicas are ever being created; the handler rejects them
+        states=states.allow_only(
+            "Enabled", "Creating"
+        ),  # only replicas are ever being created; the handler rejects them
         rate=5.0,
-        named_principals=policies.named_principals,
+        named_principals=policies.find_named_principals,
         other_region=OtherRegionPart(
             lambda request: str(request.replica_region),
             Operation(
                 name="ReplicateKey",
-                lookup=replication.want_former,
-                permissions=authorization.of_parts,
+                lookup=replication.plan_former_replica_lookup,
+                permissions=authorization.get_composite_permissions,
                 handler=partial(
                     replication.make_replica,
-                    replace(_CREATE_KEY, conditions=conditions.of_replica, handler=lambda *_: OperationResult(None)),
+                    replace(
+                        _CREATE_KEY,
+                        conditions=conditions.get_create_replica_conditions,
+                        handler=lambda *_: OperationResult(None),
+                    ),
                 ),
                 effect="change",
                 states=None,
-                quota=quotas.always(quotas.CREATE_KEY),
+                quota=quotas.select_fixed_quota(quotas.CREATE_KEY_QUOTA),
             ),
         ),
     ),
     Operation(
         name="RetireGrant",
-        lookup=grants.want_for_retire,
-        permissions=authorization.of_retire_grant,
+        lookup=grants.plan_retire_grant_lookup,
+        permissions=authorization.get_retire_grant_permissions,
         handler=grants.retire_grant,
         effect="change",
-        states=states.ANY,
+        states=states.ANY_STATE_RULE,
         rate=50.0,
         cross_account=True,
     ),
-    _manage(
+    _define_management_operation(
         "RevokeGrant",
         grants.revoke_grant,
         "change",
-        states.ANY,
+        states.ANY_STATE_RULE,
         rate=50.0,
-        conditions=conditions.of_grants,
+        conditions=conditions.get_grant_management_conditions,
         cross_account=True,
     ),
-    _manage(
-        "RotateKeyOnDemand", rotation.rotate_key_on_demand, "change", states.USE, rate=5.0, lookup=_key_only("pending")
+    _define_management_operation(
+        "RotateKeyOnDemand",
+        rotation.rotate_key_on_demand,
+        "change",
+        states.KEY_USE_RULE,
+        rate=5.0,
+        lookup=_look_up_by_id("pending"),
     ),
-    _manage(
+    _define_management_operation(
         "ScheduleKeyDeletion",
         life_cycle.schedule_key_deletion,
         "change",
-        states.SCHEDULE_DELETION,
+        states.SCHEDULE_DELETION_RULE,
         rate=15.0,
-        conditions=conditions.of_deletion,
+        conditions=conditions.get_schedule_deletion_conditions,
     ),
-    _use("Sign", signing.sign, conditions.of_signature, quotas.by_algorithm),
-    _manage("TagResource", tags.tag_resource, "change", states.CHANGE, rate=10.0, conditions=conditions.of_tagging),
-    _manage(
-        "UntagResource", tags.untag_resource, "change", states.CHANGE, rate=5.0, conditions=conditions.of_untagging
+    _define_crypto_operation(
+        "Sign", signing.sign, conditions.get_sign_verify_conditions, quotas.select_quota_by_algorithm
+    ),
+    _define_management_operation(
+        "TagResource",
+        tags.tag_resource,
+        "change",
+        states.METADATA_CHANGE_RULE,
+        rate=10.0,
+        conditions=conditions.get_tag_resource_conditions,
+    ),
+    _define_management_operation(
+        "UntagResource",
+        tags.untag_resource,
+        "change",
+        states.METADATA_CHANGE_RULE,
+        rate=5.0,
+        conditions=conditions.get_untag_resource_conditions,
     ),
     Operation(
         name="UpdateAlias",
-        lookup=aliases.want_for_update,
-        permissions=authorization.of_update_alias,
+        lookup=aliases.plan_update_alias_lookup,
+        permissions=authorization.get_update_alias_permissions,
         handler=aliases.update_alias,
         effect="change",
-        states=states.CHANGE,
+        states=states.METADATA_CHANGE_RULE,
         rate=5.0,
         state_checked=(1,),
     ),
-    _on_key_stores("UpdateCustomKeyStore", "change"),
-    _manage("UpdateKeyDescription", life_cycle.update_key_description, "change", states.CHANGE, rate=5.0),
-    _manage(
+    _define_key_store_operation("UpdateCustomKeyStore", "change"),
+    _define_management_operation(
+        "UpdateKeyDescription", life_cycle.update_key_description, "change", states.METADATA_CHANGE_RULE, rate=5.0
+    ),
+    _define_management_operation(
         "UpdatePrimaryRegion",
         replication.update_primary_region,
         "change",
-        states.USE,
+        states.KEY_USE_RULE,
         rate=5.0,
-        conditions=conditions.of_primary_region,
+        conditions=conditions.get_primary_region_conditions,
         other_region=OtherRegionPart(
             lambda request: str(request.primary_region),
-            _manage(
+            _define_management_operation(
                 "UpdatePrimaryRegion",
                 replication.agree_to_be_primary,
                 "change",
-                states.USE,
-                lookup=replication.want_related,
-                conditions=conditions.of_primary_region,
+                states.KEY_USE_RULE,
+                lookup=replication.plan_related_key_lookup,
+                conditions=conditions.get_primary_region_conditions,
             ),
         ),
     ),
-    _use("Verify", signing.verify, conditions.of_signature, quotas.by_algorithm, "none"),
-    _use("VerifyMac", signing.verify_mac, conditions.of_mac, quotas.always(quotas.SYMMETRIC)),
+    _define_crypto_operation(
+        "Verify", signing.verify, conditions.get_sign_verify_conditions, quotas.select_quota_by_algorithm, "none"
+    ),
+    _define_crypto_operation(
+        "VerifyMac",
+        signing.verify_mac,
+        conditions.get_mac_conditions,
+        quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
+    ),
 )
 
 OPERATIONS: Final[Mapping[str, Operation]] = MappingProxyType({row.name: row for row in _ROWS})
 """Every operation, by name."""
-QUOTAS: Final[Mapping[str, float]] = MappingProxyType(
-    {**quotas.SHARED, **{row.name: row.rate for row in _ROWS if row.rate is not None}}
+REQUEST_QUOTAS: Final[Mapping[str, float]] = MappingProxyType(
+    {**quotas.SHARED_QUOTA_RATES, **{row.name: row.rate for row in _ROWS if row.rate is not None}}
 )
 """The requests per second that one account may make in one region, by the name of the quota."""
 

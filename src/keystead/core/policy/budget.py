@@ -9,16 +9,16 @@ from typing import Final, TypeVar
 
 from keystead.errors import ServiceError
 
-STEPS: Final = 100_000
+MAX_EVALUATION_STEPS: Final = 100_000
 """Limit for one decision, or for parsing one policy. A step takes 0.1 to 0.4 µs."""
 T = TypeVar("T")
-CHEAP: Final = 2_000
+FREE_STEPS: Final = 2_000
 """Work of up to this many steps is never throttled or charged. Nearly every policy needs fewer."""
-RATE: Final = 1_000
+STEPS_PER_MS: Final = 1_000
 """Sustained rate of steps that one account may use."""
-AHEAD: Final = 250
+MAX_BURST_MS: Final = 250
 """How far an account may get ahead of its sustained rate before it is throttled."""
-_FARTHEST: Final = AHEAD + STEPS // RATE
+_MAX_DEBT_MS: Final = MAX_BURST_MS + MAX_EVALUATION_STEPS // STEPS_PER_MS
 
 
 class Budget:
@@ -26,7 +26,7 @@ class Budget:
 
     __slots__ = ("_limit", "left")
 
-    def __init__(self, steps: int = STEPS) -> None:
+    def __init__(self, steps: int = MAX_EVALUATION_STEPS) -> None:
         self._limit = steps
         self.left = steps
 
@@ -45,7 +45,7 @@ class Budget:
         self.left -= steps
         if self.left >= 0:
             return
-        if self._limit < STEPS:
+        if self._limit < MAX_EVALUATION_STEPS:
             raise ServiceError(
                 "ThrottlingException",
                 "Your account has exceeded its rate limit for evaluating policies, grants and key lists. "
@@ -61,7 +61,7 @@ class EvaluationThrottle:
     """A rate limit on policy evaluation for each account. Each module keeps its own counts in memory."""
 
     def __init__(self) -> None:
-        self._paid: dict[str, int] = {}
+        self._debt_until: dict[str, int] = {}
         """For each account, the time in milliseconds until which its rate is already used up."""
 
     def run(self, account: str, now: int, work: Callable[[Budget], T]) -> T:
@@ -71,15 +71,19 @@ class EvaluationThrottle:
             ServiceError: ThrottlingException if the account is over its rate and the work needs more than
                 ``FREE_STEPS``. Exceptions of ``work`` propagate.
         """
-        ahead = self._ahead(account, now)
-        budget = Budget(CHEAP) if ahead > AHEAD else Budget()
+        debt_ms = self._get_debt_ms(account, now)
+        budget = Budget(FREE_STEPS) if debt_ms > MAX_BURST_MS else Budget()
         try:
             return work(budget)
         finally:
-            if budget.spent > CHEAP:
-                self._paid = {account: paid for account, paid in self._paid.items() if self._ahead(account, now)}
-                self._paid[account] = now + ahead + budget.spent // RATE
+            if budget.spent > FREE_STEPS:
+                self._debt_until = {
+                    account: debt_until
+                    for account, debt_until in self._debt_until.items()
+                    if self._get_debt_ms(account, now)
+                }
+                self._debt_until[account] = now + debt_ms + budget.spent // STEPS_PER_MS
 
-    def _ahead(self, account: str, now: int) -> int:
-        ahead = self._paid.get(account, now) - now
-        return ahead if 0 < ahead <= _FARTHEST else 0  # more than possible: the clock was set back
+    def _get_debt_ms(self, account: str, now: int) -> int:
+        debt_ms = self._debt_until.get(account, now) - now
+        return debt_ms if 0 < debt_ms <= _MAX_DEBT_MS else 0  # more than possible: the clock was set back

@@ -8,24 +8,24 @@ import msgspec
 
 from keystead.core.policy.budget import Budget
 from keystead.core.policy.condition_keys import ConditionValues
-from keystead.core.policy.conditions import RequiredValue, condition_test, required_value
+from keystead.core.policy.conditions import RequiredValue, compile_condition, find_required_value
 from keystead.core.policy.decision import MatchedStatement
 from keystead.core.policy.document import Effect, ElementValues, PolicyDocument, PolicyKind, Statement
-from keystead.core.policy.operators import everything, resource
-from keystead.core.policy.patterns import matcher, pattern
+from keystead.core.policy.operators import compile_resource_pattern, match_any_resource
+from keystead.core.policy.patterns import compile_matcher, parse_pattern
 from keystead.core.policy.principals import Principal, PrincipalMatch
 from keystead.core.policy.request import EvaluationRequest
-from keystead.core.policy.variables import ConditionTest, safeguard, variables_of
+from keystead.core.policy.variables import ConditionTest, build_safeguard, find_variables
 
-Match: TypeAlias = tuple[PrincipalMatch, MatchedStatement | None]
+StatementMatch: TypeAlias = tuple[PrincipalMatch, MatchedStatement | None]
 """How directly a policy names the principal, and the statement that names it."""
 
 StatementIndex: TypeAlias = Mapping[str, Mapping[str, Sequence["CompiledStatement"]]]
 """The statements that require a specific value of a condition key, by condition key and value."""
 
 _NOT: Final = PrincipalMatch.NOT
-_NO_MATCH: Final[Match] = (_NOT, None)
-_MAKING: Final = 8
+_NO_MATCH: Final[StatementMatch] = (_NOT, None)
+_ACTION_PATTERN_STEPS: Final = 8
 """Cost of compiling one action pattern."""
 
 
@@ -34,15 +34,15 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
 
     source: Statement
     reason: MatchedStatement
-    names: Callable[[Principal], PrincipalMatch]
+    match_principal: Callable[[Principal], PrincipalMatch]
     """Returns how directly the statement names a principal; always DIRECT for a policy attached to the principal."""
-    covers: Callable[[EvaluationRequest, Budget], bool]
+    covers_resource: Callable[[EvaluationRequest, Budget], bool]
     """Returns whether the statement applies to the request's resource."""
     conditions: tuple[ConditionTest, ...]
     required_value: RequiredValue | None
     """A condition value that the request needs for the statement to match, if known."""
 
-    def applies(self, request: EvaluationRequest, budget: Budget, above: PrincipalMatch = _NOT) -> PrincipalMatch:
+    def match_request(self, request: EvaluationRequest, budget: Budget, above: PrincipalMatch = _NOT) -> PrincipalMatch:
         """Return how directly the statement names the caller, or NOT if it does not match the request.
 
         The action must have been matched already. Resource and conditions are not tested unless the statement names the
@@ -51,15 +51,15 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
         Raises:
             ServiceError: LimitExceededException if the budget is exhausted.
         """
-        named = self.names(request.principal)
-        if named <= above or not self.covers(request, budget):
+        principal_match = self.match_principal(request.principal)
+        if principal_match <= above or not self.covers_resource(request, budget):
             return _NOT
         if self.conditions:
             context = request.context
             for condition in self.conditions:
                 if not condition(context, budget):
                     return _NOT
-        return named
+        return principal_match
 
 
 class StatementSet:
@@ -81,7 +81,7 @@ class StatementSet:
         self._indexed_mask: Final = sum(1 << statement.reason.statement for statement in self._indexed)
         self._index: Final = index_statements
 
-    def match(self, request: EvaluationRequest, budget: Budget, enough: PrincipalMatch) -> Match:
+    def match(self, request: EvaluationRequest, budget: Budget, enough: PrincipalMatch) -> StatementMatch:
         """Return the matching statement that names the caller most directly.
 
         Stops at the first statement that names the caller at least as directly as ``enough``.
@@ -89,19 +89,23 @@ class StatementSet:
         Raises:
             ServiceError: LimitExceededException if the budget is exhausted.
         """
-        best = _most_direct(self._unindexed, request, budget, enough, _NO_MATCH) if self._unindexed else _NO_MATCH
-        if self._indexed and best[0] < enough and self._could_name(request.principal, best[0]):
-            return _most_direct(self._candidates(request), request, budget, enough, best)
+        best = (
+            _find_most_direct_match(self._unindexed, request, budget, enough, _NO_MATCH)
+            if self._unindexed
+            else _NO_MATCH
+        )
+        if self._indexed and best[0] < enough and self._may_match_better(request.principal, best[0]):
+            return _find_most_direct_match(self._find_candidates(request), request, budget, enough, best)
         return best
 
-    def _could_name(self, caller: Principal, above: PrincipalMatch) -> bool:
+    def _may_match_better(self, caller: Principal, above: PrincipalMatch) -> bool:
         """Whether an indexed statement names the caller more directly than ``above``.
 
         If none does, no condition key is read, so the cached decision does not depend on one.
         """
-        return any(statement.names(caller) > above for statement in self._indexed)
+        return any(statement.match_principal(caller) > above for statement in self._indexed)
 
-    def _candidates(self, request: EvaluationRequest) -> Iterable[CompiledStatement]:
+    def _find_candidates(self, request: EvaluationRequest) -> Iterable[CompiledStatement]:
         context = request.context
         found: list[CompiledStatement] = []
         for key, by_value in self._index.items():
@@ -117,18 +121,18 @@ class StatementSet:
         return found
 
 
-def _most_direct(
+def _find_most_direct_match(
     statements: Iterable[CompiledStatement],
     request: EvaluationRequest,
     budget: Budget,
     enough: PrincipalMatch,
-    best: Match,
-) -> Match:
+    best: StatementMatch,
+) -> StatementMatch:
     for statement in statements:
-        named = statement.applies(request, budget, best[0])
-        if named:
-            best = named, statement.reason
-            if named >= enough:
+        principal_match = statement.match_request(request, budget, best[0])
+        if principal_match:
+            best = principal_match, statement.reason
+            if principal_match >= enough:
                 break
     return best
 
@@ -143,7 +147,7 @@ def index_statements(statements: Iterable[CompiledStatement]) -> StatementIndex:
     return found
 
 
-class Selected(msgspec.Struct, frozen=True, gc=False):
+class ActionStatements(msgspec.Struct, frozen=True, gc=False):
     """The Deny and Allow statements of a policy that apply to one action."""
 
     denies: StatementSet
@@ -159,23 +163,23 @@ class CompiledPolicy:
         self.kind: Final = kind
         self.statements: Final = statements
         self._index: Final = index_statements(statements)
-        self._selected: dict[str, Selected] = {}
+        self._selected: dict[str, ActionStatements] = {}
 
-    def select(self, action: str, budget: Budget) -> Selected:
+    def select(self, action: str, budget: Budget) -> ActionStatements:
         """Return the statements that apply to an action, from the cache if possible."""
         found = self._selected.get(action)
         if found is None:
-            found = self._selected[action] = self._select(action, budget)
+            found = self._selected[action] = self._select_uncached(action, budget)
         return found
 
-    def _select(self, action: str, budget: Budget) -> Selected:
-        about_action = [statement for statement in self.statements if covers_action(statement.source, action, budget)]
-        return Selected(
+    def _select_uncached(self, action: str, budget: Budget) -> ActionStatements:
+        applicable = [statement for statement in self.statements if covers_action(statement.source, action, budget)]
+        return ActionStatements(
             StatementSet(
-                (statement for statement in about_action if statement.source.effect is Effect.DENY), self._index
+                (statement for statement in applicable if statement.source.effect is Effect.DENY), self._index
             ),
             StatementSet(
-                (statement for statement in about_action if statement.source.effect is Effect.ALLOW), self._index
+                (statement for statement in applicable if statement.source.effect is Effect.ALLOW), self._index
             ),
         )
 
@@ -186,8 +190,11 @@ def covers_action(statement: Statement, action: str, budget: Budget) -> bool:
     if actions is None:
         return False
     lowered = action.lower()
-    budget.spend(_MAKING * len(actions.texts))
-    return any(matcher(pattern(text.lower()))(lowered, budget) for text in actions.texts) is not actions.negated
+    budget.spend(_ACTION_PATTERN_STEPS * len(actions.texts))
+    return (
+        any(compile_matcher(parse_pattern(text.lower()))(lowered, budget) for text in actions.texts)
+        is not actions.negated
+    )
 
 
 def allows_by_name(statement: Statement, action: str) -> bool:
@@ -202,52 +209,55 @@ def compile_policy(document: PolicyDocument) -> CompiledPolicy:
     """Compile a policy for evaluation."""
     statements = enumerate(document.statements, 1)
     return CompiledPolicy(
-        document.kind, tuple(_statement(statement, place, document) for place, statement in statements)
+        document.kind, tuple(_compile_statement(statement, position, document) for position, statement in statements)
     )
 
 
-def _statement(statement: Statement, place: int, document: PolicyDocument) -> CompiledStatement:
+def _compile_statement(statement: Statement, position: int, document: PolicyDocument) -> CompiledStatement:
     allow = statement.effect is Effect.ALLOW
     return CompiledStatement(
         statement,
-        MatchedStatement(document.kind, place, statement.sid),
-        _principal_test(statement),
-        _resource_test(statement.resources, variables=document.variables, allow=allow),
+        MatchedStatement(document.kind, position, statement.sid),
+        _compile_principal_test(statement),
+        _compile_resource_test(statement.resources, variables=document.supports_variables, allow=allow),
         tuple(
-            condition_test(condition, variables=document.variables, allow=allow) for condition in statement.conditions
+            compile_condition(condition, variables=document.supports_variables, allow=allow)
+            for condition in statement.conditions
         ),
-        required_value(statement.conditions),
+        find_required_value(statement.conditions),
     )
 
 
-def _principal_test(statement: Statement) -> Callable[[Principal], PrincipalMatch]:
+def _compile_principal_test(statement: Statement) -> Callable[[Principal], PrincipalMatch]:
     listed = statement.principals
     if listed is None:
         return lambda _: PrincipalMatch.DIRECT
     if not statement.all_but_principals:
-        return listed.principal_match
+        return listed.match_caller
     if statement.effect is Effect.DENY:
         return lambda caller: (
-            PrincipalMatch.NOT if listed.lists_wholly(caller) and not caller.bounded else PrincipalMatch.GENERAL
+            PrincipalMatch.NOT
+            if listed.lists_all_identities_of(caller) and not caller.bounded
+            else PrincipalMatch.GENERAL
         )
-    return lambda caller: PrincipalMatch.NOT if listed.principal_match(caller) else PrincipalMatch.GENERAL
+    return lambda caller: PrincipalMatch.NOT if listed.match_caller(caller) else PrincipalMatch.GENERAL
 
 
-def _resource_test(
+def _compile_resource_test(
     listed: ElementValues | None, *, variables: bool, allow: bool
 ) -> Callable[[EvaluationRequest, Budget], bool]:
     if listed is None:
         return lambda _request, _budget: False
-    tests = [resource(text, variables=variables) for text in listed.texts]
+    tests = [compile_resource_pattern(text, variables=variables) for text in listed.texts]
     negated = listed.negated
-    if everything in tests:
+    if match_any_resource in tests:
         return lambda _request, _budget: not negated
 
     def covers(request: EvaluationRequest, context: ConditionValues, budget: Budget) -> bool:
         return any(test(request.resource, context, budget) for test in tests) is not negated
 
-    filled = variables_of(listed.texts, variables=variables)
-    if not filled:
+    used_variables = find_variables(listed.texts, variables=variables)
+    if not used_variables:
         return lambda request, budget: covers(request, request.context, budget)
-    guarded = safeguard(filled, negated=negated, allow=allow)
+    guarded = build_safeguard(used_variables, negated=negated, allow=allow)
     return lambda request, budget: guarded(partial(covers, request))(request.context, budget)

@@ -7,29 +7,31 @@ from typing import Final, Literal, TypeAlias
 import msgspec
 
 from keystead.core.policy.budget import Budget
-from keystead.core.policy.condition_keys import ConditionValues, ignoring_case
-from keystead.core.policy.literals import truth_value
-from keystead.core.policy.malformed import malformed
-from keystead.core.policy.operators import OPERATORS, Test, comparison
-from keystead.core.policy.variables import ConditionTest, safeguard, variables_of
+from keystead.core.policy.condition_keys import ConditionValues, fold_case
+from keystead.core.policy.literals import parse_boolean
+from keystead.core.policy.malformed import build_malformed_policy_error
+from keystead.core.policy.operators import OPERATORS, ValueTest, compile_comparison
+from keystead.core.policy.variables import ConditionTest, build_safeguard, find_variables
 
 Qualifier: TypeAlias = Literal["ForAllValues", "ForAnyValue", ""]
 
-_OPERATOR: Final = re.compile(r"(?:(ForAllValues|ForAnyValue):)?([A-Za-z]+?)(IfExists)?")
+_OPERATOR_PATTERN: Final = re.compile(r"(?:(ForAllValues|ForAnyValue):)?([A-Za-z]+?)(IfExists)?")
 _QUALIFIERS: Final[dict[str | None, Qualifier]] = {
     None: "",
     "ForAllValues": "ForAllValues",
     "ForAnyValue": "ForAnyValue",
 }
-_KEY: Final = re.compile(r"[A-Za-z0-9-]{1,64}:[^\x00-\x1f]{1,512}")
-_CLAIM: Final = re.compile(r"[A-Za-z0-9.-]{1,253}(?::[0-9]{1,5})?(?:/[A-Za-z0-9._~/-]{0,255})?:[A-Za-z0-9_./-]{1,128}")
+_CONDITION_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9-]{1,64}:[^\x00-\x1f]{1,512}")
+_PROVIDER_CLAIM_PATTERN: Final = re.compile(
+    r"[A-Za-z0-9.-]{1,253}(?::[0-9]{1,5})?(?:/[A-Za-z0-9._~/-]{0,255})?:[A-Za-z0-9_./-]{1,128}"
+)
 """A condition key for a token claim: the identity provider's URL without ``https://``, and the claim's name."""
-_ONE_VALUE: Final = ("kms:encryptioncontext:", "aws:requesttag/")
-_FEW: Final = 4
+_SINGLE_VALUED_KEY_PREFIXES: Final = ("kms:encryptioncontext:", "aws:requesttag/")
+_MAX_INDEXED_VALUES: Final = 4
 """A condition with more values is not used to index its statement, because that would take too much memory."""
 
 
-class Number(str):
+class JsonNumberText(str):
     """A JSON number, kept as the text that the policy contains."""
 
     __slots__ = ()
@@ -52,7 +54,7 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
         return f"{qualifier}{self.operator}{'IfExists' if self.if_exists else ''} {self.key}"
 
 
-def conditions(block: object, *, variables: bool, of_providers: bool = False) -> tuple[Condition, ...]:
+def parse_conditions(block: object, *, variables: bool, allow_provider_claims: bool = False) -> tuple[Condition, ...]:
     """Parse a Condition element into its conditions, all of which must hold.
 
     ``allow_provider_claims`` permits condition keys that refer to the token claims of identity providers.
@@ -61,62 +63,72 @@ def conditions(block: object, *, variables: bool, of_providers: bool = False) ->
         ServiceError: MalformedPolicyDocumentException for a condition that is malformed or overly permissive.
     """
     found: list[Condition] = []
-    forms = (_KEY, _CLAIM) if of_providers else (_KEY,)
-    for written, keys in _object(block).items():
-        pairs = _object(keys)
-        if not pairs or len(set(map(ignoring_case, pairs))) != len(pairs):
-            raise malformed("Each condition operator must have at least one condition key, and no duplicate keys.")
-        found += [_condition(written, key, values, forms) for key, values in pairs.items()]
+    key_patterns = (
+        (_CONDITION_KEY_PATTERN, _PROVIDER_CLAIM_PATTERN) if allow_provider_claims else (_CONDITION_KEY_PATTERN,)
+    )
+    for operator_name, keys in _require_object(block).items():
+        pairs = _require_object(keys)
+        if not pairs or len(set(map(fold_case, pairs))) != len(pairs):
+            raise build_malformed_policy_error(
+                "Each condition operator must have at least one condition key, and no duplicate keys."
+            )
+        found += [_parse_condition(operator_name, key, values, key_patterns) for key, values in pairs.items()]
     for condition in found:
-        condition_test(condition, variables=variables, allow=True)
+        compile_condition(condition, variables=variables, allow=True)
     return tuple(found)
 
 
-def _object(value: object) -> dict[str, object]:
+def _require_object(value: object) -> dict[str, object]:
     if not isinstance(value, dict):
-        raise malformed("Condition must be a JSON object that maps operators to objects of condition keys.")
+        raise build_malformed_policy_error(
+            "Condition must be a JSON object that maps operators to objects of condition keys."
+        )
     return value
 
 
-def _condition(written: str, key: str, values: object, forms: Iterable[re.Pattern[str]]) -> Condition:
-    parts = _OPERATOR.fullmatch(written)
-    if parts is None or (parts[2] not in OPERATORS and written != "Null"):
-        raise malformed("The policy uses an unknown condition operator.")
-    if not any(form.fullmatch(key) for form in forms):
-        raise malformed("The policy has an invalid condition key. A condition key has the form prefix:Name.")
+def _parse_condition(
+    operator_name: str, key: str, values: object, key_patterns: Iterable[re.Pattern[str]]
+) -> Condition:
+    parts = _OPERATOR_PATTERN.fullmatch(operator_name)
+    if parts is None or (parts[2] not in OPERATORS and operator_name != "Null"):
+        raise build_malformed_policy_error("The policy uses an unknown condition operator.")
+    if not any(form.fullmatch(key) for form in key_patterns):
+        raise build_malformed_policy_error(
+            "The policy has an invalid condition key. A condition key has the form prefix:Name."
+        )
     qualifier = _QUALIFIERS[parts[1]]
-    if qualifier == "ForAllValues" and ignoring_case(key).startswith(_ONE_VALUE):
-        raise malformed(
+    if qualifier == "ForAllValues" and fold_case(key).startswith(_SINGLE_VALUED_KEY_PREFIXES):
+        raise build_malformed_policy_error(
             "OverlyPermissiveCondition: ForAllValues with a single-valued encryption context key or request tag also "
             "matches requests that do not have that key or tag. Remove ForAllValues."
         )
-    return Condition(parts[2], qualifier, parts[3] is not None, key, _values(values))
+    return Condition(parts[2], qualifier, parts[3] is not None, key, _parse_values(values))
 
 
-def _values(written: object) -> tuple[str, ...]:
-    values = written if isinstance(written, list) else [written]
+def _parse_values(element: object) -> tuple[str, ...]:
+    values = element if isinstance(element, list) else [element]
     if not values:
-        raise malformed("Each condition key must have at least one value.")
-    return tuple(_value(value) for value in values)
+        raise build_malformed_policy_error("Each condition key must have at least one value.")
+    return tuple(_parse_value(value) for value in values)
 
 
-def _value(value: object) -> str:
+def _parse_value(value: object) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, str):
         return value
-    raise malformed("Condition value must be a string, a number or a boolean.")
+    raise build_malformed_policy_error("Condition value must be a string, a number or a boolean.")
 
 
-def condition_test(condition: Condition, *, variables: bool, allow: bool) -> ConditionTest:
+def compile_condition(condition: Condition, *, variables: bool, allow: bool) -> ConditionTest:
     """Compile a condition to a test. ``build_safeguard`` describes how it treats missing and multiple values."""
-    key = ignoring_case(condition.key)
+    key = fold_case(condition.key)
     if condition.operator == "Null":
-        return _null(key, condition.values)
+        return _compile_null_test(key, condition.values)
     negated = OPERATORS[condition.operator].negated
-    matches = comparison(condition.operator, condition.values, variables=variables)
-    filled = variables_of(condition.values, variables=variables)
-    guarded = safeguard(filled, key, negated=negated, allow=allow)
+    matches = compile_comparison(condition.operator, condition.values, variables=variables)
+    used_variables = find_variables(condition.values, variables=variables)
+    guarded = build_safeguard(used_variables, key, negated=negated, allow=allow)
     return guarded(_TESTS_BY_QUALIFIER[condition.qualifier](key, matches, negated, condition.if_exists))
 
 
@@ -127,25 +139,29 @@ class RequiredValue(msgspec.Struct, frozen=True, gc=False):
     values: tuple[str, ...]
 
 
-def required_value(conditions: Iterable[Condition]) -> RequiredValue | None:
+def find_required_value(conditions: Iterable[Condition]) -> RequiredValue | None:
     """Return the values that a request needs, if a StringEquals condition requires one of a few fixed values."""
     for condition in conditions:
         by_value = (
             condition.operator == "StringEquals" and condition.qualifier != "ForAllValues" and not condition.if_exists
         )
-        if by_value and len(condition.values) <= _FEW and not any("${" in value for value in condition.values):
-            return RequiredValue(ignoring_case(condition.key), condition.values)
+        if (
+            by_value
+            and len(condition.values) <= _MAX_INDEXED_VALUES
+            and not any("${" in value for value in condition.values)
+        ):
+            return RequiredValue(fold_case(condition.key), condition.values)
     return None
 
 
-def _null(key: str, values: Iterable[str]) -> ConditionTest:
-    expected = {truth_value(value) for value in values}
+def _compile_null_test(key: str, values: Iterable[str]) -> ConditionTest:
+    expected = {parse_boolean(value) for value in values}
     if None in expected:
-        raise malformed("Condition value must be true or false.")
+        raise build_malformed_policy_error("Condition value must be true or false.")
     return lambda context, _: (context.get(key, ()) == ()) in expected
 
 
-def _single_value_test(key: str, matches: Test, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
+def _compile_single_value_test(key: str, matches: ValueTest, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
     when_absent = negated or if_exists
 
     def test(context: ConditionValues, budget: Budget) -> bool:
@@ -160,31 +176,31 @@ def _single_value_test(key: str, matches: Test, negated: bool, if_exists: bool) 
     return test
 
 
-def _for_all_test(key: str, matches: Test, negated: bool, _if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
+def _compile_for_all_values_test(key: str, matches: ValueTest, negated: bool, _if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
     def test(context: ConditionValues, budget: Budget) -> bool:
-        values = _several(context, key)
+        values = _get_values_as_tuple(context, key)
         budget.spend(len(values))
         return all(matches(value, context, budget) is not negated for value in values)
 
     return test
 
 
-def _for_any_test(key: str, matches: Test, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
+def _compile_for_any_value_test(key: str, matches: ValueTest, negated: bool, if_exists: bool) -> ConditionTest:  # noqa: FBT001, passed by position
     def test(context: ConditionValues, budget: Budget) -> bool:
-        values = _several(context, key)
+        values = _get_values_as_tuple(context, key)
         budget.spend(len(values))
         return any(matches(value, context, budget) is not negated for value in values) if values else if_exists
 
     return test
 
 
-def _several(context: ConditionValues, key: str) -> tuple[str, ...]:
+def _get_values_as_tuple(context: ConditionValues, key: str) -> tuple[str, ...]:
     values = context.get(key, ())
     return (values,) if isinstance(values, str) else values
 
 
-_TESTS_BY_QUALIFIER: Final[dict[str, Callable[[str, Test, bool, bool], ConditionTest]]] = {
-    "": _single_value_test,
-    "ForAllValues": _for_all_test,
-    "ForAnyValue": _for_any_test,
+_TESTS_BY_QUALIFIER: Final[dict[str, Callable[[str, ValueTest, bool, bool], ConditionTest]]] = {
+    "": _compile_single_value_test,
+    "ForAllValues": _compile_for_all_values_test,
+    "ForAnyValue": _compile_for_any_value_test,
 }

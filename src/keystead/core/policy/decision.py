@@ -5,13 +5,13 @@ from typing import Final, NoReturn, TypeAlias
 import msgspec
 
 from keystead.core.policy.document import PolicyKind
-from keystead.core.policy.request import EVERY_KEY, EVERY_MULTI_REGION_KEY, EvaluationRequest
+from keystead.core.policy.request import ANY_KEY_WILDCARD, ANY_MULTI_REGION_KEY_WILDCARD, EvaluationRequest
 from keystead.errors import ServiceError
 
-THIS: Final = " on this resource"
-CIPHERTEXT: Final = " on the resource associated with this ciphertext"
+ON_THIS_RESOURCE: Final = " on this resource"
+ON_CIPHERTEXT_RESOURCE: Final = " on the resource associated with this ciphertext"
 """Stands in an error message in place of the ARN of a key that must not be revealed."""
-_UNKNOWN: Final = (
+_UNKNOWN_RESOURCE_REASON: Final = (
     "because the resource does not exist in this Region, no resource-based policies allow access, "
     "or a resource-based policy explicitly denies access"
 )
@@ -45,7 +45,7 @@ class _Decision(msgspec.Struct, frozen=True, gc=False):
         raise TypeError("a policy decision cannot be used as a boolean: call require_allowed")
 
 
-class Allowed(_Decision, frozen=True, gc=False):
+class Allow(_Decision, frozen=True, gc=False):
     """The decision that the request is allowed."""
 
     reasons: tuple[DecisionReason, ...]
@@ -66,16 +66,16 @@ class ImplicitDeny(_Decision, frozen=True, gc=False):
 
 
 Denial: TypeAlias = ExplicitDeny | ImplicitDeny
-PolicyDecision: TypeAlias = Allowed | Denial
+PolicyDecision: TypeAlias = Allow | Denial
 
 
-def require(decision: PolicyDecision, request: EvaluationRequest) -> Allowed:
+def require_allowed(decision: PolicyDecision, request: EvaluationRequest) -> Allow:
     """Return the decision if it allows the request.
 
     Raises:
         ServiceError: AccessDeniedException if it denies the request, with the wording of AWS KMS.
     """
-    if isinstance(decision, Allowed):
+    if isinstance(decision, Allow):
         return decision
     raise AccessDenied(decision, request)
 
@@ -89,45 +89,57 @@ class AccessDenied(ServiceError):
 
     def __init__(self, decision: Denial, request: EvaluationRequest) -> None:
         # An explicit deny in the caller's own policies does not show that the key policy allows the caller.
-        is_stranger = isinstance(decision, ExplicitDeny) or decision.missing is PolicyKind.KEY
+        key_policy_may_deny = isinstance(decision, ExplicitDeny) or decision.missing is PolicyKind.KEY
         self._request = request
-        self._reason = _UNKNOWN if is_stranger and _is_foreign(request) else reason_for_denial(decision, request)
-        where = THIS if self._reason is _UNKNOWN else _resource_text(request)
-        super().__init__("AccessDeniedException", _message(request.principal.arn, request.action, where, self._reason))
+        self._reason = (
+            _UNKNOWN_RESOURCE_REASON
+            if key_policy_may_deny and _is_cross_account(request)
+            else format_denial_reason(decision, request)
+        )
+        resource_text = ON_THIS_RESOURCE if self._reason is _UNKNOWN_RESOURCE_REASON else _format_resource(request)
+        super().__init__(
+            "AccessDeniedException",
+            _format_denial_message(request.principal.arn, request.action, resource_text, self._reason),
+        )
 
     @property
     def hides_resource(self) -> bool:
         """Whether the caller must not learn that the resource exists."""
-        return self._reason is _UNKNOWN
+        return self._reason is _UNKNOWN_RESOURCE_REASON
 
-    def of_ciphertext(self) -> ServiceError:
+    def hide_foreign_key_arn(self) -> ServiceError:
         """Return the error for a key that only a ciphertext identifies, without the ARN of another account's key."""
         request = self._request
-        if not _is_foreign(request):
+        if not _is_cross_account(request):
             return self
-        return ServiceError(self.code, _message(request.principal.arn, request.action, CIPHERTEXT, self._reason))
+        return ServiceError(
+            self.code,
+            _format_denial_message(request.principal.arn, request.action, ON_CIPHERTEXT_RESOURCE, self._reason),
+        )
 
 
-def unknown_resource(principal: str, action: str, where: str = THIS) -> ServiceError:
+def build_unknown_resource_error(principal: str, action: str, resource_text: str = ON_THIS_RESOURCE) -> ServiceError:
     """Return the error for a missing key of another account, which looks like a denial by a key policy."""
-    return ServiceError("AccessDeniedException", _message(principal, action, where, _UNKNOWN))
+    return ServiceError(
+        "AccessDeniedException", _format_denial_message(principal, action, resource_text, _UNKNOWN_RESOURCE_REASON)
+    )
 
 
-def _message(principal: str, action: str, where: str, reason: str) -> str:
-    return f"User: {principal} is not authorized to perform: {action}{where} {reason}"
+def _format_denial_message(principal: str, action: str, resource_text: str, reason: str) -> str:
+    return f"User: {principal} is not authorized to perform: {action}{resource_text} {reason}"
 
 
-def _is_foreign(request: EvaluationRequest) -> bool:
+def _is_cross_account(request: EvaluationRequest) -> bool:
     return request.principal.account != request.resource_account
 
 
-def _resource_text(request: EvaluationRequest) -> str:
+def _format_resource(request: EvaluationRequest) -> str:
     """Format the resource for a denial message. AWS KMS omits it when tagging a key that does not exist yet."""
-    is_new = request.resource.endswith((f":key/{EVERY_KEY}", f":key/{EVERY_MULTI_REGION_KEY}"))
+    is_new = request.resource.endswith((f":key/{ANY_KEY_WILDCARD}", f":key/{ANY_MULTI_REGION_KEY_WILDCARD}"))
     return "" if is_new else f" on resource: {request.resource}"
 
 
-def reason_for_denial(decision: Denial, request: EvaluationRequest) -> str:
+def format_denial_reason(decision: Denial, request: EvaluationRequest) -> str:
     """Return the reason for a denial, with the wording of AWS KMS."""
     if isinstance(decision, ImplicitDeny):
         return f"because no {decision.missing.value} allows the {request.action} action"

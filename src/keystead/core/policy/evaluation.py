@@ -20,14 +20,14 @@ from keystead.core.policy import decision
 from keystead.core.policy.budget import Budget
 from keystead.core.policy.compiled import CompiledPolicy, StatementSet, allows_by_name
 from keystead.core.policy.document import PolicyKind
-from keystead.core.policy.grants import Grant, operation_of, permits, principal_match
+from keystead.core.policy.grants import Grant, get_grant_operation, match_grantee, permits_operation
 from keystead.core.policy.principals import PrincipalMatch
 from keystead.core.policy.request import EvaluationRequest
 
 AttachedPolicies: TypeAlias = tuple[CompiledPolicy, ...]
 """The policies attached to the caller and its account, in any order: every kind except key policies."""
 
-IDENTITY_ONLY: Final = frozenset(
+IDENTITY_ONLY_ACTIONS: Final = frozenset(
     f"kms:{name}"
     for name in (
         "CreateKey",
@@ -44,7 +44,7 @@ IDENTITY_ONLY: Final = frozenset(
     )
 )
 """Actions that key policies do not apply to."""
-DESCRIBE_DOMAIN: Final = "keystead:DescribeDomain"
+DESCRIBE_DOMAIN_ACTION: Final = "keystead:DescribeDomain"
 """An account has this permission only if the operators grant it explicitly (ADR 0066)."""
 STORAGE_KEY_ALIAS: Final = "alias/aws/s3"
 """The alias of an account's default key for objects."""
@@ -52,10 +52,10 @@ _BUCKET_POLICY_ACTIONS: Final = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPo
 
 _NOT, _ACCOUNT, _, _DIRECT = PrincipalMatch  # faster than reading enum members
 _IDENTITY: Final = PolicyKind.IDENTITY
-_ALWAYS: Final = (PolicyKind.ACCOUNT,)
+_MANDATORY_LIMITS: Final = (PolicyKind.ACCOUNT,)
 """Kinds of limiting policy that apply even if the key policy or a grant names the principal directly."""
-_LIMITS: Final = (*_ALWAYS, PolicyKind.BOUNDARY, PolicyKind.SESSION)
-_AS_ROOT: Final = decision.RootUserAccess()
+_ALL_LIMITS: Final = (*_MANDATORY_LIMITS, PolicyKind.BOUNDARY, PolicyKind.SESSION)
+_ROOT_USER_ACCESS: Final = decision.RootUserAccess()
 
 
 def evaluate(
@@ -74,38 +74,38 @@ def evaluate(
         ServiceError: an error of ``Budget.spend``, if the evaluation exceeds the budget.
     """
     budget = budget or Budget()
-    if request.action in IDENTITY_ONLY:
+    if request.action in IDENTITY_ONLY_ACTIONS:
         key_policy = None
-    on_key = None if key_policy is None else key_policy.select(request.action, budget)
-    denied = None if on_key is None else on_key.denies.match(request, budget, _ACCOUNT)[1]
-    denied = denied or _denied(request, identity, budget)
+    key_statements = None if key_policy is None else key_policy.select(request.action, budget)
+    denied = None if key_statements is None else key_statements.denies.match(request, budget, _ACCOUNT)[1]
+    denied = denied or _find_explicit_deny(request, identity, budget)
     if denied is not None:
         return decision.ExplicitDeny(denied)
-    if on_key is not None:
-        return _on_key(request, on_key.allows, identity, grants, budget)
+    if key_statements is not None:
+        return _evaluate_key_access(request, key_statements.allows, identity, grants, budget)
     # Fail closed: identity policies alone must never grant access to a key whose policy was left out.
-    if _is_key(request.resource):
+    if _is_key_arn(request.resource):
         return decision.ImplicitDeny(PolicyKind.KEY)
-    if request.action == DESCRIBE_DOMAIN and not _is_given_to_account(request, identity, budget):
+    if request.action == DESCRIBE_DOMAIN_ACTION and not _is_granted_to_account(request, identity, budget):
         return decision.ImplicitDeny(PolicyKind.ACCOUNT)
-    return _with_identity(request, identity, (), budget)
+    return _evaluate_identity_policies(request, identity, (), budget)
 
 
 def evaluate_retirement(
-    request: EvaluationRequest, named: PrincipalMatch, identity: AttachedPolicies, budget: Budget
+    request: EvaluationRequest, caller_match: PrincipalMatch, identity: AttachedPolicies, budget: Budget
 ) -> decision.PolicyDecision:
     """Decide whether the caller may retire a grant, given how the grant names the caller.
 
     Key policies do not apply. Raises the same errors as ``evaluate``.
     """
-    denied = _denied(request, identity, budget)
+    denied = _find_explicit_deny(request, identity, budget)
     if denied is not None:
         return decision.ExplicitDeny(denied)
-    if named is _NOT:
+    if caller_match is _NOT:
         return decision.ImplicitDeny(PolicyKind.KEY)
-    if named is _ACCOUNT:
-        return _with_identity(request, identity, (), budget)
-    return _within(_ALWAYS, request, identity, (), budget)
+    if caller_match is _ACCOUNT:
+        return _evaluate_identity_policies(request, identity, (), budget)
+    return _apply_limiting_policies(_MANDATORY_LIMITS, request, identity, (), budget)
 
 
 def evaluate_bucket(
@@ -121,41 +121,45 @@ def evaluate_bucket(
         bucket_policy = None  # as in Amazon S3: a policy that locks everybody out can still be replaced
     selected = None if bucket_policy is None else bucket_policy.select(request.action, budget)
     denied = None if selected is None else selected.denies.match(request, budget, _ACCOUNT)[1]
-    denied = denied or _denied(request, identity, budget)
+    denied = denied or _find_explicit_deny(request, identity, budget)
     if denied is not None:
         return decision.ExplicitDeny(denied)
-    named: PrincipalMatch = _NOT
+    caller_match: PrincipalMatch = _NOT
     reason: decision.DecisionReason | None = None
     if selected is not None:
-        named, reason = selected.allows.match(request, budget, _DIRECT)
+        caller_match, reason = selected.allows.match(request, budget, _DIRECT)
     if request.principal.account != request.resource_account:
         if reason is None:
             return decision.ImplicitDeny(PolicyKind.KEY)
-        return _with_identity(request, identity, (reason,), budget)
-    if reason is None or named is _ACCOUNT:
-        return _with_identity(request, identity, (), budget)
-    return _within(_ALWAYS if named is _DIRECT else _LIMITS, request, identity, (reason,), budget)
+        return _evaluate_identity_policies(request, identity, (reason,), budget)
+    if reason is None or caller_match is _ACCOUNT:
+        return _evaluate_identity_policies(request, identity, (), budget)
+    return _apply_limiting_policies(
+        _MANDATORY_LIMITS if caller_match is _DIRECT else _ALL_LIMITS, request, identity, (reason,), budget
+    )
 
 
-def _is_key(resource: str) -> bool:
+def _is_key_arn(resource: str) -> bool:
     kind, _, name = resource.split(":", 5)[-1].partition("/")  # an alias may contain ":key/"
     return kind == "key" and not name.endswith("*")  # a wildcard for a key that does not exist yet
 
 
-def _is_given_to_account(request: EvaluationRequest, identity: AttachedPolicies, budget: Budget) -> bool:
+def _is_granted_to_account(request: EvaluationRequest, identity: AttachedPolicies, budget: Budget) -> bool:
     """Whether a service control policy allows the action by its exact name.
 
     Wildcards do not count, because nearly every service control policy starts by allowing ``*``.
     """
     return any(
-        allows_by_name(statement.source, request.action) and statement.applies(request, budget)
+        allows_by_name(statement.source, request.action) and statement.match_request(request, budget)
         for policy in identity
         if policy.kind is PolicyKind.ACCOUNT
         for statement in policy.statements
     )
 
 
-def _denied(request: EvaluationRequest, identity: AttachedPolicies, budget: Budget) -> decision.MatchedStatement | None:
+def _find_explicit_deny(
+    request: EvaluationRequest, identity: AttachedPolicies, budget: Budget
+) -> decision.MatchedStatement | None:
     for policy in identity:
         _, denied = policy.select(request.action, budget).denies.match(request, budget, _ACCOUNT)
         if denied is not None:
@@ -163,27 +167,29 @@ def _denied(request: EvaluationRequest, identity: AttachedPolicies, budget: Budg
     return None
 
 
-def _on_key(
+def _evaluate_key_access(
     request: EvaluationRequest,
     allows: StatementSet,
     identity: AttachedPolicies,
     grants: tuple[Grant, ...],
     budget: Budget,
 ) -> decision.PolicyDecision:
-    named: PrincipalMatch
+    caller_match: PrincipalMatch
     reason: decision.DecisionReason | None
-    named, reason = allows.match(request, budget, _DIRECT)
-    if named < _DIRECT and grants:
-        granted, grant = _by_grant(request, grants)
-        if granted > named:
-            named, reason = granted, grant
+    caller_match, reason = allows.match(request, budget, _DIRECT)
+    if caller_match < _DIRECT and grants:
+        granted, grant = _find_best_grant(request, grants)
+        if granted > caller_match:
+            caller_match, reason = granted, grant
     if reason is None:
         return decision.ImplicitDeny(PolicyKind.KEY)
-    if named is _ACCOUNT or request.principal.account != request.resource_account:
-        return _with_identity(request, identity, (reason,), budget)
-    result = _within(_ALWAYS if named is _DIRECT else _LIMITS, request, identity, (reason,), budget)
+    if caller_match is _ACCOUNT or request.principal.account != request.resource_account:
+        return _evaluate_identity_policies(request, identity, (reason,), budget)
+    result = _apply_limiting_policies(
+        _MANDATORY_LIMITS if caller_match is _DIRECT else _ALL_LIMITS, request, identity, (reason,), budget
+    )
     if isinstance(result, decision.ImplicitDeny) and _is_storage_key_use(request):
-        return _within(_ALWAYS, request, identity, (reason,), budget)
+        return _apply_limiting_policies(_MANDATORY_LIMITS, request, identity, (reason,), budget)
     return result
 
 
@@ -201,31 +207,35 @@ def _is_storage_key_use(request: EvaluationRequest) -> bool:
     return STORAGE_KEY_ALIAS in ((aliases,) if isinstance(aliases, str) else aliases)
 
 
-def _by_grant(
+def _find_best_grant(
     request: EvaluationRequest, grants: tuple[Grant, ...]
 ) -> tuple[PrincipalMatch, decision.DecisionReason | None]:
     best, reason = _NOT, None
-    operation = operation_of(request.action)
+    operation = get_grant_operation(request.action)
     if operation is None:
         return best, reason
     for grant in grants:
-        if permits(grant, operation, request.encryption_context, request.new_grant):
-            named = principal_match(grant, request.principal)
-            if named > best:
-                best, reason = named, decision.MatchedGrant(grant.id)
+        if permits_operation(grant, operation, request.encryption_context, request.new_grant):
+            caller_match = match_grantee(grant, request.principal)
+            if caller_match > best:
+                best, reason = caller_match, decision.MatchedGrant(grant.id)
     return best, reason
 
 
-def _with_identity(
+def _evaluate_identity_policies(
     request: EvaluationRequest, identity: AttachedPolicies, reasons: tuple[decision.DecisionReason, ...], budget: Budget
 ) -> decision.PolicyDecision:
-    own = _allowed(request, identity, _IDENTITY, budget) if request.principal.direct else _AS_ROOT
-    if own is None:
+    identity_reason = (
+        _find_allowing_statement(request, identity, _IDENTITY, budget)
+        if request.principal.direct
+        else _ROOT_USER_ACCESS
+    )
+    if identity_reason is None:
         return decision.ImplicitDeny(_IDENTITY)
-    return _within(_LIMITS, request, identity, (*reasons, own), budget)
+    return _apply_limiting_policies(_ALL_LIMITS, request, identity, (*reasons, identity_reason), budget)
 
 
-def _allowed(
+def _find_allowing_statement(
     request: EvaluationRequest, identity: AttachedPolicies, kind: PolicyKind, budget: Budget
 ) -> decision.MatchedStatement | None:
     for policy in identity:
@@ -236,7 +246,7 @@ def _allowed(
     return None
 
 
-def _within(
+def _apply_limiting_policies(
     limits: tuple[PolicyKind, ...],
     request: EvaluationRequest,
     identity: AttachedPolicies,
@@ -247,7 +257,7 @@ def _within(
     for kind in limits if identity else ():
         for policy in identity:
             if policy.kind is kind:
-                if _allowed(request, identity, kind, budget) is None:
+                if _find_allowing_statement(request, identity, kind, budget) is None:
                     return decision.ImplicitDeny(kind)
                 break
-    return decision.Allowed(reasons)
+    return decision.Allow(reasons)

@@ -5,9 +5,9 @@ from typing import Final, Literal
 
 import msgspec
 
-from keystead.core.policy.principals import Principal, PrincipalMatch, grantee
+from keystead.core.policy.principals import Principal, PrincipalMatch, parse_grant_principal
 
-GRANTABLE: Final = frozenset(
+GRANTABLE_OPERATIONS: Final = frozenset(
     {
         "CreateGrant",
         "Decapsulate",
@@ -30,8 +30,8 @@ GRANTABLE: Final = frozenset(
         "VerifyMac",
     }
 )
-_UNCONSTRAINED: Final = frozenset({"DescribeKey", "RetireGrant"})
-_PREFIX: Final = "kms:"
+_OPERATIONS_IGNORING_CONSTRAINTS: Final = frozenset({"DescribeKey", "RetireGrant"})
+_KMS_ACTION_PREFIX: Final = "kms:"
 
 
 class ContextConstraint(msgspec.Struct, frozen=True, gc=False):
@@ -40,7 +40,7 @@ class ContextConstraint(msgspec.Struct, frozen=True, gc=False):
     kind: Literal["Equals", "Subset"]
     pairs: Mapping[str, str]
 
-    def holds(self, encryption_context: Mapping[str, str]) -> bool:
+    def is_satisfied_by(self, encryption_context: Mapping[str, str]) -> bool:
         """Whether the encryption context satisfies the constraint."""
         if self.kind == "Equals":
             return self.pairs == encryption_context  # without copying: there may be thousands of pairs
@@ -68,18 +68,18 @@ class Grant(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     name: str = ""
 
 
-def principal_match(grant: Grant, caller: Principal) -> PrincipalMatch:
+def match_grantee(grant: Grant, caller: Principal) -> PrincipalMatch:
     """Return how directly the grant names the caller as its grantee."""
-    return grantee(grant.grantee).principal_match(caller)
+    return parse_grant_principal(grant.grantee).match_caller(caller)
 
 
-def operation_of(action: str) -> str | None:
+def get_grant_operation(action: str) -> str | None:
     """Return the grant operation for an action such as ``kms:Encrypt``, or None if no grant can allow it."""
-    operation = action.removeprefix(_PREFIX)
-    return operation if operation != action and operation in GRANTABLE else None
+    operation = action.removeprefix(_KMS_ACTION_PREFIX)
+    return operation if operation != action and operation in GRANTABLE_OPERATIONS else None
 
 
-def permits(
+def permits_operation(
     grant: Grant, operation: str, encryption_context: Mapping[str, str], new_grant: NewGrant | None = None
 ) -> bool:
     """Whether the grant allows the operation with this encryption context, regardless of the caller.
@@ -90,8 +90,12 @@ def permits(
         return False
     if operation == "CreateGrant":
         # Stops a grantee from escalating privileges by creating a broader grant.
-        return new_grant is not None and is_within(new_grant, grant)
-    return grant.constraint is None or operation in _UNCONSTRAINED or grant.constraint.holds(encryption_context)
+        return new_grant is not None and is_within_grant(new_grant, grant)
+    return (
+        grant.constraint is None
+        or operation in _OPERATIONS_IGNORING_CONSTRAINTS
+        or grant.constraint.is_satisfied_by(encryption_context)
+    )
 
 
 def depends_on_request(grant: Grant, action: str) -> bool:
@@ -99,7 +103,7 @@ def depends_on_request(grant: Grant, action: str) -> bool:
     return grant.constraint is not None or action == "kms:CreateGrant"
 
 
-def is_within(new_grant: NewGrant, grant: Grant) -> bool:
+def is_within_grant(new_grant: NewGrant, grant: Grant) -> bool:
     """Whether the new grant allows nothing that the existing one does not."""
     return new_grant.operations <= grant.operations and _is_as_strict(new_grant.constraint, grant.constraint)
 
@@ -109,10 +113,10 @@ def _is_as_strict(new: ContextConstraint | None, old: ContextConstraint | None) 
         return True
     if new is None or (old.kind == "Equals" and new.kind != "Equals"):
         return False
-    return old.holds(new.pairs)
+    return old.is_satisfied_by(new.pairs)
 
 
-def retiring(grant: Grant, caller: Principal, account: str) -> PrincipalMatch:
+def match_retiring_principal(grant: Grant, caller: Principal, account: str) -> PrincipalMatch:
     """Return how directly a grant issued by ``account`` names the caller as someone who may retire it.
 
     A grant can be retired by its retiring principal, by its grantee if RetireGrant is among its operations, and by the
@@ -120,6 +124,6 @@ def retiring(grant: Grant, caller: Principal, account: str) -> PrincipalMatch:
     """
     return max(
         PrincipalMatch.ACCOUNT if caller.account == account else PrincipalMatch.NOT,
-        PrincipalMatch.NOT if grant.retiring is None else grantee(grant.retiring).principal_match(caller),
-        principal_match(grant, caller) if "RetireGrant" in grant.operations else PrincipalMatch.NOT,
+        PrincipalMatch.NOT if grant.retiring is None else parse_grant_principal(grant.retiring).match_caller(caller),
+        match_grantee(grant, caller) if "RetireGrant" in grant.operations else PrincipalMatch.NOT,
     )

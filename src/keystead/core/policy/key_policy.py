@@ -4,17 +4,17 @@ from typing import Final
 
 from keystead.core.policy.budget import Budget
 from keystead.core.policy.compiled import CompiledPolicy
-from keystead.core.policy.decision import Allowed
+from keystead.core.policy.decision import Allow
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate
-from keystead.core.policy.malformed import malformed
+from keystead.core.policy.malformed import build_malformed_policy_error
 from keystead.core.policy.request import EvaluationRequest
 from keystead.identifiers import AccountId, root_arn
 
-NAME: Final = "default"
+DEFAULT_POLICY_NAME: Final = "default"
 """Every key has exactly one policy, and it has this name."""
 
 
-def keep_changeable(
+def check_policy_lockout(
     request: EvaluationRequest, new_policy: CompiledPolicy, identity: AttachedPolicies, budget: Budget | None = None
 ) -> None:
     """Raise an error unless the new key policy lets the caller change the policy again.
@@ -25,11 +25,13 @@ def keep_changeable(
     Raises:
         ServiceError: MalformedPolicyDocumentException if the caller would be locked out; errors of ``evaluate``.
     """
-    if not isinstance(evaluate(request, new_policy, identity, budget=budget), Allowed):
-        raise malformed("The new key policy will not allow you to update the key policy in the future.")
+    if not isinstance(evaluate(request, new_policy, identity, budget=budget), Allow):
+        raise build_malformed_policy_error(
+            "The new key policy will not allow you to update the key policy in the future."
+        )
 
 
-def default_policy(account: AccountId) -> str:
+def build_default_policy(account: AccountId) -> str:
     """Return the default key policy for an account, as AWS KMS writes it."""
     return f"""{{
   "Version" : "2012-10-17",

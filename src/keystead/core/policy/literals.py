@@ -14,53 +14,53 @@ from typing import Final
 
 import msgspec
 
-_NUMBER: Final = re.compile(r"[+-]?[0-9]{1,64}(?:\.[0-9]{1,64})?")
-_EPOCH: Final = re.compile(r"[0-9]{1,3}|[0-9]{5,12}")
-_DATE: Final = re.compile(
+_NUMBER_PATTERN: Final = re.compile(r"[+-]?[0-9]{1,64}(?:\.[0-9]{1,64})?")
+_UNIX_TIME_PATTERN: Final = re.compile(r"[0-9]{1,3}|[0-9]{5,12}")
+_DATE_PATTERN: Final = re.compile(
     r"(?P<year>[0-9]{4})(?:-(?P<month>[0-9]{2})(?:-(?P<day>[0-9]{2})(?:T(?P<minute>(?:[01][0-9]|2[0-3]):[0-9]{2})"
     r"(?::(?P<second>[0-9]{2})(?P<fraction>\.[0-9]{1,16})?)?(?P<offset>Z|[+-][0-9]{2}:[0-9]{2}))?)?)?"
 )
-_FIRST: Final = {"month": "01", "day": "01", "minute": "00:00", "second": "00", "fraction": "", "offset": "Z"}
-_BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_TRUTH: Final = {"true": True, "false": False}
-_ARN_PARTS: Final = 6
-_BITS: Final = {4: 32, 6: 128}
-_LENGTH: Final = re.compile(r"0|[1-9][0-9]{0,2}")
-_MAPPED: Final = 96
+_DATE_DEFAULTS: Final = {"month": "01", "day": "01", "minute": "00:00", "second": "00", "fraction": "", "offset": "Z"}
+_UNIX_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_BOOLEANS: Final = {"true": True, "false": False}
+_ARN_PART_COUNT: Final = 6
+_ADDRESS_BITS_BY_IP_VERSION: Final = {4: 32, 6: 128}
+_PREFIX_LENGTH_PATTERN: Final = re.compile(r"0|[1-9][0-9]{0,2}")
+_IPV4_MAPPED_PREFIX_BITS: Final = 96
 """Prefix length of IPv4-mapped IPv6 addresses (RFC 4291, section 2.5.5.2)."""
 
 
-def number(text: str) -> Decimal | None:
+def parse_number(text: str) -> Decimal | None:
     """Parse a decimal number without an exponent."""
-    return Decimal(text) if _NUMBER.fullmatch(text) else None
+    return Decimal(text) if _NUMBER_PATTERN.fullmatch(text) else None
 
 
-def timestamp(text: str) -> Decimal | None:
+def parse_timestamp(text: str) -> Decimal | None:
     """Parse an ISO 8601 date (W3C profile) or a Unix time into seconds since the epoch.
 
     Omitted parts take their earliest value, so a bare year means January 1, 00:00 UTC. Four digits are read as a year,
     not as a Unix time.
     """
-    if _EPOCH.fullmatch(text):
+    if _UNIX_TIME_PATTERN.fullmatch(text):
         return Decimal(text)
-    written = _DATE.fullmatch(text)
-    if written is None:
+    date_match = _DATE_PATTERN.fullmatch(text)
+    if date_match is None:
         return None
-    parts = _FIRST | {name: part for name, part in written.groupdict().items() if part is not None}
+    parts = _DATE_DEFAULTS | {name: part for name, part in date_match.groupdict().items() if part is not None}
     try:
-        read = datetime.fromisoformat("{year}-{month}-{day}T{minute}:{second}{offset}".format_map(parts))
+        parsed = datetime.fromisoformat("{year}-{month}-{day}T{minute}:{second}{offset}".format_map(parts))
     except ValueError:
         return None
-    since = read - _BEGIN
+    since = parsed - _UNIX_EPOCH
     return Decimal(since.days * 86_400 + since.seconds) + Decimal(f"0{parts['fraction']}")
 
 
-def truth_value(text: str) -> bool | None:
+def parse_boolean(text: str) -> bool | None:
     """Parse ``true`` or ``false``, ignoring case."""
-    return _TRUTH.get(text.lower())
+    return _BOOLEANS.get(text.lower())
 
 
-def octets(text: str) -> bytes | None:
+def parse_base64(text: str) -> bytes | None:
     """Parse base64 (RFC 4648, section 4)."""
     try:
         return b64decode(text, validate=True)
@@ -76,40 +76,40 @@ class IpRange(msgspec.Struct, frozen=True, gc=False):
     """Number of bits after the prefix."""
     prefix: int
 
-    def holds(self, address: "IpRange") -> bool:
+    def contains_address(self, address: "IpRange") -> bool:
         """Whether the range contains the address."""
         return address.family == self.family and address.prefix >> self.shift == self.prefix
 
 
 @lru_cache(maxsize=1024)
-def address(text: str) -> IpRange | None:
+def parse_ip_address(text: str) -> IpRange | None:
     """Parse an IPv4 or IPv6 address. An IPv4-mapped IPv6 address is treated as the IPv4 address."""
     try:
-        read = ip_address(text)
+        parsed = ip_address(text)
     except ValueError:
         return None
-    if isinstance(read, IPv6Address):
-        if read.scope_id is not None:
+    if isinstance(parsed, IPv6Address):
+        if parsed.scope_id is not None:
             return None
-        read = read.ipv4_mapped or read
-    return IpRange(read.version, 0, int(read))
+        parsed = parsed.ipv4_mapped or parsed
+    return IpRange(parsed.version, 0, int(parsed))
 
 
-def network(text: str) -> IpRange | None:
+def parse_ip_range(text: str) -> IpRange | None:
     """Parse an IP address or a CIDR range. Bits after the prefix are ignored."""
-    written, slash, length = text.partition("/")
-    base = address(written)
+    address_text, slash, length = text.partition("/")
+    base = parse_ip_address(address_text)
     if base is None or not slash:
         return base
-    most = 128 if ":" in written else 32
-    least = _MAPPED if most != _BITS[base.family] else 0
-    if not _LENGTH.fullmatch(length) or not least <= int(length) <= most:
+    max_length = 128 if ":" in address_text else 32
+    min_length = _IPV4_MAPPED_PREFIX_BITS if max_length != _ADDRESS_BITS_BY_IP_VERSION[base.family] else 0
+    if not _PREFIX_LENGTH_PATTERN.fullmatch(length) or not min_length <= int(length) <= max_length:
         return None
-    shift = most - int(length)
+    shift = max_length - int(length)
     return IpRange(base.family, shift, base.prefix >> shift)
 
 
-def arn_parts(text: str) -> list[str] | None:
+def split_arn(text: str) -> list[str] | None:
     """Split an ARN or ARN pattern into its six parts. Only the last part may contain colons."""
-    parts = text.split(":", _ARN_PARTS - 1)
-    return parts if len(parts) == _ARN_PARTS else None
+    parts = text.split(":", _ARN_PART_COUNT - 1)
+    return parts if len(parts) == _ARN_PART_COUNT else None

@@ -13,30 +13,30 @@ import msgspec
 from msgspec import json
 
 from keystead.core.policy.compiled import CompiledPolicy
-from keystead.core.policy.document import MAX_SIZE, PolicyKind, parse
-from keystead.core.policy.principals import invalid_principals, principals
+from keystead.core.policy.document import MAX_POLICY_BYTES, PolicyKind, parse_policy
+from keystead.core.policy.principals import build_invalid_principals_error, parse_principals
 from keystead.errors import ServiceError
 
-Rename: TypeAlias = Callable[[str], str]
+PrincipalRenamer: TypeAlias = Callable[[str], str]
 """Maps a principal's ARN to its unique id or the reverse; returns other names unchanged."""
 
-_name: Final = json.Decoder(str)
-_STRING: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?')
+_string_decoder: Final = json.Decoder(str)
+_JSON_STRING_PATTERN: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?')
 _MARKED_ID_START: Final = '"\\u0041'
 """The letter A, which starts every unique id, written as a JSON escape. This marks an id without changing its value."""
-_NOBODY: Final[frozenset[str]] = frozenset()
-_Element: TypeAlias = str | dict[str, str | list[str]] | None
+_NO_PRINCIPALS: Final[frozenset[str]] = frozenset()
+_PrincipalElement: TypeAlias = str | dict[str, str | list[str]] | None
 
 
-def rename_in_policy(policy: str, rename: Rename) -> str:
+def rename_in_policy(policy: str, rename: PrincipalRenamer) -> str:
     """Return the text of a valid key policy with its principals renamed and everything else unchanged.
 
     Unique ids that ``replace_arns_by_ids`` has marked are not renamed.
     """
 
-    def rewrite(written: str, name: str) -> str:
-        other = name if written.startswith(_MARKED_ID_START) else rename(name)
-        return written if other == name else json.encode(other).decode()
+    def rewrite(literal: str, name: str) -> str:
+        new_name = name if literal.startswith(_MARKED_ID_START) else rename(name)
+        return literal if new_name == name else json.encode(new_name).decode()
 
     return _rewrite_principals(policy, rewrite)
 
@@ -56,11 +56,11 @@ def replace_arns_by_ids(policy: str, kind: PolicyKind, existing: Mapping[str, st
     marked = policy
     if author is not None:
         marked = _rewrite_principals(
-            policy, lambda written, name: f'{_MARKED_ID_START}{name[1:]}"' if name in foreign_ids else written
+            policy, lambda literal, name: f'{_MARKED_ID_START}{name[1:]}"' if name in foreign_ids else literal
         )
     stored = rename_in_policy(marked, lambda name: existing.get(name, name))
     if marked != policy:
-        parse(stored, kind)  # a stored policy that does not parse would lock everybody out
+        parse_policy(stored, kind)  # a stored policy that does not parse would lock everybody out
     return stored
 
 
@@ -68,21 +68,21 @@ def _rewrite_principals(policy: str, rewrite: Callable[[str, str], str]) -> str:
     """Replace the JSON string of each principal with the result of ``rewrite(literal, decoded_value)``."""
     member = ""
 
-    def replaced(string: re.Match[str]) -> str:
+    def replace_string(string: re.Match[str]) -> str:
         nonlocal member
-        written: str = string[1]
+        literal: str = string[1]
         if string[2]:
-            member = _name.decode(written)
+            member = _string_decoder.decode(literal)
         elif member == "AWS":  # "AWS" occurs only in Principal and NotPrincipal
-            return rewrite(written, _name.decode(written))
+            return rewrite(literal, _string_decoder.decode(literal))
         return string[0]
 
-    return _STRING.sub(replaced, policy)
+    return _JSON_STRING_PATTERN.sub(replace_string, policy)
 
 
 class _Statement(msgspec.Struct, rename="pascal"):
-    principal: _Element = None
-    not_principal: _Element = None
+    principal: _PrincipalElement = None
+    not_principal: _PrincipalElement = None
 
 
 class _Policy(msgspec.Struct, rename="pascal"):
@@ -92,17 +92,19 @@ class _Policy(msgspec.Struct, rename="pascal"):
 _decoder: Final = msgspec.json.Decoder(_Policy)
 
 
-def principals_in(text: str) -> frozenset[str]:
+def find_policy_principals(text: str) -> frozenset[str]:
     """Return the principals in a policy that must exist. The result may be empty if the policy is malformed."""
-    if len(text) > MAX_SIZE:
-        return _NOBODY
+    if len(text) > MAX_POLICY_BYTES:
+        return _NO_PRINCIPALS
     try:
-        written = _decoder.decode(text).statement
-        statements = written if isinstance(written, list) else [written]
+        statement_element = _decoder.decode(text).statement
+        statements = statement_element if isinstance(statement_element, list) else [statement_element]
         elements = [element for statement in statements for element in (statement.principal, statement.not_principal)]
-        return _NOBODY.union(*[principals(element).identities for element in elements if element is not None])
+        return _NO_PRINCIPALS.union(
+            *[parse_principals(element).identities for element in elements if element is not None]
+        )
     except (msgspec.DecodeError, UnicodeError, RecursionError, ServiceError):
-        return _NOBODY
+        return _NO_PRINCIPALS
 
 
 def require_existing_principals(policy: CompiledPolicy, existing: Mapping[str, str]) -> None:
@@ -111,4 +113,4 @@ def require_existing_principals(policy: CompiledPolicy, existing: Mapping[str, s
     for statement in policy.statements:
         listed = statement.source.principals
         if listed is not None and not listed.identities <= names:
-            raise invalid_principals()
+            raise build_invalid_principals_error()

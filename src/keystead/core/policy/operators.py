@@ -11,32 +11,41 @@ from typing import Any, Final, TypeAlias, TypeVar
 import msgspec
 
 from keystead.core.policy.budget import Budget
-from keystead.core.policy.condition_keys import ConditionValues, ignoring_case
-from keystead.core.policy.literals import IpRange, address, arn_parts, network, number, octets, timestamp, truth_value
-from keystead.core.policy.malformed import malformed
-from keystead.core.policy.patterns import Part, Wild, matcher
-from keystead.core.policy.variables import Template, Variable, is_fixed, resolved, template
+from keystead.core.policy.condition_keys import ConditionValues, fold_case
+from keystead.core.policy.literals import (
+    IpRange,
+    parse_base64,
+    parse_boolean,
+    parse_ip_address,
+    parse_ip_range,
+    parse_number,
+    parse_timestamp,
+    split_arn,
+)
+from keystead.core.policy.malformed import build_malformed_policy_error
+from keystead.core.policy.patterns import PatternPart, Wildcard, compile_matcher
+from keystead.core.policy.variables import Template, Variable, has_no_variables, parse_template, substitute_variables
 
 T = TypeVar("T")
-Test: TypeAlias = Callable[[str, ConditionValues, Budget], bool]
+ValueTest: TypeAlias = Callable[[str, ConditionValues, Budget], bool]
 """Returns whether a request's value matches one of the policy's values, and charges the work to the budget."""
-Comparison: TypeAlias = Callable[[Sequence[Template]], Test]
+ComparisonCompiler: TypeAlias = Callable[[Sequence[Template]], ValueTest]
 """Compiles a policy's values to a test. Raises MalformedPolicyDocumentException for a value of the wrong type."""
 
-_FILLING: Final = 8
+_SUBSTITUTION_STEPS: Final = 8
 """Base cost of substituting policy variables in a string."""
-_COPIED: Final = 64
+_CHARACTERS_PER_STEP: Final = 64
 """Number of characters of a substituted string that one step compares."""
-_READING: Final = 16
+_PARSE_VALUE_STEPS: Final = 16
 """Cost of parsing a number, date or IP address in a request."""
-_MAKING: Final = 32
+_COMPILE_PATTERN_STEPS: Final = 32
 """Cost of compiling a pattern, charged once and again for each part. Each character costs one more step."""
 
 
 class ConditionOperator(msgspec.Struct, frozen=True, gc=False):
     """A condition operator."""
 
-    comparison: Comparison
+    comparison: ComparisonCompiler
     negated: bool = False
     wildcards: bool = False
     """Whether ``*`` and ``?`` in its values are wildcards."""
@@ -44,198 +53,207 @@ class ConditionOperator(msgspec.Struct, frozen=True, gc=False):
     """Whether its values may contain policy variables."""
 
 
-def _filled(value: Template, context: ConditionValues, budget: Budget) -> str | None:
-    parts = resolved(value, context)
+def _substitute_to_string(value: Template, context: ConditionValues, budget: Budget) -> str | None:
+    parts = substitute_variables(value, context)
     if parts is None:
         return None
     text = "".join(part for part in parts if isinstance(part, str))
-    budget.spend(_FILLING + 2 * len(parts) + len(text) // _COPIED)
+    budget.spend(_SUBSTITUTION_STEPS + 2 * len(parts) + len(text) // _CHARACTERS_PER_STEP)
     return text
 
 
-def _equals(form: Callable[[str], str]) -> Comparison:
-    def comparison(values: Sequence[Template]) -> Test:
-        fixed = frozenset(form(_text(value)) for value in values if is_fixed(value))
-        varying = [value for value in values if not is_fixed(value)]
+def _build_equality_comparison(normalize: Callable[[str], str]) -> ComparisonCompiler:
+    def comparison(values: Sequence[Template]) -> ValueTest:
+        fixed = frozenset(normalize(_join_literal_parts(value)) for value in values if has_no_variables(value))
+        varying = [value for value in values if not has_no_variables(value)]
 
         if not varying:
-            return lambda value, _context, _budget: form(value) in fixed
+            return lambda value, _context, _budget: normalize(value) in fixed
 
         def test(value: str, context: ConditionValues, budget: Budget) -> bool:
-            requested = form(value)
+            requested = normalize(value)
             if requested in fixed:
                 return True
-            found = (_filled(template, context, budget) for template in varying)
-            return any(text is not None and form(text) == requested for text in found)
+            found = (_substitute_to_string(template, context, budget) for template in varying)
+            return any(text is not None and normalize(text) == requested for text in found)
 
         return test
 
     return comparison
 
 
-def _text(value: Template) -> str:
+def _join_literal_parts(value: Template) -> str:
     return "".join(part for part in value if isinstance(part, str))
 
 
-def _like(values: Sequence[Template]) -> Test:
-    tests = [_pattern(value) for value in values]
+def _compile_string_like(values: Sequence[Template]) -> ValueTest:
+    tests = [_compile_pattern_test(value) for value in values]
     return lambda value, context, budget: any(test(value, context, budget) for test in tests)
 
 
-def _pattern(value: Template) -> Test:
-    parts = resolved(value, {}) if is_fixed(value) else None
+def _compile_pattern_test(value: Template) -> ValueTest:
+    parts = substitute_variables(value, {}) if has_no_variables(value) else None
     if parts is not None:
-        match = matcher(parts)
+        match = compile_matcher(parts)
         return lambda text, _, budget: match(text, budget)
 
     def test(text: str, context: ConditionValues, budget: Budget) -> bool:
-        parts = resolved(value, context)
+        parts = substitute_variables(value, context)
         if parts is None:
             return False
-        budget.spend(_MAKING * (1 + len(parts)) + sum(len(part) for part in parts if isinstance(part, str)))
-        return matcher(parts)(text, budget)
+        budget.spend(
+            _COMPILE_PATTERN_STEPS * (1 + len(parts)) + sum(len(part) for part in parts if isinstance(part, str))
+        )
+        return compile_matcher(parts)(text, budget)
 
     return test
 
 
-def arn_like(values: Sequence[Template]) -> Test:
+def compile_arn_like(values: Sequence[Template]) -> ValueTest:
     """Compile a test that compares ARNs part by part, so that no wildcard or variable can match across a colon."""
-    tests = [_arn(value) for value in values]
+    tests = [_compile_arn_test(value) for value in values]
     return lambda value, context, budget: any(test(value, context, budget) for test in tests)
 
 
-def _arn(value: Template) -> Test:
-    if value == (Wild.MANY,):
-        return lambda text, _context, _budget: arn_parts(text) is not None
-    tests = [_pattern(part) for part in _split_arn(value)]
+def _compile_arn_test(value: Template) -> ValueTest:
+    if value == (Wildcard.MANY,):
+        return lambda text, _context, _budget: split_arn(text) is not None
+    tests = [_compile_pattern_test(part) for part in _split_arn_template(value)]
 
     def test(text: str, context: ConditionValues, budget: Budget) -> bool:
-        parts = arn_parts(text)
+        parts = split_arn(text)
         return parts is not None and all(test(part, context, budget) for test, part in zip(tests, parts, strict=True))
 
     return test
 
 
-def _split_arn(value: Template) -> list[Template]:
-    cut: list[list[Part | Variable]] = [[]]
+def _split_arn_template(value: Template) -> list[Template]:
+    arn_fields: list[list[PatternPart | Variable]] = [[]]
     for part in value:
-        texts = part.split(":", 6 - len(cut)) if isinstance(part, str) else [part]
-        cut[-1].append(texts[0])
-        cut += [[text] for text in texts[1:]]
-    if len(cut) != 6:  # noqa: PLR2004, the parts of an ARN
-        raise malformed("An ARN in the policy must have six parts: arn:partition:service:region:account:resource.")
-    return [tuple(parts) for parts in cut]
+        texts = part.split(":", 6 - len(arn_fields)) if isinstance(part, str) else [part]
+        arn_fields[-1].append(texts[0])
+        arn_fields += [[text] for text in texts[1:]]
+    if len(arn_fields) != 6:  # noqa: PLR2004, the parts of an ARN
+        raise build_malformed_policy_error(
+            "An ARN in the policy must have six parts: arn:partition:service:region:account:resource."
+        )
+    return [tuple(parts) for parts in arn_fields]
 
 
-def _read(values: Sequence[Template], read: Callable[[str], T | None], name: str) -> list[T]:
-    found = [read(_text(value)) for value in values]
-    known = [value for value in found if value is not None]
-    if len(known) != len(found):
-        raise malformed(f"Condition value must be {name}.")
-    return known
+def _parse_values(values: Sequence[Template], parse: Callable[[str], T | None], expected: str) -> list[T]:
+    found = [parse(_join_literal_parts(value)) for value in values]
+    policy_values = [value for value in found if value is not None]
+    if len(policy_values) != len(found):
+        raise build_malformed_policy_error(f"Condition value must be {expected}.")
+    return policy_values
 
 
-def _ordered(read: Callable[[str], T | None], name: str, compare: Callable[[Any, Any], bool]) -> Comparison:
-    def comparison(values: Sequence[Template]) -> Test:
-        known = _read(values, read, name)
+def _build_typed_comparison(
+    parse: Callable[[str], T | None], expected: str, compare: Callable[[Any, Any], bool]
+) -> ComparisonCompiler:
+    def comparison(values: Sequence[Template]) -> ValueTest:
+        policy_values = _parse_values(values, parse, expected)
 
         def test(value: str, _context: ConditionValues, budget: Budget) -> bool:
-            budget.spend(_READING + len(known))
-            requested = read(value)
-            return requested is not None and any(compare(requested, other) for other in known)
+            budget.spend(_PARSE_VALUE_STEPS + len(policy_values))
+            requested = parse(value)
+            return requested is not None and any(compare(requested, other) for other in policy_values)
 
         return test
 
     return comparison
 
 
-def _bool(values: Sequence[Template]) -> Test:
-    _read([value for value in values if is_fixed(value)], truth_value, "true or false")
+def _compile_boolean_test(values: Sequence[Template]) -> ValueTest:
+    _parse_values([value for value in values if has_no_variables(value)], parse_boolean, "true or false")
 
     def test(value: str, context: ConditionValues, budget: Budget) -> bool:
-        requested = truth_value(value)
-        found = (_filled(template, context, budget) for template in values)
-        return requested is not None and any(text is not None and truth_value(text) is requested for text in found)
+        requested = parse_boolean(value)
+        found = (_substitute_to_string(template, context, budget) for template in values)
+        return requested is not None and any(text is not None and parse_boolean(text) is requested for text in found)
 
     return test
 
 
-def _within(values: Sequence[Template]) -> Test:
-    networks: list[IpRange] = _read(values, network, "an IP address or CIDR range")
+def _compile_ip_address_test(values: Sequence[Template]) -> ValueTest:
+    networks: list[IpRange] = _parse_values(values, parse_ip_range, "an IP address or CIDR range")
 
     def test(value: str, _context: ConditionValues, budget: Budget) -> bool:
-        budget.spend(_READING + len(networks))
-        requested = address(value)
-        return requested is not None and any(network.holds(requested) for network in networks)
+        budget.spend(_PARSE_VALUE_STEPS + len(networks))
+        requested = parse_ip_address(value)
+        return requested is not None and any(network.contains_address(requested) for network in networks)
 
     return test
 
 
-def _unchanged(text: str) -> str:
+def _keep_case(text: str) -> str:
     return text
 
 
-def _comparisons(prefix: str, read: Callable[[str], T | None], name: str) -> dict[str, ConditionOperator]:
-    equal = _ordered(read, name, eq)
+def _build_ordering_operators(
+    prefix: str, parse: Callable[[str], T | None], expected: str
+) -> dict[str, ConditionOperator]:
+    equal = _build_typed_comparison(parse, expected, eq)
     return {
         f"{prefix}Equals": ConditionOperator(equal),
         f"{prefix}NotEquals": ConditionOperator(equal, negated=True),
-        f"{prefix}LessThan": ConditionOperator(_ordered(read, name, lt)),
-        f"{prefix}LessThanEquals": ConditionOperator(_ordered(read, name, le)),
-        f"{prefix}GreaterThan": ConditionOperator(_ordered(read, name, gt)),
-        f"{prefix}GreaterThanEquals": ConditionOperator(_ordered(read, name, ge)),
+        f"{prefix}LessThan": ConditionOperator(_build_typed_comparison(parse, expected, lt)),
+        f"{prefix}LessThanEquals": ConditionOperator(_build_typed_comparison(parse, expected, le)),
+        f"{prefix}GreaterThan": ConditionOperator(_build_typed_comparison(parse, expected, gt)),
+        f"{prefix}GreaterThanEquals": ConditionOperator(_build_typed_comparison(parse, expected, ge)),
     }
 
 
-_EXACT: Final = _equals(_unchanged)
-_IGNORING_CASE: Final = _equals(ignoring_case)
+_CASE_SENSITIVE_EQUALS: Final = _build_equality_comparison(_keep_case)
+_CASE_INSENSITIVE_EQUALS: Final = _build_equality_comparison(fold_case)
 
 OPERATORS: Final[Mapping[str, ConditionOperator]] = {
-    "StringEquals": ConditionOperator(_EXACT, variables=True),
-    "StringNotEquals": ConditionOperator(_EXACT, variables=True, negated=True),
-    "StringEqualsIgnoreCase": ConditionOperator(_IGNORING_CASE, variables=True),
-    "StringNotEqualsIgnoreCase": ConditionOperator(_IGNORING_CASE, variables=True, negated=True),
-    "StringLike": ConditionOperator(_like, variables=True, wildcards=True),
-    "StringNotLike": ConditionOperator(_like, variables=True, wildcards=True, negated=True),
-    **_comparisons("Numeric", number, "a number"),
-    **_comparisons("Date", timestamp, "a date"),
-    "Bool": ConditionOperator(_bool, variables=True),
-    "BinaryEquals": ConditionOperator(_ordered(octets, "valid base64", eq)),
-    "IpAddress": ConditionOperator(_within),
-    "NotIpAddress": ConditionOperator(_within, negated=True),
-    "ArnEquals": ConditionOperator(arn_like, variables=True, wildcards=True),
-    "ArnNotEquals": ConditionOperator(arn_like, variables=True, wildcards=True, negated=True),
-    "ArnLike": ConditionOperator(arn_like, variables=True, wildcards=True),
-    "ArnNotLike": ConditionOperator(arn_like, variables=True, wildcards=True, negated=True),
+    "StringEquals": ConditionOperator(_CASE_SENSITIVE_EQUALS, variables=True),
+    "StringNotEquals": ConditionOperator(_CASE_SENSITIVE_EQUALS, variables=True, negated=True),
+    "StringEqualsIgnoreCase": ConditionOperator(_CASE_INSENSITIVE_EQUALS, variables=True),
+    "StringNotEqualsIgnoreCase": ConditionOperator(_CASE_INSENSITIVE_EQUALS, variables=True, negated=True),
+    "StringLike": ConditionOperator(_compile_string_like, variables=True, wildcards=True),
+    "StringNotLike": ConditionOperator(_compile_string_like, variables=True, wildcards=True, negated=True),
+    **_build_ordering_operators("Numeric", parse_number, "a number"),
+    **_build_ordering_operators("Date", parse_timestamp, "a date"),
+    "Bool": ConditionOperator(_compile_boolean_test, variables=True),
+    "BinaryEquals": ConditionOperator(_build_typed_comparison(parse_base64, "valid base64", eq)),
+    "IpAddress": ConditionOperator(_compile_ip_address_test),
+    "NotIpAddress": ConditionOperator(_compile_ip_address_test, negated=True),
+    "ArnEquals": ConditionOperator(compile_arn_like, variables=True, wildcards=True),
+    "ArnNotEquals": ConditionOperator(compile_arn_like, variables=True, wildcards=True, negated=True),
+    "ArnLike": ConditionOperator(compile_arn_like, variables=True, wildcards=True),
+    "ArnNotLike": ConditionOperator(compile_arn_like, variables=True, wildcards=True, negated=True),
 }
 """Every condition operator except ``Null``, by its name without a set operator prefix or ``IfExists`` suffix."""
 
 
-def comparison(name: str, values: Sequence[str], *, variables: bool) -> Test:
+def compile_comparison(name: str, values: Sequence[str], *, variables: bool) -> ValueTest:
     """Compile the test of the operator ``name`` against these values.
 
     ``variables`` is false for policies of version 2008-10-17, which have no policy variables.
     """
     operator = OPERATORS[name]
     templates = [
-        template(value, variables=variables and operator.variables, wildcards=operator.wildcards) for value in values
+        parse_template(value, variables=variables and operator.variables, wildcards=operator.wildcards)
+        for value in values
     ]
     return operator.comparison(templates)
 
 
-def everything(_resource: str, _context: ConditionValues, _budget: Budget) -> bool:
+def match_any_resource(_resource: str, _context: ConditionValues, _budget: Budget) -> bool:
     """Match every resource."""
     return True
 
 
-def resource(text: str, *, variables: bool) -> Test:
+def compile_resource_pattern(text: str, *, variables: bool) -> ValueTest:
     """Compile a Resource value to a test of a resource's ARN; for ``*``, return ``match_any_resource``.
 
     Raises:
         ServiceError: MalformedPolicyDocumentException unless the value is ``*`` or an ARN with six parts.
     """
     if text == "*":
-        return everything
+        return match_any_resource
     if not text.startswith("arn:"):
-        raise malformed("Each resource must be * or an ARN.")
-    return arn_like([template(text, variables=variables, wildcards=True)])
+        raise build_malformed_policy_error("Each resource must be * or an ARN.")
+    return compile_arn_like([parse_template(text, variables=variables, wildcards=True)])

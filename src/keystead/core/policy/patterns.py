@@ -12,93 +12,93 @@ from typing import Final, TypeAlias
 from keystead.core.policy.budget import Budget
 
 Matcher: TypeAlias = Callable[[str, Budget], bool]
-_CHARACTERS: Final = 64
+_CHARACTERS_PER_STEP: Final = 64
 """Number of characters that a plain substring search scans in one step."""
-_BITS: Final = 1024
+_BITS_PER_STEP: Final = 1024
 """Number of bits that integer arithmetic processes in one step."""
 
 
-class Wild(Enum):
+class Wildcard(Enum):
     """A wildcard in a pattern."""
 
     ONE = "?"
     MANY = "*"
 
 
-Part: TypeAlias = str | Wild
+PatternPart: TypeAlias = str | Wildcard
 
-_WILD: Final = {wild.value: wild for wild in Wild}
+_WILDCARDS: Final = {wild.value: wild for wild in Wildcard}
 
 
-def anything(_text: str, _budget: Budget) -> bool:
+def match_anything(_text: str, _budget: Budget) -> bool:
     """Match every string."""
     return True
 
 
-def pattern(text: str) -> tuple[Part, ...]:
+def parse_pattern(text: str) -> tuple[PatternPart, ...]:
     """Split a pattern into literal strings and wildcards."""
-    return tuple(_parts(text))
+    return tuple(_iter_pattern_parts(text))
 
 
-def _parts(text: str) -> Iterator[Part]:
+def _iter_pattern_parts(text: str) -> Iterator[PatternPart]:
     start = 0
-    for place, character in enumerate(text):
-        if character in _WILD:
-            if place > start:
-                yield text[start:place]
-            yield _WILD[character]
-            start = place + 1
+    for position, character in enumerate(text):
+        if character in _WILDCARDS:
+            if position > start:
+                yield text[start:position]
+            yield _WILDCARDS[character]
+            start = position + 1
     if start < len(text):
         yield text[start:]
 
 
-def matcher(parts: Sequence[Part]) -> Matcher:
+def compile_matcher(parts: Sequence[PatternPart]) -> Matcher:
     """Compile a pattern to a function that tests whether a whole string matches it."""
-    pieces = [_Piece(run) for run in _cut(parts)]
+    pieces = [_PatternPiece(run) for run in _split_at_stars(parts)]
     first, last = pieces[0], pieces[-1]
     if len(pieces) == 1:
-        return first.is_all_of
+        return first.matches_whole
     middle = [piece for piece in pieces[1:-1] if piece.size]
     if not (middle or first.size or last.size):
-        return anything
-    least = sum(piece.size for piece in pieces)
-    ends = first.steps + last.steps
+        return match_anything
+    min_length = sum(piece.size for piece in pieces)
+    prefix_and_suffix_steps = first.steps + last.steps
 
     def match(text: str, budget: Budget) -> bool:
         end = len(text) - last.size
-        if len(text) < least:
+        if len(text) < min_length:
             budget.spend(2)
             return False
-        budget.spend(ends)
-        if not (first.is_at(text, 0) and last.is_at(text, end)):
+        budget.spend(prefix_and_suffix_steps)
+        if not (first.matches_at(text, 0) and last.matches_at(text, end)):
             return False
-        place = first.size
+        position = first.size
         for piece in middle:
-            found = piece.find(text, place, end, budget)
+            found = piece.find(text, position, end, budget)
             if found < 0:
                 return False
-            place = found + piece.size
+            position = found + piece.size
         return True
 
     return match
 
 
-def _cut(parts: Sequence[Part]) -> list[list[Part]]:
-    runs: list[list[Part]] = [[]]
+def _split_at_stars(parts: Sequence[PatternPart]) -> list[list[PatternPart]]:
+    runs: list[list[PatternPart]] = [[]]
     for part in parts:
-        if part is Wild.MANY:
+        if part is Wildcard.MANY:
             runs.append([])
         else:
             runs[-1].append(part)
     return runs
 
 
-class _Piece:
+class _PatternPiece:
     """The part of a pattern between two ``*``."""
 
     __slots__ = ("_character_masks", "_literal", "_runs", "_wildcard_mask", "size")
 
-    def __init__(self, parts: Sequence[Part]) -> None:
+    def __init__(self, parts: Sequence[PatternPart]) -> None:
         self._runs: list[tuple[int, str]] = []
         self._character_masks: dict[str, int] | None = None
         self._wildcard_mask = 0
@@ -117,33 +117,33 @@ class _Piece:
         """The cost of comparing the piece at one position."""
         return 4 + len(self._runs)
 
-    def is_all_of(self, text: str, budget: Budget) -> bool:
+    def matches_whole(self, text: str, budget: Budget) -> bool:
         budget.spend(self.steps)
-        return len(text) == self.size and self.is_at(text, 0)
+        return len(text) == self.size and self.matches_at(text, 0)
 
-    def is_at(self, text: str, place: int) -> bool:
-        return all(text.startswith(run, place + offset) for offset, run in self._runs)
+    def matches_at(self, text: str, position: int) -> bool:
+        return all(text.startswith(run, position + offset) for offset, run in self._runs)
 
     def find(self, text: str, start: int, end: int, budget: Budget) -> int:
         """Return the leftmost position of this piece within ``text[start:end]``, or -1."""
         if self._literal is not None:
-            budget.spend(1 + (end - start) // _CHARACTERS)
+            budget.spend(1 + (end - start) // _CHARACTERS_PER_STEP)
             return text.find(self._literal, start, end)
         if self._character_masks is None:
-            budget.spend(self.size * (1 + self.size // _BITS))
-            self._character_masks = self._marked()
-        budget.spend((end - start) * (1 + self.size // _BITS))
+            budget.spend(self.size * (1 + self.size // _BITS_PER_STEP))
+            self._character_masks = self._build_character_masks()
+        budget.spend((end - start) * (1 + self.size // _BITS_PER_STEP))
         seen, found = 0, 1 << (self.size - 1)
-        for place in range(start, end):
-            seen = (seen << 1 | 1) & (self._character_masks.get(text[place], 0) | self._wildcard_mask)
+        for position in range(start, end):
+            seen = (seen << 1 | 1) & (self._character_masks.get(text[position], 0) | self._wildcard_mask)
             if seen & found:
-                return place - self.size + 1
+                return position - self.size + 1
         return -1
 
-    def _marked(self) -> dict[str, int]:
+    def _build_character_masks(self) -> dict[str, int]:
         """Return the positions of each character in the piece, as bit masks."""
         marks: dict[str, int] = {}
         for offset, run in self._runs:
-            for place, character in enumerate(run, offset):
-                marks[character] = marks.get(character, 0) | 1 << place
+            for position, character in enumerate(run, offset):
+                marks[character] = marks.get(character, 0) | 1 << position
         return marks

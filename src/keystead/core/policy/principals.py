@@ -7,22 +7,28 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.policy.malformed import malformed
+from keystead.core.policy.malformed import build_malformed_policy_error
 from keystead.errors import FormatError, ServiceError
 from keystead.identifiers import PARTITION, AccountId, is_account_id
 
-_NAME: Final = r"[\w+=,.@-]{1,64}"
-_PATH: Final = r"(?:[!-~]{1,510}/)?"
-_IAM: Final = rf"arn:{PARTITION}:iam::[0-9]{{12}}"
-_STS: Final = rf"arn:{PARTITION}:sts::[0-9]{{12}}"
-_SERVICE: Final = re.compile(r"[a-z0-9-]+(?:\.[a-z0-9-]+)+")
-_PROVIDER: Final = re.compile(rf"{_IAM}:(?:oidc|saml)-provider/[!-~]{{1,255}}|{_SERVICE.pattern}")
-_ROOT: Final = re.compile(rf"{_IAM}:root")
-_USER: Final = re.compile(rf"{_IAM}:user/{_PATH}{_NAME}|{_STS}:federated-user/{_NAME}", re.ASCII)
-_ROLE: Final = re.compile(rf"{_IAM}:role/{_PATH}({_NAME})", re.ASCII)
-_SESSION: Final = re.compile(rf"{_STS}:assumed-role/({_NAME})/({_NAME})", re.ASCII)
-_UNIQUE_ID: Final = re.compile(rf"(?:AIDA|AROA)[A-Z0-9]{{12,124}}|AROA[A-Z0-9]{{12,124}}:{_NAME}", re.ASCII)
-_LISTED: Final = (_USER, _ROLE, _SESSION, _UNIQUE_ID)
+_NAME_REGEX: Final = r"[\w+=,.@-]{1,64}"
+_PATH_REGEX: Final = r"(?:[!-~]{1,510}/)?"
+_IAM_ARN_PREFIX: Final = rf"arn:{PARTITION}:iam::[0-9]{{12}}"
+_STS_ARN_PREFIX: Final = rf"arn:{PARTITION}:sts::[0-9]{{12}}"
+_SERVICE_PATTERN: Final = re.compile(r"[a-z0-9-]+(?:\.[a-z0-9-]+)+")
+_PROVIDER_PATTERN: Final = re.compile(
+    rf"{_IAM_ARN_PREFIX}:(?:oidc|saml)-provider/[!-~]{{1,255}}|{_SERVICE_PATTERN.pattern}"
+)
+_ROOT_ARN_PATTERN: Final = re.compile(rf"{_IAM_ARN_PREFIX}:root")
+_USER_ARN_PATTERN: Final = re.compile(
+    rf"{_IAM_ARN_PREFIX}:user/{_PATH_REGEX}{_NAME_REGEX}|{_STS_ARN_PREFIX}:federated-user/{_NAME_REGEX}", re.ASCII
+)
+_ROLE_ARN_PATTERN: Final = re.compile(rf"{_IAM_ARN_PREFIX}:role/{_PATH_REGEX}({_NAME_REGEX})", re.ASCII)
+_SESSION_ARN_PATTERN: Final = re.compile(rf"{_STS_ARN_PREFIX}:assumed-role/({_NAME_REGEX})/({_NAME_REGEX})", re.ASCII)
+_UNIQUE_ID_PATTERN: Final = re.compile(
+    rf"(?:AIDA|AROA)[A-Z0-9]{{12,124}}|AROA[A-Z0-9]{{12,124}}:{_NAME_REGEX}", re.ASCII
+)
+_AWS_PRINCIPAL_PATTERNS: Final = (_USER_ARN_PATTERN, _ROLE_ARN_PATTERN, _SESSION_ARN_PATTERN, _UNIQUE_ID_PATTERN)
 
 
 class PrincipalMatch(IntEnum):
@@ -54,7 +60,7 @@ class Principal(msgspec.Struct, frozen=True, gc=False):
 
 
 @lru_cache(maxsize=4096)
-def principal(
+def build_principal(
     arn: str,
     *,
     role: str | None = None,
@@ -72,41 +78,43 @@ def principal(
         FormatError: the ARN is not one that can make requests, or the role does not match the session.
     """
     account = AccountId(arn.split(":", 5)[4]) if arn.count(":") > 4 else AccountId("")  # noqa: PLR2004, parts of an ARN
-    if _ROOT.fullmatch(arn) and role is unique_id is provider is None:
+    if _ROOT_ARN_PATTERN.fullmatch(arn) and role is unique_id is provider is None:
         return Principal(arn, account)
-    if _USER.fullmatch(arn) and role is None:
-        return Principal(arn, account, _present(arn, unique_id), _present(_federated(provider)), bounded)
-    session, behind = _SESSION.fullmatch(arn), _ROLE.fullmatch(role or "")
-    if session is None or behind is None or session[1] != behind[1] or f"::{account}:" not in behind[0]:
+    if _USER_ARN_PATTERN.fullmatch(arn) and role is None:
+        return Principal(
+            arn, account, _collect_names(arn, unique_id), _collect_names(_format_federated_name(provider)), bounded
+        )
+    session, role_match = _SESSION_ARN_PATTERN.fullmatch(arn), _ROLE_ARN_PATTERN.fullmatch(role or "")
+    if session is None or role_match is None or session[1] != role_match[1] or f"::{account}:" not in role_match[0]:
         raise FormatError("the ARN is not a root user, a user, or a session of the given role")
-    own_id = None if unique_id is None else f"{unique_id}:{session[2]}"
-    general = _present(role, unique_id, _federated(provider))
-    return Principal(arn, account, _present(arn, own_id), general, bounded)
+    session_id = None if unique_id is None else f"{unique_id}:{session[2]}"
+    general = _collect_names(role, unique_id, _format_federated_name(provider))
+    return Principal(arn, account, _collect_names(arn, session_id), general, bounded)
 
 
-def visitor(provider: str) -> Principal:
+def build_federated_principal(provider: str) -> Principal:
     """Build the principal for the holder of a token from the identity provider with this ARN.
 
     The principal belongs to no account. Policies can match it only by its provider's ARN or domain name.
     """
-    names = _present(_federated(provider), _federated(provider.partition("/")[2]))
+    names = _collect_names(_format_federated_name(provider), _format_federated_name(provider.partition("/")[2]))
     return Principal(provider, AccountId(""), general=names)
 
 
-def is_role(arn: str) -> bool:
+def is_role_arn(arn: str) -> bool:
     """Whether this is the ARN of a role. A role makes requests only through its sessions."""
-    return _ROLE.fullmatch(arn) is not None
+    return _ROLE_ARN_PATTERN.fullmatch(arn) is not None
 
 
-def _present(*names: str | None) -> frozenset[str]:
+def _collect_names(*names: str | None) -> frozenset[str]:
     return frozenset(name for name in names if name is not None)
 
 
-def _federated(provider: str | None) -> str | None:
+def _format_federated_name(provider: str | None) -> str | None:
     return None if provider is None else f"Federated {provider}"
 
 
-class Principals(msgspec.Struct, frozen=True, gc=False):
+class PrincipalSet(msgspec.Struct, frozen=True, gc=False):
     """The principals in a Principal or NotPrincipal element, or in a grant."""
 
     everyone: bool
@@ -119,7 +127,7 @@ class Principals(msgspec.Struct, frozen=True, gc=False):
         """The principals that must exist: accounts by number, users, roles and sessions by ARN or unique id."""
         return self.accounts | {name for name in self.names if " " not in name}
 
-    def principal_match(self, caller: Principal) -> PrincipalMatch:
+    def match_caller(self, caller: Principal) -> PrincipalMatch:
         """Return how directly these principals name the caller."""
         if self.names:
             if not self.names.isdisjoint(caller.direct):
@@ -130,64 +138,66 @@ class Principals(msgspec.Struct, frozen=True, gc=False):
             return _GENERAL
         return _ACCOUNT if caller.account in self.accounts else _NOT
 
-    def lists_wholly(self, caller: Principal) -> bool:
+    def lists_all_identities_of(self, caller: Principal) -> bool:
         """Whether the set lists every identity of the caller: its account, and its user or its session and role."""
         return caller.account in self.accounts and all(
             not acts_as or not self.names.isdisjoint(acts_as) for acts_as in (caller.direct, caller.general)
         )
 
 
-def principals(element: object) -> Principals:
+def parse_principals(element: object) -> PrincipalSet:
     """Parse a Principal or NotPrincipal element.
 
     Raises:
         ServiceError: MalformedPolicyDocumentException unless it lists valid principals.
     """
     if element == "*":
-        return _listing("*")
+        return _build_principal_set("*")
     if not isinstance(element, dict) or not element:
-        raise invalid_principals()
+        raise build_invalid_principals_error()
     names: list[str] = []
-    for kind, written in element.items():
-        texts = written if isinstance(written, list) else [written]
+    for kind, value in element.items():
+        texts = value if isinstance(value, list) else [value]
         if not texts:
-            raise invalid_principals()
-        names += [_listed(kind, text) for text in texts]
-    return _listing(*names)
+            raise build_invalid_principals_error()
+        names += [_normalize_principal(kind, text) for text in texts]
+    return _build_principal_set(*names)
 
 
 @lru_cache(maxsize=4096)
-def grantee(text: str) -> Principals:
+def parse_grant_principal(text: str) -> PrincipalSet:
     """Parse the grantee or retiring principal of a grant: an account, a user, a role or a session.
 
     Raises:
         ServiceError: MalformedPolicyDocumentException if the string is not a principal, or is ``*``.
     """
     if text == "*":
-        raise invalid_principals()
-    return _listing(_listed("AWS", text))
+        raise build_invalid_principals_error()
+    return _build_principal_set(_normalize_principal("AWS", text))
 
 
-def invalid_principals() -> ServiceError:
+def build_invalid_principals_error() -> ServiceError:
     """Return the error for an invalid principal."""
-    return malformed("Policy contains a statement with one or more invalid principals.")
+    return build_malformed_policy_error("Policy contains a statement with one or more invalid principals.")
 
 
-def _listing(*names: str) -> Principals:
+def _build_principal_set(*names: str) -> PrincipalSet:
     accounts = frozenset(name for name in names if is_account_id(name))
-    return Principals("*" in names, accounts, frozenset(names) - accounts - {"*"})
+    return PrincipalSet("*" in names, accounts, frozenset(names) - accounts - {"*"})
 
 
-def _listed(kind: str, text: object) -> str:
+def _normalize_principal(kind: str, text: object) -> str:
     if type(text) is not str:
-        raise invalid_principals()
+        raise build_invalid_principals_error()
     match kind:
-        case "AWS" if _ROOT.fullmatch(text):
+        case "AWS" if _ROOT_ARN_PATTERN.fullmatch(text):
             return text.split(":")[4]
-        case "AWS" if text == "*" or is_account_id(text) or any(form.fullmatch(text) for form in _LISTED):
+        case "AWS" if (
+            text == "*" or is_account_id(text) or any(pattern.fullmatch(text) for pattern in _AWS_PRINCIPAL_PATTERNS)
+        ):
             return text
-        case "Federated" if _PROVIDER.fullmatch(text):
+        case "Federated" if _PROVIDER_PATTERN.fullmatch(text):
             return f"Federated {text}"
-        case "Service" if _SERVICE.fullmatch(text):
+        case "Service" if _SERVICE_PATTERN.fullmatch(text):
             return f"Service {text}"
-    raise invalid_principals()
+    raise build_invalid_principals_error()

@@ -8,19 +8,24 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.policy.condition_keys import ConditionValues, Values
+from keystead.core.policy.condition_keys import ConditionValue, ConditionValues
 from keystead.core.policy.grants import NewGrant
 from keystead.core.policy.principals import Principal
-from keystead.identifiers import MULTI_REGION, AccountId
+from keystead.identifiers import MULTI_REGION_PREFIX, AccountId
 
-_NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
+_EMPTY_MAPPING: Final[Mapping[str, str]] = MappingProxyType({})
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
-EVERY_KEY: Final = "*"
+ANY_KEY_WILDCARD: Final = "*"
 """Stands for the id of a key that does not exist yet; the action must be allowed on all keys of the account."""
-EVERY_MULTI_REGION_KEY: Final = f"{MULTI_REGION}*"
+ANY_MULTI_REGION_KEY_WILDCARD: Final = f"{MULTI_REGION_PREFIX}*"
 """Also checked for a new multi-Region key, so that a Deny on all multi-Region keys applies to it."""
-_TYPES: Final = {"root": "Account", "user": "User", "assumed-role": "AssumedRole", "federated-user": "FederatedUser"}
+_PRINCIPAL_TYPES: Final = {
+    "root": "Account",
+    "user": "User",
+    "assumed-role": "AssumedRole",
+    "federated-user": "FederatedUser",
+}
 
 
 class EvaluationRequest(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -33,8 +38,8 @@ class EvaluationRequest(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """The ARN of a key or alias, a wildcard ARN for a new key, or ``*`` for an operation without a resource."""
     resource_account: AccountId
     """The account that owns the resource; the principal's own if there is none."""
-    context: ConditionValues = _NOTHING
-    encryption_context: Mapping[str, str] = _NOTHING
+    context: ConditionValues = _EMPTY_MAPPING
+    encryption_context: Mapping[str, str] = _EMPTY_MAPPING
     """The encryption context as the client sent it. Grant constraints need it because they are case-sensitive."""
     new_grant: NewGrant | None = None
     """For ``kms:CreateGrant``, the operations and constraint of the requested grant."""
@@ -48,14 +53,14 @@ class RequestContext:
 
     __slots__ = ("_computed", "_sources", "keys_read")
 
-    def __init__(self, *sources: Callable[[], Mapping[str, Values]]) -> None:
+    def __init__(self, *sources: Callable[[], Mapping[str, ConditionValue]]) -> None:
         """Store the functions that compute condition keys; earlier sources take precedence over later ones."""
         self._sources = iter(sources)
-        self._computed: dict[str, Values] = {}
+        self._computed: dict[str, ConditionValue] = {}
         self.keys_read: set[str] = set()
         """The condition keys that were read."""
 
-    def get(self, key: str, default: tuple[()], /) -> Values:
+    def get(self, key: str, default: tuple[()], /) -> ConditionValue:
         """Return the value of a condition key, or the default if the request has none."""
         self.keys_read.add(key)
         while key not in self._computed:
@@ -66,26 +71,26 @@ class RequestContext:
         return self._computed[key]
 
 
-def of_time(now: int) -> Mapping[str, Values]:
+def get_time_conditions(now: int) -> Mapping[str, ConditionValue]:
     """Return the date and time condition keys for ``now``, in milliseconds since the epoch."""
-    return _of_second(now // 1000)
+    return _build_time_conditions(now // 1000)
 
 
 @lru_cache(maxsize=1)
-def _of_second(second: int) -> Mapping[str, Values]:
+def _build_time_conditions(second: int) -> Mapping[str, ConditionValue]:
     moment = _EPOCH + timedelta(seconds=second)
     return {"aws:currenttime": moment.strftime("%Y-%m-%dT%H:%M:%SZ"), "aws:epochtime": str(second)}
 
 
 @lru_cache(maxsize=1024)
-def of_principal(principal: Principal) -> Mapping[str, Values]:
+def get_principal_conditions(principal: Principal) -> Mapping[str, ConditionValue]:
     """Return the condition keys derived from a principal's ARN. They override values from other sources."""
     kind = principal.arn.split(":", 5)[5].partition("/")[0]
     role = next((name for name in principal.general if ":role/" in name), None)
-    values: dict[str, Values] = {
+    values: dict[str, ConditionValue] = {
         "aws:principalarn": role or principal.arn,
         "aws:principalaccount": principal.account,
-        "aws:principaltype": _TYPES[kind],
+        "aws:principaltype": _PRINCIPAL_TYPES[kind],
         "aws:principalisawsservice": "false",
         "aws:viaawsservice": "false",
         "kms:calleraccount": principal.account,

@@ -15,20 +15,20 @@ from msgspec import Meta
 from keystead.core.encoding import load_cbor
 from keystead.errors import FormatError
 
-FRESH_MS: Final = 5 * 60 * 1000
+MAX_CLOCK_SKEW_MS: Final = 5 * 60 * 1000
 """Allowed difference between a document's timestamp and the local clock."""
-LONGEST: Final = 18 * 1024
+MAX_DOCUMENT_BYTES: Final = 18 * 1024
 """Size of a document whose members all have their maximum size. The service model allows 14 times as much."""
-_WHAT: Final = "an attestation document"
-_ES384: Final = bytes.fromhex("a1013822")
+_DESCRIPTION: Final = "an attestation document"
+_ES384_PROTECTED_HEADER: Final = bytes.fromhex("a1013822")
 """Protected header with the algorithm and nothing else."""
-_PARTS: Final = 4
-_SIZES: Final = frozenset({32, 48, 64})
+_COSE_SIGN1_ITEM_COUNT: Final = 4
+_VALID_PCR_BYTES: Final = frozenset({32, 48, 64})
 
-Register: TypeAlias = Annotated[int, Meta(ge=0, le=31)]
-Registers: TypeAlias = Annotated[dict[Register, bytes], Meta(min_length=1, max_length=32)]
+PcrIndex: TypeAlias = Annotated[int, Meta(ge=0, le=31)]
+PcrValues: TypeAlias = Annotated[dict[PcrIndex, bytes], Meta(min_length=1, max_length=32)]
 Certificate: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=1024)]
-Chosen: TypeAlias = Annotated[bytes, Meta(max_length=1024)]
+CallerData: TypeAlias = Annotated[bytes, Meta(max_length=1024)]
 
 
 class _Payload(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -37,14 +37,14 @@ class _Payload(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     timestamp: Annotated[int, Meta(gt=0)]
     certificate: Certificate
     cabundle: Annotated[list[Certificate], Meta(min_length=1, max_length=8)]
-    pcrs: Registers | None = None
-    nitrotpm_pcrs: Registers | None = None
+    pcrs: PcrValues | None = None
+    nitrotpm_pcrs: PcrValues | None = None
     public_key: Annotated[bytes, Meta(min_length=1, max_length=1024)] | None = None
-    user_data: Chosen | None = None
-    nonce: Chosen | None = None
+    user_data: CallerData | None = None
+    nonce: CallerData | None = None
 
 
-class Document(msgspec.Struct, frozen=True):
+class AttestationDocument(msgspec.Struct, frozen=True):
     """A parsed document. Nothing in it is authentic before signature and certificates are verified."""
 
     signed: bytes
@@ -64,28 +64,39 @@ class Document(msgspec.Struct, frozen=True):
     """Platform configuration registers of a NitroTPM."""
 
 
-def decode(document: bytes) -> Document:
+def parse_attestation_document(document: bytes) -> AttestationDocument:
     """Parse a document; raises FormatError if it is malformed, or has no public key or no PCRs."""
-    if len(document) > LONGEST:  # denial of service: parsing a larger document could block the module for 0.1 s
-        raise FormatError(f"longer than {_WHAT}")
-    parts = load_cbor(document, _WHAT)
-    if not isinstance(parts, list) or len(parts) != _PARTS:
+    if (
+        len(document) > MAX_DOCUMENT_BYTES
+    ):  # denial of service: parsing a larger document could block the module for 0.1 s
+        raise FormatError(f"longer than {_DESCRIPTION}")
+    parts = load_cbor(document, _DESCRIPTION)
+    if not isinstance(parts, list) or len(parts) != _COSE_SIGN1_ITEM_COUNT:
         raise FormatError("not a COSE_Sign1")
     protected, unprotected, payload, signature = parts
     # Pinning the header stops algorithm substitution, and parameters that the signature does not cover.
-    if protected != _ES384 or unprotected != {} or type(payload) is not bytes or type(signature) is not bytes:
+    if (
+        protected != _ES384_PROTECTED_HEADER
+        or unprotected != {}
+        or type(payload) is not bytes
+        or type(signature) is not bytes
+    ):
         raise FormatError("not a COSE_Sign1 with ES384 and nothing else")
     try:
-        content = msgspec.convert(load_cbor(payload, _WHAT, any_keys=True), type=_Payload, builtin_types=(bytes,))
+        content = msgspec.convert(
+            load_cbor(payload, _DESCRIPTION, any_keys=True), type=_Payload, builtin_types=(bytes,)
+        )
     except msgspec.ValidationError:
-        raise FormatError(f"not {_WHAT}") from None
+        raise FormatError(f"not {_DESCRIPTION}") from None
     if content.public_key is None:
         raise FormatError("an attestation document without a public key")
     registers = (content.pcrs or {}), (content.nitrotpm_pcrs or {})
     # Key policies test the measurements, so a document must not pass with missing or truncated ones.
-    if not any(registers) or not all(len(value) in _SIZES for register in registers for value in register.values()):
+    if not any(registers) or not all(
+        len(value) in _VALID_PCR_BYTES for register in registers for value in register.values()
+    ):
         raise FormatError("an attestation document without measurements, or with one of the wrong size")
-    return Document(
+    return AttestationDocument(
         # Sig_structure (RFC 9052, section 4.4)
         signed=cbor2.dumps(["Signature1", protected, b"", payload]),
         signature=signature,

@@ -14,17 +14,17 @@ import msgspec
 from keystead.core.encoding import Bytes32, Bytes64, OperatorIdField, StrictCodec
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.ports import Buffer
-from keystead.core.protocols.aws_query.decoding import LONGEST_BODY
-from keystead.core.protocols.proof import MOST_NAMED, Name, id_of
-from keystead.core.protocols.sigv4.any_request import SignedChunks
+from keystead.core.protocols.aws_query.decoding import MAX_BODY_BYTES
+from keystead.core.protocols.proof import MAX_NAMED_PRINCIPALS, PrincipalName, get_proof_id
 from keystead.core.protocols.sigv4.canonical import SignedRequest
+from keystead.core.protocols.sigv4.s3 import SignedChunks
 from keystead.identifiers import AccountId, Region
 from keystead.primitives.digest import sha256
 
-CHALLENGE_SIZE: Final = 32
-MOST_DELETED: Final = 1_000
+CHALLENGE_BYTES: Final = 32
+MAX_DELETED_OBJECTS: Final = 1_000
 """Limit for one DeleteObjects request, as in Amazon S3."""
-MOST_RENEWED: Final = 64
+MAX_RESEALED_RECORDS: Final = 64
 """Limit for the bucket records in one ``ResealRecordsRequest``."""
 _encoder: Final = msgspec.msgpack.Encoder()
 
@@ -49,9 +49,9 @@ class AuthenticationRequest(SignedRequest, frozen=True, array_like=True, gc=Fals
     """Client address; empty if unknown."""
     secure: bool
     """Whether the request arrived over TLS."""
-    elsewhere: str = ""
+    other_region: str = ""
     """The other region of a multi-Region request, if the proof is for that region's modules; otherwise empty."""
-    named: Annotated[tuple[Name, ...], msgspec.Meta(max_length=MOST_NAMED)] = ()
+    named_principals: Annotated[tuple[PrincipalName, ...], msgspec.Meta(max_length=MAX_NAMED_PRINCIPALS)] = ()
     """The principals in the request's policy or grant, or in its response. The proof lists those that exist."""
 
 
@@ -66,10 +66,10 @@ class AuthenticatedRequest(msgspec.Struct, frozen=True, gc=False):
     @property
     def request_id(self) -> bytes:
         """The request id in the response and in the audit trails."""
-        return id_of(self.proof)
+        return get_proof_id(self.proof)
 
 
-class Batch(msgspec.Struct, frozen=True, array_like=True, tag=3):
+class AuthenticationBatch(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """Requests to authenticate. The response is a ``VerdictBatch`` with the same number."""
 
     number: int
@@ -97,7 +97,7 @@ class StorageRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_
     """The sealed record of the source bucket of a copy."""
     data_keys: Annotated[tuple[StoredDataKey, ...], msgspec.Meta(max_length=2)] = ()
     """The data keys that the request needs: first the copy source's, then the target object's."""
-    deleted: Annotated[tuple[tuple[str, str], ...], msgspec.Meta(max_length=MOST_DELETED)] = ()
+    deleted: Annotated[tuple[tuple[str, str], ...], msgspec.Meta(max_length=MAX_DELETED_OBJECTS)] = ()
     """The objects that DeleteObjects names, each with its version id or an empty string."""
     body: bytes = b""
     """The request body, if the request changes the bucket record."""
@@ -141,7 +141,7 @@ class PermittedRequest(msgspec.Struct, frozen=True, array_like=True, tag="p", gc
     """The part of the bucket record that the client requested."""
 
 
-class Authenticated(msgspec.Struct, frozen=True, array_like=True, tag="y"):
+class AuthenticVerdict(msgspec.Struct, frozen=True, array_like=True, tag="y"):
     """The verdict for an authentic request."""
 
     proof: bytes
@@ -152,23 +152,23 @@ class Authenticated(msgspec.Struct, frozen=True, array_like=True, tag="y"):
     """The region whose modules can verify the proof."""
 
 
-class Denied(msgspec.Struct, frozen=True, array_like=True, tag="n"):
+class DenialVerdict(msgspec.Struct, frozen=True, array_like=True, tag="n"):
     """The verdict for a request that is rejected or cannot be authenticated now, with the error for the client."""
 
     code: str
     message: str | None
 
 
-class Verdicts(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class VerdictBatch(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """One verdict for each request of a batch, in order."""
 
     number: int
     vouchers: tuple[bytes, ...]
     """For each region, the operator key token of the module session that proofs use; empty without a session."""
-    verdicts: tuple[Authenticated | PermittedRequest | Denied, ...]
+    verdicts: tuple[AuthenticVerdict | PermittedRequest | DenialVerdict, ...]
 
 
-class RegisterKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class StoreKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """A request from another authentication service for the key that seals the identity store.
 
     The signature covers the challenge and the recipient key, so an attacker who relays the challenge gets no key.
@@ -180,13 +180,13 @@ class RegisterKeyRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
     signature: Bytes64
 
 
-class RegisterKey(msgspec.Struct, frozen=True, array_like=True, tag=6):
+class StoreKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The key that seals the identity store, encrypted to the request's recipient key."""
 
     sealed: bytes
 
 
-class NewestRegisterRequest(msgspec.Struct, frozen=True, array_like=True, tag=8, kw_only=True):
+class NewerStoreRequest(msgspec.Struct, frozen=True, array_like=True, tag=8, kw_only=True):
     """A request from another authentication service for a newer identity store than its own."""
 
     operator: OperatorIdField
@@ -200,47 +200,47 @@ class NewestRegisterRequest(msgspec.Struct, frozen=True, array_like=True, tag=8,
     """The id of the requester's store key; empty if it has none."""
     signature: Bytes64 = bytes(64)
 
-    def signed(self, challenge: bytes) -> bytes:
+    def encode_signed_content(self, challenge: bytes) -> bytes:
         """Return the bytes that the signature covers, given the connection's challenge."""
         return b"".join((challenge, self.nonce, self.recipient, self.generation.to_bytes(8, "big"), self.key_id))
 
 
-class DifferingRegisterRequest(NewestRegisterRequest, frozen=True, array_like=True, tag=16, kw_only=True):
+class DifferentStoreRequest(NewerStoreRequest, frozen=True, array_like=True, tag=16, kw_only=True):
     """From format level 4, a request for any store that differs, since a fork can have a lower or equal generation."""
 
     fingerprint: Bytes32
     """The fingerprint of the requester's store."""
 
-    def signed(self, challenge: bytes) -> bytes:
+    def encode_signed_content(self, challenge: bytes) -> bytes:
         """Return the bytes that the signature covers, given the connection's challenge."""
-        return super().signed(challenge) + self.fingerprint
+        return super().encode_signed_content(challenge) + self.fingerprint
 
 
-class NewestRegister(msgspec.Struct, frozen=True, array_like=True, tag=9):
+class StoreResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """The identity store that the responding service has."""
 
     operator: OperatorIdField
-    register: bytes
+    sealed_store: bytes
     """The sealed file; empty if the requester already has it."""
     key: bytes
     """The store's key, encrypted to the request's recipient key; empty if the requester already has it."""
     signature: Bytes64 = bytes(64)
 
-    def signed(self, nonce: bytes) -> bytes:
+    def encode_signed_content(self, nonce: bytes) -> bytes:
         """Return the bytes that the signature covers, given the request's nonce."""
-        return b"".join((nonce, sha256(self.register), self.key))
+        return b"".join((nonce, sha256(self.sealed_store), self.key))
 
 
-class RenewRecords(msgspec.Struct, frozen=True, array_like=True, tag=10):
+class ResealRecordsRequest(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """A request from the storage service to reseal bucket records under the newest key."""
 
     generation: Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
     """As far as the storage service knows, all of its records are sealed under this key generation or a later one."""
-    records: Annotated[tuple[tuple[str, bytes], ...], msgspec.Meta(max_length=MOST_RENEWED)]
+    records: Annotated[tuple[tuple[str, bytes], ...], msgspec.Meta(max_length=MAX_RESEALED_RECORDS)]
     """The name of each bucket, and its sealed record."""
 
 
-class RenewedRecords(msgspec.Struct, frozen=True, array_like=True, tag=11):
+class ResealRecordsResponse(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """The resealed bucket records."""
 
     generation: int
@@ -262,7 +262,7 @@ class KeyStoreKeysRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
     signature: Bytes64
 
 
-class KeyStoreKeys(msgspec.Struct, frozen=True, array_like=True, tag=13):
+class KeyStoreKeysResponse(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """The keys that seal the key store registry, signed so that an attacker cannot substitute a known key."""
 
     operator: OperatorIdField
@@ -270,7 +270,7 @@ class KeyStoreKeys(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """The keys, encrypted to the request's recipient key; empty if there are none yet."""
     signature: Bytes64 = bytes(64)
 
-    def signed(self, recipient: bytes) -> bytes:
+    def encode_signed_content(self, recipient: bytes) -> bytes:
         """Return the bytes that the signature covers, given the request's recipient key."""
         return recipient + self.sealed
 
@@ -281,10 +281,10 @@ class IdentityRequest(msgspec.Struct, frozen=True, array_like=True, tag=14):
     number: Annotated[int, msgspec.Meta(ge=0)]
     """Chosen by the identity service to match the response to the request."""
     signed: AuthenticationRequest
-    body: Annotated[bytes, msgspec.Meta(max_length=LONGEST_BODY)]
+    body: Annotated[bytes, msgspec.Meta(max_length=MAX_BODY_BYTES)]
 
 
-class IdentityAnswer(msgspec.Struct, frozen=True, array_like=True, tag=15):
+class IdentityResponse(msgspec.Struct, frozen=True, array_like=True, tag=15):
     """The response for the client. Responses arrive in any order. ``repr`` omits the body, which may have secrets."""
 
     number: int
@@ -299,37 +299,37 @@ class IdentityAnswer(msgspec.Struct, frozen=True, array_like=True, tag=15):
 
 ToService = (
     Introduction
-    | Batch
-    | RegisterKeyRequest
+    | AuthenticationBatch
+    | StoreKeyRequest
     | StorageBatch
-    | NewestRegisterRequest
-    | DifferingRegisterRequest
-    | RenewRecords
+    | NewerStoreRequest
+    | DifferentStoreRequest
+    | ResealRecordsRequest
     | KeyStoreKeysRequest
     | IdentityRequest
 )
-ToFrontEnd = Challenge | Verdicts
-ToOtherService = Challenge | RegisterKey | NewestRegister
-ToStorageService = Challenge | RenewedRecords
-ToKeyStoreService = Challenge | KeyStoreKeys
-ToIdentityService = Challenge | IdentityAnswer
+ToFrontEnd = Challenge | VerdictBatch
+ToOtherService = Challenge | StoreKeyResponse | StoreResponse
+ToStorageService = Challenge | ResealRecordsResponse
+ToKeyStoreService = Challenge | KeyStoreKeysResponse
+ToIdentityService = Challenge | IdentityResponse
 
-_to_service: Final[StrictCodec[ToService]] = StrictCodec(ToService, "a message of a front end")
-_to_front_end: Final[StrictCodec[ToFrontEnd]] = StrictCodec(ToFrontEnd, "a message of the authentication service")
-_to_other_service: Final[StrictCodec[ToOtherService]] = StrictCodec(
+_service_codec: Final[StrictCodec[ToService]] = StrictCodec(ToService, "a message of a front end")
+_front_end_codec: Final[StrictCodec[ToFrontEnd]] = StrictCodec(ToFrontEnd, "a message of the authentication service")
+_peer_codec: Final[StrictCodec[ToOtherService]] = StrictCodec(
     ToOtherService, "a message to another authentication service"
 )
 
-_to_storage_service: Final[StrictCodec[ToStorageService]] = StrictCodec(
+_storage_service_codec: Final[StrictCodec[ToStorageService]] = StrictCodec(
     ToStorageService, "a message about the records of buckets"
 )
 
 
-_to_key_store_service: Final[StrictCodec[ToKeyStoreService]] = StrictCodec(
+_key_store_service_codec: Final[StrictCodec[ToKeyStoreService]] = StrictCodec(
     ToKeyStoreService, "a message to a key store service"
 )
 
-_to_identity_service: Final[StrictCodec[ToIdentityService]] = StrictCodec(
+_identity_service_codec: Final[StrictCodec[ToIdentityService]] = StrictCodec(
     ToIdentityService, "a message to an identity service"
 )
 
@@ -343,29 +343,29 @@ def encode(
 
 def decode_at_service(message: Buffer) -> ToService:
     """Decode a message sent to the authentication service; raises FormatError."""
-    return _to_service.decode(message)
+    return _service_codec.decode(message)
 
 
 def decode_at_front_end(message: Buffer) -> ToFrontEnd:
     """Decode a message sent to a front end; raises FormatError."""
-    return _to_front_end.decode(message)
+    return _front_end_codec.decode(message)
 
 
 def decode_at_other_service(message: Buffer) -> ToOtherService:
     """Decode a message sent to an authentication service that requested the identity store; raises FormatError."""
-    return _to_other_service.decode(message)
+    return _peer_codec.decode(message)
 
 
 def decode_at_storage_service(message: Buffer) -> ToStorageService:
     """Decode a message sent to a storage service that requested resealing; raises FormatError."""
-    return _to_storage_service.decode(message)
+    return _storage_service_codec.decode(message)
 
 
 def decode_at_key_store_service(message: Buffer) -> ToKeyStoreService:
     """Decode a message sent to a key store service; raises FormatError."""
-    return _to_key_store_service.decode(message)
+    return _key_store_service_codec.decode(message)
 
 
 def decode_at_identity_service(message: Buffer) -> ToIdentityService:
     """Decode a message sent to an identity service; raises FormatError."""
-    return _to_identity_service.decode(message)
+    return _identity_service_codec.decode(message)

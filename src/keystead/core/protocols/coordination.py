@@ -12,12 +12,12 @@ import msgspec
 
 from keystead.core import encoding
 from keystead.core.protocols.module_session.messages import Level
-from keystead.errors import REFUSALS, Refusal
+from keystead.errors import REFUSALS_BY_NUMBER, Refusal
 from keystead.identifiers import OperatorId
-from keystead.primitives.openssh import OperatorKey, OperatorPublic, verify_sshsig
+from keystead.primitives.openssh import OperatorKey, OperatorPublicKey, verify_sshsig
 
 ROTATION_NAMESPACE: Final = "keystead.rotation.v1"
-Count = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
+NonNegativeInt = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 INSTALLATION_NAMESPACE: Final = "keystead.installation.v1"
 Version = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 
@@ -44,16 +44,16 @@ class RotationOrder(msgspec.Struct, frozen=True, array_like=True):
 
     format: Literal[1]
     domain: encoding.Bytes32
-    rotation: Count
+    rotation: NonNegativeInt
     """The number of the rotation; to begin one, the number after the last."""
-    orders: Count
+    orders: NonNegativeInt
     """Number of earlier orders for that rotation; 0 to begin one."""
     action: RotationAction
-    limit: Count = 0
+    limit: NonNegativeInt = 0
     """Keys per second, for THROTTLE; 0 for no limit."""
 
 
-class OrderRotation(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class SubmitRotationOrder(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Request to execute an order. The response is RotationStatus."""
 
     order: bytes
@@ -66,12 +66,12 @@ class ReadRotation(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Request for the status of the last rotation. The response is RotationStatus."""
 
 
-class KeyCounts(msgspec.Struct, frozen=True, array_like=True):
+class DomainKeyCounts(msgspec.Struct, frozen=True, array_like=True):
     """The numbers of operations that all members performed under a domain key."""
 
     domain_key: encoding.Bytes16
-    operations: Count
-    refusals: Count
+    operations: NonNegativeInt
+    refusals: NonNegativeInt
     """Operations that were refused because the domain key is retired."""
 
 
@@ -79,22 +79,22 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Status of the last rotation."""
 
     domain: encoding.DomainIdField
-    number: Count
+    number: NonNegativeInt
     """The rotation's number; 0 if there has never been a rotation."""
-    orders: Count
+    orders: NonNegativeInt
     stage: str
     """The stage's name in lower case; empty if there has never been a rotation."""
     cause: str
     begun: encoding.Milliseconds
     paused: bool
-    limit: Count
-    done: Count
+    limit: NonNegativeInt
+    done: NonNegativeInt
     """Number of rewrapped keys."""
-    left: Count
+    left: NonNegativeInt
     """Keys that still have to be rewrapped."""
-    left_behind: Count
+    left_behind: NonNegativeInt
     """Keys that are left under an old domain key because they are being shredded."""
-    rate: Count
+    rate: NonNegativeInt
     """Keys that were rewrapped in the last second."""
     old: tuple[encoding.Bytes16, ...]
     new: encoding.Bytes16 | None
@@ -103,7 +103,7 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Conditions that still prevent dropping the old domain keys."""
     trouble: str
     """Why the rotation is stuck; empty if it is not."""
-    counts: tuple[KeyCounts, ...]
+    counts: tuple[DomainKeyCounts, ...]
 
     @property
     def seconds_left(self) -> int | None:
@@ -111,25 +111,25 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
         return None if not self.rate else -(-self.left // self.rate)
 
 
-ORDERS: Final[encoding.StrictCodec[RotationOrder]] = encoding.StrictCodec(RotationOrder, "a rotation order")
+ORDER_CODEC: Final[encoding.StrictCodec[RotationOrder]] = encoding.StrictCodec(RotationOrder, "a rotation order")
 
 
 def sign_order(
     status: RotationStatus, action: RotationAction, operator: OperatorId, key: OperatorKey, limit: int = 0
-) -> OrderRotation:
+) -> SubmitRotationOrder:
     """Return a signed order for the rotation in ``status``, or to begin the next one."""
     number, orders = (status.number + 1, 0) if action is RotationAction.BEGIN else (status.number, status.orders)
-    written = ORDERS.encode(RotationOrder(1, status.domain, number, orders, action, limit))
-    return OrderRotation(written, operator, key.sign(ROTATION_NAMESPACE, written))
+    written = ORDER_CODEC.encode(RotationOrder(1, status.domain, number, orders, action, limit))
+    return SubmitRotationOrder(written, operator, key.sign(ROTATION_NAMESPACE, written))
 
 
-def verify_order(request: OrderRotation, public: OperatorPublic) -> RotationOrder:
+def verify_order(request: SubmitRotationOrder, public: OperatorPublicKey) -> RotationOrder:
     """Verify and decode an order; raises SignatureError, FormatError."""
     verify_sshsig(public, ROTATION_NAMESPACE, request.order, request.signature)
-    return ORDERS.decode(request.order)
+    return ORDER_CODEC.decode(request.order)
 
 
-class Install(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class InstallToken(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Request to install a domain token. The response is AcceptedResponse."""
 
     token: bytes
@@ -175,7 +175,7 @@ class RaiseFormatLevel(msgspec.Struct, frozen=True, array_like=True, tag=9):
     level: Level
 
 
-class Accepted(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class AcceptedResponse(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Confirms a request. The coordinator will install an accepted token even if it crashes in the meantime."""
 
     version: Version
@@ -188,15 +188,15 @@ class InstalledVersion(msgspec.Struct, frozen=True, array_like=True, tag=2):
     token_hash: encoding.Bytes32
 
 
-class RequestRefused(msgspec.Struct, frozen=True, array_like=True, tag=3):
+class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """The request was rejected and changed nothing. ``number`` identifies the Refusal subclass."""
 
     number: int
     detail: str
 
-    def error(self) -> Refusal:
+    def to_exception(self) -> Refusal:
         """Return the refusal that the coordinator raised."""
-        return REFUSALS.get(self.number, Refusal)(self.detail)
+        return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
 
 
 class ModuleStatus(msgspec.Struct, frozen=True, array_like=True):
@@ -223,7 +223,7 @@ class ModuleStatus(msgspec.Struct, frozen=True, array_like=True):
     """When the next attempt starts; None during an attempt, or without a failure."""
 
 
-class Status(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class DomainStatus(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Status of the domain."""
 
     domain: encoding.DomainIdField
@@ -262,27 +262,29 @@ class FormatLevelStatus(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 Request: TypeAlias = (
-    Install
+    InstallToken
     | AwaitInstallation
     | ReadStatus
-    | OrderRotation
+    | SubmitRotationOrder
     | ReadRotation
     | AbandonInstallation
     | DiscardDamage
     | ReadFormatLevel
     | RaiseFormatLevel
 )
-Answer: TypeAlias = Accepted | InstalledVersion | RequestRefused | Status | RotationStatus | FormatLevelStatus
+Response: TypeAlias = (
+    AcceptedResponse | InstalledVersion | ErrorResponse | DomainStatus | RotationStatus | FormatLevelStatus
+)
 
-REQUESTS: Final[encoding.StrictCodec[Request]] = encoding.StrictCodec(Request, "a request to the coordinator")
-ANSWERS: Final[encoding.StrictCodec[Answer]] = encoding.StrictCodec(Answer, "an answer of the coordinator")
+REQUEST_CODEC: Final[encoding.StrictCodec[Request]] = encoding.StrictCodec(Request, "a request to the coordinator")
+RESPONSE_CODEC: Final[encoding.StrictCodec[Response]] = encoding.StrictCodec(Response, "an answer of the coordinator")
 
 
-def sign_submission(token: bytes, submitter: OperatorId, key: OperatorKey) -> Install:
+def sign_submission(token: bytes, submitter: OperatorId, key: OperatorKey) -> InstallToken:
     """Return a signed request to install a token."""
-    return Install(token, submitter, key.sign(INSTALLATION_NAMESPACE, token))
+    return InstallToken(token, submitter, key.sign(INSTALLATION_NAMESPACE, token))
 
 
-def verify_submission(install: Install, public: OperatorPublic) -> None:
+def verify_submission(install: InstallToken, public: OperatorPublicKey) -> None:
     """Verify the submitter's signature; raises SignatureError."""
     verify_sshsig(public, INSTALLATION_NAMESPACE, install.token, install.signature)

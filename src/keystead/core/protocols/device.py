@@ -8,16 +8,16 @@ from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
-from keystead.core.domain.state import DEVICE_KEY
+from keystead.core.domain.state import DEVICE_KEY_BYTES
 from keystead.core.encoding import Bytes16, Bytes64, StrictCodec
-from keystead.errors import REFUSALS, Refusal
+from keystead.errors import REFUSALS_BY_NUMBER, Refusal
 
 Generation = Annotated[int, msgspec.Meta(ge=1, lt=2**53)]
-Key = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
+KeyHandle = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 """Identifies a key that was opened on this connection."""
-Wrapped = Annotated[bytes, msgspec.Meta(min_length=DEVICE_KEY, max_length=DEVICE_KEY)]
+WrappedKey = Annotated[bytes, msgspec.Meta(min_length=DEVICE_KEY_BYTES, max_length=DEVICE_KEY_BYTES)]
 """A domain key or a customer's key, wrapped for the RSA key of a device (RSAES-OAEP)."""
-Name = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
+KeyLabel = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 """The label of a key in the device, which is the key's ID."""
 
 
@@ -43,17 +43,17 @@ class OpenRootSecret(msgspec.Struct, frozen=True, array_like=True, tag=4):
     generation: Generation
 
 
-class Authenticate(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class ComputeMac(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Compute HMAC-SHA-512 with an open key. The response is MacResponse."""
 
-    key: Key
+    key: KeyHandle
     message: Annotated[bytes, msgspec.Meta(max_length=1024)]
 
 
 class CloseKey(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Release the handle of an open key. The response is SuccessResponse."""
 
-    key: Key
+    key: KeyHandle
 
 
 class ReadPublicKey(msgspec.Struct, frozen=True, array_like=True, tag=7):
@@ -63,31 +63,31 @@ class ReadPublicKey(msgspec.Struct, frozen=True, array_like=True, tag=7):
 class UnwrapKey(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Unwrap and open a key that was wrapped for this device. The response is KeyHandleResponse."""
 
-    wrapped: Wrapped
-    name: Name
+    wrapped: WrappedKey
+    name: KeyLabel
 
 
 class GenerateKey(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """Generate a key in the device. The response is GenerateKeyResponse."""
 
-    name: Name
+    name: KeyLabel
 
 
 class WrapKey(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """Wrap an open key for the device of a domain member. The response is WrapKeyResponse."""
 
-    key: Key
+    key: KeyHandle
     member: Bytes16
 
 
-class ShowDomain(msgspec.Struct, frozen=True, array_like=True, tag=11):
+class PresentDomainToken(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """Send the installed domain token and the promises that prove its installation. The response is SuccessResponse."""
 
     token: bytes
     promises: tuple[bytes, ...]
 
 
-class Done(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class SuccessResponse(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Confirms that the request succeeded and that its effect is durable."""
 
 
@@ -97,13 +97,13 @@ class RootSecrets(msgspec.Struct, frozen=True, array_like=True, tag=2):
     generations: tuple[Generation, ...]
 
 
-class Opened(msgspec.Struct, frozen=True, array_like=True, tag=3):
+class KeyHandleResponse(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """The handle of an open key, valid until the connection closes."""
 
-    key: Key
+    key: KeyHandle
 
 
-class Code(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class MacResponse(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """The computed message authentication code."""
 
     code: Bytes64
@@ -112,32 +112,32 @@ class Code(msgspec.Struct, frozen=True, array_like=True, tag=4):
 class PublicKey(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The modulus of an RSA key with the exponent 65,537; empty if the device has no domain keys."""
 
-    modulus: Annotated[bytes, msgspec.Meta(max_length=DEVICE_KEY)]
+    modulus: Annotated[bytes, msgspec.Meta(max_length=DEVICE_KEY_BYTES)]
 
 
-class KeyGenerated(msgspec.Struct, frozen=True, array_like=True, tag=7):
+class GenerateKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=7):
     """The handle of the new key, valid until the connection closes, and the wrapped key."""
 
-    key: Key
-    wrapped: Wrapped
+    key: KeyHandle
+    wrapped: WrappedKey
     """The key, wrapped for this device."""
 
 
-class KeyWrapped(msgspec.Struct, frozen=True, array_like=True, tag=8):
+class WrapKeyResponse(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """The key, wrapped for the other device."""
 
-    wrapped: Wrapped
+    wrapped: WrappedKey
 
 
-class Refused(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The request was rejected and changed nothing. ``number`` identifies the Refusal subclass."""
 
     number: int
     detail: str
 
-    def error(self) -> Refusal:
+    def to_exception(self) -> Refusal:
         """Return the refusal as an exception."""
-        return REFUSALS.get(self.number, Refusal)(self.detail)
+        return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
 
 
 Request: TypeAlias = (
@@ -145,15 +145,24 @@ Request: TypeAlias = (
     | CreateRootSecret
     | DestroyRootSecret
     | OpenRootSecret
-    | Authenticate
+    | ComputeMac
     | CloseKey
     | ReadPublicKey
     | UnwrapKey
     | GenerateKey
     | WrapKey
-    | ShowDomain
+    | PresentDomainToken
 )
-Answer: TypeAlias = Done | RootSecrets | Opened | Code | PublicKey | KeyGenerated | KeyWrapped | Refused
+Response: TypeAlias = (
+    SuccessResponse
+    | RootSecrets
+    | KeyHandleResponse
+    | MacResponse
+    | PublicKey
+    | GenerateKeyResponse
+    | WrapKeyResponse
+    | ErrorResponse
+)
 
-REQUESTS: Final[StrictCodec[Request]] = StrictCodec(Request, "a request to a device service")
-ANSWERS: Final[StrictCodec[Answer]] = StrictCodec(Answer, "an answer of a device service")
+REQUEST_CODEC: Final[StrictCodec[Request]] = StrictCodec(Request, "a request to a device service")
+RESPONSE_CODEC: Final[StrictCodec[Response]] = StrictCodec(Response, "an answer of a device service")

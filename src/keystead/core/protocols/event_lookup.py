@@ -17,12 +17,12 @@ from keystead.errors import FormatError
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
 
-MOST_EVENTS: Final = 50
+MAX_EVENTS_PER_PAGE: Final = 50
 """The same limit as in CloudTrail."""
-FOREVER: Final = 2**53 - 1
+UNBOUNDED_END_MS: Final = 2**53 - 1
 """The end time of a query that specifies none."""
-_DIGEST: Final = 8
-Bytes8 = Annotated[bytes, msgspec.Meta(min_length=_DIGEST, max_length=_DIGEST)]
+_QUERY_DIGEST_BYTES: Final = 8
+Bytes8 = Annotated[bytes, msgspec.Meta(min_length=_QUERY_DIGEST_BYTES, max_length=_QUERY_DIGEST_BYTES)]
 
 
 class EventQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -44,7 +44,7 @@ class EventPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     query: EventQuery
     token: str
     """The pagination token from the previous page; empty for the first page."""
-    limit: Annotated[int, msgspec.Meta(ge=1, le=MOST_EVENTS)]
+    limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_EVENTS_PER_PAGE)]
 
 
 class Permit(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -68,13 +68,13 @@ class AccountStatement(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Events before this time predate format level 3 and are not in the chain; 0 if there are none."""
 
 
-PERMITS: Final[SignedCodec[Permit]] = SignedCodec(Permit, Label.EVENT_PERMIT, "a permit to read events")
-STATEMENTS: Final[SignedCodec[AccountStatement]] = SignedCodec(
+PERMIT_CODEC: Final[SignedCodec[Permit]] = SignedCodec(Permit, Label.EVENT_PERMIT, "a permit to read events")
+STATEMENT_CODEC: Final[SignedCodec[AccountStatement]] = SignedCodec(
     AccountStatement, Label.ACCOUNT_END, "a statement about the end of a trail"
 )
 
 
-class TrailPlace(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class TrailCursor(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The pagination position in one module's events, which are listed newest first."""
 
     module: ModuleIdField
@@ -90,33 +90,37 @@ class PageToken(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Digest of the query, because a token is valid only for the query that it was issued for."""
     latest: Milliseconds
     """Time of the last returned event. For modules without a cursor, only events up to this time are listed."""
-    places: tuple[TrailPlace, ...]
+    places: tuple[TrailCursor, ...]
 
 
-_TOKENS: Final[StrictCodec[PageToken]] = StrictCodec(PageToken, "a page token")
+_TOKEN_CODEC: Final[StrictCodec[PageToken]] = StrictCodec(PageToken, "a page token")
 
 
-def write_token(query: EventQuery, latest: int, places: tuple[TrailPlace, ...]) -> str:
+def encode_page_token(query: EventQuery, latest: int, places: tuple[TrailCursor, ...]) -> str:
     """Return the token for the next page."""
-    return urlsafe_b64encode(_TOKENS.encode(PageToken(1, _digest(query), latest, places))).decode().rstrip("=")
+    return (
+        urlsafe_b64encode(_TOKEN_CODEC.encode(PageToken(1, _compute_query_digest(query), latest, places)))
+        .decode()
+        .rstrip("=")
+    )
 
 
-def read_token(page: EventPage) -> PageToken:
+def decode_page_token(page: EventPage) -> PageToken:
     """Return the position at which a page starts; raises FormatError unless its token was issued for this query."""
     if not page.token:
-        return PageToken(1, _digest(page.query), page.query.end, ())
+        return PageToken(1, _compute_query_digest(page.query), page.query.end, ())
     try:
         encoded = urlsafe_b64decode(page.token + "=" * (-len(page.token) % 4))
     except ValueError:
         encoded = b""
-    token = _TOKENS.decode(encoded)
-    if token.query != _digest(page.query):
+    token = _TOKEN_CODEC.decode(encoded)
+    if token.query != _compute_query_digest(page.query):
         raise FormatError("the page token belongs to another query")
     return token
 
 
-def _digest(query: EventQuery) -> bytes:
-    return sha256(msgspec.msgpack.encode(query))[:_DIGEST]
+def _compute_query_digest(query: EventQuery) -> bytes:
+    return sha256(msgspec.msgpack.encode(query))[:_QUERY_DIGEST_BYTES]
 
 
 class TrailEvents(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -140,6 +144,6 @@ class TrailEvents(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Whether there are older events."""
 
 
-ANSWERS: Final[StrictCodec[tuple[TrailEvents, ...]]] = StrictCodec(
+RESPONSE_CODEC: Final[StrictCodec[tuple[TrailEvents, ...]]] = StrictCodec(
     tuple[TrailEvents, ...], "a response from an event reader"
 )

@@ -33,25 +33,25 @@ class Introduction(msgspec.Struct, frozen=True, array_like=True):
     client_certificate: _Certificate
 
 
-INTRODUCTIONS: Final = SignedCodec(Introduction, Label.DATABASE_INTRODUCTION, "an introduction")
+INTRODUCTION_CODEC: Final = SignedCodec(Introduction, Label.DATABASE_INTRODUCTION, "an introduction")
 
 
-def verified(encoded: bytes, name: str, state: DomainState) -> Introduction:
+def verify_introduction(encoded: bytes, name: str, state: DomainState) -> Introduction:
     """Verify and return the introduction received from the host with this name; raises a Refusal.
 
     Two services must cooperate: the host's link delivers the introduction but cannot sign it, and a coordinator can
     sign one but cannot deliver it.
     """
-    found = INTRODUCTIONS.decode(encoded)
+    introduction = INTRODUCTION_CODEC.decode(encoded)
     # A compromised link alone must not be able to add its own server to the database cluster.
-    signer = state.operators_with(Permission.CARRY).get(found.signer)
+    signer = state.get_operators_with(Permission.CARRY).get(introduction.signer)
     if signer is None:
         raise NotPermitted("an introduction is not signed by a coordinator of the domain")
-    INTRODUCTIONS.verify(signer.public.ed25519, encoded)
+    INTRODUCTION_CODEC.verify(signer.public.ed25519, encoded)
     # Stops the replay of a genuine introduction from another host or domain.
-    if (found.domain, found.name) != (state.domain, name):
+    if (introduction.domain, introduction.name) != (state.domain, name):
         raise FormatError("the introduction is for another host or domain")
     # Stops a host from presenting certificates that impersonate another host or database user.
-    require_subject(found.server_certificate, found.signer.hex(), SERVER_USER)
-    require_subject(found.client_certificate, found.signer.hex(), CLIENT_USER)
-    return found
+    require_subject(introduction.server_certificate, introduction.signer.hex(), SERVER_USER)
+    require_subject(introduction.client_certificate, introduction.signer.hex(), CLIENT_USER)
+    return introduction

@@ -14,12 +14,12 @@ class KeySetRequest(msgspec.Struct, frozen=True, array_like=True):
     """The issuer's URL."""
 
 
-class KeySet(msgspec.Struct, frozen=True, array_like=True):
+class KeySetResponse(msgspec.Struct, frozen=True, array_like=True):
     """The issuer's key set, not yet parsed, or the reason why it could not be fetched."""
 
     content: bytes
     problem: str = ""
 
 
-REQUESTS: Final = StrictCodec[KeySetRequest](KeySetRequest, "a request for keys")
-ANSWERS: Final = StrictCodec[KeySet](KeySet, "a set of keys")
+REQUEST_CODEC: Final = StrictCodec[KeySetRequest](KeySetRequest, "a request for keys")
+RESPONSE_CODEC: Final = StrictCodec[KeySetResponse](KeySetResponse, "a set of keys")

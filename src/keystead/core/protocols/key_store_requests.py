@@ -14,18 +14,18 @@ from typing import Final, Literal, TypeAlias
 import msgspec
 
 from keystead.core.encoding import Bytes16, Milliseconds, ModuleIdField, StrictCodec
-from keystead.core.keys.metadata import StoreKey
-from keystead.core.protocols.proof import LIFETIME
-from keystead.core.protocols.signed import Sign, SignedCodec, verified
+from keystead.core.keys.metadata import BackingKey
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS
+from keystead.core.protocols.signed import SignedCodec, SignFunction, verify_module_message
 from keystead.errors import FormatError, SignatureError
 from keystead.identifiers import ModuleId
 from keystead.primitives.labels import Label
 
-Task: TypeAlias = Literal["manage", "place", "look", "encrypt", "decrypt", "random", "reconcile"]
+KeyStoreTask: TypeAlias = Literal["manage", "place", "look", "encrypt", "decrypt", "random", "reconcile"]
 """The operation: on key stores themselves (manage), on a new key (place), or on existing keys."""
-KeyFate: TypeAlias = Literal["living", "ended", "missing"]
+BoundKeyState: TypeAlias = Literal["living", "ended", "missing"]
 """State of a customer's key; missing if the repository has no record of it."""
-STORE_KEYS: Final[StrictCodec[StoreKey]] = StrictCodec(StoreKey, "a key in a key store")
+BACKING_KEY_CODEC: Final[StrictCodec[BackingKey]] = StrictCodec(BackingKey, "a key in a key store")
 """Content of the response to ``place``."""
 
 
@@ -45,7 +45,7 @@ class KeyStoreRequest(msgspec.Struct, frozen=True, array_like=True, kw_only=True
     """ARN of the caller."""
     operation: str
     """The operation that the caller requested, as the service model names it."""
-    task: Task
+    task: KeyStoreTask
     store: str = ""
     """Id of the key store; empty for ``manage``, where ``content`` names it."""
     key: str = ""
@@ -85,72 +85,72 @@ class BindingStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The state of the customer's key in a binding."""
 
     binding: KeyBinding
-    fate: KeyFate
+    fate: BoundKeyState
 
 
-BINDINGS: Final = StrictCodec[tuple[KeyBinding, ...]](tuple[KeyBinding, ...], "key bindings")
+BINDINGS_CODEC: Final = StrictCodec[tuple[KeyBinding, ...]](tuple[KeyBinding, ...], "key bindings")
 """Content of the response to ``reconcile``: the bindings to report next."""
-BINDING_STATUSES: Final = StrictCodec[tuple[BindingStatus, ...]](tuple[BindingStatus, ...], "binding statuses")
+BINDING_STATUSES_CODEC: Final = StrictCodec[tuple[BindingStatus, ...]](tuple[BindingStatus, ...], "binding statuses")
 """Content of a ``reconcile`` request."""
-_requests: Final = SignedCodec(KeyStoreRequest, Label.KEY_STORE_REQUEST, "a key-store request")
-_responses: Final = SignedCodec(KeyStoreResponse, Label.KEY_STORE_RESPONSE, "a key-store response")
+_request_codec: Final = SignedCodec(KeyStoreRequest, Label.KEY_STORE_REQUEST, "a key-store request")
+_response_codec: Final = SignedCodec(KeyStoreResponse, Label.KEY_STORE_RESPONSE, "a key-store response")
 
 
-def signed_request(request: KeyStoreRequest, sign: Sign) -> bytes:
+def sign_request(request: KeyStoreRequest, sign: SignFunction) -> bytes:
     """Encode and sign a request."""
-    return _requests.encode(request, sign)
+    return _request_codec.encode(request, sign)
 
 
-def reconcile_request(module: ModuleId, now: int, statuses: tuple[BindingStatus, ...]) -> KeyStoreRequest:
+def build_reconcile_request(module: ModuleId, now: int, statuses: tuple[BindingStatus, ...]) -> KeyStoreRequest:
     """Return a request that reports the state of bound keys. It belongs to no customer; replaying it is harmless."""
     no_caller = dict.fromkeys(("account", "region", "principal", "operation"), "")
-    content = BINDING_STATUSES.encode(statuses)
+    content = BINDING_STATUSES_CODEC.encode(statuses)
     return KeyStoreRequest(
-        module=module, proof=bytes(16), expires=now + LIFETIME, task="reconcile", content=content, **no_caller
+        module=module, proof=bytes(16), expires=now + PROOF_LIFETIME_MS, task="reconcile", content=content, **no_caller
     )
 
 
-def signed_response(answer: KeyStoreResponse, sign: Sign) -> bytes:
+def sign_response(response: KeyStoreResponse, sign: SignFunction) -> bytes:
     """Encode and sign a response."""
-    return _responses.encode(answer, sign)
+    return _response_codec.encode(response, sign)
 
 
-def verified_request(encoded: bytes, members: Mapping[ModuleId, bytes], now: int) -> KeyStoreRequest:
+def verify_request(encoded: bytes, members: Mapping[ModuleId, bytes], now: int) -> KeyStoreRequest:
     """Verify a module's key store request; raises as ``verify_module_message`` does."""
-    return verified(_requests, encoded, members, now)
+    return verify_module_message(_request_codec, encoded, members, now)
 
 
-def verified_response(
+def verify_response(
     encoded: bytes, services: Iterable[bytes], members: Mapping[ModuleId, bytes], now: int
 ) -> tuple[KeyStoreRequest, KeyStoreResponse]:
     """Verify a response and the request in it; ``services`` are the Ed25519 keys of trusted key store services.
 
     Raises SignatureError if no trusted service signed the response, and the errors of ``verify_request``.
     """
-    answer = _responses.decode(encoded)
+    response = _response_codec.decode(encoded)
     # The front end relays the response, and could otherwise forge a key store's result.
     for ed25519 in services:
         try:
-            _responses.verify(ed25519, encoded)
+            _response_codec.verify(ed25519, encoded)
         except SignatureError:
             continue
         # Checking the embedded request stops the replay of expired responses, and of requests that no member made.
-        return verified_request(answer.request, members, now), answer
+        return verify_request(response.request, members, now), response
     raise SignatureError("the key-store response is not from a trusted key store service")
 
 
-def is_repeatable(encoded: bytes) -> bool:
+def is_idempotent(encoded: bytes) -> bool:
     """Return whether it is known to be harmless to execute a request twice. For the front end; not verified."""
     try:
-        request = _requests.decode(encoded)
+        request = _request_codec.decode(encoded)
     except FormatError:  # from a module of a newer version
         return False
     return request.task != "place" and (request.task != "manage" or request.operation == "DescribeCustomKeyStores")
 
 
-def next_bindings(encoded: bytes) -> tuple[KeyBinding, ...]:
+def parse_next_bindings(encoded: bytes) -> tuple[KeyBinding, ...]:
     """Return the bindings that the key store service wants reported next, from its response to ``reconcile``.
 
     For the front end, which looks up the records of these keys. Not verified. Raises FormatError.
     """
-    return BINDINGS.decode(_responses.decode(encoded).content)
+    return BINDINGS_CODEC.decode(_response_codec.decode(encoded).content)

@@ -10,37 +10,37 @@ import msgspec
 from keystead.core.domain.state import Version
 from keystead.core.encoding import Bytes16, Bytes32, DomainIdField, StrictCodec
 
-LONGEST_OPENING: Final = 96
-MOST_MEMBERS: Final = 1024
+MAX_OPENING_BYTES: Final = 96
+MAX_MEMBERS: Final = 1024
 """Limit on the members named in a request, and on the promises in a response."""
-MOST_HOSTS: Final = 256
-HOSTS_LEVEL: Final = 3
+MAX_HOSTS: Final = 256
+HOST_LIST_FORMAT_LEVEL: Final = 3
 """Lowest format level at which links exchange the addresses of hosts."""
 
-CLOCK: Final = "clock"
+CLOCK_SERVICE: Final = "clock"
 """Name of the service through which a link reports its host's time (``services.link.readiness``)."""
 
-Service = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,63}\Z")]
+LinkServiceName = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,63}\Z")]
 
 
-ShortName = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,15}\Z")]
+ModuleServiceName = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9._-]{0,15}\Z")]
 """A security module's service name. Other hosts name a socket after it, so it must be short."""
 
 
-class Forward(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class OpenForwarding(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Opens a connection to a service. All further bytes are forwarded to and from its socket."""
 
-    service: Service
+    service: LinkServiceName
 
 
-class Exchange(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class OpenExchange(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """Opens an exchange of domain documents."""
 
     domain: DomainIdField
     """The domain whose documents are exchanged."""
 
 
-class Newest(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class NewestVersion(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The newest version of the domain that the sender has verified."""
 
     version: Version
@@ -48,11 +48,11 @@ class Newest(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The hash of its token; the domain's id at version 0."""
 
 
-class Fetch(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class FetchVersion(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """Requests the documents of a version."""
 
     version: Version
-    members: Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MOST_MEMBERS)]
+    members: Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
     """The members whose promises are requested, which are those of the previous version."""
 
 
@@ -61,7 +61,7 @@ class VersionDocuments(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
     version: Version
     token: bytes
-    promises: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MOST_MEMBERS)]
+    promises: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_MEMBERS)]
 
 
 class HostAddress(msgspec.Struct, frozen=True, array_like=True):
@@ -69,7 +69,7 @@ class HostAddress(msgspec.Struct, frozen=True, array_like=True):
 
     address: Annotated[str, msgspec.Meta(pattern=r"\A[0-9A-Za-z._:%\[\]-]{1,255}:[0-9]{1,5}\Z")]
     """``HOST:PORT``, as other hosts reach it."""
-    modules: Annotated[tuple[ShortName, ...], msgspec.Meta(max_length=64)]
+    modules: Annotated[tuple[ModuleServiceName, ...], msgspec.Meta(max_length=64)]
 
     def __post_init__(self) -> None:
         """Reject a port outside the valid range."""
@@ -77,17 +77,17 @@ class HostAddress(msgspec.Struct, frozen=True, array_like=True):
             raise ValueError("the port must be between 1 and 65535")
 
 
-class Hosts(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class HostList(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """The hosts that the sender knows. Since format level 3."""
 
     own: HostAddress | None
     """The sender itself, if it knows its own address. The receiver knows its name."""
-    others: Annotated[tuple[tuple[Service, HostAddress], ...], msgspec.Meta(max_length=MOST_HOSTS)]
+    others: Annotated[tuple[tuple[LinkServiceName, HostAddress], ...], msgspec.Meta(max_length=MAX_HOSTS)]
     """The other hosts, by the names of their links."""
 
 
-Opening: TypeAlias = Forward | Exchange
-Message: TypeAlias = Newest | Fetch | VersionDocuments | Hosts
+Opening: TypeAlias = OpenForwarding | OpenExchange
+Message: TypeAlias = NewestVersion | FetchVersion | VersionDocuments | HostList
 
-OPENINGS: Final[StrictCodec[Opening]] = StrictCodec(Opening, "an opening of a link")
-MESSAGES: Final[StrictCodec[Message]] = StrictCodec(Message, "a message of a link")
+OPENING_CODEC: Final[StrictCodec[Opening]] = StrictCodec(Opening, "an opening of a link")
+MESSAGE_CODEC: Final[StrictCodec[Message]] = StrictCodec(Message, "a message of a link")

@@ -7,20 +7,27 @@ import msgspec
 from keystead.core.encoding import StrictCodec
 from keystead.core.metrics import Metric, Sample
 
-_LATEST: Final = 2**43
+_MAX_TIMESTAMP_SECONDS: Final = 2**43
 """Larger values, including infinity, are not valid timestamps."""
 
 
-class Report(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class MonitoringReport(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The health and the metrics of one process."""
 
     problem: str
     """Why the process is not ready; empty if it is ready."""
     samples: tuple[Sample, ...]
 
-    def time(self, metric: Metric) -> float | None:
+    def get_timestamp(self, metric: Metric) -> float | None:
         """Return a metric's value in seconds since the Unix epoch; None if it is missing or not a valid timestamp."""
-        return next((one.value for one in self.samples if one.metric == metric.name and 0 <= one.value < _LATEST), None)
+        return next(
+            (
+                sample.value
+                for sample in self.samples
+                if sample.metric == metric.name and 0 <= sample.value < _MAX_TIMESTAMP_SECONDS
+            ),
+            None,
+        )
 
 
-REPORTS: Final[StrictCodec[Report]] = StrictCodec(Report, "a report for monitoring")
+REPORT_CODEC: Final[StrictCodec[MonitoringReport]] = StrictCodec(MonitoringReport, "a report for monitoring")

@@ -22,28 +22,32 @@ import msgspec
 from keystead import errors
 from keystead.core.encoding import Bytes32, OperatorIdField, StrictCodec
 from keystead.core.ports import Buffer
-from keystead.core.protocols.sigv4.client_signature import CODEC, VerifiedSignature, verified
+from keystead.core.protocols.sigv4.client_signature import (
+    CLIENT_SIGNATURE_CODEC,
+    VerifiedSignature,
+    verify_client_signature,
+)
 from keystead.identifiers import OperatorId, Region
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
 
-VERSION: Final = 1
-WITH_SIGNATURE: Final = 2
+PROOF_VERSION: Final = 1
+SIGNED_PROOF_VERSION: Final = 2
 """The format version of a proof that contains the client's own signature."""
-LIFETIME: Final = 30_000
+PROOF_LIFETIME_MS: Final = 30_000
 """Time from issue to expiry. Proofs with a longer lifetime are rejected."""
-SKEW: Final = 5_000
+MAX_CLOCK_SKEW_MS: Final = 5_000
 """How far the authentication service's clock may be ahead of the module's."""
-_HEAD: Final = Struct(">B16s32sQQ")
+_HEADER: Final = Struct(">B16s32sQQ")
 """Version, proof id, digest of the body, time of issue, time of expiry."""
-_HEAD_SIZE: Final = _HEAD.size
-_ID: Final = slice(1, 17)
-_LENGTH: Final = 2
+_HEADER_BYTES: Final = _HEADER.size
+_ID_SLICE: Final = slice(1, 17)
+_SIGNATURE_LENGTH_BYTES: Final = 2
 """Size of the length prefix of the client's signature."""
-_TAG_SIZE: Final = 32
-_CACHED: Final = 1024
-_MAX_CACHED_SIZE: Final = 2048
+_TAG_BYTES: Final = 32
+_MAX_CACHED_CLAIMS: Final = 1024
+_MAX_CACHED_CLAIMS_BYTES: Final = 2048
 """Shared claims of this size or more are not cached, which bounds the memory use."""
 
 
@@ -55,7 +59,7 @@ SESSION_ORIGIN: Final = "session-origin"
 It is ``issuer|subject`` of a verified token, or the unique id of a user or role. Modules record it in the audit trail.
 It is not a condition key.
 """
-FROM_CREDENTIALS: Final = frozenset(
+CREDENTIAL_CONDITION_KEYS: Final = frozenset(
     (
         "aws:multifactorauthage",
         "aws:multifactorauthpresent",
@@ -67,14 +71,14 @@ FROM_CREDENTIALS: Final = frozenset(
     )
 )
 """Condition keys that only the authentication service knows. ``aws:principaltag/`` stands for all tag keys."""
-FROM_CONNECTION: Final = frozenset(("aws:securetransport", "aws:sourceip", "aws:useragent"))
+CONNECTION_CONDITION_KEYS: Final = frozenset(("aws:securetransport", "aws:sourceip", "aws:useragent"))
 """Condition keys for which the authentication service trusts the service that has the client's connection."""
-_STATED: Final = FROM_CREDENTIALS | FROM_CONNECTION
-MOST_NAMED: Final = 2_184
+_PROOF_CONDITION_KEYS: Final = CREDENTIAL_CONDITION_KEYS | CONNECTION_CONDITION_KEYS
+MAX_NAMED_PRINCIPALS: Final = 2_184
 """The number of account ids that fit into a policy of 32,768 bytes."""
-LONGEST_NAME: Final = 640
+MAX_PRINCIPAL_NAME_CHARACTERS: Final = 640
 """The length of the longest principal ARN, rounded up."""
-Name: TypeAlias = Annotated[str, msgspec.Meta(max_length=LONGEST_NAME)]
+PrincipalName: TypeAlias = Annotated[str, msgspec.Meta(max_length=MAX_PRINCIPAL_NAME_CHARACTERS)]
 
 
 class AttachedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -90,7 +94,7 @@ class AttachedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     session_policies: tuple[str, ...]
 
 
-class StandingClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class SharedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Claims that many requests share: the caller, the operation, the front end, and the request context."""
 
     principal: str
@@ -109,9 +113,11 @@ class StandingClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """None for a root user."""
     chain: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=1)] = ()
     """If a service acts for the customer, the digest of the customer's signed request to that service."""
-    elsewhere: str = ""
+    other_region: str = ""
     """The other region of a multi-Region request, if the proof is for that region's modules; otherwise empty."""
-    existing: Annotated[dict[Name, Name], msgspec.Meta(max_length=MOST_NAMED)] = {}
+    existing_principals: Annotated[
+        dict[PrincipalName, PrincipalName], msgspec.Meta(max_length=MAX_NAMED_PRINCIPALS)
+    ] = {}
     """Unique ids by ARN, for those principals named by the front end that exist."""
     account_policies: tuple[str, ...] = ()
     """The service control policies of the caller's account, as JSON. They also limit the root user."""
@@ -124,23 +130,23 @@ class StandingClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return bool(self.chain)
 
     @property
-    def stated_conditions(self) -> dict[str, str]:
+    def trusted_conditions(self) -> dict[str, str]:
         """The condition keys in ``context`` that a module accepts from a proof. It computes all others itself."""
-        return {key: value for key, value in self.context.items() if _name(key) in _STATED}
+        return {key: value for key, value in self.context.items() if _strip_tag_key(key) in _PROOF_CONDITION_KEYS}
 
     @property
-    def proven_to(self) -> Region:
+    def target_region(self) -> Region:
         """The region whose modules can verify the proof."""
-        return Region(self.elsewhere or self.region)
+        return Region(self.other_region or self.region)
 
 
-def _name(condition_key: str) -> str:
+def _strip_tag_key(condition_key: str) -> str:
     """Return the condition key without the part after its slash, as ``CREDENTIAL_CONDITION_KEYS`` lists it."""
     prefix, slash, _ = condition_key.partition("/")
     return prefix + slash
 
 
-class Claims(StandingClaims, frozen=True, kw_only=True, gc=False):
+class Claims(SharedClaims, frozen=True, kw_only=True, gc=False):
     """All claims of a proof."""
 
     id: bytes
@@ -157,45 +163,47 @@ class Claims(StandingClaims, frozen=True, kw_only=True, gc=False):
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
-def _write(standing: StandingClaims) -> bytes:
+def _encode_claims_array(shared_claims: SharedClaims) -> bytes:
     """Encode shared claims as an array. An empty default key is omitted, because version 0.1 lacks that field."""
-    written = _encoder.encode(standing)
-    return written if standing.default_key else bytes((written[0] - 1,)) + written[1:-1]
+    array = _encoder.encode(shared_claims)
+    return array if shared_claims.default_key else bytes((array[0] - 1,)) + array[1:-1]
 
 
-_standing: Final[StrictCodec[StandingClaims]] = StrictCodec(StandingClaims, "the shared claims of a proof", _write)
+_shared_claims_codec: Final[StrictCodec[SharedClaims]] = StrictCodec(
+    SharedClaims, "the shared claims of a proof", _encode_claims_array
+)
 
 
-def proof_key(session_key: Buffer, out: bytearray | memoryview) -> None:
+def derive_proof_key(session_key: Buffer, out: bytearray | memoryview) -> None:
     """Derive a voucher's 32-byte proof key from its session key, into ``out``."""
     derive(session_key, Label.PROOF, b"", out)
 
 
-def encoded(standing: StandingClaims) -> bytes:
+def encode_shared_claims(shared_claims: SharedClaims) -> bytes:
     """Return the canonical encoding of shared claims."""
-    return _standing.encode(standing)
+    return _shared_claims_codec.encode(shared_claims)
 
 
-def id_of(proof: bytes) -> bytes:
+def get_proof_id(proof: bytes) -> bytes:
     """Return the id of a proof."""
-    return proof[_ID]
+    return proof[_ID_SLICE]
 
 
-def standing_part(proof: bytes) -> bytes:
+def get_encoded_shared_claims(proof: bytes) -> bytes:
     """Return the part of a proof that contains the shared claims."""
-    start = _HEAD_SIZE if proof[0] == VERSION else _end_of_signature(proof)
-    return proof[start:-_TAG_SIZE]
+    start = _HEADER_BYTES if proof[0] == PROOF_VERSION else _find_signature_end(proof)
+    return proof[start:-_TAG_BYTES]
 
 
-def _end_of_signature(proof: bytes) -> int:
+def _find_signature_end(proof: bytes) -> int:
     """Return the offset at which the client's signature ends, in a proof that has one."""
-    start = _HEAD_SIZE + _LENGTH
-    return start + int.from_bytes(proof[_HEAD_SIZE:start], "big")
+    start = _HEADER_BYTES + _SIGNATURE_LENGTH_BYTES
+    return start + int.from_bytes(proof[_HEADER_BYTES:start], "big")
 
 
-def standing_of(encoded: Buffer) -> StandingClaims:
+def decode_shared_claims(encoded: Buffer) -> SharedClaims:
     """Decode shared claims; raises FormatError."""
-    return _standing.decode(encoded)
+    return _shared_claims_codec.decode(encoded)
 
 
 class Prover:
@@ -206,20 +214,20 @@ class Prover:
         self._mac = Mac(key)
 
     def prove(
-        self, standing: bytes, proof_id: bytes, body: bytes, issued: int, expires: int, signature: bytes = b""
+        self, shared_claims: bytes, proof_id: bytes, body: bytes, issued: int, expires: int, signature: bytes = b""
     ) -> bytes:
         """Return the proof for a request with these encoded shared claims and this body digest.
 
         ``signature`` is the encoded ``ClientSignature``, if the client made one that modules can verify.
         """
         if signature:
-            standing = len(signature).to_bytes(_LENGTH, "big") + signature + standing
-        version = WITH_SIGNATURE if signature else VERSION
-        signed_content = _HEAD.pack(version, proof_id, body, issued, expires) + standing
-        return signed_content + self._mac.tag(signed_content)
+            shared_claims = len(signature).to_bytes(_SIGNATURE_LENGTH_BYTES, "big") + signature + shared_claims
+        version = SIGNED_PROOF_VERSION if signature else PROOF_VERSION
+        signed_content = _HEADER.pack(version, proof_id, body, issued, expires) + shared_claims
+        return signed_content + self._mac.compute_tag(signed_content)
 
 
-def verify(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now: int) -> Claims:
+def verify_proof(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now: int) -> Claims:
     """Verify a proof under the voucher's key, and return its claims.
 
     ``audience`` is the operator in whose session the proof arrived. Raises ProofForged, ProofExpired, WrongAudience,
@@ -227,12 +235,15 @@ def verify(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now: int)
     """
     try:
         # Stops a front end from forging or altering a proof. Nothing is parsed before this check.
-        mac.verify(proof[-_TAG_SIZE:], memoryview(proof)[:-_TAG_SIZE])
+        mac.verify(proof[-_TAG_BYTES:], memoryview(proof)[:-_TAG_BYTES])
     except errors.SignatureError:
         raise errors.ProofForged("the proof was not made with this voucher's key") from None
-    claims = read_claims(proof)
+    claims = read_unverified_claims(proof)
     # Limits how long a captured proof can be replayed.
-    if not (claims.issued - SKEW <= now < claims.expires) or claims.expires - claims.issued > LIFETIME:
+    if (
+        not (claims.issued - MAX_CLOCK_SKEW_MS <= now < claims.expires)
+        or claims.expires - claims.issued > PROOF_LIFETIME_MS
+    ):
         raise errors.ProofExpired("the proof has expired, is not valid yet, or has too long a lifetime")
     # Stops one front end from using a proof that was issued to another.
     if claims.audience != audience:
@@ -240,33 +251,37 @@ def verify(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now: int)
     # Stops a front end from attaching the proof to another request body.
     if not compare_digest(claims.body, sha256(body)):
         raise errors.WrongBody("the proof is for a different request body")
-    return claims if proof[0] == VERSION else _with_signature(proof, claims, now)
+    return claims if proof[0] == PROOF_VERSION else _verify_client_signature(proof, claims, now)
 
 
-def _with_signature(proof: bytes, claims: Claims, now: int) -> Claims:
+def _verify_client_signature(proof: bytes, claims: Claims, now: int) -> Claims:
     """Verify that the client signed exactly this request, and return the claims with the signature's content.
 
     A compromised authentication service could lie about the action: a DescribeKey body is also valid for ShredKey.
     """
-    written = proof[_HEAD_SIZE + _LENGTH : _end_of_signature(proof)]
-    signed = verified(CODEC.decode(written), claims.body, now)
+    encoded_signature = proof[_HEADER_BYTES + _SIGNATURE_LENGTH_BYTES : _find_signature_end(proof)]
+    signed = verify_client_signature(CLIENT_SIGNATURE_CODEC.decode(encoded_signature), claims.body, now)
     if (signed.action, signed.region, claims.chain) != (claims.action, claims.region, ()):
         raise errors.WrongSignature("the client's signature is for a different request than the proof")
     return msgspec.structs.replace(claims, signed=signed)
 
 
-def read_claims(proof: bytes) -> Claims:
+def read_unverified_claims(proof: bytes) -> Claims:
     """Return the claims of a proof without verifying it, for processes that relay it; raises FormatError."""
-    if len(proof) < _HEAD_SIZE + _TAG_SIZE or proof[0] not in (VERSION, WITH_SIGNATURE):
+    if len(proof) < _HEADER_BYTES + _TAG_BYTES or proof[0] not in (PROOF_VERSION, SIGNED_PROOF_VERSION):
         raise errors.FormatError("not a proof of this version")
-    _, proof_id, body, issued, expires = _HEAD.unpack_from(proof)
-    standing = standing_part(proof)
-    fields = _decoded_once(standing) if len(standing) < _MAX_CACHED_SIZE else _decoded(standing)
+    _, proof_id, body, issued, expires = _HEADER.unpack_from(proof)
+    shared_claims = get_encoded_shared_claims(proof)
+    fields = (
+        _decode_claim_fields_cached(shared_claims)
+        if len(shared_claims) < _MAX_CACHED_CLAIMS_BYTES
+        else _decode_claim_fields(shared_claims)
+    )
     return Claims(*fields, id=proof_id, body=body, issued=issued, expires=expires)
 
 
-def _decoded(standing: bytes) -> tuple[Any, ...]:
-    return msgspec.structs.astuple(_standing.decode(standing))
+def _decode_claim_fields(shared_claims: bytes) -> tuple[Any, ...]:
+    return msgspec.structs.astuple(_shared_claims_codec.decode(shared_claims))
 
 
-_decoded_once: Final = lru_cache(_CACHED)(_decoded)
+_decode_claim_fields_cached: Final = lru_cache(_MAX_CACHED_CLAIMS)(_decode_claim_fields)

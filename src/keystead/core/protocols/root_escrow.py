@@ -9,21 +9,21 @@ from typing import Annotated, Final, TypeAlias
 import msgspec
 
 from keystead.core.encoding import Bytes16, StrictCodec
-from keystead.core.tokens.envelope import bound
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.primitives import hpke
 from keystead.primitives.labels import Label
 
-MOST: Final = 4096
+MAX_SEALED_BYTES: Final = 4096
 
 PublicKey = Annotated[bytes, msgspec.Meta(min_length=hpke.PUBLIC_SIZE, max_length=hpke.PUBLIC_SIZE)]
-Sealed = Annotated[bytes, msgspec.Meta(max_length=MOST)]
+SealedSecrets = Annotated[bytes, msgspec.Meta(max_length=MAX_SEALED_BYTES)]
 
 
 class StoreSecrets(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Replaces the stored secrets of a slot. The response is EscrowReady."""
 
     slot: Bytes16
-    sealed: Sealed
+    sealed: SealedSecrets
     """Sealed to the key from the last EscrowReady."""
 
 
@@ -34,7 +34,7 @@ class FetchSecrets(msgspec.Struct, frozen=True, array_like=True, tag=2):
     key: PublicKey
 
 
-class Ready(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class EscrowReady(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Starts a connection and confirms StoreSecrets. Carries the public key for the next StoreSecrets."""
 
     key: PublicKey
@@ -43,17 +43,17 @@ class Ready(msgspec.Struct, frozen=True, array_like=True, tag=1):
 class FetchedSecrets(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """The stored secrets of the slot."""
 
-    sealed: Sealed
+    sealed: SealedSecrets
     """Empty if there are none."""
 
 
 Request: TypeAlias = StoreSecrets | FetchSecrets
-Answer: TypeAlias = Ready | FetchedSecrets
+Response: TypeAlias = EscrowReady | FetchedSecrets
 
-REQUESTS: Final[StrictCodec[Request]] = StrictCodec(Request, "a request to an escrow")
-ANSWERS: Final[StrictCodec[Answer]] = StrictCodec(Answer, "an answer of an escrow")
+REQUEST_CODEC: Final[StrictCodec[Request]] = StrictCodec(Request, "a request to an escrow")
+RESPONSE_CODEC: Final[StrictCodec[Response]] = StrictCodec(Response, "an answer of an escrow")
 
 
-def sealing_info(slot: bytes) -> bytes:
+def build_sealing_info(slot: bytes) -> bytes:
     """Return the HPKE info that binds secrets to their slot."""
-    return Label.ROOT_KEEPING.value + b"\x00" + bound(slot)
+    return Label.ROOT_KEEPING.value + b"\x00" + join_length_prefixed(slot)

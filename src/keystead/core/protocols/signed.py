@@ -11,12 +11,12 @@ from keystead.core.encoding import StrictCodec
 from keystead.errors import FormatError, NotAMember, ProofExpired
 from keystead.identifiers import ModuleId
 from keystead.primitives.labels import Label
-from keystead.primitives.signatures import ED25519_SIZE, verify_ed25519
+from keystead.primitives.signatures import ED25519_SIGNATURE_BYTES, verify_ed25519
 
 T = TypeVar("T")
 
 
-class FromModule(Protocol):
+class ModuleMessage(Protocol):
     """A module's message about a customer's request."""
 
     @property
@@ -28,9 +28,9 @@ class FromModule(Protocol):
         """When the proof of the request and this message expire, in milliseconds since the Unix epoch."""
 
 
-M = TypeVar("M", bound=FromModule)
+M = TypeVar("M", bound=ModuleMessage)
 
-Sign: TypeAlias = Callable[[Label, bytes], bytes]
+SignFunction: TypeAlias = Callable[[Label, bytes], bytes]
 """Signs a message under a label with Ed25519."""
 _VERSION: Final = b"\x01"
 
@@ -44,29 +44,29 @@ class SignedCodec(Generic[T]):
         self._label = label
         self.name = name
 
-    def encode(self, value: T, sign: Sign) -> bytes:
+    def encode(self, value: T, sign: SignFunction) -> bytes:
         """Encode and sign the value."""
-        stated = _VERSION + self._codec.encode(value)
+        content = _VERSION + self._codec.encode(value)
         # The label separates message types, so a signature for one type cannot be replayed as another.
-        return stated + sign(self._label, stated)
+        return content + sign(self._label, content)
 
     def decode(self, encoded: bytes) -> T:
         """Decode without verifying the signature; raises FormatError."""
         if encoded[:1] != _VERSION:
             raise FormatError(f"not {self.name} of this version")
-        return self._codec.decode(encoded[1:-ED25519_SIZE])
+        return self._codec.decode(encoded[1:-ED25519_SIGNATURE_BYTES])
 
     def verify(self, ed25519: bytes, encoded: bytes) -> None:
         """Verify the signature; raises SignatureError."""
-        verify_ed25519(ed25519, self._label, encoded[:-ED25519_SIZE], encoded[-ED25519_SIZE:])
+        verify_ed25519(ed25519, self._label, encoded[:-ED25519_SIGNATURE_BYTES], encoded[-ED25519_SIGNATURE_BYTES:])
 
 
-def active_members(state: DomainState) -> dict[ModuleId, bytes]:
+def get_active_member_keys(state: DomainState) -> dict[ModuleId, bytes]:
     """Return the Ed25519 public keys of the modules that may sign such messages."""
-    return {member.id: member.ed25519 for member in state.members if member.id in state.active}
+    return {member.id: member.ed25519 for member in state.members if member.id in state.active_member_ids}
 
 
-def verified(codec: SignedCodec[M], encoded: bytes, members: Mapping[ModuleId, bytes], now: int) -> M:
+def verify_module_message(codec: SignedCodec[M], encoded: bytes, members: Mapping[ModuleId, bytes], now: int) -> M:
     """Verify and decode a module's message; ``members`` is the result of ``get_active_member_keys``.
 
     Raises FormatError, NotAMember, SignatureError, ProofExpired.

@@ -10,9 +10,9 @@ from typing import Annotated, Final, Literal, TypeVar
 import msgspec
 from msgspec import Meta
 
-from keystead.core.key_stores.store import Failure, KeyStore, KeyStoreError
+from keystead.core.key_stores.store import KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
-from keystead.core.protocols.sigv4.canonical import signed
+from keystead.core.protocols.sigv4.canonical import sign_post_request
 from keystead.core.request_ids import format_request_id
 from keystead.core.tokens.ciphertext_blob import OuterLayer
 from keystead.errors import FormatError
@@ -20,23 +20,23 @@ from keystead.primitives.digest import sha256
 
 T = TypeVar("T")
 
-SERVICE: Final = "kms-xks-proxy"
-SCHEME: Final = "https://"
-MOST_MODULES: Final = 10
+SIGNING_SERVICE_NAME: Final = "kms-xks-proxy"
+URL_SCHEME: Final = "https://"
+MAX_KEY_MANAGERS: Final = 10
 _AES_GCM: Final = "AES_GCM"
 _SHA_256: Final = "SHA_256"
-_FAILURES: Final = {
-    "AccessDeniedException": Failure.DENIED,
-    "AuthenticationFailedException": Failure.NOT_AUTHENTIC,
-    "DependencyTimeoutException": Failure.LATE,
-    "InternalException": Failure.BROKEN,
-    "InvalidCiphertextException": Failure.WRONG_CIPHERTEXT,
-    "InvalidKeyUsageException": Failure.KEY_UNSUITED,
-    "InvalidStateException": Failure.KEY_DISABLED,
-    "InvalidUriPathException": Failure.WRONG_PATH,
-    "KeyNotFoundException": Failure.NO_SUCH_KEY,
-    "ThrottlingException": Failure.BUSY,
-    "UnsupportedOperationException": Failure.UNSUPPORTED,
+_FAILURES_BY_ERROR_NAME: Final = {
+    "AccessDeniedException": KeyStoreFailure.DENIED,
+    "AuthenticationFailedException": KeyStoreFailure.NOT_AUTHENTIC,
+    "DependencyTimeoutException": KeyStoreFailure.LATE,
+    "InternalException": KeyStoreFailure.BROKEN,
+    "InvalidCiphertextException": KeyStoreFailure.WRONG_CIPHERTEXT,
+    "InvalidKeyUsageException": KeyStoreFailure.KEY_UNSUITED,
+    "InvalidStateException": KeyStoreFailure.KEY_DISABLED,
+    "InvalidUriPathException": KeyStoreFailure.WRONG_PATH,
+    "KeyNotFoundException": KeyStoreFailure.NO_SUCH_KEY,
+    "ThrottlingException": KeyStoreFailure.BUSY,
+    "UnsupportedOperationException": KeyStoreFailure.UNSUPPORTED,
 }
 """Any other ``errorName`` from the proxy counts as a malformed response."""
 
@@ -119,10 +119,10 @@ class XksHealthResponse(_Message, frozen=True):
     xks_proxy_vendor: str
     xks_proxy_model: str
     ekm_vendor: str
-    ekm_fleet_details: Annotated[list[KeyManager], Meta(min_length=1, max_length=MOST_MODULES)]
+    ekm_fleet_details: Annotated[list[KeyManager], Meta(min_length=1, max_length=MAX_KEY_MANAGERS)]
 
 
-class _Failure(_Message, frozen=True):
+class _ErrorResponse(_Message, frozen=True):
     error_name: str
 
 
@@ -135,7 +135,7 @@ class ProxyRequest(msgspec.Struct, frozen=True):
     body: bytes
 
 
-def request_metadata(request: KeyStoreRequest) -> RequestMetadata:
+def build_request_metadata(request: KeyStoreRequest) -> RequestMetadata:
     """Return the metadata that the proxy logs, with the request ID that the customer sees.
 
     Requests that do not concern a key omit the caller.
@@ -152,19 +152,19 @@ def request_metadata(request: KeyStoreRequest) -> RequestMetadata:
     )
 
 
-def proxy_request(store: KeyStore, region: str, action: str, payload: XksRequest, now: int) -> ProxyRequest:
+def build_proxy_request(store: KeyStore, region: str, action: str, payload: XksRequest, now: int) -> ProxyRequest:
     """Return the signed HTTP request; ``action`` is appended to the proxy's path, such as ``health``."""
-    host = store.endpoint.removeprefix(SCHEME)
+    host = store.endpoint.removeprefix(URL_SCHEME)
     path, body = f"{store.path}/{action}", msgspec.json.encode(payload)
     moment = datetime.fromtimestamp(now // 1000, UTC).strftime("%Y%m%dT%H%M%SZ")
-    headers = signed(
+    headers = sign_post_request(
         path,
         {"host": host, "x-amz-date": moment},
         body,
         access_key_id=store.access_key_id,
         secret_access_key=store.secret_access_key,
         region=region,
-        service=SERVICE,
+        service=SIGNING_SERVICE_NAME,
     )
     return ProxyRequest(host, path, {**headers, "content-type": "application/json"}, body)
 
@@ -174,41 +174,46 @@ def parse_response(status: int, body: bytes, expected: type[T]) -> T:
     try:
         if status == HTTPStatus.OK:
             return msgspec.json.decode(body, type=expected)
-        failure = msgspec.json.decode(body, type=_Failure)
+        failure = msgspec.json.decode(body, type=_ErrorResponse)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise KeyStoreError(Failure.UNREADABLE) from None
-    raise KeyStoreError(_FAILURES.get(failure.error_name, Failure.UNREADABLE))
+        raise KeyStoreError(KeyStoreFailure.UNREADABLE) from None
+    raise KeyStoreError(_FAILURES_BY_ERROR_NAME.get(failure.error_name, KeyStoreFailure.UNREADABLE))
 
 
-def outer_layer(request: XksEncryptRequest, answer: XksEncryptResponse) -> OuterLayer:
+def extract_outer_layer(request: XksEncryptRequest, response: XksEncryptResponse) -> OuterLayer:
     """Return the outer layer from an Encrypt response; raises KeyStoreError if its integrity value or size is wrong."""
-    parts = (answer.ciphertext_metadata, answer.initialization_vector, answer.ciphertext, answer.authentication_tag)
+    parts = (
+        response.ciphertext_metadata,
+        response.initialization_vector,
+        response.ciphertext,
+        response.authentication_tag,
+    )
     # A ciphertext that was corrupted in the proxy or in transit could never be decrypted again.
-    whole = sha256(request.additional_authenticated_data, *parts) == answer.ciphertext_data_integrity_value
+    is_intact = sha256(request.additional_authenticated_data, *parts) == response.ciphertext_data_integrity_value
     layer = OuterLayer(
-        vector=answer.initialization_vector,
-        tag=answer.authentication_tag,
-        ciphertext=answer.ciphertext,
-        metadata=answer.ciphertext_metadata,
+        vector=response.initialization_vector,
+        tag=response.authentication_tag,
+        ciphertext=response.ciphertext,
+        metadata=response.ciphertext_metadata,
     )
     try:
         layer.encode()
     except FormatError:
-        whole = False
-    if not whole or len(answer.ciphertext) != len(request.plaintext):
-        raise KeyStoreError(Failure.UNREADABLE)
+        is_intact = False
+    if not is_intact or len(response.ciphertext) != len(request.plaintext):
+        raise KeyStoreError(KeyStoreFailure.UNREADABLE)
     return layer
 
 
 def check_health(health: XksHealthResponse) -> None:
     """Raise KeyStoreError unless an external key manager is available."""
     if all(manager.health_status == "UNAVAILABLE" for manager in health.ekm_fleet_details):
-        raise KeyStoreError(Failure.UNREACHABLE)
+        raise KeyStoreError(KeyStoreFailure.UNREACHABLE)
 
 
 def check_key(key: XksKeyResponse) -> None:
     """Raise KeyStoreError unless the external key is suitable."""
     if key.key_spec != "AES_256" or not {"ENCRYPT", "DECRYPT"} <= set(key.key_usage):
-        raise KeyStoreError(Failure.KEY_UNSUITED)
+        raise KeyStoreError(KeyStoreFailure.KEY_UNSUITED)
     if key.key_status != "ENABLED":
-        raise KeyStoreError(Failure.KEY_DISABLED)
+        raise KeyStoreError(KeyStoreFailure.KEY_DISABLED)

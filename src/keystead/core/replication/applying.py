@@ -10,13 +10,21 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import DAY, EXTERNAL, PENDING, KeyMetadata, KeyVersion, MultiRegion, rule_beside
-from keystead.core.keys.next_state import next_state
+from keystead.core.keys.metadata import (
+    DAY_MS,
+    EXTERNAL_ORIGIN,
+    PENDING_VERSION,
+    KeyMetadata,
+    KeyVersion,
+    MultiRegion,
+    adjust_shredding_rule,
+)
+from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import Change, OpenedKey, TokenChange
-from keystead.core.keys.vault import Material, Vault
-from keystead.core.keys.versions import new_version, promote_pending
+from keystead.core.keys.vault import PlaintextMaterial, Vault
+from keystead.core.keys.versions import build_key_version, promote_pending_version
 from keystead.core.replication import shared
-from keystead.core.replication.message import Contents
+from keystead.core.replication.message import MessageContents
 from keystead.errors import RecordError
 from keystead.identifiers import DomainKeyId, Region
 
@@ -30,8 +38,8 @@ class VersionChanges(NamedTuple):
     """The metadata changes for ``versions`` and ``pending``."""
 
 
-def synchronized_versions(
-    vault: Vault, key: OpenedKey, theirs: shared.Shared, material: Mapping[int, Material]
+def synchronize_versions(
+    vault: Vault, key: OpenedKey, remote: shared.SharedProperties, material: Mapping[int, PlaintextMaterial]
 ) -> VersionChanges:
     """Return the changes that add the primary's versions, using material from the message or pending here.
 
@@ -40,20 +48,26 @@ def synchronized_versions(
     metadata, pending = key.metadata, key.metadata.pending
     count = len(metadata.versions)
     # Stops another region from replacing material that this key has already encrypted with.
-    if [_id(version) for version in metadata.versions] != [_id(version) for version in theirs.versions[:count]]:
+    if [_get_material_id(version) for version in metadata.versions] != [
+        _get_material_id(version) for version in remote.versions[:count]
+    ]:
         raise RecordError("the versions in the replication message do not match the key's versions")
     added: list[tuple[KeyVersion, TokenChange | None]] = []
-    for version in theirs.versions[count:]:
-        if pending and pending.is_there and (version.number, version.material_id) == (count + 1, pending.material_id):
-            token, fields = promote_pending(vault, key, version.created)
+    for version in remote.versions[count:]:
+        if (
+            pending
+            and pending.has_material
+            and (version.number, version.material_id) == (count + 1, pending.material_id)
+        ):
+            token, fields = promote_pending_version(vault, key, version.created)
             added.append((fields["versions"][-1], token))
         else:
-            added.append(replicated_version(vault, metadata, version, material))
+            added.append(build_replicated_version(vault, metadata, version, material))
     versions = (*metadata.versions, *[version for version, _ in added])
-    if theirs.pending is None:
+    if remote.pending is None:
         pending = None
-    elif pending is None or pending.material_id != theirs.pending.material_id:
-        pending, pending_token = replicated_version(vault, metadata, theirs.pending, material)
+    elif pending is None or pending.material_id != remote.pending.material_id:
+        pending, pending_token = build_replicated_version(vault, metadata, remote.pending, material)
         added.append((pending, pending_token))
     tokens = tuple([token for _, token in added if token])
     changes: dict[str, Any] = {"versions": versions, "pending": pending}
@@ -62,17 +76,17 @@ def synchronized_versions(
         return VersionChanges(tokens, (), changes)
     remaining = {(version.material_id, version.domain_key) for version in (*versions, pending) if version}
     if (before.material_id, before.domain_key) not in remaining:
-        changes["left_under"] = vault.newest
-    is_replaced = any(token.version == PENDING for token in tokens)
-    return VersionChanges(tokens, () if is_replaced else (PENDING,), changes)
+        changes["left_under"] = vault.newest_domain_key
+    is_replaced = any(token.version == PENDING_VERSION for token in tokens)
+    return VersionChanges(tokens, () if is_replaced else (PENDING_VERSION,), changes)
 
 
-def _id(version: KeyVersion | shared.SharedVersion) -> bytes:
+def _get_material_id(version: KeyVersion | shared.SharedVersion) -> bytes:
     return version.material_id
 
 
-def replicated_version(
-    vault: Vault, metadata: KeyMetadata, version: shared.SharedVersion, material: Mapping[int, Material]
+def build_replicated_version(
+    vault: Vault, metadata: KeyMetadata, version: shared.SharedVersion, material: Mapping[int, PlaintextMaterial]
 ) -> tuple[KeyVersion, TokenChange | None]:
     """Return a version and its key token from a message's material; no token if it must be imported here.
 
@@ -80,14 +94,14 @@ def replicated_version(
     """
     found = material.get(version.number)
     if found is None:
-        return _lacking(version, vault.newest), None
+        return _build_version_without_material(version, vault.newest_domain_key), None
     if found.id != version.material_id:
         raise RecordError("the material of the replication message does not match its id")
     new = vault.seal_material(metadata, version.number, found)
-    return new_version(new, version.created, version.kind), new.change
+    return build_key_version(new, version.created, version.kind), new.change
 
 
-def _lacking(version: shared.SharedVersion, newest: DomainKeyId) -> KeyVersion:
+def _build_version_without_material(version: shared.SharedVersion, newest: DomainKeyId) -> KeyVersion:
     return KeyVersion(
         number=version.number,
         material_id=version.material_id,
@@ -102,38 +116,40 @@ def _lacking(version: shared.SharedVersion, newest: DomainKeyId) -> KeyVersion:
 def has_pending_replication(metadata: KeyMetadata) -> bool:
     """Whether the key is waiting for a region's acknowledgement, or has a follow-up step to take."""
     return metadata.multi_region is not None and (
-        bool(metadata.multi_region.unacknowledged) or _has_next_step(metadata)
+        bool(metadata.multi_region.unacknowledged) or _has_follow_up_step(metadata)
     )
 
 
-def next_step(vault: Vault, key: OpenedKey, now: int) -> Change | None:
+def build_follow_up_change(vault: Vault, key: OpenedKey, now: int) -> Change | None:
     """Return the change that a primary key makes once all regions have acknowledged, or None.
 
     A deletion that waited for the last replica gets its date. Pending material that every region has becomes the newest
     version. An ended key that has only now learned of a replica makes that replica the primary.
     """
     metadata = key.metadata
-    if not _has_next_step(metadata):
+    if not _has_follow_up_step(metadata):
         return None
     if metadata.shredded and metadata.multi_region is not None:
-        return Change((next_state(vault, key, multi_region=_with_new_primary(metadata.region, metadata.multi_region)),))
-    if _may_be_deleted(metadata):
-        due = now + metadata.deletion_window * DAY
-        return Change((next_state(vault, key, state="PendingDeletion", deletion=due),))
-    token, fields = promote_pending(vault, key, now)
-    return Change((next_state(vault, key, tokens=(token,), removed=(PENDING,), **fields),))
+        return Change(
+            (build_next_state(vault, key, multi_region=_promote_first_replica(metadata.region, metadata.multi_region)),)
+        )
+    if _is_ready_for_deletion(metadata):
+        due = now + metadata.deletion_window * DAY_MS
+        return Change((build_next_state(vault, key, state="PendingDeletion", deletion=due),))
+    token, fields = promote_pending_version(vault, key, now)
+    return Change((build_next_state(vault, key, tokens=(token,), removed=(PENDING_VERSION,), **fields),))
 
 
 def stop_awaiting_primary(vault: Vault, key: OpenedKey, is_excluded: Callable[[Region], bool]) -> Change | None:
     """Return the change that stops an ended replica from waiting for a primary in an excluded domain, or None."""
-    related, silent = key.metadata.multi_region, shared.unacknowledged_end(key.metadata)
-    if related is None or related.sent_until or silent is None or not is_excluded(silent):
+    related, primary_region = key.metadata.multi_region, shared.get_primary_unaware_of_end(key.metadata)
+    if related is None or related.sent_until or primary_region is None or not is_excluded(primary_region):
         return None
-    return Change((next_state(vault, key, multi_region=replace(related, sent_until=vault.newest)),))
+    return Change((build_next_state(vault, key, multi_region=replace(related, sent_until=vault.newest_domain_key)),))
 
 
-def applied(
-    vault: Vault, key: OpenedKey, message: Contents, material: Mapping[int, Material], now: int
+def apply_replication_message(
+    vault: Vault, key: OpenedKey, message: MessageContents, material: Mapping[int, PlaintextMaterial], now: int
 ) -> Change | None:
     """Return the change that a verified message makes to this key, or None. ``material`` is by version number.
 
@@ -149,20 +165,20 @@ def applied(
         raise RecordError("the replication message is for a different key")
     # Only the primary can change a replica, and only to a newer edition, so a replayed message rolls nothing back.
     if message.shared.edition > related.edition and message.sender.region == related.primary != key.metadata.region:
-        return _adopted(vault, key, related, message, material)
-    updated = _acknowledged(key.metadata, related, message)
+        return _adopt_primary_edition(vault, key, related, message, material)
+    updated = _apply_acknowledgement(key.metadata, related, message)
     if material and key.metadata.shredded and key.metadata.is_replica:
         # The primary was rolled back: it sends material although it had acknowledged the end of this key.
-        updated = shared.unlisted(
-            key.metadata.region, replace(updated, unacknowledged=_including(updated.unacknowledged, updated.primary))
+        updated = shared.remove_former_region(
+            key.metadata.region, replace(updated, unacknowledged=_add_regions(updated.unacknowledged, updated.primary))
         )
     if updated == related:
         return None
-    fields = {"rule": rule_beside(key.metadata, updated, now)} | _waiting(key.metadata, updated)
-    return Change((next_state(vault, key, multi_region=updated, **fields),))
+    fields = {"rule": adjust_shredding_rule(key.metadata, updated, now)} | _defer_deletion(key.metadata, updated)
+    return Change((build_next_state(vault, key, multi_region=updated, **fields),))
 
 
-def contends(metadata: KeyMetadata, message: Contents) -> bool:
+def has_primary_conflict(metadata: KeyMetadata, message: MessageContents) -> bool:
     """Whether this key and the sender's key both claim to be the primary, as after a restore from an old backup.
 
     The customer has to resolve this with UpdatePrimaryRegion, because either region could be lying.
@@ -173,59 +189,65 @@ def contends(metadata: KeyMetadata, message: Contents) -> bool:
 
 def is_up_to_date(metadata: KeyMetadata) -> bool:
     """Whether the key may acknowledge its primary's edition; not while it lacks material to be imported here."""
-    return not (metadata.is_replica and shared.lacks_pending(metadata))
+    return not (metadata.is_replica and shared.lacks_pending_material(metadata))
 
 
-def _has_next_step(metadata: KeyMetadata) -> bool:
+def _has_follow_up_step(metadata: KeyMetadata) -> bool:
     if metadata.is_replica or metadata.multi_region is None:
         return False
     if metadata.shredded:
         return bool(metadata.replicas)
-    waits = metadata.pending is not None and metadata.origin != EXTERNAL and not metadata.multi_region.unacknowledged
-    return waits or _may_be_deleted(metadata)
+    can_promote = (
+        metadata.pending is not None and metadata.origin != EXTERNAL_ORIGIN and not metadata.multi_region.unacknowledged
+    )
+    return can_promote or _is_ready_for_deletion(metadata)
 
 
-def _may_be_deleted(metadata: KeyMetadata) -> bool:
+def _is_ready_for_deletion(metadata: KeyMetadata) -> bool:
     return metadata.state == "PendingReplicaDeletion" and not metadata.replicas
 
 
-def _with_new_primary(here: Region, related: MultiRegion) -> MultiRegion:
+def _promote_first_replica(here: Region, related: MultiRegion) -> MultiRegion:
     """Return ``related`` with the first replica as the primary, and this region listed as a former one."""
     first, *others = related.replicas
-    return replace(related, primary=first, replicas=tuple(others), former=_including(related.former, here))
+    return replace(related, primary=first, replicas=tuple(others), former=_add_regions(related.former, here))
 
 
-def _acknowledged(metadata: KeyMetadata, related: MultiRegion, message: Contents) -> MultiRegion:
+def _apply_acknowledgement(metadata: KeyMetadata, related: MultiRegion, message: MessageContents) -> MultiRegion:
     """Return ``related`` updated with the acknowledgement or report in a message."""
     sender, edition = message.sender.region, message.shared.edition
     updated = related
     # Only the primary starts editions. A primary that receives a later edition was rolled back, and must wait.
     if edition == related.edition or (edition > related.edition and metadata.is_replica):
         # A message from the primary counts only if the sender knows that it is the primary, and lists this key's end.
-        if sender != related.primary or (message.shared.primary == sender and not shared.unacknowledged_end(metadata)):
+        if sender != related.primary or (
+            message.shared.primary == sender and not shared.get_primary_unaware_of_end(metadata)
+        ):
             unacknowledged = (
-                _including(related.unacknowledged, sender)
-                if _lacks_pending(metadata, message)
-                else _excluding(related.unacknowledged, sender)
+                _add_regions(related.unacknowledged, sender)
+                if _reports_missing_material(metadata, message)
+                else _remove_regions(related.unacknowledged, sender)
             )
             updated = replace(related, unacknowledged=unacknowledged)
         if message.ended:
-            updated = _ended(metadata, updated, message)
-    if message.ended and not metadata.is_replica and _is_ahead(related, message):
+            updated = _remove_ended_sender(metadata, updated, message)
+    if message.ended and not metadata.is_replica and _is_replica_ahead(related, message):
         # Only a newer edition than its own acknowledges the sender's end.
-        listed = _ended(metadata, replace(related, edition=edition + 1), message)
+        listed = _remove_ended_sender(metadata, replace(related, edition=edition + 1), message)
         updated = replace(
-            listed, former=_including(listed.former, sender), unacknowledged=_including(listed.unacknowledged, sender)
+            listed,
+            former=_add_regions(listed.former, sender),
+            unacknowledged=_add_regions(listed.unacknowledged, sender),
         )
     if sender in related.offered and not message.ended and not metadata.is_replica:
         replicas = tuple(sorted((*related.replicas, sender)))
-        return replace(updated, replicas=replicas, offered=_excluding(related.offered, sender))
+        return replace(updated, replicas=replicas, offered=_remove_regions(related.offered, sender))
     if metadata.is_replica and updated.primary in message.shared.former:  # only its primary can confirm that
-        return replace(updated, unacknowledged=_including(updated.unacknowledged, updated.primary))
+        return replace(updated, unacknowledged=_add_regions(updated.unacknowledged, updated.primary))
     return updated
 
 
-def _is_ahead(related: MultiRegion, message: Contents) -> bool:
+def _is_replica_ahead(related: MultiRegion, message: MessageContents) -> bool:
     """Whether an ended replica has a newer edition than its primary, or the same one without being listed in it.
 
     This means that the primary was rolled back, or that the replica lost the acknowledgement.
@@ -235,82 +257,86 @@ def _is_ahead(related: MultiRegion, message: Contents) -> bool:
     return edition > related.edition or (edition == related.edition and not is_listed)
 
 
-def _lacks_pending(metadata: KeyMetadata, message: Contents) -> bool:
+def _reports_missing_material(metadata: KeyMetadata, message: MessageContents) -> bool:
     """Whether a replica reports to its primary that it lacks the pending material."""
     return not (metadata.is_replica or metadata.pending is None or message.shared.pending or message.ended)
 
 
-def _ended(metadata: KeyMetadata, related: MultiRegion, message: Contents) -> MultiRegion:
+def _remove_ended_sender(metadata: KeyMetadata, related: MultiRegion, message: MessageContents) -> MultiRegion:
     """Return ``related`` updated for the end of the sender's key.
 
     If the sender was about to become the primary and had not acknowledged that, this key remains the primary.
     """
     ended = message.sender.region
-    steps_back = ended == related.primary and message.shared.primary == metadata.region
-    if metadata.is_replica and not steps_back:
+    stays_primary = ended == related.primary and message.shared.primary == metadata.region
+    if metadata.is_replica and not stays_primary:
         return related
     if ended not in {related.primary, *related.replicas, *related.offered}:
         return related
     return replace(
         related,
         primary=metadata.region,
-        replicas=_excluding(related.replicas, ended, metadata.region),
-        offered=_excluding(related.offered, ended),
-        former=_including(related.former, ended),
-        unacknowledged=_excluding(related.unacknowledged, ended),
+        replicas=_remove_regions(related.replicas, ended, metadata.region),
+        offered=_remove_regions(related.offered, ended),
+        former=_add_regions(related.former, ended),
+        unacknowledged=_remove_regions(related.unacknowledged, ended),
     )
 
 
-def _waiting(metadata: KeyMetadata, related: MultiRegion) -> dict[str, Any]:
+def _defer_deletion(metadata: KeyMetadata, related: MultiRegion) -> dict[str, Any]:
     """Return the metadata changes that make a scheduled deletion wait for newly discovered replicas."""
     waits = metadata.state == "PendingDeletion" and related.primary == metadata.region and related.replicas
     return {"state": "PendingReplicaDeletion", "deletion": 0} if waits else {}
 
 
-def _excluding(regions: tuple[Region, ...], *without: Region) -> tuple[Region, ...]:
+def _remove_regions(regions: tuple[Region, ...], *without: Region) -> tuple[Region, ...]:
     return tuple([region for region in regions if region not in without])
 
 
-def _including(regions: tuple[Region, ...], *more: Region) -> tuple[Region, ...]:
+def _add_regions(regions: tuple[Region, ...], *more: Region) -> tuple[Region, ...]:
     return tuple(sorted({*regions, *more}))
 
 
-def _adopted(
+def _adopt_primary_edition(
     vault: Vault,
     key: OpenedKey,
     related: MultiRegion,
-    message: Contents,
-    material: Mapping[int, Material],
+    message: MessageContents,
+    material: Mapping[int, PlaintextMaterial],
 ) -> Change | None:
     """Return the change by which a replica adopts its primary's edition, or None if nothing changes.
 
     From a former or ended primary, the replica accepts only the identity of the new primary. It stays one edition
     behind, so that the new primary sends the rest together with the material.
     """
-    metadata, theirs, sender = key.metadata, message.shared, message.sender.region
-    is_known = metadata.region in (theirs.former if metadata.shredded else theirs.regions)
-    primary = sender if metadata.shredded and theirs.primary == metadata.region else theirs.primary
+    metadata, remote, sender = key.metadata, message.shared, message.sender.region
+    is_known = metadata.region in (remote.former if metadata.shredded else remote.regions)
+    primary = sender if metadata.shredded and remote.primary == metadata.region else remote.primary
     takes_over = primary == metadata.region
-    is_whole = takes_over or (primary == sender and (metadata.shredded > 0 or (is_known and not message.ended)))
-    unacknowledged = _excluding(related.unacknowledged, sender)
+    adopts_everything = takes_over or (
+        primary == sender and (metadata.shredded > 0 or (is_known and not message.ended))
+    )
+    unacknowledged = _remove_regions(related.unacknowledged, sender)
     updated = MultiRegion(
         primary=primary,
-        replicas=theirs.replicas,
-        offered=theirs.offered,
-        former=theirs.former,
-        edition=theirs.edition if is_whole else theirs.edition - 1,
-        unacknowledged=unacknowledged if is_known else _including(unacknowledged, primary),
-        sent_until=vault.newest if is_known and shared.unacknowledged_end(metadata) else related.sent_until,
+        replicas=remote.replicas,
+        offered=remote.offered,
+        former=remote.former,
+        edition=remote.edition if adopts_everything else remote.edition - 1,
+        unacknowledged=unacknowledged if is_known else _add_regions(unacknowledged, primary),
+        sent_until=vault.newest_domain_key
+        if is_known and shared.get_primary_unaware_of_end(metadata)
+        else related.sent_until,
     )
-    if metadata.shredded or not is_whole:
-        return None if updated == related else Change((next_state(vault, key, multi_region=updated),))
-    fields: dict[str, Any] = {"multi_region": updated, **_waiting(metadata, updated)}
+    if metadata.shredded or not adopts_everything:
+        return None if updated == related else Change((build_next_state(vault, key, multi_region=updated),))
+    fields: dict[str, Any] = {"multi_region": updated, **_defer_deletion(metadata, updated)}
     if metadata.state == "Creating":
         fields["state"] = "Enabled"
-    fields |= {"rotation_period": theirs.rotation_period, "rotation_due": theirs.rotation_due}
+    fields |= {"rotation_period": remote.rotation_period, "rotation_due": remote.rotation_due}
     if takes_over:  # a replica is chosen only if it has all versions
-        return Change((next_state(vault, key, **fields),))
-    if shared.lacks_versions(theirs.versions, metadata.versions):  # the primary was rolled back, and has to be replaced
+        return Change((build_next_state(vault, key, **fields),))
+    if shared.lacks_versions(remote.versions, metadata.versions):  # the primary was rolled back, and has to be replaced
         return None
-    tokens, removed, versions = synchronized_versions(vault, key, theirs, material)
-    return Change((next_state(vault, key, tokens=tokens, removed=removed, **fields, **versions),))
+    tokens, removed, versions = synchronize_versions(vault, key, remote, material)
+    return Change((build_next_state(vault, key, tokens=tokens, removed=removed, **fields, **versions),))

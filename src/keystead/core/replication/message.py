@@ -15,39 +15,39 @@ from msgspec import Meta
 
 from keystead.core.domain.state import DomainState, Member
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
-from keystead.core.keys.metadata import MOST_SIGNERS
+from keystead.core.keys.metadata import MAX_SIGNERS
 from keystead.core.keys.record import OpenedKey
-from keystead.core.keys.vault import Material
-from keystead.core.replication.shared import Shared
-from keystead.core.tokens.envelope import bound
+from keystead.core.keys.vault import PlaintextMaterial
+from keystead.core.replication.shared import SharedProperties
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import FormatError, NotAMember, WrongDomain
 from keystead.identifiers import AccountId, KeyId, ModuleId, Region
-from keystead.primitives.digest import labelled_digest, sha256
+from keystead.primitives.digest import hash_with_label, sha256
 from keystead.primitives.hpke import RecipientKey, seal_to
 from keystead.primitives.labels import Label
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey, verify
 
-_LENGTH: Final = 4
+_LENGTH_PREFIX_BYTES: Final = 4
 
 
-class Address(msgspec.Struct, frozen=True, array_like=True):
+class RegionAddress(msgspec.Struct, frozen=True, array_like=True):
     """A region and its domain."""
 
     region: Region
     domain: Bytes32
 
 
-class Contents(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
+class MessageContents(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """The signed contents of a replication message."""
 
-    sender: Address
+    sender: RegionAddress
     author: Bytes16
     """The signing member of the sender's domain."""
-    addressee: Address
+    addressee: RegionAddress
     account: AccountId
     key_id: KeyId
-    shared: Shared
+    shared: SharedProperties
     """The shared properties as the sender knows them."""
     public_key: bytes = b""
     """The public key of a key pair."""
@@ -59,7 +59,7 @@ class Contents(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """``compute_request_digest`` of the customer's request that the sender authorized; empty if there is none."""
     expires: Annotated[int, Meta(ge=0, lt=2**53)] = 0
     """When the authorization of that request expires."""
-    signers: Annotated[tuple[Bytes32, ...], Meta(max_length=MOST_SIGNERS)] = ()
+    signers: Annotated[tuple[Bytes32, ...], Meta(max_length=MAX_SIGNERS)] = ()
     """The key's signers; see ``KeyMetadata.signers``."""
 
 
@@ -81,58 +81,69 @@ class ReplicationMessage(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-def _without_signers(fields: list[Any]) -> None:
+def _omit_empty_signers(fields: list[Any]) -> None:
     """Omit the signers field if it is empty, so that the encoding equals that of earlier releases."""
     if not fields[-1]:
         fields.pop()
 
 
-CONTENTS_CODEC: Final[DocumentCodec[Contents]] = DocumentCodec(
-    Contents, "keystead letter contents", 1, _without_signers
+CONTENTS_CODEC: Final[DocumentCodec[MessageContents]] = DocumentCodec(
+    MessageContents, "keystead letter contents", 1, _omit_empty_signers
 )
-CODEC: Final[DocumentCodec[ReplicationMessage]] = DocumentCodec(ReplicationMessage, "keystead letter", 1)
+MESSAGE_CODEC: Final[DocumentCodec[ReplicationMessage]] = DocumentCodec(ReplicationMessage, "keystead letter", 1)
 
 
-def request_digest(body: bytes, principal: str) -> bytes:
+def compute_request_digest(body: bytes, principal: str) -> bytes:
     """Return the digest that binds a message to a customer's request: of its body's SHA-256 and its principal."""
-    return labelled_digest(Label.REPLICATION_MESSAGE, body, principal.encode())
+    return hash_with_label(Label.REPLICATION_MESSAGE, body, principal.encode())
 
 
-def sign_message(contents: Contents, materials: Sequence[Secret], to: Iterable[Member], author: IdentityKey) -> bytes:
+def sign_message(
+    contents: MessageContents, materials: Sequence[Secret], recipients: Iterable[Member], author: IdentityKey
+) -> bytes:
     """Return the signed message, with a package for each of ``recipients`` if there is material."""
-    stated = CONTENTS_CODEC.encode(contents)
+    encoded_contents = CONTENTS_CODEC.encode(contents)
     packages: tuple[MaterialPackage, ...] = ()
     if materials:
-        with _packed(materials) as packed:
+        with _pack_secrets(materials) as packed:
             packages = tuple(
                 [
-                    MaterialPackage(member.id, seal_to(member.hybrid_key, _info(stated, member.id), packed.view))
-                    for member in to
+                    MaterialPackage(
+                        member.id,
+                        seal_to(member.hybrid_key, _build_hpke_info(encoded_contents, member.id), packed.view),
+                    )
+                    for member in recipients
                 ]
             )
-    return CODEC.encode(
-        ReplicationMessage(stated, packages, author.sign(Label.REPLICATION_MESSAGE, _signed(stated, packages)))
+    return MESSAGE_CODEC.encode(
+        ReplicationMessage(
+            encoded_contents,
+            packages,
+            author.sign(Label.REPLICATION_MESSAGE, _encode_signed_data(encoded_contents, packages)),
+        )
     )
 
 
-def verify_message(encoded: bytes, here: Address, partner: DomainState) -> tuple[ReplicationMessage, Contents]:
+def verify_message(
+    encoded: bytes, here: RegionAddress, partner: DomainState
+) -> tuple[ReplicationMessage, MessageContents]:
     """Verify that an active member of the partner's domain sent a message to this address.
 
     Raises FormatError, WrongDomain, NotAMember, SignatureError.
     """
-    message = CODEC.decode(encoded)
+    message = MESSAGE_CODEC.decode(encoded)
     contents = CONTENTS_CODEC.decode(message.contents)
     # Stops one partner from speaking for another region, and a relay from redirecting a message to this one.
     if contents.sender.domain != partner.domain or contents.addressee != here:
         raise WrongDomain("the replication message is not from its region's domain, or is not addressed to this one")
-    author = partner.member(ModuleId(contents.author))
+    author = partner.find_member(ModuleId(contents.author))
     # Stops a module that was removed from the partner's domain from signing messages.
-    if author is None or author.id not in partner.active:
+    if author is None or author.id not in partner.active_member_ids:
         raise NotAMember("the author of the replication message is not an active member")
     verify(
         author.identity,
         Label.REPLICATION_MESSAGE,
-        _signed(message.contents, message.packages),
+        _encode_signed_data(message.contents, message.packages),
         message.signature,
     )
     return message, contents
@@ -148,40 +159,40 @@ def decrypt_material(message: ReplicationMessage, member: ModuleId, key: Recipie
     sealed = next((package.sealed for package in message.packages if package.member == member), None)
     if sealed is None:
         raise NotAMember("the replication message has no package for this module")
-    with key.open(_info(message.contents, member), sealed) as packed:
+    with key.open(_build_hpke_info(message.contents, member), sealed) as packed:
         return tuple(_split_secrets(packed.view))
 
 
-def _info(contents: bytes, recipient: bytes) -> bytes:
-    return Label.REPLICATION_MESSAGE.value + b"\x00" + bound(sha256(contents), recipient)
+def _build_hpke_info(contents: bytes, recipient: bytes) -> bytes:
+    return Label.REPLICATION_MESSAGE.value + b"\x00" + join_length_prefixed(sha256(contents), recipient)
 
 
-def _signed(contents: bytes, packages: tuple[MaterialPackage, ...]) -> bytes:
-    return bound(contents, *[part for package in packages for part in (package.member, package.sealed)])
+def _encode_signed_data(contents: bytes, packages: tuple[MaterialPackage, ...]) -> bytes:
+    return join_length_prefixed(contents, *[part for package in packages for part in (package.member, package.sealed)])
 
 
-def _packed(parts: Sequence[Secret]) -> Secret:
-    packed = Secret.blank(sum(_LENGTH + len(secret) for secret in parts))
-    place = 0
+def _pack_secrets(parts: Sequence[Secret]) -> Secret:
+    packed = Secret.zeros(sum(_LENGTH_PREFIX_BYTES + len(secret) for secret in parts))
+    offset = 0
     for part in parts:
-        start = place + _LENGTH
-        packed.view[place:start] = len(part).to_bytes(_LENGTH, "big")
-        place = start + len(part)
-        packed.view[start:place] = part.view
+        start = offset + _LENGTH_PREFIX_BYTES
+        packed.view[offset:start] = len(part).to_bytes(_LENGTH_PREFIX_BYTES, "big")
+        offset = start + len(part)
+        packed.view[start:offset] = part.view
     return packed
 
 
 def _split_secrets(packed: memoryview) -> Iterable[Secret]:
-    place = 0
-    while place < len(packed):
-        start = place + _LENGTH
-        place = start + int.from_bytes(packed[place:start], "big")
-        if not start < place <= len(packed):
+    offset = 0
+    while offset < len(packed):
+        start = offset + _LENGTH_PREFIX_BYTES
+        offset = start + int.from_bytes(packed[offset:start], "big")
+        if not start < offset <= len(packed):
             raise FormatError("the material does not have the stated length")
-        yield Secret.from_buffer(packed[start:place])
+        yield Secret.from_buffer(packed[start:offset])
 
 
-class CustomersRequest(msgspec.Struct, frozen=True, gc=False):
+class AuthorizedRequest(msgspec.Struct, frozen=True, gc=False):
     """A customer's request that this region authorized, as a message reports it to another region."""
 
     request: bytes
@@ -192,11 +203,11 @@ class CustomersRequest(msgspec.Struct, frozen=True, gc=False):
     """Whether the request creates a replica, which needs the material although the primary does not list it yet."""
 
 
-class ReadMessage(msgspec.Struct, frozen=True, gc=False):
+class VerifiedMessage(msgspec.Struct, frozen=True, gc=False):
     """A verified and decrypted message from a partner's domain."""
 
-    contents: Contents
-    material: Mapping[int, Material]
+    contents: MessageContents
+    material: Mapping[int, PlaintextMaterial]
     """The material by version number, with 0 for the pending version. It is wiped at the end of a ``with`` block."""
 
     def wipe(self) -> None:
@@ -214,7 +225,7 @@ class ReadMessage(msgspec.Struct, frozen=True, gc=False):
 class Replication(Protocol):
     """Writes and verifies replication messages as a member of the domain."""
 
-    def write_message(self, key: OpenedKey, to: Region, about: CustomersRequest | None = None) -> bytes:
+    def write_message(self, key: OpenedKey, to: Region, about: AuthorizedRequest | None = None) -> bytes:
         """Return a message with this key's shared properties, and its material if the region has a replica.
 
         Raises:
@@ -223,7 +234,7 @@ class Replication(Protocol):
             ServiceError: UnsupportedOperationException for a new replica in a region with weaker module requirements.
         """
 
-    def read_contents(self, message: bytes, region: Region) -> Contents:
+    def read_contents(self, message: bytes, region: Region) -> MessageContents:
         """Verify a message to this region, without decrypting its material.
 
         Raises:
@@ -231,7 +242,7 @@ class Replication(Protocol):
             FormatError, WrongDomain, NotAMember, SignatureError: the message is not authentic.
         """
 
-    def read_message(self, message: bytes, region: Region) -> ReadMessage:
+    def read_message(self, message: bytes, region: Region) -> VerifiedMessage:
         """Verify and decrypt a message to this region.
 
         Raises the errors of ``read_contents``, and:

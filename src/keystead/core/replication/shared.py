@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.encoding import Bytes32
-from keystead.core.keys.metadata import Days, KeyMetadata, KeyVersion, Moment, MultiRegion
+from keystead.core.keys.metadata import Days, KeyMetadata, KeyVersion, MultiRegion, TimestampMs
 from keystead.core.protocols.aws_json.shapes import KeySpec, KeyUsageType, OriginType
 from keystead.identifiers import Region
 
@@ -17,7 +17,7 @@ class SharedVersion(msgspec.Struct, frozen=True, array_like=True):
 
     number: Annotated[int, msgspec.Meta(ge=0)]
     material_id: Bytes32
-    created: Moment
+    created: TimestampMs
     kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"]
 
 
@@ -25,7 +25,7 @@ Versions: TypeAlias = tuple[KeyVersion, ...] | tuple[SharedVersion, ...]
 """A key's versions, oldest first."""
 
 
-class Shared(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
+class SharedProperties(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """Properties that the primary key decides for all related keys."""
 
     spec: KeySpec
@@ -37,7 +37,7 @@ class Shared(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     former: tuple[Region, ...]
     edition: Annotated[int, msgspec.Meta(ge=1)]
     rotation_period: Days
-    rotation_due: Moment
+    rotation_due: TimestampMs
     versions: tuple[SharedVersion, ...]
     pending: SharedVersion | None
 
@@ -47,7 +47,7 @@ class Shared(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         return frozenset((self.primary, *self.replicas))
 
 
-def shared(metadata: KeyMetadata) -> Shared | None:
+def get_shared_properties(metadata: KeyMetadata) -> SharedProperties | None:
     """Return the shared properties as this key knows them; None for a single-Region key.
 
     A replica lists pending material only if it has that material, so that its primary does not promote it too early.
@@ -55,7 +55,7 @@ def shared(metadata: KeyMetadata) -> Shared | None:
     related = metadata.multi_region
     if related is None:
         return None
-    return Shared(
+    return SharedProperties(
         spec=metadata.spec,
         usage=metadata.usage,
         origin=metadata.origin,
@@ -66,14 +66,14 @@ def shared(metadata: KeyMetadata) -> Shared | None:
         edition=related.edition,
         rotation_period=metadata.rotation_period,
         rotation_due=metadata.rotation_due,
-        versions=tuple([_shared(version) for version in metadata.versions]),
+        versions=tuple([_to_shared_version(version) for version in metadata.versions]),
         pending=None
-        if metadata.pending is None or (metadata.is_replica and lacks_pending(metadata))
-        else _shared(metadata.pending),
+        if metadata.pending is None or (metadata.is_replica and lacks_pending_material(metadata))
+        else _to_shared_version(metadata.pending),
     )
 
 
-def announced(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata:
+def mark_for_replication(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata:
     """Return ``after`` with the regions that must acknowledge this change marked as unacknowledged.
 
     Every change of a key passes through this function, so operations need not know which properties are shared. A
@@ -84,25 +84,25 @@ def announced(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata:
     if related is None or before.multi_region is None:
         return after
     if before.is_replica and after.is_replica:
-        if after.ends_after(before):
+        if after.is_newly_shredded(before):
             # If this region is listed as former, that was an earlier replica: this one's end is not acknowledged yet.
-            return _with_unacknowledged(after, unlisted(after.region, related), {related.primary})
-        return _with_unacknowledged(after, related, {related.primary}) if _has_lost_pending(before, after) else after
-    if shared(before) == shared(after):
+            return _add_unacknowledged(after, remove_former_region(after.region, related), {related.primary})
+        return _add_unacknowledged(after, related, {related.primary}) if _has_lost_pending(before, after) else after
+    if get_shared_properties(before) == get_shared_properties(after):
         return after
-    left = set() if before.is_replica else set(related.former) - set(before.multi_region.former)
-    everybody = {related.primary, *related.replicas, *left}
-    return _with_unacknowledged(after, replace(related, edition=related.edition + 1), everybody)
+    departed = set() if before.is_replica else set(related.former) - set(before.multi_region.former)
+    all_regions = {related.primary, *related.replicas, *departed}
+    return _add_unacknowledged(after, replace(related, edition=related.edition + 1), all_regions)
 
 
-def is_awaited(metadata: KeyMetadata) -> bool:
+def is_pending_material_missing(metadata: KeyMetadata) -> bool:
     """Whether a related key, or this one, may still lack the pending material."""
     if metadata.pending is None or metadata.multi_region is None:
         return False
-    return bool(metadata.multi_region.unacknowledged) or not metadata.pending.is_there
+    return bool(metadata.multi_region.unacknowledged) or not metadata.pending.has_material
 
 
-def unacknowledged_end(metadata: KeyMetadata) -> Region | None:
+def get_primary_unaware_of_end(metadata: KeyMetadata) -> Region | None:
     """Return the primary's region if it has not yet acknowledged the end of this replica; otherwise None.
 
     Until it does, the primary may still send the key's material to this region.
@@ -113,14 +113,14 @@ def unacknowledged_end(metadata: KeyMetadata) -> Region | None:
     return None if metadata.region in related.former else related.primary
 
 
-def unlisted(region: Region, related: MultiRegion) -> MultiRegion:
+def remove_former_region(region: Region, related: MultiRegion) -> MultiRegion:
     """Return ``related`` without this region in ``former``."""
     return replace(related, former=tuple([former for former in related.former if former != region]))
 
 
-def lacks_versions(versions: Versions, of: Versions) -> bool:
+def lacks_versions(versions: Versions, reference: Versions) -> bool:
     """Whether ``versions`` is a strict prefix of ``reference``, which means that its key was rolled back."""
-    ids, expected = ([version.material_id for version in listed] for listed in (versions, of))
+    ids, expected = ([version.material_id for version in listed] for listed in (versions, reference))
     return len(ids) < len(expected) and ids == expected[: len(ids)]
 
 
@@ -129,22 +129,22 @@ def have_same_versions(ours: Versions, theirs: Versions) -> bool:
     return [version.material_id for version in ours] == [version.material_id for version in theirs]
 
 
-def lacks_pending(metadata: KeyMetadata) -> bool:
+def lacks_pending_material(metadata: KeyMetadata) -> bool:
     """Whether pending material must still be imported in this region; never for an ended key."""
-    return metadata.pending is not None and not metadata.pending.is_there and not metadata.shredded
+    return metadata.pending is not None and not metadata.pending.has_material and not metadata.shredded
 
 
 def _has_lost_pending(before: KeyMetadata, after: KeyMetadata) -> bool:
     """Whether the change removes the pending material, which stays pending."""
     if before.pending is None or after.pending is None or before.pending.material_id != after.pending.material_id:
         return False
-    return before.pending.is_there and not after.pending.is_there
+    return before.pending.has_material and not after.pending.has_material
 
 
-def _shared(version: KeyVersion) -> SharedVersion:
+def _to_shared_version(version: KeyVersion) -> SharedVersion:
     return SharedVersion(version.number, version.material_id, version.created, version.kind)
 
 
-def _with_unacknowledged(metadata: KeyMetadata, related: MultiRegion, regions: AbstractSet[Region]) -> KeyMetadata:
+def _add_unacknowledged(metadata: KeyMetadata, related: MultiRegion, regions: AbstractSet[Region]) -> KeyMetadata:
     unacknowledged = {*regions, *related.unacknowledged} - {metadata.region}
     return replace(metadata, multi_region=replace(related, unacknowledged=tuple(sorted(unacknowledged))))

@@ -29,31 +29,31 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.tokens.envelope import bound
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import FormatError
-from keystead.identifiers import MULTI_REGION, KeyId, format_key_id
-from keystead.primitives.sealing import NONCE, OVERHEAD
+from keystead.identifiers import MULTI_REGION_PREFIX, KeyId, format_key_id
+from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES
 
-FORMAT: Final = 1
+SINGLE_FORMAT: Final = 1
 OUTER_FORMAT: Final = 2
 SERIES_FORMAT: Final = 3
-_IN_SERIES: Final = bytes((SERIES_FORMAT,))
-_OF_ONE_REGION: Final = 0
+_SERIES_FORMAT_BYTE: Final = bytes((SERIES_FORMAT,))
+_SINGLE_REGION_KEY_ID: Final = 0
 """The key id is a UUID."""
-_MULTI_REGION: Final = 1
+_MULTI_REGION_KEY_ID: Final = 1
 """The key id is ``mrk-`` and 32 hexadecimal digits."""
 _KEY_ID_END: Final = 2 + 16
 _NONCE_START: Final = _KEY_ID_END + 4
-HEADER: Final = _NONCE_START
+HEADER_BYTES: Final = _NONCE_START
 """Size of the header, which contains the format, the key id and the key version."""
-_PREFIX: Final = _NONCE_START + NONCE
-_NUMBER: Final = 2
-_SHORTEST: Final = _PREFIX + OVERHEAD
-TAG: Final = 16
-VECTOR_SIZES: Final = (12, 16)
+_NONCE_END: Final = _NONCE_START + NONCE_BYTES
+_SERIES_NUMBER_BYTES: Final = 2
+_MIN_BLOB_BYTES: Final = _NONCE_END + OVERHEAD_BYTES
+OUTER_TAG_BYTES: Final = 16
+OUTER_IV_SIZES: Final = (12, 16)
 """Accepted sizes of the initialization vector, in bytes."""
-MOST_METADATA: Final = 20
-_BY_SERVICE: Final = b"by a service"
+MAX_OUTER_METADATA_BYTES: Final = 20
+_SERVICE_CONTEXT_MARKER: Final = b"by a service"
 
 
 class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
@@ -70,32 +70,32 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
 
     def encode(self) -> bytes:
         """Return the canonical encoding."""
-        number = b"" if self.number is None else series_number(self.number)
-        return b"".join((header(self.key_id, self.version, self._format), self.nonce, number, self.sealed))
+        number = b"" if self.number is None else encode_series_number(self.number)
+        return b"".join((encode_header(self.key_id, self.version, self._format), self.nonce, number, self.sealed))
 
     @classmethod
     def decode(cls, encoded: bytes) -> "CiphertextBlob":
         """Parse a blob; raises FormatError."""
         if is_too_short(encoded):
             raise FormatError("too short to be a ciphertext")
-        if encoded[0] not in {FORMAT, SERIES_FORMAT}:
+        if encoded[0] not in {SINGLE_FORMAT, SERIES_FORMAT}:
             raise FormatError("unknown ciphertext format")
         version = int.from_bytes(encoded[_KEY_ID_END:_NONCE_START], "big")
         if version == 0:
             raise FormatError("a ciphertext with key version 0")
-        key_id, nonce = _key_id(encoded[1], encoded[2:_KEY_ID_END]), encoded[_NONCE_START:_PREFIX]
-        if encoded[0] == FORMAT:
-            return cls(key_id, version, nonce, encoded[_PREFIX:])
-        begin = _PREFIX + _NUMBER
-        return cls(key_id, version, nonce, encoded[begin:], int.from_bytes(encoded[_PREFIX:begin], "big"))
+        key_id, nonce = _decode_key_id(encoded[1], encoded[2:_KEY_ID_END]), encoded[_NONCE_START:_NONCE_END]
+        if encoded[0] == SINGLE_FORMAT:
+            return cls(key_id, version, nonce, encoded[_NONCE_END:])
+        begin = _NONCE_END + _SERIES_NUMBER_BYTES
+        return cls(key_id, version, nonce, encoded[begin:], int.from_bytes(encoded[_NONCE_END:begin], "big"))
 
-    def aad(self, encryption_context: Mapping[str, str]) -> bytes:
+    def build_aad(self, encryption_context: Mapping[str, str]) -> bytes:
         """Return the additional authenticated data."""
-        return binding(self.key_id, self.version, encryption_context, self._format)
+        return build_binding(self.key_id, self.version, encryption_context, self._format)
 
     @property
     def _format(self) -> int:
-        return FORMAT if self.number is None else SERIES_FORMAT
+        return SINGLE_FORMAT if self.number is None else SERIES_FORMAT
 
 
 class OuterBlob(msgspec.Struct, frozen=True, gc=False):
@@ -109,7 +109,7 @@ class OuterBlob(msgspec.Struct, frozen=True, gc=False):
 
     def encode(self) -> bytes:
         """Return the canonical encoding."""
-        return b"%c%b%b" % (OUTER_FORMAT, header(self.key_id, self.version)[1:], self.layer)
+        return b"%c%b%b" % (OUTER_FORMAT, encode_header(self.key_id, self.version)[1:], self.layer)
 
 
 class ServiceContext(dict[str, str]):
@@ -122,49 +122,51 @@ class ServiceContext(dict[str, str]):
     __slots__ = ()
 
 
-def decode_any(encoded: bytes) -> CiphertextBlob | OuterBlob:
+def decode_any_blob(encoded: bytes) -> CiphertextBlob | OuterBlob:
     """Parse a ciphertext of either format; raises FormatError."""
     if not encoded or encoded[0] != OUTER_FORMAT:
         return CiphertextBlob.decode(encoded)
     # Both formats share their header, and an outer layer is longer than the shortest blob: reuse the checks.
-    named = CiphertextBlob.decode(bytes((FORMAT,)) + encoded[1:])
-    return OuterBlob(named.key_id, named.version, encoded[_NONCE_START:])
+    parsed = CiphertextBlob.decode(bytes((SINGLE_FORMAT,)) + encoded[1:])
+    return OuterBlob(parsed.key_id, parsed.version, encoded[_NONCE_START:])
 
 
 def is_too_short(encoded: bytes) -> bool:
     """Whether the bytes are shorter than any valid ciphertext of their format."""
-    return len(encoded) < _SHORTEST + (_NUMBER if encoded[:1] == _IN_SERIES else 0)
+    return len(encoded) < _MIN_BLOB_BYTES + (_SERIES_NUMBER_BYTES if encoded[:1] == _SERIES_FORMAT_BYTE else 0)
 
 
-def series_number(number: int) -> bytes:
+def encode_series_number(number: int) -> bytes:
     """Return the encoding of a number in a series."""
-    return number.to_bytes(_NUMBER, "big")
+    return number.to_bytes(_SERIES_NUMBER_BYTES, "big")
 
 
-def binding(key_id: KeyId, version: int, encryption_context: Mapping[str, str], form: int = FORMAT) -> bytes:
+def build_binding(
+    key_id: KeyId, version: int, encryption_context: Mapping[str, str], blob_format: int = SINGLE_FORMAT
+) -> bytes:
     """Return the data that a ciphertext is bound to: format, key id, key version and sorted encryption context."""
-    head = header(key_id, version, form)
+    head = encode_header(key_id, version, blob_format)
     if not encryption_context:
         return head
     parts = [part.encode() for pair in sorted(encryption_context.items()) for part in pair]
     if isinstance(encryption_context, ServiceContext):
-        parts.append(_BY_SERVICE)  # an odd number of parts, which no other context has
-    return head + bound(*parts)
+        parts.append(_SERVICE_CONTEXT_MARKER)  # an odd number of parts, which no other context has
+    return head + join_length_prefixed(*parts)
 
 
 @lru_cache(maxsize=4096)
-def header(key_id: KeyId, version: int, form: int = FORMAT) -> bytes:
+def encode_header(key_id: KeyId, version: int, blob_format: int = SINGLE_FORMAT) -> bytes:
     """Return the first ``HEADER_BYTES`` of a ciphertext blob for this key version."""
-    kind = _MULTI_REGION if key_id.startswith(MULTI_REGION) else _OF_ONE_REGION
-    raw = bytes.fromhex(key_id.removeprefix(MULTI_REGION).replace("-", ""))
-    return b"%c%c%b%b" % (form, kind, raw, version.to_bytes(4, "big"))
+    kind = _MULTI_REGION_KEY_ID if key_id.startswith(MULTI_REGION_PREFIX) else _SINGLE_REGION_KEY_ID
+    raw = bytes.fromhex(key_id.removeprefix(MULTI_REGION_PREFIX).replace("-", ""))
+    return b"%c%c%b%b" % (blob_format, kind, raw, version.to_bytes(4, "big"))
 
 
 @lru_cache(maxsize=4096)
-def _key_id(kind: int, raw: bytes) -> KeyId:
-    if kind not in {_OF_ONE_REGION, _MULTI_REGION}:
+def _decode_key_id(kind: int, raw: bytes) -> KeyId:
+    if kind not in {_SINGLE_REGION_KEY_ID, _MULTI_REGION_KEY_ID}:
         raise FormatError("unknown kind of key id in a ciphertext")
-    return format_key_id(raw, multi_region=kind == _MULTI_REGION)
+    return format_key_id(raw, multi_region=kind == _MULTI_REGION_KEY_ID)
 
 
 class OuterLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -177,7 +179,11 @@ class OuterLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     def encode(self) -> bytes:
         """Return the canonical encoding; raises FormatError if a part has a wrong size."""
-        if len(self.vector) not in VECTOR_SIZES or len(self.tag) != TAG or len(self.metadata) > MOST_METADATA:
+        if (
+            len(self.vector) not in OUTER_IV_SIZES
+            or len(self.tag) != OUTER_TAG_BYTES
+            or len(self.metadata) > MAX_OUTER_METADATA_BYTES
+        ):
             raise FormatError("a part of the outer layer has a wrong size")
         vector, metadata = (bytes((len(part),)) + part for part in (self.vector, self.metadata))
         return vector + metadata + self.tag + self.ciphertext
@@ -185,15 +191,15 @@ class OuterLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     @classmethod
     def decode(cls, encoded: bytes) -> "OuterLayer":
         """Parse an outer layer; raises FormatError."""
-        vector, rest = _part(encoded)
-        metadata, rest = _part(rest)
-        layer = cls(vector=vector, metadata=metadata, tag=rest[:TAG], ciphertext=rest[TAG:])
+        vector, rest = _split_length_prefixed(encoded)
+        metadata, rest = _split_length_prefixed(rest)
+        layer = cls(vector=vector, metadata=metadata, tag=rest[:OUTER_TAG_BYTES], ciphertext=rest[OUTER_TAG_BYTES:])
         if layer.encode() != encoded:
             raise FormatError("not an outer layer")
         return layer
 
 
-def _part(encoded: bytes) -> tuple[bytes, bytes]:
+def _split_length_prefixed(encoded: bytes) -> tuple[bytes, bytes]:
     if not encoded:
         raise FormatError("not an outer layer")
     end = 1 + encoded[0]

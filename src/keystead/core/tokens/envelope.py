@@ -15,14 +15,14 @@ import msgspec
 from keystead.errors import FormatError
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE, OVERHEAD
+from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES
 
-VERSION: Final = 1
-DOMAIN_KEY_ID: Final = 16
-_HEADER: Final = 2 + DOMAIN_KEY_ID
-_PREFIX: Final = _HEADER + NONCE
-_SHORT: Final = 256
-_LENGTHS: Final = tuple(size.to_bytes(4, "big") for size in range(_SHORT))
+ENVELOPE_VERSION: Final = 1
+DOMAIN_KEY_ID_BYTES: Final = 16
+_HEADER_BYTES: Final = 2 + DOMAIN_KEY_ID_BYTES
+_NONCE_END: Final = _HEADER_BYTES + NONCE_BYTES
+_PRECOMPUTED_LENGTH_COUNT: Final = 256
+_LENGTH_PREFIXES: Final = tuple(size.to_bytes(4, "big") for size in range(_PRECOMPUTED_LENGTH_COUNT))
 
 
 @unique
@@ -65,38 +65,40 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
 
     def encode(self) -> bytes:
         """Return the canonical encoding."""
-        return b"".join((header(self.sealed_class, self.domain_key), self.nonce, self.sealed))
+        return b"".join((encode_header(self.sealed_class, self.domain_key), self.nonce, self.sealed))
 
     @classmethod
     def decode(cls, encoded: bytes, expected: SealedClass) -> "Envelope":
         """Parse an envelope; raises FormatError for another class or version."""
-        if len(encoded) < _PREFIX + OVERHEAD:
+        if len(encoded) < _NONCE_END + OVERHEAD_BYTES:
             raise FormatError("too short to be sealed under a domain key")
-        if encoded[0] != VERSION:
+        if encoded[0] != ENVELOPE_VERSION:
             raise FormatError("sealed in another version of the format")
         if encoded[1] != expected:
             raise FormatError("the envelope contains a different class of object")
-        return cls(expected, DomainKeyId(encoded[2:_HEADER]), encoded[_HEADER:_PREFIX], encoded[_PREFIX:])
+        return cls(
+            expected, DomainKeyId(encoded[2:_HEADER_BYTES]), encoded[_HEADER_BYTES:_NONCE_END], encoded[_NONCE_END:]
+        )
 
-    def aad(self, binding: bytes) -> bytes:
+    def build_aad(self, binding: bytes) -> bytes:
         """Return the additional authenticated data: header and binding."""
-        return header(self.sealed_class, self.domain_key) + binding
+        return encode_header(self.sealed_class, self.domain_key) + binding
 
 
-def named_domain_key(encoded: bytes) -> DomainKeyId:
+def read_domain_key_id(encoded: bytes) -> DomainKeyId:
     """Return the domain key id in an envelope's header, which is not verified yet."""
-    return DomainKeyId(encoded[2:_HEADER])
+    return DomainKeyId(encoded[2:_HEADER_BYTES])
 
 
-def header(sealed_class: SealedClass, domain_key: DomainKeyId) -> bytes:
+def encode_header(sealed_class: SealedClass, domain_key: DomainKeyId) -> bytes:
     """Return the authenticated header."""
-    return b"%c%c%b" % (VERSION, sealed_class, domain_key)
+    return b"%c%c%b" % (ENVELOPE_VERSION, sealed_class, domain_key)
 
 
-def bound(*fields: bytes) -> bytes:
+def join_length_prefixed(*fields: bytes) -> bytes:
     """Join the fields, each preceded by its length (u32, big-endian), so that different lists never collide."""
     parts: list[bytes] = []
     for field in fields:
         size = len(field)
-        parts += (_LENGTHS[size] if size < _SHORT else size.to_bytes(4, "big"), field)
+        parts += (_LENGTH_PREFIXES[size] if size < _PRECOMPUTED_LENGTH_COUNT else size.to_bytes(4, "big"), field)
     return b"".join(parts)

@@ -27,4 +27,4 @@ class SealedKey(msgspec.Struct, frozen=True, array_like=True):
     versions: tuple[SealedVersion, ...]
 
 
-SEALED_KEY: Final[StrictCodec[SealedKey]] = StrictCodec(SealedKey, "a sealed key")
+SEALED_KEY_CODEC: Final[StrictCodec[SealedKey]] = StrictCodec(SealedKey, "a sealed key")

@@ -10,12 +10,12 @@ import msgspec
 
 from keystead.core.encoding import StrictCodec
 from keystead.core.ports import Buffer
-from keystead.core.tokens.envelope import bound
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, KeyId, Region
 
-LIFETIME: Final = 24 * 3_600_000
-_LENGTH: Final = 2
+IMPORT_TOKEN_LIFETIME_MS: Final = 24 * 3_600_000
+_CLAIMS_LENGTH_BYTES: Final = 2
 
 WrappingSpec: TypeAlias = Literal["RSA_2048", "RSA_3072", "RSA_4096"]
 WrappingAlgorithm: TypeAlias = Literal[
@@ -31,27 +31,27 @@ class ImportClaims(msgspec.Struct, frozen=True, array_like=True):
     expires: Annotated[int, msgspec.Meta(ge=1)]
 
 
-_claims: Final[StrictCodec[ImportClaims]] = StrictCodec(ImportClaims, "the claims of an import token")
+_claims_codec: Final[StrictCodec[ImportClaims]] = StrictCodec(ImportClaims, "the claims of an import token")
 
 
-def binding(account: AccountId, region: Region, key_id: KeyId) -> bytes:
+def build_binding(account: AccountId, region: Region, key_id: KeyId) -> bytes:
     """Return the data that an import token is bound to."""
-    return bound(account.encode(), region.encode(), key_id.encode())
+    return join_length_prefixed(account.encode(), region.encode(), key_id.encode())
 
 
-def content(claims: ImportClaims, private_key: Buffer) -> bytearray:
+def encode_content(claims: ImportClaims, private_key: Buffer) -> bytearray:
     """Encode the token's content into a buffer, which the caller must wipe."""
-    written = _claims.encode(claims)
-    start = _LENGTH + len(written)
+    encoded_claims = _claims_codec.encode(claims)
+    start = _CLAIMS_LENGTH_BYTES + len(encoded_claims)
     packed = bytearray(start + len(private_key))
-    packed[:start] = len(written).to_bytes(_LENGTH, "big") + written
+    packed[:start] = len(encoded_claims).to_bytes(_CLAIMS_LENGTH_BYTES, "big") + encoded_claims
     packed[start:] = private_key
     return packed
 
 
 def parse_content(packed: memoryview) -> tuple[ImportClaims, memoryview]:
     """Return the claims, and a view of the private key within ``packed``; raises FormatError."""
-    start = _LENGTH + int.from_bytes(packed[:_LENGTH], "big")
+    start = _CLAIMS_LENGTH_BYTES + int.from_bytes(packed[:_CLAIMS_LENGTH_BYTES], "big")
     if len(packed) <= start:
         raise FormatError("too short to be the content of an import token")
-    return _claims.decode(bytes(packed[_LENGTH:start])), packed[start:]
+    return _claims_codec.decode(bytes(packed[_CLAIMS_LENGTH_BYTES:start])), packed[start:]

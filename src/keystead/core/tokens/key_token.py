@@ -5,19 +5,19 @@ from types import MappingProxyType
 from typing import Final
 
 from keystead.core.ports import Buffer
-from keystead.core.tokens.envelope import bound
+from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import RemoteKey, derive
 
-SECRET_SIZES: Final[Mapping[str, int]] = MappingProxyType(
+SECRET_KEY_SIZES: Final[Mapping[str, int]] = MappingProxyType(
     {"SYMMETRIC_DEFAULT": 32, "HMAC_224": 28, "HMAC_256": 32, "HMAC_384": 48, "HMAC_512": 64}
 )
 """Size of generated material for symmetric and HMAC keys, in bytes."""
-LONGEST_MAC_KEY: Final = 128
+MAX_HMAC_KEY_BYTES: Final = 128
 """Size limit for the imported material of HMAC keys."""
-PRIVATE_SIZES: Final[Mapping[str, range]] = MappingProxyType(
+PRIVATE_KEY_SIZES: Final[Mapping[str, range]] = MappingProxyType(
     {
         "ECC_NIST_P256": range(32, 33),
         "ECC_NIST_P384": range(48, 49),
@@ -35,26 +35,28 @@ PRIVATE_SIZES: Final[Mapping[str, range]] = MappingProxyType(
     }
 )
 """Possible sizes of private keys, in bytes. The PKCS #8 encoding of RSA keys varies by a few bytes."""
-_MATERIAL_ID: Final = 32
+_MATERIAL_ID_BYTES: Final = 32
 
 
-def binding(account: AccountId, region: Region, key_id: KeyId, version: int, usage: str) -> bytes:
+def build_binding(account: AccountId, region: Region, key_id: KeyId, version: int, usage: str) -> bytes:
     """Return the data that a key token is bound to; ``version`` is 0 for pending material."""
-    return bound(account.encode(), region.encode(), key_id.encode(), version.to_bytes(4, "big"), usage.encode())
+    return join_length_prefixed(
+        account.encode(), region.encode(), key_id.encode(), version.to_bytes(4, "big"), usage.encode()
+    )
 
 
-def material_sizes(spec: str) -> range:
+def get_material_sizes(spec: str) -> range:
     """Return the possible sizes of material for this key spec, in bytes."""
-    if spec in SECRET_SIZES:
-        size = SECRET_SIZES[spec]
-        return range(size, 1 + (LONGEST_MAC_KEY if spec.startswith("HMAC") else size))
-    return PRIVATE_SIZES[spec]
+    if spec in SECRET_KEY_SIZES:
+        size = SECRET_KEY_SIZES[spec]
+        return range(size, 1 + (MAX_HMAC_KEY_BYTES if spec.startswith("HMAC") else size))
+    return PRIVATE_KEY_SIZES[spec]
 
 
-def material_id(key_id: KeyId, material: Buffer | RemoteKey, public_key: bytes) -> bytes:
+def compute_material_id(key_id: KeyId, material: Buffer | RemoteKey, public_key: bytes) -> bytes:
     """Return the digest of the public key if there is one, else an id derived from the material."""
     if public_key:
         return sha256(public_key)
-    derived = bytearray(_MATERIAL_ID)
+    derived = bytearray(_MATERIAL_ID_BYTES)
     derive(material, Label.KEY_MATERIAL_ID, key_id.encode(), derived)
     return bytes(derived)

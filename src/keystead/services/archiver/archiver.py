@@ -11,15 +11,15 @@ import msgspec
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import AuditEntry, TrailReader, read_header
 from keystead.core.encoding import StrictCodec
-from keystead.core.metrics import TRAIL_MISSING, Sample
+from keystead.core.metrics import AUDIT_TRAIL_MISSING_PARTS, Sample
 from keystead.core.ports import Disk, Network
 from keystead.errors import FormatError, PeerUnavailable, Refusal, TrailBroken
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.archiver.archives import Archive, next_trail, trails_among
-from keystead.services.archiver.module_trail import ModuleTrail
+from keystead.services.archiver.archives import Archive, choose_next_trail_name, select_trail_names
+from keystead.services.archiver.module_trail import ModuleTrailClient
 
-INTERVAL: Final = 5.0
+POLL_INTERVAL_SECONDS: Final = 5.0
 
 Reporter: TypeAlias = Callable[..., object]
 """Logs an event with its fields, and rate-limits repetitions."""
@@ -34,7 +34,7 @@ class EventSink(Protocol):
         """Send the events, and block until all have been received; raises OSError."""
 
 
-class Position(msgspec.Struct, frozen=True, array_like=True):
+class DeliveryPosition(msgspec.Struct, frozen=True, array_like=True):
     """How much of an audit trail has been sent to a log collector."""
 
     part: int
@@ -43,21 +43,21 @@ class Position(msgspec.Struct, frozen=True, array_like=True):
     """Digest of its last block; empty if unknown."""
 
 
-_POSITIONS: Final[StrictCodec[Position]] = StrictCodec(Position, "a position in an audit trail")
+_POSITION_CODEC: Final[StrictCodec[DeliveryPosition]] = StrictCodec(DeliveryPosition, "a position in an audit trail")
 
 
 class TrailCopy:
     """The copy of a module's audit trail in one archive."""
 
-    def __init__(self, archive: Archive, source: ModuleTrail, report: Reporter) -> None:
+    def __init__(self, archive: Archive, source: ModuleTrailClient, report: Reporter) -> None:
         """``report`` logs events."""
         self.name = archive.name
         self._archive = archive
         self._source = source
         self._report = report
-        self.last = 0
+        self.last_archived_part = 0
         """Number of the last archived audit file; 0 if there is none, or the archive has not responded yet."""
-        self.missing = 0
+        self.missing_count = 0
         """Number of finished audit files that are not archived yet."""
         self._module: bytes | None = None
         """The module that owns the audit trail; None if the archive must be queried for its position."""
@@ -70,42 +70,42 @@ class TrailCopy:
         """Verify and store every finished audit file that the archive lacks."""
         if not 0 < status.first <= status.last:
             return
-        self.missing = _missing(status, self.last)
-        if self._module != status.module or self.last > status.last:
-            await self._find(status)
+        self.missing_count = _count_missing(status, self.last_archived_part)
+        if self._module != status.module or self.last_archived_part > status.last:
+            await self._find_position(status)
         self._module = None  # after any error, query the archive again
-        for part in range(max(self.last + 1, status.first), status.last + 1):
+        for part in range(max(self.last_archived_part + 1, status.first), status.last + 1):
             await asyncio.to_thread(self._store, status.module, part, await self._source.read(part))
-            self.missing = status.last - part
-        self.missing, self._module = 0, status.module
+            self.missing_count = status.last - part
+        self.missing_count, self._module = 0, status.module
 
     def read(self, part: int) -> bytes | None:
         """Return an archived audit file, or None if the archive does not have it. Blocks."""
         for trail in reversed(self._trails):
-            if self._archive.has(trail, part):
+            if self._archive.has_part(trail, part):
                 return self._archive.read(trail, part)
         return None
 
     def _store(self, module: bytes, part: int, content: bytes) -> None:
         """Store the next audit file. If it does not continue the archived trail, start a new trail."""
-        whole, reader = b"", None
+        verified, reader = b"", None
         if self._reader is not None:
             with suppress(TrailBroken):
-                whole, reader = _read_to_end(self._reader, content)
-        if not whole:
+                verified, reader = _verify_part(self._reader, content)
+        if not verified:
             self._begin_trail(module)
-            whole, reader = _read_to_end(TrailReader(), content)
-        self._archive.store(self._trails[-1], part, whole)
-        self.last, self._reader = part, reader
+            verified, reader = _verify_part(TrailReader(), content)
+        self._archive.store(self._trails[-1], part, verified)
+        self.last_archived_part, self._reader = part, reader
         if reader is None:
             self._report("trail_damaged", module=module.hex(), part=part, reason="see keystead audit verify")
 
     def _begin_trail(self, module: bytes) -> None:
         """Choose the name of a new trail in the archive."""
-        self._trails = _trails_of(module, self._archive.trails())
-        if self._trails and not self._archive.parts(self._trails[-1]):
+        self._trails = _select_module_trails(module, self._archive.list_trails())
+        if self._trails and not self._archive.list_parts(self._trails[-1]):
             return  # an interruption left it empty
-        self._trails.append(next_trail(module, self._trails))
+        self._trails.append(choose_next_trail_name(module, self._trails))
         if len(self._trails) > 1:
             self._report(
                 "trail_not_continued",
@@ -115,26 +115,26 @@ class TrailCopy:
                 reason="the module was restored, lost audit files, or had its trail replaced: compare both trails",
             )
 
-    async def _find(self, status: archiving.TrailStatus) -> None:
+    async def _find_position(self, status: archiving.TrailStatus) -> None:
         """Find the archived trail that the module's trail continues, and its last file."""
-        trails = _trails_of(status.module, await asyncio.to_thread(self._archive.trails))
+        trails = _select_module_trails(status.module, await asyncio.to_thread(self._archive.list_trails))
         for count in range(len(trails), 0, -1):
-            parts = await asyncio.to_thread(self._archive.parts, trails[count - 1], status.first - 1)
+            parts = await asyncio.to_thread(self._archive.list_parts, trails[count - 1], status.first - 1)
             if parts and parts[-1] <= status.last:
-                present = await self._source.read(max(parts[-1], status.first))
+                on_disk = await self._source.read(max(parts[-1], status.first))
                 archived = await asyncio.to_thread(self._archive.read, trails[count - 1], parts[-1])
-                if await asyncio.to_thread(_is_same_trail, archived, present, is_next=parts[-1] < status.first):
-                    self._trails, self.last = trails[:count], parts[-1]
-                    _, self._reader = await asyncio.to_thread(_read_to_end, TrailReader(), archived)
+                if await asyncio.to_thread(_is_same_trail, archived, on_disk, is_next=parts[-1] < status.first):
+                    self._trails, self.last_archived_part = trails[:count], parts[-1]
+                    _, self._reader = await asyncio.to_thread(_verify_part, TrailReader(), archived)
                     return
-        self._trails, self.last, self._reader = trails, 0, None
+        self._trails, self.last_archived_part, self._reader = trails, 0, None
 
 
-def _trails_of(module: bytes, trails: Iterable[str]) -> list[str]:
-    return [trail for trail in trails_among(trails) if trail.startswith(module.hex())]
+def _select_module_trails(module: bytes, trails: Iterable[str]) -> list[str]:
+    return [trail for trail in select_trail_names(trails) if trail.startswith(module.hex())]
 
 
-def _read_to_end(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader | None]:
+def _verify_part(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader | None]:
     """Verify an audit file, and return it without any torn tail left by a crash, together with the reader.
 
     The reader is None if the file is damaged. Raises TrailBroken if the file does not follow the previous one.
@@ -146,25 +146,25 @@ def _read_to_end(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader |
         raise
     except Refusal:
         return part.rstrip(b"\0"), None
-    if reader.rest and not reader.is_torn:
-        return part[: reader.end + reader.rest], None
+    if reader.trailing_bytes and not reader.is_torn:
+        return part[: reader.end + reader.trailing_bytes], None
     return part[: reader.end], reader
 
 
-def _is_same_trail(archived: bytes, present: bytes, *, is_next: bool) -> bool:
+def _is_same_trail(archived: bytes, on_disk: bytes, *, is_next: bool) -> bool:
     """Return whether a file on the module's disk equals the archived one or, with ``is_next``, follows it."""
     if not is_next:
-        return _read_to_end(TrailReader(), present)[0] == archived
-    _, reader = _read_to_end(TrailReader(), archived)
+        return _verify_part(TrailReader(), on_disk)[0] == archived
+    _, reader = _verify_part(TrailReader(), archived)
     with suppress(FormatError):
-        return reader is not None and read_header(present).previous == reader.digest
+        return reader is not None and read_header(on_disk).previous == reader.digest
     return False
 
 
-class Removal:
+class RemovalAcknowledger:
     """Lets a module remove the audit files that every archive has."""
 
-    def __init__(self, copies: Sequence[TrailCopy], source: ModuleTrail, key: OperatorKey) -> None:
+    def __init__(self, copies: Sequence[TrailCopy], source: ModuleTrailClient, key: OperatorKey) -> None:
         """``key`` signs the acknowledgements."""
         self._copies = copies
         self._source = source
@@ -172,35 +172,35 @@ class Removal:
 
     async def update(self, status: archiving.TrailStatus) -> None:
         """Read the oldest files back from every archive and acknowledge them, while any is due for removal."""
-        while status.due and self._copies and min(copy.last for copy in self._copies) >= status.first:
+        while status.due and self._copies and min(copy.last_archived_part for copy in self._copies) >= status.first:
             part = status.first
-            digests = {(await asyncio.to_thread(_digest, copy, part)) for copy in self._copies}
+            digests = {(await asyncio.to_thread(_read_back_digest, copy, part)) for copy in self._copies}
             if len(digests) > 1:
                 raise TrailBroken(f"the archives have different versions of audit file {part}")
             acknowledgement = archiving.Acknowledgement(1, status.module, part, digests.pop())
             await self._source.remove(archiving.sign_acknowledgement(acknowledgement, self._key))
-            status = await self._source.status()
+            status = await self._source.fetch_status()
 
 
-def _missing(status: archiving.TrailStatus, last: int) -> int:
+def _count_missing(status: archiving.TrailStatus, last: int) -> int:
     """Return how many finished audit files follow the last one that a destination has."""
     return max(status.last - max(last, status.first - 1), 0)
 
 
-def _digest(copy: TrailCopy, part: int) -> bytes:
+def _read_back_digest(copy: TrailCopy, part: int) -> bytes:
     """Read back and verify an archived audit file, and return the digest of its last block; raises TrailBroken."""
     archived = copy.read(part)
-    _, reader = (b"", None) if archived is None else _read_to_end(TrailReader(), archived)
+    _, reader = (b"", None) if archived is None else _verify_part(TrailReader(), archived)
     if reader is None or reader.part != part:
         raise TrailBroken(f"audit file {part} is missing or damaged in the archive {copy.name}")
     return reader.digest
 
 
-class Delivery:
+class EventDelivery:
     """Sends the events of a module's audit trail to a log collector, retrying each file until it is received."""
 
     def __init__(
-        self, sink: EventSink, source: ModuleTrail, copies: Sequence[TrailCopy], disk: Disk, report: Reporter
+        self, sink: EventSink, source: ModuleTrailClient, copies: Sequence[TrailCopy], disk: Disk, report: Reporter
     ) -> None:
         """``copies`` supply the files that the module has removed; ``disk`` stores the delivery position."""
         self.name = sink.name
@@ -209,33 +209,33 @@ class Delivery:
         self._copies = copies
         self._disk = disk
         self._report = report
-        self.missing = 0
+        self.missing_count = 0
         """Number of finished audit files that are not sent yet."""
 
     async def update(self, status: archiving.TrailStatus) -> None:
         """Send every finished audit file that the collector lacks."""
         file = f"{status.module.hex()}-{sha256(self.name.encode()).hex()[:16]}"
         stored = self._disk.read(file)
-        start = Position(max(status.first, 1) - 1, b"")
-        position = start if stored is None else _POSITIONS.decode(stored)
+        start = DeliveryPosition(max(status.first, 1) - 1, b"")
+        position = start if stored is None else _POSITION_CODEC.decode(stored)
         if position.part > status.last:
             position = start
-        while missing := _missing(status, position.part):
-            self.missing = missing
+        while missing := _count_missing(status, position.part):
+            self.missing_count = missing
             content = await self._read(position.part + 1, status)
             if content is None or position.digest not in (b"", read_header(content).previous):
                 position = start  # the trail has restarted, or no archive has the file
                 continue
-            position = Position(position.part + 1, await asyncio.to_thread(self._send, content))
-            self._disk.write(file, _POSITIONS.encode(position))
-        self.missing = 0
+            position = DeliveryPosition(position.part + 1, await asyncio.to_thread(self._send, content))
+            self._disk.write(file, _POSITION_CODEC.encode(position))
+        self.missing_count = 0
 
     async def _read(self, part: int, status: archiving.TrailStatus) -> bytes | None:
         """Return an audit file from the module, or else from an archive; None if neither has it."""
         if part >= status.first:
             return await self._source.read(part)
         for copy in self._copies:
-            if not copy.last:
+            if not copy.last_archived_part:
                 raise PeerUnavailable(
                     f"audit file {part} may be in the archive {copy.name}, which has not responded yet"
                 )
@@ -248,14 +248,14 @@ class Delivery:
         """Send an audit file's events, and return the digest of its last block; empty if the file is damaged."""
         reader = TrailReader()
         damage: list[Refusal] = []
-        self._sink.send(_intact(reader, content, damage))
-        if not damage and (reader.is_torn or not reader.rest):
+        self._sink.send(_read_intact_entries(reader, content, damage))
+        if not damage and (reader.is_torn or not reader.trailing_bytes):
             return reader.digest
         self._report("trail_damaged", part=reader.part, collector=self.name, reason="see keystead audit verify")
         return b""
 
 
-def _intact(reader: TrailReader, content: bytes, damage: list[Refusal]) -> Iterator[AuditEntry]:
+def _read_intact_entries(reader: TrailReader, content: bytes, damage: list[Refusal]) -> Iterator[AuditEntry]:
     """Yield the entries of an audit file up to the first error, which is appended to ``damage``."""
     try:
         yield from reader.read(content)
@@ -284,13 +284,15 @@ class Archiver:
         self._key = key
         self._disk = disk
         self._report = report
-        self._destinations: list[TrailCopy | Delivery] = []
+        self._destinations: list[TrailCopy | EventDelivery] = []
         """One for each trail and destination."""
 
     def samples(self) -> Iterator[Sample]:
         """Return metric samples of how many audit files each destination lacks."""
-        for name in dict.fromkeys(one.name for one in self._destinations):
-            yield TRAIL_MISSING.sample(sum(one.missing for one in self._destinations if one.name == name), name)
+        for name in dict.fromkeys(destination.name for destination in self._destinations):
+            yield AUDIT_TRAIL_MISSING_PARTS.sample(
+                sum(destination.missing_count for destination in self._destinations if destination.name == name), name
+            )
 
     async def run(self) -> None:
         """Follow every module, including those that start later, until cancelled."""
@@ -299,35 +301,35 @@ class Archiver:
             while True:
                 for address in set(self._modules()) - followed:
                     followed.add(address)
-                    for job in self._jobs(address):
+                    for job in self._create_jobs(address):
                         tasks.create_task(job)
-                await asyncio.sleep(INTERVAL)
+                await asyncio.sleep(POLL_INTERVAL_SECONDS)
                 if not followed and not self._modules():  # checked after the sleep, to give modules time to start
                     self._report(
                         "no_module_found", reason="no module has a socket for its audit trail: see audit_listen"
                     )
 
-    def _jobs(self, address: str) -> Iterator[Coroutine[object, object, None]]:
+    def _create_jobs(self, address: str) -> Iterator[Coroutine[object, object, None]]:
         """Yield one coroutine for each destination of a module's audit trail, so that none waits for another."""
-        source = ModuleTrail(self._network, address)
+        source = ModuleTrailClient(self._network, address)
         copies = [TrailCopy(archive, source, self._report) for archive in self._archives]
-        deliveries = [Delivery(sink, source, copies, self._disk, self._report) for sink in self._sinks]
+        deliveries = [EventDelivery(sink, source, copies, self._disk, self._report) for sink in self._sinks]
         self._destinations += [*copies, *deliveries]
-        repeat = partial(self._repeat, source)
+        repeat = partial(self._poll, source)
         yield from (repeat(copy.update, "trail_not_archived", copy.name) for copy in copies)
         yield from (repeat(delivery.update, "events_not_delivered", delivery.name) for delivery in deliveries)
-        yield repeat(Removal(copies, source, self._key).update, "part_not_removed", address)
+        yield repeat(RemovalAcknowledger(copies, source, self._key).update, "part_not_removed", address)
 
-    async def _repeat(
+    async def _poll(
         self,
-        source: ModuleTrail,
+        source: ModuleTrailClient,
         update: Callable[[archiving.TrailStatus], Awaitable[None]],
         event: str,
         destination: str,
     ) -> None:
         while True:
             try:
-                status = await source.status()
+                status = await source.fetch_status()
             except (PeerUnavailable, Refusal) as error:
                 self._report("module_unreachable", source=source.address, reason=str(error))
             else:
@@ -335,4 +337,4 @@ class Archiver:
                     await update(status)
                 except (PeerUnavailable, Refusal, OSError) as error:
                     self._report(event, source=source.address, destination=destination, reason=str(error))
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)

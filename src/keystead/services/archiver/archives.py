@@ -10,8 +10,8 @@ from typing import Final, Protocol
 from keystead.core.ports import Disk
 from keystead.errors import TrailBroken
 
-_TRAIL: Final = re.compile(r"([0-9a-f]{32})(?:-([1-9][0-9]{0,8}))?")
-_PART: Final = re.compile(r"([0-9]{1,16})\.log")
+_TRAIL_NAME_PATTERN: Final = re.compile(r"([0-9a-f]{32})(?:-([1-9][0-9]{0,8}))?")
+_PART_NAME_PATTERN: Final = re.compile(r"([0-9]{1,16})\.log")
 
 
 class Archive(Protocol):
@@ -20,13 +20,13 @@ class Archive(Protocol):
     name: str
     """The directory or URL, as in the configuration."""
 
-    def trails(self) -> list[str]:
+    def list_trails(self) -> list[str]:
         """Return the names of all audit trails. Each module's trails are in the order in which they began."""
 
-    def parts(self, trail: str, first: int = 0) -> list[int]:
+    def list_parts(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
 
-    def has(self, trail: str, part: int) -> bool:
+    def has_part(self, trail: str, part: int) -> bool:
         """Return whether the archive has an audit file."""
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
@@ -45,33 +45,33 @@ class DirectoryArchive:
         self._directory = directory
         self._disk = disk
 
-    def trails(self) -> list[str]:
+    def list_trails(self) -> list[str]:
         """Return the names of all audit trails."""
-        return trails_among(path.name for path in self._directory.iterdir())
+        return select_trail_names(path.name for path in self._directory.iterdir())
 
-    def parts(self, trail: str, first: int = 0) -> list[int]:
+    def list_parts(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
-        return parts_among((path.name for path in (self._directory / trail).iterdir()), first)
+        return parse_part_numbers((path.name for path in (self._directory / trail).iterdir()), first)
 
-    def has(self, trail: str, part: int) -> bool:
+    def has_part(self, trail: str, part: int) -> bool:
         """Return whether the archive has an audit file."""
         self._require_mounted()
-        return (self._directory / trail / part_name(part)).exists()
+        return (self._directory / trail / format_part_name(part)).exists()
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
         """Return an audit file, or only its first ``size`` bytes."""
-        with (self._directory / trail / part_name(part)).open("rb") as file:
+        with (self._directory / trail / format_part_name(part)).open("rb") as file:
             return file.read(size)
 
     def store(self, trail: str, part: int, content: bytes) -> None:
         """Store an audit file durably; raises TrailBroken if a different file has this number."""
         self._require_mounted()
         disk = self._disk(self._directory / trail)
-        present = disk.read(part_name(part))
-        if present is None:
-            disk.write(part_name(part), content)
+        existing = disk.read(format_part_name(part))
+        if existing is None:
+            disk.write(format_part_name(part), content)
         else:
-            require_same(present, content, trail, part)
+            require_same_content(existing, content, trail, part)
 
     def _require_mounted(self) -> None:
         """Raise FileNotFoundError if the directory does not exist, because its disk may not be mounted now."""
@@ -79,32 +79,32 @@ class DirectoryArchive:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), self.name)
 
 
-def part_name(part: int) -> str:
+def format_part_name(part: int) -> str:
     """Return the name of an audit file. Names sort in the same order as numbers."""
     return f"{part:010}.log"
 
 
-def trails_among(names: Iterable[str]) -> list[str]:
+def select_trail_names(names: Iterable[str]) -> list[str]:
     """Return those names that are audit trails. Each module's trails are in the order in which they began."""
-    found = [(match[1], int(match[2] or 1), match[0]) for match in map(_TRAIL.fullmatch, names) if match]
-    return [name for _, _, name in sorted(found)]
+    parsed = [(match[1], int(match[2] or 1), match[0]) for match in map(_TRAIL_NAME_PATTERN.fullmatch, names) if match]
+    return [name for _, _, name in sorted(parsed)]
 
 
-def parts_among(names: Iterable[str], first: int) -> list[int]:
+def parse_part_numbers(names: Iterable[str], first: int) -> list[int]:
     """Return the numbers in these audit file names in ascending order, starting at ``first``."""
-    numbers = (int(match[1]) for match in map(_PART.fullmatch, names) if match)
+    numbers = (int(match[1]) for match in map(_PART_NAME_PATTERN.fullmatch, names) if match)
     return sorted(number for number in numbers if number >= first)
 
 
-def next_trail(module: bytes, trails: Iterable[str]) -> str:
+def choose_next_trail_name(module: bytes, trails: Iterable[str]) -> str:
     """Return the name for a module's next audit trail, given the names of all existing trails."""
-    taken = [name for name in trails_among(trails) if name.startswith(module.hex())]
+    taken = [name for name in select_trail_names(trails) if name.startswith(module.hex())]
     if not taken:
         return module.hex()
     return f"{module.hex()}-{int(taken[-1].partition('-')[2] or 1) + 1}"
 
 
-def require_same(present: bytes, content: bytes, trail: str, part: int) -> None:
+def require_same_content(existing: bytes, content: bytes, trail: str, part: int) -> None:
     """Raise TrailBroken unless the archived file is identical to the one being stored."""
-    if present != content:
+    if existing != content:
         raise TrailBroken(f"the archive has a different audit file {part} in the trail {trail}; it is not replaced")

@@ -13,20 +13,20 @@ from termios import TIOCOUTQ
 from time import monotonic, sleep
 from typing import Final
 
-from keystead.core.audit.events import event_line
+from keystead.core.audit.events import format_event_line
 from keystead.core.audit.reading import AuditEntry
 
-PORT: Final = 6514
+DEFAULT_SYSLOG_PORT: Final = 6514
 """The port that RFC 5425 assigns."""
-TIMEOUT: Final = 30.0
+SOCKET_TIMEOUT_SECONDS: Final = 30.0
 """Applies to connecting, and to each write or read."""
-_PRIORITY: Final = 13 * 8 + 6
+_SYSLOG_PRIORITY: Final = 13 * 8 + 6
 """Facility "log audit", severity "informational"."""
-_AT_ONCE: Final = 100
-_PAUSE: Final = 0.01
+_MESSAGES_PER_WRITE: Final = 100
+_ACK_POLL_INTERVAL_SECONDS: Final = 0.01
 
 
-class Collector:
+class SyslogCollector:
     """The client of one log collector. ``send`` blocks."""
 
     def __init__(self, host: str, port: int, tls: ssl.SSLContext, sender: str) -> None:
@@ -43,42 +43,42 @@ class Collector:
         TCP reports whether all data arrived before the close.
         """
         with (
-            socket.create_connection(self._address, TIMEOUT) as plain,
+            socket.create_connection(self._address, SOCKET_TIMEOUT_SECONDS) as plain,
             self._tls.wrap_socket(plain, server_hostname=self._address[0]) as connection,
         ):
-            lines = (message(entry, self._sender) for entry in entries)
-            while several := b"".join(islice(lines, _AT_ONCE)):
-                connection.sendall(several)
-            _close(connection)
+            lines = (encode_syslog_message(entry, self._sender) for entry in entries)
+            while batch := b"".join(islice(lines, _MESSAGES_PER_WRITE)):
+                connection.sendall(batch)
+            _close_and_confirm(connection)
 
 
-def message(entry: AuditEntry, sender: str) -> bytes:
+def encode_syslog_message(entry: AuditEntry, sender: str) -> bytes:
     """Return an audit event as a syslog message with its length prefix."""
     time = datetime.fromtimestamp(entry.time / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-    text = f"<{_PRIORITY}>1 {time} {sender or '-'} keystead - audit - {event_line(entry)}".encode()
+    text = f"<{_SYSLOG_PRIORITY}>1 {time} {sender or '-'} keystead - audit - {format_event_line(entry)}".encode()
     return b"%d %s" % (len(text), text)
 
 
-def _close(connection: ssl.SSLSocket) -> None:
+def _close_and_confirm(connection: ssl.SSLSocket) -> None:
     """Shut down sending, and wait until the collector has read everything and closed its side; raises OSError."""
     with suppress(ssl.SSLError):  # many collectors just close the TCP connection
         connection.unwrap()
     connection.shutdown(socket.SHUT_WR)
-    while connection.recv(_AT_ONCE):
+    while connection.recv(_MESSAGES_PER_WRITE):
         pass
     # If the collector closed its side before our last messages arrived, it never acknowledges them.
-    wait_until_acknowledged(connection, TIMEOUT)
+    wait_until_acknowledged(connection, SOCKET_TIMEOUT_SECONDS)
 
 
 def wait_until_acknowledged(connection: socket.socket, timeout: float) -> None:
     """Return when the other host has acknowledged all data on a TCP connection; raises OSError."""
-    end = monotonic() + timeout
+    deadline = monotonic() + timeout
     while True:
-        left = int.from_bytes(ioctl(connection, TIOCOUTQ, bytes(4)), sys.byteorder)
+        unacknowledged_bytes = int.from_bytes(ioctl(connection, TIOCOUTQ, bytes(4)), sys.byteorder)
         if failure := connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             raise OSError(failure, os.strerror(failure))
-        if not left:
+        if not unacknowledged_bytes:
             return
-        if monotonic() > end:
+        if monotonic() > deadline:
             raise TimeoutError("the log collector did not receive everything")
-        sleep(_PAUSE)
+        sleep(_ACK_POLL_INTERVAL_SECONDS)

@@ -2,10 +2,10 @@
 
 from keystead.core.audit import archiving
 from keystead.core.ports import Network
-from keystead.transport.trail_client import ask
+from keystead.transport.clients.audit_trail_client import query_audit_trail
 
 
-class ModuleTrail:
+class ModuleTrailClient:
     """Accesses the audit trail on a module's disk. All methods raise PeerUnavailable, or the module's Refusal."""
 
     def __init__(self, network: Network, address: str) -> None:
@@ -13,18 +13,20 @@ class ModuleTrail:
         self.address = address
         self._network = network
 
-    async def status(self) -> archiving.TrailStatus:
+    async def fetch_status(self) -> archiving.TrailStatus:
         """Return which audit files are finished."""
-        return await ask(self._network, self.address, archiving.ReadTrail(), archiving.TrailStatus)
+        return await query_audit_trail(self._network, self.address, archiving.ReadTrail(), archiving.TrailStatus)
 
     async def read(self, part: int) -> bytes:
         """Return a finished audit file, which may end with zeros."""
         pieces: list[bytes] = []
         while not pieces or pieces[-1]:
             request = archiving.ReadPart(part, sum(map(len, pieces)))
-            pieces.append((await ask(self._network, self.address, request, archiving.PartContent)).content)
+            pieces.append(
+                (await query_audit_trail(self._network, self.address, request, archiving.PartContent)).content
+            )
         return b"".join(pieces)
 
     async def remove(self, request: archiving.RemovePart) -> None:
         """Have the module remove its oldest audit file."""
-        await ask(self._network, self.address, request, archiving.PartRemoved)
+        await query_audit_trail(self._network, self.address, request, archiving.PartRemoved)

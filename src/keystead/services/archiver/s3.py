@@ -29,52 +29,60 @@ class BucketArchive:
             raise FormatError("write s3://BUCKET/PREFIX")
         self.name = url
         self._bucket = parts.netloc
-        self._prefix = f"{folder}/" if (folder := parts.path.strip("/")) else ""
-        with _errors():
+        self._prefix = f"{directory}/" if (directory := parts.path.strip("/")) else ""
+        with _translate_errors():
             self._client: Any = boto3.client("s3", config=_CONFIG)  # its methods are made at run time
 
-    def trails(self) -> list[str]:
+    def list_trails(self) -> list[str]:
         """Return the names of all audit trails."""
-        folders = (entry["Prefix"] for page in self._pages(self._prefix) for entry in page.get("CommonPrefixes", ()))
-        return archives.trails_among(folder.removeprefix(self._prefix).rstrip("/") for folder in folders)
+        directories = (
+            entry["Prefix"] for page in self._list_pages(self._prefix) for entry in page.get("CommonPrefixes", ())
+        )
+        return archives.select_trail_names(
+            directory.removeprefix(self._prefix).rstrip("/") for directory in directories
+        )
 
-    def parts(self, trail: str, first: int = 0) -> list[int]:
+    def list_parts(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
-        folder = f"{self._prefix}{trail}/"
-        after = folder + archives.part_name(first - 1) if first > 0 else folder
-        names = (entry["Key"] for page in self._pages(folder, after) for entry in page.get("Contents", ()))
-        return archives.parts_among((name.removeprefix(folder) for name in names), first)
+        directory = f"{self._prefix}{trail}/"
+        after = directory + archives.format_part_name(first - 1) if first > 0 else directory
+        names = (entry["Key"] for page in self._list_pages(directory, after) for entry in page.get("Contents", ()))
+        return archives.parse_part_numbers((name.removeprefix(directory) for name in names), first)
 
-    def has(self, trail: str, part: int) -> bool:
+    def has_part(self, trail: str, part: int) -> bool:
         """Return whether the archive has an audit file."""
         try:
-            with _errors():
-                self._client.head_object(Bucket=self._bucket, Key=self._key(trail, part))
+            with _translate_errors():
+                self._client.head_object(Bucket=self._bucket, Key=self._make_object_key(trail, part))
         except _MissingError:
             return False
         return True
 
     def read(self, trail: str, part: int, size: int = -1) -> bytes:
         """Return an audit file, or only its first ``size`` bytes."""
-        piece = {} if size < 0 else {"Range": f"bytes=0-{size - 1}"}
-        with _errors():
-            found = self._client.get_object(Bucket=self._bucket, Key=self._key(trail, part), **piece)
-            return bytes(found["Body"].read())
+        range_option = {} if size < 0 else {"Range": f"bytes=0-{size - 1}"}
+        with _translate_errors():
+            response = self._client.get_object(
+                Bucket=self._bucket, Key=self._make_object_key(trail, part), **range_option
+            )
+            return bytes(response["Body"].read())
 
     def store(self, trail: str, part: int, content: bytes) -> None:
         """Store an audit file durably; raises TrailBroken if a different file has this number."""
         try:
-            with _errors():
-                self._client.put_object(Bucket=self._bucket, Key=self._key(trail, part), Body=content, IfNoneMatch="*")
+            with _translate_errors():
+                self._client.put_object(
+                    Bucket=self._bucket, Key=self._make_object_key(trail, part), Body=content, IfNoneMatch="*"
+                )
         except _AlreadyThereError:
-            archives.require_same(self.read(trail, part), content, trail, part)
+            archives.require_same_content(self.read(trail, part), content, trail, part)
 
-    def _key(self, trail: str, part: int) -> str:
-        return f"{self._prefix}{trail}/{archives.part_name(part)}"
+    def _make_object_key(self, trail: str, part: int) -> str:
+        return f"{self._prefix}{trail}/{archives.format_part_name(part)}"
 
-    def _pages(self, prefix: str, after: str = "") -> Iterator[dict[str, list[dict[str, str]]]]:
+    def _list_pages(self, prefix: str, after: str = "") -> Iterator[dict[str, list[dict[str, str]]]]:
         pages = self._client.get_paginator("list_objects_v2")
-        with _errors():
+        with _translate_errors():
             yield from pages.paginate(Bucket=self._bucket, Prefix=prefix, Delimiter="/", StartAfter=after)
 
 
@@ -86,17 +94,17 @@ class _MissingError(PeerUnavailable):
     """The object does not exist."""
 
 
-_KINDS: Final = {"PreconditionFailed": _AlreadyThereError, "404": _MissingError}
+_EXPECTED_ERRORS: Final = {"PreconditionFailed": _AlreadyThereError, "404": _MissingError}
 """Exception types by S3 error code. A response to HEAD has only its HTTP status as the code."""
 
 
 @contextmanager
-def _errors() -> Iterator[None]:
+def _translate_errors() -> Iterator[None]:
     """Convert the client's errors to PeerUnavailable."""
     try:
         yield
     except ClientError as error:
-        kind = _KINDS.get(error.response.get("Error", {}).get("Code", ""), PeerUnavailable)
-        raise kind(str(error)) from None
+        error_type = _EXPECTED_ERRORS.get(error.response.get("Error", {}).get("Code", ""), PeerUnavailable)
+        raise error_type(str(error)) from None
     except BotoCoreError as error:
         raise PeerUnavailable(str(error)) from None

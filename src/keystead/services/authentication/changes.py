@@ -8,21 +8,25 @@ from typing import Final
 
 from keystead.core.ports import LockedDisk, Randomness
 from keystead.errors import ConflictError
-from keystead.persistence.engine import opened
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.sealed_file import MAX_GENERATION, SealedFile
-from keystead.persistence.shared_register import CREDENTIALS, SharedRegister, newest
-from keystead.services.authentication.credentials import SealedCredentials, SnapshotCache
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, SharedStore, fetch_sealed_store
+from keystead.services.authentication.audit_trail import ChangeRecorder
+from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
 from keystead.services.authentication.reconciling import StoreReconciler
-from keystead.services.authentication.trail import Witness
 
-_OVERTAKEN: Final = "ConcurrentModification"
+_CONFLICT_ERROR_CODE: Final = "ConcurrentModification"
 """The error code in the audit trail for a change that lost the race against another host's."""
 
 
 @contextmanager
-def changing(
-    disk: LockedDisk, randomness: Randomness, database: str, witness: Witness, cache: SnapshotCache | None = None
-) -> Iterator[SealedCredentials]:
+def lock_for_change(
+    disk: LockedDisk,
+    randomness: Randomness,
+    database: str,
+    recorder: ChangeRecorder,
+    cache: SnapshotCache | None = None,
+) -> Iterator[CredentialStore]:
     """Lock the identity store for the block, and yield its newest version.
 
     Each change is written to the audit trail first. If hosts share a database, whose URL is ``database``, the change is
@@ -30,75 +34,79 @@ def changing(
     ConflictError is raised and nothing changes. Also raises NotWrittenDown, RepositoryError and Refusal. Must not run
     on an event loop.
     """
-    disk.hold(patient=True)
+    disk.hold(wait=True)
     try:
-        credentials = SealedCredentials(disk, randomness, cache)
+        credentials = CredentialStore(disk, randomness, cache)
         if database:
-            asyncio.run(_synchronize(database, StoreReconciler(credentials, witness.record_merge)))
+            asyncio.run(_synchronize(database, StoreReconciler(credentials, recorder.record_merge)))
             credentials.refresh()
-        _announce(credentials, witness, partial(_publish, database, credentials.file) if database else _nowhere)
-        credentials.file.forget_former_key()
+        _install_change_hooks(
+            credentials, recorder, partial(_publish, database, credentials.file) if database else _skip_publishing
+        )
+        credentials.file.destroy_old_key()
         yield credentials
     finally:
         disk.release()
 
 
 @contextmanager
-def reinstating(
-    disk: LockedDisk, randomness: Randomness, database: str, witness: Witness
-) -> Iterator[tuple[SealedCredentials, int]]:
+def lock_for_reinstating(
+    disk: LockedDisk, randomness: Randomness, database: str, recorder: ChangeRecorder
+) -> Iterator[tuple[CredentialStore, int]]:
     """Lock the identity store without synchronizing it; yield it with the generation that the database reports.
 
     A version stored in the block with a higher generation replaces the one in the database, even if this host lacks the
     key for that one. Raises RepositoryError. Must not run on an event loop.
     """
-    disk.hold(patient=True)
+    disk.hold(wait=True)
     try:
-        credentials = SealedCredentials(disk, randomness)
-        known = 0
+        credentials = CredentialStore(disk, randomness)
+        shared_generation = 0
         if database:
-            known = asyncio.run(_known_generation(database, credentials.file))
-        publish = partial(_publish, database, credentials.file, force=True) if database else _nowhere
-        _announce(credentials, witness, publish)
-        yield credentials, known
+            shared_generation = asyncio.run(_read_shared_generation(database, credentials.file))
+        publish = partial(_publish, database, credentials.file, force=True) if database else _skip_publishing
+        _install_change_hooks(credentials, recorder, publish)
+        yield credentials, shared_generation
     finally:
         disk.release()
 
 
-def _announce(credentials: SealedCredentials, witness: Witness, publish: Callable[[bytes, int], None]) -> None:
+def _install_change_hooks(
+    credentials: CredentialStore, recorder: ChangeRecorder, publish: Callable[[bytes, int], None]
+) -> None:
     """Arrange for each change to be audited and published before it is stored."""
 
-    def announced(sealed: bytes, generation: int) -> None:
-        witness.record(credentials.stored, credentials.opened(sealed), sealed, generation)
+    def audit_and_publish(sealed: bytes, generation: int) -> None:
+        recorder.record(credentials.current, credentials.open_sealed(sealed), sealed, generation)
         try:
             publish(sealed, generation)
         except ConflictError:
-            witness.withdraw(_OVERTAKEN)
+            recorder.record_failure(_CONFLICT_ERROR_CODE)
             raise
 
-    credentials.complete(lambda stored: witness.complete(credentials.stored, stored))
-    credentials.file.publish = announced
+    credentials.set_finalizer(lambda stored: recorder.finalize_version(credentials.current, stored))
+    credentials.file.publish = audit_and_publish
 
 
-def _nowhere(_sealed: bytes, _generation: int) -> None:
+def _skip_publishing(_sealed: bytes, _generation: int) -> None:
     """Do nothing, because this host does not share its identity store."""
 
 
-async def _known_generation(url: str, file: SealedFile) -> int:
+async def _read_shared_generation(url: str, file: SealedFile) -> int:
     """Return the generation that the database reports; 0 if it is so high that few later ones could follow."""
-    async with opened(url) as database:
-        claimed = file.generation_of(await newest(database, CREDENTIALS))
+    async with open_and_close(url) as database:
+        claimed = file.parse_generation(await fetch_sealed_store(database, IDENTITY_STORE_NAME))
     return claimed if claimed < MAX_GENERATION // 2 else 0
 
 
 async def _synchronize(url: str, reconciler: StoreReconciler) -> None:
-    async with opened(url) as database:
+    async with open_and_close(url) as database:
         await reconciler.connect(database).synchronize()
 
 
 def _publish(url: str, file: SealedFile, sealed: bytes, generation: int, *, force: bool = False) -> None:
     async def publish() -> None:
-        async with opened(url) as database:
-            await SharedRegister(database, CREDENTIALS, file).publish(sealed, generation, force=force)
+        async with open_and_close(url) as database:
+            await SharedStore(database, IDENTITY_STORE_NAME, file).publish(sealed, generation, force=force)
 
     asyncio.run(publish())

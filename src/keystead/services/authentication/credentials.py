@@ -8,21 +8,21 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
-from keystead.core.identities.register import AccessKey, Identity, Register, add_access_key, put_identity
-from keystead.core.identities.sealing_keys import Holders, Purpose, StoredRegister, needs_new_session_key
+from keystead.core.identities.principals import AccessKey, Identities, Identity, add_access_key, put_identity
+from keystead.core.identities.revocations import add_revocation, revoke_revived_sessions
 from keystead.core.identities.session import StsSession
-from keystead.core.identities.session_ends import end_revived_sessions, with_ended
+from keystead.core.identities.store import IdentityStore, KeyHolders, SealingKeyPurpose, needs_new_session_key
 from keystead.core.identities.store_index import StoreIndex
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError
 from keystead.identifiers import AccountId, root_arn
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.secret import Secret
-from keystead.services.authentication.new_access_key import new_access_key, new_id
-from keystead.services.authentication.sealed_register import SealedRegister
+from keystead.services.authentication.access_key_generation import generate_access_key, generate_id
 from keystead.services.authentication.session_tokens import seal_session
 from keystead.services.authentication.snapshot import Credential, CredentialSnapshot
 from keystead.services.authentication.store_codec import StoreCodec
+from keystead.services.authentication.store_file import IdentityStoreFile
 
 MAX_EXTRA_READS: Final = 32
 """Limit for file reads caused by unknown credentials between two refreshes, so that bogus ones stay cheap."""
@@ -34,16 +34,16 @@ class CredentialReader(Protocol):
     has_missed_change: bool
     """Set when a lookup fails while the file is newer than the loaded version. The caller resets it."""
 
-    async def catch_up(self) -> None:
+    async def load_newest(self) -> None:
         """Wait until the newest version of the file is loaded."""
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
         """Return the credential; None if the access key is unknown or does not belong to the session."""
 
-    def existing(self, named: Collection[str]) -> dict[str, str]:
+    def find_existing_principals(self, named: Collection[str]) -> dict[str, str]:
         """Return the unique id of each named principal that exists, by ARN."""
 
-    def account_policies(self, account: AccountId) -> tuple[str, ...]:
+    def get_account_policies(self, account: AccountId) -> tuple[str, ...]:
         """Return the service control policies of an account, as JSON."""
 
 
@@ -59,14 +59,14 @@ class SnapshotCache:
         """Return the snapshot of exactly this file, if it is cached."""
         return next((snapshot for snapshot in self._recent if snapshot.sealed == sealed), None)
 
-    def add(self, sealed: bytes, stored: StoredRegister) -> CredentialSnapshot:
+    def add(self, sealed: bytes, stored: IdentityStore) -> CredentialSnapshot:
         """Build and cache a new snapshot. The previous one stays cached, because a change needs both."""
         snapshot = CredentialSnapshot(sealed, stored, self._recent[0] if self._recent else None)
         self._recent = (snapshot, *self._recent[:1])
         return snapshot
 
 
-class SealedCredentials(CredentialReader):
+class CredentialStore(CredentialReader):
     """The sealed identity store and the sessions that derive from it. Any thread may look up and refresh."""
 
     def __init__(
@@ -86,7 +86,7 @@ class SealedCredentials(CredentialReader):
         """
         self._randomness = randomness
         self._cache = cache or SnapshotCache()
-        self._sealed = SealedRegister(disk, randomness, self._cache.codec, self._cache.add)
+        self._store_file = IdentityStoreFile(disk, randomness, self._cache.codec, self._cache.add)
         self._read_file_stamp = read_file_stamp
         self._loaded_stamp = None if read_file_stamp is None else read_file_stamp()
         self._loading = threading.Lock()
@@ -95,12 +95,12 @@ class SealedCredentials(CredentialReader):
         self.has_missed_change = False
 
     @property
-    def register(self) -> Register:
+    def identities(self) -> Identities:
         """The identities in the newest file, with secret access keys."""
-        return self.stored.identities
+        return self.current.identities
 
     @property
-    def stored(self) -> StoredRegister:
+    def current(self) -> IdentityStore:
         """The whole identity store from the newest file, with secret access keys."""
         self._load_if_changed()
         return self._snapshot.stored
@@ -111,42 +111,42 @@ class SealedCredentials(CredentialReader):
         return self._snapshot.index
 
     @property
-    def known(self) -> StoredRegister:
+    def without_secrets(self) -> IdentityStore:
         """The loaded version of the store, without secret access keys."""
         return self._snapshot.index.stored
 
     @property
-    def keys(self) -> StoredRegister:
+    def without_identities(self) -> IdentityStore:
         """The loaded version of the store without its identities: sealing keys, issuers and the other fields."""
-        return self._snapshot.keys
+        return self._snapshot.without_identities
 
     @property
     def has_own_keys(self) -> bool:
         """Whether the store has the format that contains its own sealing keys and lists their holders."""
         return self.file.is_keyed(self._snapshot.sealed)
 
-    def opened(self, sealed: bytes, key: Secret | None = None) -> StoredRegister:
+    def open_sealed(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
         """Decrypt and decode a sealed store, with ``key`` if this host lacks it; raises FormatError, SealError."""
         if key is None:
             return self._open_snapshot(sealed).stored
-        return self._cache.add(sealed, self._sealed.opened(sealed, key)).stored
+        return self._cache.add(sealed, self._store_file.open_sealed(sealed, key)).stored
 
-    def seal(self, stored: StoredRegister, generation: int, new_key: Secret | None) -> bytes:
+    def seal(self, stored: IdentityStore, generation: int, new_key: Secret | None) -> bytes:
         """Seal a store under the current key or a new one, without writing it."""
-        return self._sealed.seal(stored, generation, new_key)
+        return self._store_file.seal(stored, generation, new_key)
 
-    def complete(self, completed: Callable[[StoredRegister], StoredRegister]) -> None:
+    def set_finalizer(self, finalize: Callable[[IdentityStore], IdentityStore]) -> None:
         """Set a function that adds the final fields to each version before it is stored."""
-        self._sealed.completed = completed
+        self._store_file.finalize = finalize
 
-    def holders_in(self, sealed: bytes) -> Holders | None:
+    def read_key_holders(self, sealed: bytes) -> KeyHolders | None:
         """Return the key holders that a sealed store lists; None if its format has no such list."""
-        return self.opened(sealed).holders if self.file.is_keyed(sealed) else None
+        return self.open_sealed(sealed).holders if self.file.is_keyed(sealed) else None
 
     @property
     def file(self) -> SealedFile:
         """The sealed file, for sharing it with other hosts."""
-        return self._sealed.file
+        return self._store_file.file
 
     def refresh(self) -> bool:
         """Reload the file if it has changed, and return whether it had.
@@ -156,60 +156,60 @@ class SealedCredentials(CredentialReader):
         self._extra_reads = MAX_EXTRA_READS
         return self._load_if_changed()
 
-    async def catch_up(self) -> None:
+    async def load_newest(self) -> None:
         """Wait until the newest version of the file is loaded. A worker thread loads it if necessary."""
         if self._read_file_stamp is None or self._read_file_stamp() != self._loaded_stamp:
             with suppress(FormatError, SealError, OSError):  # the periodic refresh reports it
                 await asyncio.to_thread(self.refresh)
 
-    def replace(self, register: Register) -> None:
+    def replace_identities(self, identities: Identities) -> None:
         """Store these identities durably. The caller must hold the directory's lock."""
-        self.store(replace(self.stored, identities=register))
+        self.store(replace(self.current, identities=identities))
 
-    def store(self, stored: StoredRegister) -> None:
+    def store(self, stored: IdentityStore) -> None:
         """Write a new version of the store durably. The caller must hold the directory's lock."""
-        self._sealed.store(stored)
+        self._store_file.store(stored)
         self._load_if_changed()
 
-    def replace_keys(self, purposes: Iterable[Purpose], now: int, *, end_sessions: bool = False) -> None:
+    def replace_keys(self, purposes: Iterable[SealingKeyPurpose], now: int, *, revoke_sessions: bool = False) -> None:
         """Replace the sealing keys for these purposes durably. The caller must hold the directory's lock.
 
         Unless they are revoked, existing sessions stay valid as far as ``core.identities.session.is_usable`` allows.
         """
-        self._sealed.replace_keys(self.stored, purposes, now, end_sessions=end_sessions)
+        self._store_file.replace_keys(self.current, purposes, now, revoke_sessions=revoke_sessions)
         self._load_if_changed()
 
-    def keep(self, keys: StoredRegister, now: int, *, replaced: bool) -> None:
+    def store_key_state(self, keys: IdentityStore, now: int, *, replace_all: bool) -> None:
         """Store all fields of ``keys`` except the identities.
 
         If ``replace_all`` is set, all sealing keys are replaced. A session key that is due is rotated in any case.
         """
-        stored = replace(keys, identities=self.register)
-        if replaced:
-            self._sealed.replace_keys(stored, Purpose, now)
+        stored = replace(keys, identities=self.identities)
+        if replace_all:
+            self._store_file.replace_keys(stored, SealingKeyPurpose, now)
         elif needs_new_session_key(stored, now):
-            self._sealed.renew_session_key(stored, now)
+            self._store_file.rotate_session_key(stored, now)
         else:
-            self._sealed.store(stored)
+            self._store_file.store(stored)
         self._load_if_changed()
 
-    def end_sessions(self, name: str, before: int, now: int) -> None:
+    def revoke_sessions(self, name: str, before: int, now: int) -> None:
         """Durably revoke all sessions that derive from ``name`` and began before the cutoff time.
 
         The caller must hold the directory's lock, and the store must have its own sealing keys.
         """
-        stored = self.stored
-        self.store(replace(stored, ended=with_ended(stored.ended, name, before, now)))
+        stored = self.current
+        self.store(replace(stored, ended=add_revocation(stored.ended, name, before, now)))
 
-    def reinstate(self, older: StoredRegister, after: int, now: int) -> None:
+    def reinstate(self, older: IdentityStore, after: int, now: int) -> None:
         """Durably store the identities and policies of an older version as the newest version.
 
         The new version gets new sealing keys and a generation above ``after``.
         """
-        present = self.stored
-        ended = end_revived_sessions(present.ended, present.identities, older.identities, now)
+        present = self.current
+        ended = revoke_revived_sessions(present.ended, present.identities, older.identities, now)
         stored = replace(present, identities=older.identities, policies=older.policies, ended=ended)
-        self._sealed.replace_keys(stored, Purpose, now, after=after)
+        self._store_file.replace_keys(stored, SealingKeyPurpose, now, after=after)
         self._load_if_changed()
 
     def find(self, access_key_id: str, session_token: bytes | None) -> Credential | None:
@@ -220,35 +220,35 @@ class SealedCredentials(CredentialReader):
             found = self._snapshot.find(access_key_id, session_token)
         return found
 
-    def existing(self, named: Collection[str]) -> dict[str, str]:
+    def find_existing_principals(self, named: Collection[str]) -> dict[str, str]:
         """Return the unique id of each named principal that exists, by ARN."""
         snapshot = self._snapshot
-        found = snapshot.index.names.existing(named)
+        found = snapshot.index.names.find_existing(named)
         if len(found) < len(named) and self._check_for_change(snapshot):
-            found = self.index.names.existing(named)
+            found = self.index.names.find_existing(named)
         return found
 
-    def account_policies(self, account: AccountId) -> tuple[str, ...]:
+    def get_account_policies(self, account: AccountId) -> tuple[str, ...]:
         """Return the service control policies of an account, as JSON."""
-        return self._snapshot.account_policies(account)
+        return self._snapshot.get_account_policies(account)
 
     def create_root(self, account: AccountId) -> tuple[str, str]:
         """Create and store an access key for an account's root user; return its id and secret."""
-        arn, key = root_arn(account), self.new_key("AKIA")
-        self.replace(add_access_key(put_identity(self.register, Identity(arn, account)), arn, key))
+        arn, key = root_arn(account), self.generate_access_key("AKIA")
+        self.replace_identities(add_access_key(put_identity(self.identities, Identity(arn, account)), arn, key))
         return key.id, key.secret.decode()
 
-    def new_key(self, prefix: str) -> AccessKey:
+    def generate_access_key(self, prefix: str) -> AccessKey:
         """Return a random access key with the prefix ``AKIA`` (long-term) or ``ASIA`` (session)."""
-        return new_access_key(prefix, self._randomness)
+        return generate_access_key(prefix, self._randomness)
 
-    def new_id(self, prefix: str) -> str:
+    def generate_id(self, prefix: str) -> str:
         """Return a random unique id with this prefix."""
-        return new_id(prefix, self._randomness)
+        return generate_id(prefix, self._randomness)
 
-    def token(self, session: StsSession) -> str:
+    def create_session_token(self, session: StsSession) -> str:
         """Seal a session into its token. The service stores nothing about a session."""
-        return seal_session(session, self.keys.session_keys, self._randomness)
+        return seal_session(session, self.without_identities.session_keys, self._randomness)
 
     def _check_for_change(self, searched: CredentialSnapshot) -> bool:
         """After a failed lookup, return whether there is a newer snapshot, so that new credentials work at once."""
@@ -274,5 +274,5 @@ class SealedCredentials(CredentialReader):
 
     def _open_snapshot(self, sealed: bytes | None) -> CredentialSnapshot:
         if sealed is None:
-            return CredentialSnapshot(None, self._sealed.create_empty())
-        return self._cache.find(sealed) or self._cache.add(sealed, self._sealed.opened(sealed))
+            return CredentialSnapshot(None, self._store_file.create_empty())
+        return self._cache.find(sealed) or self._cache.add(sealed, self._store_file.open_sealed(sealed))

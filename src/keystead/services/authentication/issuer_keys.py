@@ -11,28 +11,28 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.identities.issuers import IssuerKey, Issuers, read_key_set
+from keystead.core.identities.issuers import IssuerKey, Issuers, parse_key_set
 from keystead.errors import PeerUnavailable
 from keystead.services.authentication.error_reporting import report_errors
 
-AGE: Final = 900.0
+REFRESH_INTERVAL_SECONDS: Final = 900.0
 """Keys are fetched again after this time, so that withdrawn keys stop being accepted."""
-RETRY: Final = 5.0
+RETRY_INTERVAL_SECONDS: Final = 5.0
 """The interval after a failure, and for an issuer without keys, such as one that was registered again."""
-PAUSE: Final = 10.0
+MIN_ON_DEMAND_INTERVAL_SECONDS: Final = 10.0
 """Tokens trigger at most one fetch in this time, because anyone can send tokens with unknown keys."""
-MOST_WAITING: Final = 16
+MAX_WAITING_REQUESTS: Final = 16
 """Limit for requests that wait for a fetch, so that unauthenticated callers cannot block other requests."""
-_LOOK: Final = 1.0
+_POLL_INTERVAL_SECONDS: Final = 1.0
 
 
-class _Attempt(msgspec.Struct):
-    begun: float
-    over: asyncio.Event
+class _FetchAttempt(msgspec.Struct):
+    started_at: float
+    finished: asyncio.Event
     has_failed: bool = True
 
 
-class IssuerKeys:
+class IssuerKeyRefresher:
     """Fetches the keys of identity providers for one process. Owned by one event loop."""
 
     def __init__(
@@ -50,24 +50,24 @@ class IssuerKeys:
         self._fetch = fetch
         self._store = store
         self._report = report
-        self._attempts: dict[str, _Attempt] = {}
+        self._attempts: dict[str, _FetchAttempt] = {}
         """The latest attempt for each URL."""
-        self._sought: dict[str, float] = {}
+        self._last_on_demand: dict[str, float] = {}
         """When a token last triggered a fetch, by URL."""
         self._waiting = 0
 
-    async def seek(self, url: str) -> bool:
+    async def refresh_on_demand(self, url: str) -> bool:
         """Fetch an issuer's keys because a token names an unknown one; return whether they may have changed.
 
         Raises PeerUnavailable if the fetch fails, or if too many requests are waiting for keys.
         """
-        if url not in self._fetched():
+        if url not in self._index_fetched_keys():
             return False
-        if self._waiting >= MOST_WAITING:
+        if self._waiting >= MAX_WAITING_REQUESTS:
             raise PeerUnavailable("too many requests wait for keys")
         self._waiting += 1
         try:
-            return await self._sought_now(url)
+            return await self._await_or_start_fetch(url)
         finally:
             self._waiting -= 1
 
@@ -75,44 +75,44 @@ class IssuerKeys:
         """Fetch keys until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
-                for url, keys in self._fetched().items():
+                for url, keys in self._index_fetched_keys().items():
                     if self._is_due(url, has_keys=bool(keys)):
-                        tasks.create_task(self._renew(url))
-                await asyncio.sleep(_LOOK)
+                        tasks.create_task(self._refresh_keys(url))
+                await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
-    async def _sought_now(self, url: str) -> bool:
+    async def _await_or_start_fetch(self, url: str) -> bool:
         attempt, now = self._attempts.get(url), asyncio.get_running_loop().time()
-        if attempt is not None and not attempt.over.is_set():
-            await attempt.over.wait()
-        elif now >= self._sought.get(url, -inf) + PAUSE:
-            self._sought[url] = now
-            attempt = await self._renew(url)
+        if attempt is not None and not attempt.finished.is_set():
+            await attempt.finished.wait()
+        elif now >= self._last_on_demand.get(url, -inf) + MIN_ON_DEMAND_INTERVAL_SECONDS:
+            self._last_on_demand[url] = now
+            attempt = await self._refresh_keys(url)
         elif attempt is None or not attempt.has_failed:
             return False
         if attempt.has_failed:
             raise PeerUnavailable("the keys cannot be fetched")
         return True
 
-    def _fetched(self) -> dict[str, tuple[IssuerKey, ...]]:
+    def _index_fetched_keys(self) -> dict[str, tuple[IssuerKey, ...]]:
         """Return the current keys of the issuers whose keys are fetched, by URL."""
-        return {one.url: one.keys for one in self._issuers() if one.is_fetched}
+        return {issuer.url: issuer.keys for issuer in self._issuers() if issuer.is_fetched}
 
     def _is_due(self, url: str, *, has_keys: bool) -> bool:
         attempt = self._attempts.get(url)
         if attempt is None:
             return True
-        age = AGE if has_keys and not attempt.has_failed else RETRY
-        return attempt.over.is_set() and asyncio.get_running_loop().time() >= attempt.begun + age
+        age = REFRESH_INTERVAL_SECONDS if has_keys and not attempt.has_failed else RETRY_INTERVAL_SECONDS
+        return attempt.finished.is_set() and asyncio.get_running_loop().time() >= attempt.started_at + age
 
-    async def _renew(self, url: str) -> _Attempt:
+    async def _refresh_keys(self, url: str) -> _FetchAttempt:
         """Fetch an issuer's keys, and store them if they have changed."""
-        attempt = self._attempts[url] = _Attempt(asyncio.get_running_loop().time(), asyncio.Event())
+        attempt = self._attempts[url] = _FetchAttempt(asyncio.get_running_loop().time(), asyncio.Event())
         try:
             with report_errors(lambda reason: self._report(f"{url}: {reason}")):
-                keys = read_key_set(await self._fetch(url))
-                if self._fetched().get(url, keys) != keys:
+                keys = parse_key_set(await self._fetch(url))
+                if self._index_fetched_keys().get(url, keys) != keys:
                     await self._store(url, keys)
                 attempt.has_failed = False
         finally:
-            attempt.over.set()
+            attempt.finished.set()
         return attempt

@@ -9,29 +9,29 @@ from typing import Final
 from keystead.core.ports import Disk
 from keystead.errors import PeerUnavailable, Refusal
 from keystead.persistence.domain_directory import DomainDirectory
-from keystead.persistence.sealed_file import key_files, sealed_file
-from keystead.persistence.shared_register import CREDENTIALS
-from keystead.services.authentication.sealed_register import open_store
+from keystead.persistence.sealed_file import format_sealed_file_name, list_key_file_names
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME
 from keystead.services.authentication.store_codec import StoreCodec
-from keystead.transport.register_key_client import RegisterClient
+from keystead.services.authentication.store_file import open_store
+from keystead.transport.clients.identity_store_client import IdentityStoreClient
 
-LOOK: Final = 1.0
+POLL_INTERVAL_SECONDS: Final = 1.0
 
 
-class RegisterClients:
+class PeerClients:
     """Clients of the authentication services on other hosts."""
 
-    def __init__(self, addresses: Callable[[], Collection[str]], client: Callable[[str], RegisterClient]) -> None:
+    def __init__(self, addresses: Callable[[], Collection[str]], client: Callable[[str], IdentityStoreClient]) -> None:
         """``addresses`` returns the addresses of the currently configured peers, or raises OperatorError."""
         self._addresses = addresses
         self._client = client
-        self._clients: dict[str, RegisterClient] = {}
+        self._clients: dict[str, IdentityStoreClient] = {}
 
-    def present(self) -> Mapping[str, RegisterClient]:
+    def present(self) -> Mapping[str, IdentityStoreClient]:
         """Return a client for each configured peer, by address, and close the others; raises OperatorError."""
         addresses = self._addresses()
-        for gone in self._clients.keys() - set(addresses):
-            self._clients.pop(gone).close()
+        for removed in self._clients.keys() - set(addresses):
+            self._clients.pop(removed).close()
         for address in addresses:
             if address not in self._clients:
                 self._clients[address] = self._client(address)
@@ -43,41 +43,43 @@ class RegisterClients:
             self._clients.popitem()[1].close()
 
 
-async def obtain_register(
-    disk: Disk, others: RegisterClients, domain: DomainDirectory, report: Callable[..., object]
+async def obtain_identity_store(
+    disk: Disk, peers: PeerClients, domain: DomainDirectory, report: Callable[..., object]
 ) -> None:
     """On a new host, wait until a peer supplies the identity store and its key; ``report`` logs each failure.
 
     The first host has no peers, and returns at once to create both itself.
     """
-    while not has_register(disk):
-        clients = others.present()
+    while not has_identity_store(disk):
+        clients = peers.present()
         if not clients:
             return
         with suppress(Refusal, OSError):
             domain.refresh()
         for address, client in clients.items():
             try:
-                given = await client.ask(0, b"")
-                if given is None or given.key is None:
+                received = await client.fetch_newer(0, b"")
+                if received is None or received.key is None:
                     raise PeerUnavailable("no host has shared its identity store yet")
-                open_store(given.sealed, given.key, StoreCodec())  # once on disk, a bad one would fail every start
+                open_store(
+                    received.sealed, received.key, StoreCodec()
+                )  # once on disk, a bad one would fail every start
             except (PeerUnavailable, Refusal) as error:
                 report("register_key_awaited", address=address, reason=str(error))
             else:
                 # The store is written before its key, so that the service never starts without its users.
-                disk.write(sealed_file(CREDENTIALS), given.sealed)
-                disk.write(key_files(CREDENTIALS)[0], bytes(given.key.view))
+                disk.write(format_sealed_file_name(IDENTITY_STORE_NAME), received.sealed)
+                disk.write(list_key_file_names(IDENTITY_STORE_NAME)[0], bytes(received.key.view))
                 return
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
 
-def wait_for_register(disk: Disk) -> None:
+def wait_for_identity_store(disk: Disk) -> None:
     """Wait until another process on this host has obtained the identity store."""
-    while not has_register(disk):
-        time.sleep(LOOK)
+    while not has_identity_store(disk):
+        time.sleep(POLL_INTERVAL_SECONDS)
 
 
-def has_register(disk: Disk) -> bool:
+def has_identity_store(disk: Disk) -> bool:
     """Whether this host has the identity store, or at least its key."""
-    return any(map(disk.read, key_files(CREDENTIALS)))
+    return any(map(disk.read, list_key_file_names(IDENTITY_STORE_NAME)))

@@ -10,18 +10,18 @@ from contextlib import AsyncExitStack
 from typing import Final
 
 from keystead.core.identities.last_used import (
-    FORMAT_LEVEL,
+    LAST_USED_FORMAT_LEVEL,
     LastUses,
     LastUseTracker,
     decode_last_uses,
     encode_last_uses,
     merge_last_uses,
 )
-from keystead.core.identities.register import Register
+from keystead.core.identities.principals import Identities
 from keystead.core.ports import LockedDisk
 from keystead.errors import FormatError, OperatorError, RepositoryError
 from keystead.persistence.database import Database
-from keystead.persistence.engine import opened
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.shared_last_uses import read_last_uses, replace_last_uses
 
 DIRECTORY_NAME: Final = "last-used"
@@ -36,7 +36,7 @@ class LastUseStore:
     def __init__(
         self,
         tracker: LastUseTracker,
-        identities: Callable[[], Register],
+        identities: Callable[[], Identities],
         open_disk: Callable[[], LockedDisk],
         format_level: Callable[[], int],
         report: Callable[[str], None],
@@ -51,7 +51,7 @@ class LastUseStore:
     async def run(self, database_url: str) -> None:
         """Synchronize until cancelled; ``database_url`` is empty if this host shares no database."""
         async with AsyncExitStack() as stack:
-            database = await stack.enter_async_context(opened(database_url)) if database_url else None
+            database = await stack.enter_async_context(open_and_close(database_url)) if database_url else None
             while True:
                 await self.synchronize_file()
                 if database is not None:
@@ -61,19 +61,21 @@ class LastUseStore:
     async def synchronize_file(self) -> None:
         """Merge the tracker with the host's file, and write the file if that changes it."""
         try:
-            if self._format_level() >= FORMAT_LEVEL:
-                self._adopt(await asyncio.to_thread(self._merge_file, dict(self._tracker.uses), self._list_names()))
+            if self._format_level() >= LAST_USED_FORMAT_LEVEL:
+                self._merge_into_tracker(
+                    await asyncio.to_thread(self._merge_file, dict(self._tracker.uses), self._list_tracked_ids())
+                )
         except (OSError, OperatorError) as error:
             self._report(f"cannot store the last uses of access keys: {error}")
 
     async def synchronize_database(self, database: Database) -> None:
         """Merge the tracker with the shared row. If another host writes first, the next round adds what is missing."""
         try:
-            if self._format_level() < FORMAT_LEVEL:
+            if self._format_level() < LAST_USED_FORMAT_LEVEL:
                 return
             generation, content = await read_last_uses(database)
             shared = self._decode(content, "the database")
-            self._adopt(shared)
+            self._merge_into_tracker(shared)
             # Not for entries that are only missing here: this host may not know a new access key yet.
             own = dict(self._tracker.uses)
             if not own.items() <= shared.items():
@@ -83,7 +85,7 @@ class LastUseStore:
 
     def _merge_file(self, own: LastUses, existing: Collection[str]) -> LastUses:
         disk = self._open_disk()  # a new handle, because the thread of a cancelled round may still hold the lock
-        disk.hold(patient=True)
+        disk.hold(wait=True)
         try:
             stored = self._decode(disk.read(FILE_NAME), "the file")
             merged = merge_last_uses(stored, own, existing)
@@ -100,17 +102,17 @@ class LastUseStore:
             self._report(f"the last uses of access keys in {source} are damaged, and will be replaced")
             return {}
 
-    def _adopt(self, uses: LastUses) -> None:
+    def _merge_into_tracker(self, uses: LastUses) -> None:
         # In place, because the thread that signs proofs records uses meanwhile.
         known = dict(self._tracker.uses)
-        merged = merge_last_uses(known, uses, self._list_names())
+        merged = merge_last_uses(known, uses, self._list_tracked_ids())
         for name in known.keys() - merged.keys():
             self._tracker.uses.pop(name, None)
         for name, use in merged.items():
             if use is not known.get(name):
                 self._tracker.uses[name] = max(use, self._tracker.uses.get(name, use))
 
-    def _list_names(self) -> set[str]:
+    def _list_tracked_ids(self) -> set[str]:
         """Return the unique ids of all roles, and the ids of all access keys."""
         identities = self._identities()
         roles = {identity.unique_id for identity in identities if identity.kind == "role"}

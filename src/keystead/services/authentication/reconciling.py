@@ -5,20 +5,20 @@ from typing import NamedTuple
 
 from keystead.core.identities.key_merging import derive_merged_key
 from keystead.core.identities.merging import Reconciliation, choose_reconciliation, merge_stores
-from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.store import IdentityStore
 from keystead.errors import FormatError
 from keystead.persistence.database import Database
-from keystead.persistence.sealed_file import MAX_GENERATION, key_id, names_key
-from keystead.persistence.shared_register import CREDENTIALS, SharedRegister
+from keystead.persistence.sealed_file import MAX_GENERATION, derive_key_id, has_key_id
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME, SharedStore
 from keystead.primitives.secret import Secret
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.credentials import CredentialStore
 
 
-class Merge(NamedTuple):
+class PendingMerge(NamedTuple):
     """A merge that is about to be stored."""
 
-    before: StoredRegister
-    after: StoredRegister
+    before: IdentityStore
+    after: IdentityStore
     sealed: bytes
     generation: int
     conflicts: tuple[str, ...]
@@ -27,14 +27,16 @@ class Merge(NamedTuple):
 class StoreReconciler:
     """Brings other hosts' changes into this host's identity store, whose directory the caller must lock."""
 
-    def __init__(self, credentials: SealedCredentials, announce_merge: Callable[[Merge], None]) -> None:
+    def __init__(self, credentials: CredentialStore, announce_merge: Callable[[PendingMerge], None]) -> None:
         """``announce_merge`` is called before each merge is stored."""
         self._credentials = credentials
         self._announce_merge = announce_merge
 
-    def connect(self, database: Database, went_back: Callable[[], None] = lambda: None) -> SharedRegister:
+    def connect(self, database: Database, on_rollback: Callable[[], None] = lambda: None) -> SharedStore:
         """Return the store's row in the database; ``on_rollback`` is called if the row lacks this host's changes."""
-        return SharedRegister(database, CREDENTIALS, self._credentials.file, went_back, self._reconcile_with_database)
+        return SharedStore(
+            database, IDENTITY_STORE_NAME, self._credentials.file, on_rollback, self._reconcile_with_database
+        )
 
     def reconcile_with_host(self, sealed: bytes, key: Secret | None) -> None:
         """Apply a peer's changes. ``key`` is the peer's key if it differs from ours. Raises Refusal, OSError."""
@@ -45,34 +47,34 @@ class StoreReconciler:
 
     def _reconcile(self, sealed: bytes, given_key: Secret | None, *, prefers_other: bool) -> None:
         credentials, file = self._credentials, self._credentials.file
-        own_sealed, own_key = file.current()
-        other_key = given_key or file.key_of(sealed)
+        own_sealed, own_key = file.read_sealed_and_key()
+        other_key = given_key or file.get_key_for(sealed)
         # Nothing is written before this succeeds: a store that does not load would keep the service from starting.
-        other, own = credentials.opened(sealed, other_key), credentials.stored
-        own_generation, other_generation = file.generation_of(own_sealed), file.generation_of(sealed)
+        other, own = credentials.open_sealed(sealed, other_key), credentials.current
+        own_generation, other_generation = file.parse_generation(own_sealed), file.parse_generation(sealed)
         if other_generation + 1 >= MAX_GENERATION:
             raise FormatError(f"another host's identity store has generation {other_generation}, which is too high")
-        has_same_key = key_id(own_key) == key_id(other_key)
+        has_same_key = derive_key_id(own_key) == derive_key_id(other_key)
         choice = choose_reconciliation(own, own_generation, other, other_generation)
         if choice is Reconciliation.EITHER and has_same_key:
             choice = Reconciliation.ADOPT if prefers_other else Reconciliation.KEEP
-        if choice is Reconciliation.ADOPT and (has_same_key or names_key(sealed)):
-            file.put(sealed, None if has_same_key else other_key)
+        if choice is Reconciliation.ADOPT and (has_same_key or has_key_id(sealed)):
+            file.replace_from_peer(sealed, None if has_same_key else other_key)
         elif choice is not Reconciliation.KEEP:
             new_key = None if has_same_key else _derive_file_key(own_key, other_key)
             self._merge(own, other, max(own_generation, other_generation) + 1, new_key)
         credentials.refresh()
 
-    def _merge(self, own: StoredRegister, other: StoredRegister, generation: int, new_key: Secret | None) -> None:
+    def _merge(self, own: IdentityStore, other: IdentityStore, generation: int, new_key: Secret | None) -> None:
         try:
             merged = merge_stores(own, other)
         except (ValueError, LookupError, TypeError) as error:
             raise FormatError(f"another host's identity store cannot be merged: {type(error).__name__}") from None
         sealed = self._credentials.seal(merged.stored, generation, new_key)
-        after = self._credentials.opened(sealed, new_key)
-        self._announce_merge(Merge(own, after, sealed, generation, merged.conflicts))
+        after = self._credentials.open_sealed(sealed, new_key)
+        self._announce_merge(PendingMerge(own, after, sealed, generation, merged.conflicts))
         # On this host first, unlike a change: the revocations must hold even if the database is down.
-        self._credentials.file.put(sealed, new_key)
+        self._credentials.file.replace_from_peer(sealed, new_key)
 
 
 def _derive_file_key(first: Secret, second: Secret) -> Secret:

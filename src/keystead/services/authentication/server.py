@@ -11,20 +11,20 @@ from typing import Final, Protocol
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Randomness
 from keystead.core.protocols import authentication
-from keystead.core.protocols.authentication import Denied
+from keystead.core.protocols.authentication import DenialVerdict
 from keystead.core.protocols.module_session.handshake import Session
-from keystead.core.protocols.proof import Prover, proof_key
+from keystead.core.protocols.proof import Prover, derive_proof_key
 from keystead.errors import NotPermitted, Refusal, SessionError, UnknownOperator
 from keystead.identifiers import OperatorId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import verify_ed25519
-from keystead.services.authentication.authenticator import AUTHENTIC, UNAVAILABLE, Authenticator, Voucher
-from keystead.services.authentication.handover import RegisterHandover
-from keystead.services.authentication.identity_requests import IdentityRequests
+from keystead.services.authentication.authenticator import AUTHENTIC, UNAVAILABLE_VERDICT, Authenticator, Voucher
+from keystead.services.authentication.handover import StoreHandover
+from keystead.services.authentication.identity_requests import IdentityRequestHandler
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 
-_MOST_UNANSWERED: Final = 256
+_MAX_PENDING_REQUESTS: Final = 256
 """Limit for the unfinished requests on one connection."""
 
 
@@ -36,7 +36,7 @@ class ModuleSession(Protocol):
         """The current session, if any."""
 
 
-class SessionVouching:
+class SessionVoucherSource:
     """Derives a voucher from each region's module session, once per session."""
 
     def __init__(self, sessions: Mapping[Region, ModuleSession]) -> None:
@@ -46,70 +46,70 @@ class SessionVouching:
         self._vouchers: dict[str, Voucher] = {}
         self._tokens = (b"",) * len(sessions)
 
-    def vouchers(self) -> Mapping[str, Voucher]:
+    def get_vouchers(self) -> Mapping[str, Voucher]:
         """Return the current vouchers by region, without regions that have no session."""
         for index, (region, sessions) in enumerate(self._sessions.items()):
             session = sessions.current_session
             if session is not self._cached[index]:
                 self._cached[index] = session
-                self._replace(region, None if session is None else _voucher(session, index))
+                self._replace_voucher(region, None if session is None else _derive_voucher(session, index))
         return self._vouchers
 
-    def tokens(self) -> tuple[bytes, ...]:
+    def get_tokens(self) -> tuple[bytes, ...]:
         """Return the operator key tokens of all regions in order; empty for regions without a session."""
         return self._tokens
 
-    def _replace(self, region: Region, voucher: Voucher | None) -> None:
+    def _replace_voucher(self, region: Region, voucher: Voucher | None) -> None:
         self._vouchers.pop(region, None)
         if voucher is not None:
             self._vouchers[region] = voucher
-        by_place = {voucher.index: voucher.token for voucher in self._vouchers.values()}
-        self._tokens = tuple(by_place.get(index, b"") for index in range(len(self._sessions)))
+        tokens_by_index = {voucher.index: voucher.token for voucher in self._vouchers.values()}
+        self._tokens = tuple(tokens_by_index.get(index, b"") for index in range(len(self._sessions)))
 
 
-def _voucher(session: Session, index: int) -> Voucher:
-    with Secret.blank(32) as key:
-        proof_key(session.key.view, key.view)
+def _derive_voucher(session: Session, index: int) -> Voucher:
+    with Secret.zeros(32) as key:
+        derive_proof_key(session.key.view, key.view)
         return Voucher(Prover(key.view), session.operator_key_token, index)
 
 
-class Vouching(Protocol):
+class VoucherSource(Protocol):
     """Provides the vouchers of all regions."""
 
-    def vouchers(self) -> Mapping[str, Voucher]:
+    def get_vouchers(self) -> Mapping[str, Voucher]:
         """Return the current vouchers by region, without regions that have no session."""
 
-    def tokens(self) -> tuple[bytes, ...]:
+    def get_tokens(self) -> tuple[bytes, ...]:
         """Return the operator key tokens of all regions in order; empty for regions without a session."""
 
 
-class FrontEndConnection(ChannelHandler):
+class ClientConnection(ChannelHandler):
     """A connection from a front end or another service. Any protocol violation closes it."""
 
     def __init__(
         self,
         authenticator: Authenticator,
         storage: StorageAuthorizer,
-        vouching: Vouching,
+        voucher_source: VoucherSource,
         state: Callable[[], DomainState],
-        handover: RegisterHandover,
+        handover: StoreHandover,
         clock: Clock,
         randomness: Randomness,
-        identity: IdentityRequests | None = None,
+        identity: IdentityRequestHandler | None = None,
     ) -> None:
         """``state`` returns the newest state of the domain; ``identity`` handles STS and IAM requests."""
-        self._delayed: list[authentication.Batch | authentication.StorageBatch] = []
+        self._delayed_batches: list[authentication.AuthenticationBatch | authentication.StorageBatch] = []
         self._handover = handover
         self._authenticator = authenticator
         self._storage = storage
-        self._vouching = vouching
+        self._voucher_source = voucher_source
         self._state = state
         self._clock = clock
-        self._nonce = randomness.token(authentication.CHALLENGE_SIZE)
+        self._nonce = randomness.token(authentication.CHALLENGE_BYTES)
         self._channel: Channel | None = None
         self._audience: OperatorId | None = None
         self._identity = identity
-        self._answering: set[asyncio.Task[None]] = set()
+        self._pending_tasks: set[asyncio.Task[None]] = set()
 
     def opened(self, channel: Channel) -> None:
         """Challenge the front end."""
@@ -124,18 +124,18 @@ class FrontEndConnection(ChannelHandler):
         try:
             decoded = authentication.decode_at_service(message)
             if isinstance(decoded, authentication.Introduction):
-                self._introduced(decoded)
+                self._verify_introduction(decoded)
             elif isinstance(decoded, authentication.IdentityRequest):
-                self._answer(decoded)
-            elif isinstance(decoded, authentication.RenewRecords):
-                operator = self._introduced_operator(Permission.SERVE)
-                channel.send(authentication.encode(self._storage.renewal.renew(decoded, operator)))
-            elif isinstance(decoded, authentication.Batch | authentication.StorageBatch):
-                self._answer_batch(decoded, channel)
-            elif isinstance(decoded, authentication.NewestRegisterRequest):
-                self._start_task(self._send_register(decoded, channel))
+                self._start_identity_request(decoded)
+            elif isinstance(decoded, authentication.ResealRecordsRequest):
+                operator = self._require_operator(Permission.SERVE)
+                channel.send(authentication.encode(self._storage.resealer.reseal(decoded, operator)))
+            elif isinstance(decoded, authentication.AuthenticationBatch | authentication.StorageBatch):
+                self._handle_batch(decoded, channel)
+            elif isinstance(decoded, authentication.NewerStoreRequest):
+                self._start_task(self._send_store(decoded, channel))
             else:
-                channel.send(authentication.encode(self._handed_over(decoded)))
+                channel.send(authentication.encode(self._respond_with_keys(decoded)))
         except Refusal:
             channel.close()
 
@@ -143,17 +143,17 @@ class FrontEndConnection(ChannelHandler):
         """Drop the channel."""
         self._channel = None
 
-    def _handed_over(
-        self, request: authentication.RegisterKeyRequest | authentication.KeyStoreKeysRequest
-    ) -> authentication.RegisterKey | authentication.KeyStoreKeys:
+    def _respond_with_keys(
+        self, request: authentication.StoreKeyRequest | authentication.KeyStoreKeysRequest
+    ) -> authentication.StoreKeyResponse | authentication.KeyStoreKeysResponse:
         """Respond to a request for keys. Such a request carries its own signature and needs no introduction."""
-        if isinstance(request, authentication.RegisterKeyRequest):
-            return self._handover.key_alone(request, self._nonce)
-        return self._handover.key_store_keys(request, self._nonce)
+        if isinstance(request, authentication.StoreKeyRequest):
+            return self._handover.respond_with_store_key(request, self._nonce)
+        return self._handover.respond_with_key_store_keys(request, self._nonce)
 
-    async def _send_register(self, request: authentication.NewestRegisterRequest, channel: Channel) -> None:
+    async def _send_store(self, request: authentication.NewerStoreRequest, channel: Channel) -> None:
         try:
-            response = await asyncio.to_thread(self._handover.newest, request, self._nonce)
+            response = await asyncio.to_thread(self._handover.respond_with_store, request, self._nonce)
         except (Refusal, OSError):
             channel.close()
         else:
@@ -161,46 +161,48 @@ class FrontEndConnection(ChannelHandler):
 
     def _start_task(self, work: Coroutine[object, object, None]) -> None:
         """Finish a request in the background; raises NotPermitted if too many are pending."""
-        if len(self._answering) >= _MOST_UNANSWERED:
+        if len(self._pending_tasks) >= _MAX_PENDING_REQUESTS:
             work.close()
             raise NotPermitted("too many pending requests")
         task = asyncio.create_task(work)
-        self._answering.add(task)
-        task.add_done_callback(self._answering.discard)
+        self._pending_tasks.add(task)
+        task.add_done_callback(self._pending_tasks.discard)
 
-    def _answer_batch(self, batch: authentication.Batch | authentication.StorageBatch, channel: Channel) -> None:
+    def _handle_batch(
+        self, batch: authentication.AuthenticationBatch | authentication.StorageBatch, channel: Channel
+    ) -> None:
         """Send the verdicts, or delay the batch if it names credentials that only a newer store may contain."""
-        self._introduced_operator(Permission.SERVE)
+        self._require_operator(Permission.SERVE)
         credentials = self._authenticator.credentials
-        if not self._delayed:  # verdicts go out in order
+        if not self._delayed_batches:  # verdicts go out in order
             credentials.has_missed_change = False
-            verdicts = self._verdicts(batch)
+            verdicts = self._compute_verdicts(batch)
             if not credentials.has_missed_change:
                 channel.send(authentication.encode(verdicts))
                 return
             # These verdicts are not sent, so the metrics must not count them.
-            judge = self._storage if isinstance(batch, authentication.StorageBatch) else self._authenticator
-            judge.verdicts -= Counter(map(_name_verdict, verdicts.verdicts))
-            self._start_task(self._answer_delayed(channel))
-        elif len(self._delayed) >= _MOST_UNANSWERED:
+            handler = self._storage if isinstance(batch, authentication.StorageBatch) else self._authenticator
+            handler.verdict_counts -= Counter(map(_get_verdict_label, verdicts.verdicts))
+            self._start_task(self._handle_delayed_batches(channel))
+        elif len(self._delayed_batches) >= _MAX_PENDING_REQUESTS:
             raise NotPermitted("too many pending batches")
-        self._delayed.append(batch)
+        self._delayed_batches.append(batch)
 
-    async def _answer_delayed(self, channel: Channel) -> None:
+    async def _handle_delayed_batches(self, channel: Channel) -> None:
         try:
-            await self._authenticator.credentials.catch_up()
-            while self._delayed:
-                channel.send(authentication.encode(self._verdicts(self._delayed.pop(0))))
+            await self._authenticator.credentials.load_newest()
+            while self._delayed_batches:
+                channel.send(authentication.encode(self._compute_verdicts(self._delayed_batches.pop(0))))
         except Refusal:
             channel.close()
         except Exception:
             channel.close()  # or the front end would wait for these verdicts forever
             raise
 
-    def _introduced(self, introduction: authentication.Introduction) -> None:
+    def _verify_introduction(self, introduction: authentication.Introduction) -> None:
         if self._audience is not None:
             raise SessionError("the client has already introduced itself")
-        operator = self._state().operator(introduction.operator)
+        operator = self._state().find_operator(introduction.operator)
         if operator is None:
             raise UnknownOperator("not an operator of the domain")
         if {Permission.SERVE, Permission.IDENTIFY}.isdisjoint(operator.permissions):
@@ -208,46 +210,54 @@ class FrontEndConnection(ChannelHandler):
         verify_ed25519(operator.public.ed25519, Label.AUTHENTICATION_CHALLENGE, self._nonce, introduction.signature)
         self._audience = operator.id
 
-    def _introduced_operator(self, permission: Permission) -> OperatorId:
+    def _require_operator(self, permission: Permission) -> OperatorId:
         """Return the connection's operator; raises a Refusal unless it currently has this permission."""
         if self._audience is None:
             raise SessionError("the client must introduce itself first")
-        operator = self._state().operator(self._audience)
+        operator = self._state().find_operator(self._audience)
         if operator is None or permission not in operator.permissions:
             raise NotPermitted(f"the operator may not {permission.name.lower()}")
         return self._audience
 
-    def _answer(self, request: authentication.IdentityRequest) -> None:
-        self._introduced_operator(Permission.IDENTIFY)
+    def _start_identity_request(self, request: authentication.IdentityRequest) -> None:
+        self._require_operator(Permission.IDENTIFY)
         if self._identity is None:
             raise NotPermitted("this service does not accept STS and IAM requests")
-        self._start_task(self._answer_later(self._identity, request))
+        self._start_task(self._handle_identity_request(self._identity, request))
 
-    async def _answer_later(self, identity: IdentityRequests, request: authentication.IdentityRequest) -> None:
+    async def _handle_identity_request(
+        self, identity: IdentityRequestHandler, request: authentication.IdentityRequest
+    ) -> None:
         try:
-            answer = await identity.answer(request, self._clock.now())
+            response = await identity.handle(request, self._clock.now())
         except Refusal:
             if self._channel is not None:
                 self._channel.close()
             return
         if self._channel is not None:
-            self._channel.send(authentication.encode(answer))
+            self._channel.send(authentication.encode(response))
 
-    def _verdicts(self, batch: authentication.Batch | authentication.StorageBatch) -> authentication.Verdicts:
-        audience = self._introduced_operator(Permission.SERVE)
-        vouchers = self._vouching.vouchers()
+    def _compute_verdicts(
+        self, batch: authentication.AuthenticationBatch | authentication.StorageBatch
+    ) -> authentication.VerdictBatch:
+        audience = self._require_operator(Permission.SERVE)
+        vouchers = self._voucher_source.get_vouchers()
         if not vouchers:
-            self._authenticator.verdicts[UNAVAILABLE.code] += len(batch.requests)
-            return authentication.Verdicts(batch.number, self._vouching.tokens(), (UNAVAILABLE,) * len(batch.requests))
+            self._authenticator.verdict_counts[UNAVAILABLE_VERDICT.code] += len(batch.requests)
+            return authentication.VerdictBatch(
+                batch.number, self._voucher_source.get_tokens(), (UNAVAILABLE_VERDICT,) * len(batch.requests)
+            )
         now = self._clock.now()
         if isinstance(batch, authentication.StorageBatch):
-            judged = tuple([self._storage.authorize(request, audience, vouchers, now) for request in batch.requests])
-            return authentication.Verdicts(batch.number, self._vouching.tokens(), judged)
+            storage_verdicts = tuple(
+                [self._storage.authorize(request, audience, vouchers, now) for request in batch.requests]
+            )
+            return authentication.VerdictBatch(batch.number, self._voucher_source.get_tokens(), storage_verdicts)
         authenticate = self._authenticator.authenticate
         verdicts = tuple([authenticate(request, audience, vouchers, now) for request in batch.requests])
-        self._authenticator.verdicts.update(map(_name_verdict, verdicts))
-        return authentication.Verdicts(batch.number, self._vouching.tokens(), verdicts)
+        self._authenticator.verdict_counts.update(map(_get_verdict_label, verdicts))
+        return authentication.VerdictBatch(batch.number, self._voucher_source.get_tokens(), verdicts)
 
 
-def _name_verdict(verdict: object) -> str:
-    return verdict.code if isinstance(verdict, Denied) else AUTHENTIC
+def _get_verdict_label(verdict: object) -> str:
+    return verdict.code if isinstance(verdict, DenialVerdict) else AUTHENTIC

@@ -3,17 +3,17 @@
 from base64 import b64decode, b64encode
 from typing import Final, NamedTuple
 
-from keystead.core.identities.sealing_keys import SealingKey, SealingKeys
-from keystead.core.identities.session import SESSION, StsSession
+from keystead.core.identities.session import SESSION_CODEC, StsSession
+from keystead.core.identities.store import SealingKey, SealingKeys
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE, seal, unseal
+from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 
-_FIRST: Final = b"\x01"
+_FIRST_GENERATION_FORMAT: Final = b"\x01"
 """The format of tokens sealed under key generation 1, the only generation in versions 0.1 and 0.2."""
-_LATER: Final = b"\x02"
-_GENERATION: Final = 4
+_LATER_GENERATION_FORMAT: Final = b"\x02"
+_GENERATION_BYTES: Final = 4
 
 
 class OpenedToken(NamedTuple):
@@ -26,25 +26,29 @@ class OpenedToken(NamedTuple):
 def seal_session(session: StsSession, keys: SealingKeys, randomness: Randomness) -> str:
     """Seal a session under the newest key, and return the token in Base64."""
     key = keys[0]
-    header = _FIRST if key.generation == 1 else _LATER + key.generation.to_bytes(_GENERATION, "big")
-    nonce = randomness.token(NONCE)
-    sealed = seal(key.secret, Label.CREDENTIAL_SESSION, nonce, SESSION.encode(session), header)
+    header = (
+        _FIRST_GENERATION_FORMAT
+        if key.generation == 1
+        else _LATER_GENERATION_FORMAT + key.generation.to_bytes(_GENERATION_BYTES, "big")
+    )
+    nonce = randomness.token(NONCE_BYTES)
+    sealed = seal(key.secret, Label.CREDENTIAL_SESSION, nonce, SESSION_CODEC.encode(session), header)
     return b64encode(header + nonce + sealed).decode()
 
 
-def open_session(token: bytes, keys: SealingKeys) -> OpenedToken:
+def open_session_token(token: bytes, keys: SealingKeys) -> OpenedToken:
     """Decrypt a token, even if its session has expired; raises FormatError, SealError."""
     try:
         content = b64decode(token, validate=True)
     except ValueError:
         raise FormatError("not a session token") from None
-    header = content[:1] if content[:1] == _FIRST else content[: 1 + _GENERATION]
-    if header[:1] not in (_FIRST, _LATER) or b64encode(content) != token:
+    header = content[:1] if content[:1] == _FIRST_GENERATION_FORMAT else content[: 1 + _GENERATION_BYTES]
+    if header[:1] not in (_FIRST_GENERATION_FORMAT, _LATER_GENERATION_FORMAT) or b64encode(content) != token:
         raise FormatError("the session token has an unknown version or a non-canonical encoding")
     generation = int.from_bytes(header[1:], "big") or 1
     for key in keys:
         if key.generation == generation:
-            nonce, sealed = content[len(header) : len(header) + NONCE], content[len(header) + NONCE :]
+            nonce, sealed = content[len(header) : len(header) + NONCE_BYTES], content[len(header) + NONCE_BYTES :]
             opened = unseal(key.secret, Label.CREDENTIAL_SESSION, nonce, sealed, header)
-            return OpenedToken(SESSION.decode(opened), key)
+            return OpenedToken(SESSION_CODEC.decode(opened), key)
     raise SealError("the key that sealed the session token is no longer in use")

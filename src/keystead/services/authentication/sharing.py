@@ -11,37 +11,37 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead.core.domain.state import DomainState, Permission
-from keystead.core.identities import sealing_keys
-from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities import store
+from keystead.core.identities.store import IdentityStore
 from keystead.core.ports import Clock, LockedDisk
 from keystead.errors import ConflictError, OperatorError, PeerUnavailable, Refusal, UnknownSealingKey
 from keystead.identifiers import OperatorId
 from keystead.persistence.database import Database
-from keystead.persistence.engine import opened
-from keystead.persistence.sealed_file import compute_fingerprint, key_id
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.persistence.engine import open_and_close
+from keystead.persistence.sealed_file import compute_fingerprint, derive_key_id
+from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.error_reporting import report_errors
-from keystead.services.authentication.joining import LOOK, RegisterClients
-from keystead.services.authentication.reconciling import Merge, StoreReconciler
-from keystead.transport.register_key_client import NewerRegister, RegisterClient
+from keystead.services.authentication.joining import POLL_INTERVAL_SECONDS, PeerClients
+from keystead.services.authentication.reconciling import PendingMerge, StoreReconciler
+from keystead.transport.clients.identity_store_client import IdentityStoreClient, NewerIdentityStore
 
-_LOOK_AT_DATABASE: Final = 0.5
+_DATABASE_POLL_INTERVAL_SECONDS: Final = 0.5
 """Short enough that every host rejects a removed principal within one second."""
-_PATIENCE: Final = 20
+_MAX_POLLS_WITHOUT_KEY: Final = 20
 """Number of polls to wait for a peer to supply the key of a newer identity store."""
 _MAX_REPORTED_CONFLICTS: Final = 20
 """Limit for the log message. The audit trail lists all conflicts."""
 
 
-class RegisterSharing:
+class StoreSynchronizer:
     """Synchronizes the identity store of a running service. It reads whole files, so it needs its own event loop."""
 
     def __init__(
         self,
-        credentials: SealedCredentials,
+        credentials: CredentialStore,
         disk: LockedDisk,
         report: Callable[[str], None],
-        record_merge: Callable[[Merge], None],
+        record_merge: Callable[[PendingMerge], None],
     ) -> None:
         """``report`` is called each time a problem occurs; ``record_merge`` writes a merge into the audit trail."""
         self._record_merge = record_merge
@@ -49,78 +49,78 @@ class RegisterSharing:
         self._credentials = credentials
         self._disk = disk
         self._report = report
-        self._looks_without_key = 0
+        self._polls_without_key = 0
         self.file: Final = credentials.file
         self.lacks_key = False
         """Whether the database has a newer store under a key that no peer has supplied."""
-        self.went_back = 0
+        self.rollback_count = 0
         """How often the database had an older store than this host, although changes reach the database first."""
 
-    async def run(self, database: str, others: RegisterClients) -> None:
+    async def run(self, database: str, peers: PeerClients) -> None:
         """Synchronize until cancelled, through the database at this URL and directly with the peers."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._follow_database(database))
-            tasks.create_task(self._follow_hosts(others))
+            tasks.create_task(self._poll_database(database))
+            tasks.create_task(self._poll_peers(peers))
 
-    async def _follow_database(self, url: str) -> None:
-        async with opened(url) as database:
+    async def _poll_database(self, url: str) -> None:
+        async with open_and_close(url) as database:
             while True:
-                await asyncio.sleep(_LOOK_AT_DATABASE)
-                await self.look_at_database(database)
+                await asyncio.sleep(_DATABASE_POLL_INTERVAL_SECONDS)
+                await self.synchronize_with_database(database)
 
-    async def _follow_hosts(self, others: RegisterClients) -> None:
-        with closing(others):
+    async def _poll_peers(self, peers: PeerClients) -> None:
+        with closing(peers):
             while True:
-                await asyncio.sleep(LOOK)
+                await asyncio.sleep(POLL_INTERVAL_SECONDS)
                 with suppress(OperatorError):  # the task that reloads the configuration reports it
-                    await self.look_at_hosts(list(others.present().values()))
+                    await self.synchronize_with_peers(list(peers.present().values()))
 
-    def note_older(self) -> None:
+    def report_rollback(self) -> None:
         """Count and report that the database has an older store than this host."""
-        self.went_back += 1
+        self.rollback_count += 1
         self._report("the database has an older identity store than this host, which writes its own version back")
 
-    async def look_at_database(self, database: Database) -> None:
+    async def synchronize_with_database(self, database: Database) -> None:
         """Apply the database's changes that this host lacks, and publish those that the database lacks."""
-        with report_errors(self._report), self._lock() as is_locked:
+        with report_errors(self._report), self._try_lock() as is_locked:
             if not is_locked:
                 return
             try:
-                await self._reconciler.connect(database, self.note_older).synchronize()
+                await self._reconciler.connect(database, self.report_rollback).synchronize()
                 self._credentials.refresh()
-                self.file.forget_former_key()
-                self._looks_without_key = 0
+                self.file.destroy_old_key()
+                self._polls_without_key = 0
                 self.lacks_key = False
             except UnknownSealingKey as error:
-                self._looks_without_key += 1
-                self.lacks_key = self._looks_without_key > _PATIENCE
+                self._polls_without_key += 1
+                self.lacks_key = self._polls_without_key > _MAX_POLLS_WITHOUT_KEY
                 if self.lacks_key:
                     self._report(f"{error}: no other host supplies that key. See keystead principal reinstate")
 
-    async def look_at_hosts(self, clients: Sequence[RegisterClient]) -> None:
+    async def synchronize_with_peers(self, clients: Sequence[IdentityStoreClient]) -> None:
         """Apply the changes of other hosts that this host lacks."""
         with report_errors(self._report):
-            sealed, key = self.file.current()
-            generation, known = self.file.generation_of(sealed), key_id(key)
+            sealed, key = self.file.read_sealed_and_key()
+            generation, known_key_id = self.file.parse_generation(sealed), derive_key_id(key)
             # With a history, all services know the request that also returns forks of a lower or equal generation.
-            has_history = self._credentials.keys.history is not None
+            has_history = self._credentials.without_identities.history is not None
             fingerprint = compute_fingerprint(sealed) if sealed is not None and has_history else None
-            asking = [self._ask(client, generation, known, fingerprint) for client in clients]
-            for other in filter(None, await asyncio.gather(*asking)):
-                with report_errors(self._report), self._lock() as is_locked:
+            requests = [self._request_store(client, generation, known_key_id, fingerprint) for client in clients]
+            for other in filter(None, await asyncio.gather(*requests)):
+                with report_errors(self._report), self._try_lock() as is_locked:
                     if is_locked:
                         self._reconciler.reconcile_with_host(other.sealed, other.key or key)
 
-    def _announce_merge(self, merge: Merge) -> None:
+    def _announce_merge(self, merge: PendingMerge) -> None:
         conflicts = f"; check {', '.join(merge.conflicts[:_MAX_REPORTED_CONFLICTS])}" if merge.conflicts else ""
         self._report(f"merged a fork of the identity store into generation {merge.generation}{conflicts}")
         self._record_merge(merge)
 
-    async def _ask(
-        self, client: RegisterClient, generation: int, known: bytes, fingerprint: bytes | None
-    ) -> NewerRegister | None:
+    async def _request_store(
+        self, client: IdentityStoreClient, generation: int, known_key_id: bytes, fingerprint: bytes | None
+    ) -> NewerIdentityStore | None:
         try:
-            return await client.ask(generation, known, fingerprint)
+            return await client.fetch_newer(generation, known_key_id, fingerprint)
         except PeerUnavailable:
             return None
         except Refusal as refusal:
@@ -128,7 +128,7 @@ class RegisterSharing:
             return None
 
     @contextmanager
-    def _lock(self) -> Iterator[bool]:
+    def _try_lock(self) -> Iterator[bool]:
         """Lock the store for the block; yield False if a command or another thread holds the lock."""
         try:
             self._disk.hold()
@@ -141,54 +141,66 @@ class RegisterSharing:
             self._disk.release()
 
 
-def is_current(
-    keys: StoredRegister, own: OperatorId, state: DomainState, renewed: Mapping[OperatorId, int], now: int
+def is_key_state_current(
+    keys: IdentityStore,
+    own_operator: OperatorId,
+    state: DomainState,
+    storage_generations: Mapping[OperatorId, int],
+    now: int,
 ) -> bool:
     """Whether the store's key holders and sealing keys need no update.
 
     ``storage_generations`` has the key generations that storage services have reported. If this service has been
     removed from the domain, the result is always True, because no peer would accept new keys from it.
     """
-    if own not in _vouching(state):
+    if own_operator not in _list_authentication_services(state):
         return True
-    return following(keys, state, renewed, now) == keys and not sealing_keys.needs_new_session_key(keys, now)
+    return compute_key_state(keys, state, storage_generations, now) == keys and not store.needs_new_session_key(
+        keys, now
+    )
 
 
-def following(keys: StoredRegister, state: DomainState, renewed: Mapping[OperatorId, int], now: int) -> StoredRegister:
+def compute_key_state(
+    keys: IdentityStore, state: DomainState, storage_generations: Mapping[OperatorId, int], now: int
+) -> IdentityStore:
     """Return the store with its key holders, storage generations and sealing key ages brought up to date."""
-    holders = sealing_keys.holders_at(state.version, _vouching(state), keys.holders)
-    dated = sealing_keys.with_dated_session_keys(replace(keys, holders=holders), now)
-    return sealing_keys.with_storage(dated, renewed, state.former, now)
+    holders = store.compute_key_holders(state.version, _list_authentication_services(state), keys.holders)
+    dated = store.maintain_session_keys(replace(keys, holders=holders), now)
+    return store.update_storage_generations(dated, storage_generations, state.removed_operators, now)
 
 
-def _vouching(state: DomainState) -> list[OperatorId]:
-    return [one.id for one in state.operators if Permission.VOUCH in one.permissions]
+def _list_authentication_services(state: DomainState) -> list[OperatorId]:
+    return [operator.id for operator in state.operators if Permission.VOUCH in operator.permissions]
 
 
-def follow_domain(
-    credentials: SealedCredentials, own: OperatorId, state: DomainState, renewed: Mapping[OperatorId, int], now: int
+def update_key_state(
+    credentials: CredentialStore,
+    own_operator: OperatorId,
+    state: DomainState,
+    storage_generations: Mapping[OperatorId, int],
+    now: int,
 ) -> bool:
     """Update the store to match the domain; return whether all keys were replaced because a service left.
 
     The store must be locked by ``lock_for_change``. Raises RepositoryError, Refusal.
     """
-    before = credentials.keys
-    if not credentials.has_own_keys or is_current(before, own, state, renewed, now):
+    before = credentials.without_identities
+    if not credentials.has_own_keys or is_key_state_current(before, own_operator, state, storage_generations, now):
         return False
-    after = following(before, state, renewed, now)
-    left = sealing_keys.has_left(before.holders, after.holders)
-    credentials.keep(after, now, replaced=left)
-    return left
+    after = compute_key_state(before, state, storage_generations, now)
+    has_lost_holder = store.has_lost_holder(before.holders, after.holders)
+    credentials.store_key_state(after, now, replace_all=has_lost_holder)
+    return has_lost_holder
 
 
-async def follow_other_services(
-    credentials: SealedCredentials,
-    own: OperatorId,
+async def keep_key_state_current(
+    credentials: CredentialStore,
+    own_operator: OperatorId,
     state: Callable[[], DomainState],
-    renewed: Mapping[OperatorId, int],
+    storage_generations: Mapping[OperatorId, int],
     clock: Clock,
-    change: Callable[[], AbstractContextManager[SealedCredentials]],
-    replaced: Callable[[], object],
+    lock_store: Callable[[], AbstractContextManager[CredentialStore]],
+    on_keys_replaced: Callable[[], object],
     report: Callable[[str], object],
 ) -> None:
     """Keep the store's key holders and sealing keys in step with the domain, until cancelled.
@@ -197,15 +209,17 @@ async def follow_other_services(
     ``lock_store`` locks the store and yields its newest version.
     """
 
-    def follow() -> bool:
-        with change() as register:
-            return follow_domain(register, own, state(), dict(renewed), clock.now())
+    def lock_and_update() -> bool:
+        with lock_store() as locked:
+            return update_key_state(locked, own_operator, state(), dict(storage_generations), clock.now())
 
     while True:
-        await asyncio.sleep(LOOK)
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
         # These two errors mean that another host won the race. Its version arrives with the next poll.
         with report_errors(report), suppress(ConflictError, UnknownSealingKey):
-            is_settled = is_current(credentials.keys, own, state(), renewed, clock.now())
+            is_settled = is_key_state_current(
+                credentials.without_identities, own_operator, state(), storage_generations, clock.now()
+            )
             # On a thread of its own, like a command: it waits for the lock and the database.
-            if not is_settled and credentials.has_own_keys and await asyncio.to_thread(follow):
-                replaced()
+            if not is_settled and credentials.has_own_keys and await asyncio.to_thread(lock_and_update):
+                on_keys_replaced()

@@ -10,18 +10,24 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.identities.managed_policies import resolved
-from keystead.core.identities.register import AccessKey, Identity
-from keystead.core.identities.sealing_keys import StoredRegister
-from keystead.core.identities.session import StsSession, attached_claims, is_usable, request_context, session_principal
+from keystead.core.identities.managed_policies import resolve_managed_policies
+from keystead.core.identities.principals import AccessKey, Identity
+from keystead.core.identities.session import (
+    StsSession,
+    build_attached_claims,
+    build_credential_conditions,
+    format_principal_arn,
+    is_usable,
+)
 from keystead.core.identities.splice import find_splice
+from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.store_index import StoreIndex
 from keystead.core.protocols.proof import AttachedClaims
 from keystead.errors import FormatError, SealError
 from keystead.identifiers import AccountId, PrincipalArn
 from keystead.primitives.digest import Mac
 from keystead.primitives.secret import Secret
-from keystead.services.authentication.session_tokens import open_session
+from keystead.services.authentication.session_tokens import open_session_token
 
 _MAX_CACHED_CREDENTIALS: Final = 4_096
 """Applies separately to long-term access keys and to sessions."""
@@ -49,9 +55,9 @@ class Credential(msgspec.Struct, frozen=True, kw_only=True):
     holder: AccessKeyHolder
     public: bytes = b""
     """The public key of an asymmetric access key; else empty."""
-    second_factor: int | None = None
+    mfa_time: int | None = None
     """Time of multi-factor authentication, in milliseconds since the epoch; None without it."""
-    begins: int = 0
+    valid_from: int = 0
     """Milliseconds since the epoch; 0 for long-term credentials."""
     expires: int | None = None
     """Milliseconds since the epoch; None for long-term credentials."""
@@ -65,17 +71,17 @@ class CredentialSnapshot:
     """Looks up access keys and sessions in constant time, on any thread."""
 
     def __init__(
-        self, sealed: bytes | None, stored: StoredRegister, previous: "CredentialSnapshot | None" = None
+        self, sealed: bytes | None, stored: IdentityStore, previous: "CredentialSnapshot | None" = None
     ) -> None:
         """``stored`` is the content of the file ``sealed``, which is None before the first change.
 
         The lookup tables of the ``previous`` snapshot are reused for the entries that have not changed.
         """
-        before, index = (StoredRegister(), StoreIndex()) if previous is None else (previous.stored, previous.index)
+        before, index = (IdentityStore(), StoreIndex()) if previous is None else (previous.stored, previous.index)
         self.sealed: Final = sealed
-        self.stored: Final[StoredRegister] = stored
+        self.stored: Final[IdentityStore] = stored
         self.index: Final[StoreIndex] = index.apply_change(before, stored)
-        self.keys: Final = replace(stored, identities=())
+        self.without_identities: Final = replace(stored, identities=())
         """All fields of the store except the identities."""
         self.key_owners: Final[dict[str, Identity]] = find_splice(before.identities, stored.identities).apply_to_dict(
             {} if previous is None else previous.key_owners,
@@ -92,10 +98,10 @@ class CredentialSnapshot:
         found = self._sessions.get(session_token) or self._open_session(session_token)
         return found if found is not None and found.access_key_id == access_key_id else None
 
-    def account_policies(self, account: AccountId) -> tuple[str, ...]:
+    def get_account_policies(self, account: AccountId) -> tuple[str, ...]:
         """Return the service control policies of an account, as JSON."""
         root = self.index.root_users.get(account)
-        return () if root is None else resolved(root, self.index.policy_texts).policies
+        return () if root is None else resolve_managed_policies(root, self.index.policy_texts).policies
 
     def _load_access_key(self, access_key_id: str) -> Credential | None:
         identity = self.key_owners.get(access_key_id)
@@ -109,33 +115,40 @@ class CredentialSnapshot:
 
     def _open_session(self, token: bytes) -> Credential | None:
         try:
-            session, key = open_session(token, self.stored.session_keys)
+            session, key = open_session_token(token, self.stored.session_keys)
         except (FormatError, SealError):
             return None
         identity = self.index.identities.get(session.arn)
-        if identity is None or identity.unique_id != session.unique_id or not is_usable(session, identity, key.closed):
+        if (
+            identity is None
+            or identity.unique_id != session.unique_id
+            or not is_usable(session, identity, key.retired_at)
+        ):
             return None
-        if self.index.session_ends.has_ended(session):
+        if self.index.revocation_checker.is_revoked(session):
             return None
         if len(self._sessions) >= _MAX_CACHED_CREDENTIALS:
             self._sessions.clear()
         return self._sessions.setdefault(token, self._build_credential(session.key, identity, session))
 
     def _build_credential(self, key: AccessKey, identity: Identity, session: StsSession | None = None) -> Credential:
-        identity, root = resolved(identity, self.index.policy_texts), self.index.root_users.get(identity.account)
+        identity, root = (
+            resolve_managed_policies(identity, self.index.policy_texts),
+            self.index.root_users.get(identity.account),
+        )
         return Credential(
             access_key_id=key.id,
             secret=Secret.from_buffer(bytearray(key.secret)),
             holder=AccessKeyHolder(
-                session_principal(identity, session),
+                format_principal_arn(identity, session),
                 identity.account,
-                attached_claims(identity, session),
-                request_context(identity, session),
-                self.account_policies(identity.account),
+                build_attached_claims(identity, session),
+                build_credential_conditions(identity, session),
+                self.get_account_policies(identity.account),
                 identity.default_key or ("" if root is None else root.default_key),
             ),
-            second_factor=session.issued if session is not None and session.second_factor else None,
-            begins=0 if session is None else session.issued,
+            mfa_time=session.issued if session is not None and session.second_factor else None,
+            valid_from=0 if session is None else session.issued,
             expires=None if session is None else session.expires,
             session=None if session is None else replace(session, key=replace(session.key, secret=b"")),
         )

@@ -11,65 +11,70 @@ from typing import Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from keystead.core.identities.caller import attached_policies, caller_of
+from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.identities.last_used import LastUseTracker
-from keystead.core.identities.sealing_keys import SealingKeys
-from keystead.core.objects import access, buckets, conditions, existence, key_requests, new_buckets, requests
+from keystead.core.identities.store import SealingKeys
+from keystead.core.objects import access, bucket_creation, buckets, conditions, key_requests, missing_objects, requests
 from keystead.core.objects.buckets import Bucket
-from keystead.core.objects.policy_mistakes import require_effective_denies
+from keystead.core.objects.policy_validation import require_effective_denies
 from keystead.core.policy.budget import Budget, EvaluationThrottle
 from keystead.core.policy.compiled import CompiledPolicy, compile_policy
-from keystead.core.policy.condition_keys import Values
-from keystead.core.policy.decision import Allowed, Denial, ExplicitDeny, PolicyDecision, reason_for_denial
-from keystead.core.policy.document import PolicyKind, parse
+from keystead.core.policy.condition_keys import ConditionValue
+from keystead.core.policy.decision import Allow, Denial, ExplicitDeny, PolicyDecision, format_denial_reason
+from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate_bucket
-from keystead.core.policy.malformed import malformed
+from keystead.core.policy.malformed import build_malformed_policy_error
 from keystead.core.policy.named_principals import (
-    principals_in,
+    find_policy_principals,
     rename_in_policy,
     replace_arns_by_ids,
     require_existing_principals,
 )
-from keystead.core.policy.request import EvaluationRequest, of_principal, of_time
+from keystead.core.policy.request import EvaluationRequest, get_principal_conditions, get_time_conditions
 from keystead.core.ports import Randomness
-from keystead.core.protocols.authentication import Denied, PermittedRequest, ProvenKeyRequest, StorageRequest
-from keystead.core.protocols.proof import LIFETIME, VIA_SERVICE, StandingClaims, encoded
-from keystead.core.protocols.sigv4 import any_request
-from keystead.core.request_ids import RequestIds
+from keystead.core.protocols.authentication import DenialVerdict, PermittedRequest, ProvenKeyRequest, StorageRequest
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS, VIA_SERVICE, SharedClaims, encode_shared_claims
+from keystead.core.protocols.sigv4 import s3
+from keystead.core.request_ids import RequestIdGenerator
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, OperatorId, Region, root_arn
 from keystead.primitives.digest import sha256
-from keystead.services.authentication.authenticator import AUTHENTIC, UNAVAILABLE, SigningKeys, Voucher
+from keystead.services.authentication.authenticator import AUTHENTIC, UNAVAILABLE_VERDICT, SignatureVerifier, Voucher
 from keystead.services.authentication.credentials import CredentialReader
-from keystead.services.authentication.record_renewal import RecordRenewalHandler
+from keystead.services.authentication.record_resealing import RecordResealer
 from keystead.services.authentication.snapshot import Credential
 
-_LONGEST_BODY: Final = 86_400_000
+_CHUNK_SIGNATURE_MAX_AGE_MS: Final = 86_400_000
 """How long after signing a request's body chunks are still verified. Such a late check grants nothing else."""
-_LONGEST_POLICY: Final = 20_480
+_MAX_BUCKET_POLICY_BYTES: Final = 20_480
 """The same limit as in Amazon S3."""
-_POLICIES: Final = 1_024
-_CREATE: Final = "CreateBucket"
-_WITHOUT_BUCKET: Final = (_CREATE, "ListBuckets")
-_EXPECTED_OWNERS: Final = ("x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner")
+_MAX_CACHED_POLICIES: Final = 1_024
+_CREATE_BUCKET: Final = "CreateBucket"
+_OPERATIONS_WITHOUT_BUCKET: Final = (_CREATE_BUCKET, "ListBuckets")
+_EXPECTED_OWNER_HEADERS: Final = ("x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner")
 """Headers that name the account which must own the target bucket and the source bucket."""
-_CHANGING: Final = ("PutBucketPolicy", "DeleteBucketPolicy", "PutBucketEncryption", "DeleteBucketEncryption")
-_Decide: TypeAlias = Callable[
-    [access.ObjectAccess, Iterable[dict[str, Values]]], tuple[EvaluationRequest, PolicyDecision]
+_RECORD_CHANGING_OPERATIONS: Final = (
+    "PutBucketPolicy",
+    "DeleteBucketPolicy",
+    "PutBucketEncryption",
+    "DeleteBucketEncryption",
+)
+_AccessEvaluator: TypeAlias = Callable[
+    [access.ObjectAccess, Iterable[dict[str, ConditionValue]]], tuple[EvaluationRequest, PolicyDecision]
 ]
 """Evaluates an access. If it is denied, tries each alternative set of condition keys until one is allowed."""
 
 
-class _Judged(NamedTuple):
+class _VerifiedRequest(NamedTuple):
     """An authenticated request, parsed and with its bucket records opened."""
 
     request: StorageRequest
     parsed: requests.ObjectRequest
-    claims: any_request.SignatureClaims
+    claims: s3.SignatureClaims
     credential: Credential
     bucket: Bucket | None
     source: Bucket | None
-    new: new_buckets.NewBucket
+    new_bucket: bucket_creation.CreateBucketConfiguration
     """The configuration in a CreateBucket request."""
     location: Region
     """The region of the existing or new bucket."""
@@ -87,11 +92,11 @@ class StorageAuthorizer:
     def __init__(
         self,
         credentials: CredentialReader,
-        signing_keys: SigningKeys,
+        verifier: SignatureVerifier,
         bucket_keys: Callable[[], SealingKeys],
         regions: Sequence[str],
         randomness: Randomness,
-        longest_url: int = any_request.LONGEST_URL,
+        max_presigned_url_seconds: int = s3.MAX_PRESIGNED_URL_SECONDS,
         last_uses: LastUseTracker | None = None,
     ) -> None:
         """Serve these ``regions``. The first is the default for requests that concern no particular region.
@@ -99,301 +104,324 @@ class StorageAuthorizer:
         ``bucket_keys`` returns the keys that seal bucket records.
         """
         self._credentials = credentials
-        self._signing_keys = signing_keys
+        self._verifier = verifier
         self._bucket_keys = bucket_keys
-        self.renewal = RecordRenewalHandler(bucket_keys, randomness)
+        self.resealer = RecordResealer(bucket_keys, randomness)
         self._regions = regions
         self._randomness = randomness
-        self._longest_url = longest_url
+        self._max_presigned_url_seconds = max_presigned_url_seconds
         self._last_uses = last_uses or LastUseTracker()
-        self._request_ids = RequestIds(randomness)
+        self._request_ids = RequestIdGenerator(randomness)
         self._throttle = EvaluationThrottle()
-        self.verdicts: Counter[str] = Counter()
+        self.verdict_counts: Counter[str] = Counter()
         """Number of verdicts since startup, by ``AUTHENTIC`` or error code."""
 
     def authorize(
         self, request: StorageRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int
-    ) -> PermittedRequest | Denied:
+    ) -> PermittedRequest | DenialVerdict:
         """Return the proofs for the storage service ``audience``, or a denial with the code of Amazon S3.
 
         The arguments are those of ``Authenticator.authenticate``.
         """
-        verdict: PermittedRequest | Denied
+        verdict: PermittedRequest | DenialVerdict
         try:
-            judged = self._judge(request, now)
-            voucher = vouchers.get(judged.region)
-            verdict = UNAVAILABLE if voucher is None else self._prove(judged, audience, voucher)
+            verified = self._verify_and_authorize(request, now)
+            voucher = vouchers.get(verified.region)
+            verdict = UNAVAILABLE_VERDICT if voucher is None else self._build_verdict(verified, audience, voucher)
         except ServiceError as error:
-            verdict = Denied(error.code, error.message)
+            verdict = DenialVerdict(error.code, error.message)
         except (SealError, FormatError):
-            verdict = Denied("InternalError", "The record of the bucket is damaged.")
+            verdict = DenialVerdict("InternalError", "The record of the bucket is damaged.")
         except Exception:  # noqa: BLE001 - one request must not fail the others in its batch
-            verdict = Denied("InternalError", "We encountered an internal error. Please try again.")
-        self.verdicts[verdict.code if isinstance(verdict, Denied) else AUTHENTIC] += 1
+            verdict = DenialVerdict("InternalError", "We encountered an internal error. Please try again.")
+        self.verdict_counts[verdict.code if isinstance(verdict, DenialVerdict) else AUTHENTIC] += 1
         return verdict
 
-    def _judge(self, request: StorageRequest, now: int) -> _Judged:
+    def _verify_and_authorize(self, request: StorageRequest, now: int) -> _VerifiedRequest:
         """Verify signature and permissions; raises ServiceError, SealError, FormatError."""
         method, path, query, headers = request.method, request.path, request.query, request.headers
-        window = any_request.WINDOW if request.chunks is None else _LONGEST_BODY
-        claims = any_request.claimed(method, path, query, headers, now, self._longest_url, window)
+        window = s3.MAX_S3_TIME_SKEW_MS if request.chunks is None else _CHUNK_SIGNATURE_MAX_AGE_MS
+        claims = s3.parse_s3_signature(method, path, query, headers, now, self._max_presigned_url_seconds, window)
         authorization = claims.authorization
-        credential = self._signing_keys.credential(authorization.access_key_id, claims.token, now)
-        key = self._signing_keys.key(credential, authorization, authorization.scope.encode())
-        claims = claims.verified(key)
+        credential = self._verifier.find_credential(authorization.access_key_id, claims.token, now)
+        key = self._verifier.derive_signing_key(credential, authorization, authorization.scope.encode())
+        claims = claims.verify(key)
         if request.chunks is not None:
             claims.verify_chunks(key, request.chunks)
-        parsed = requests.parse(method, path, query, headers, request.domain)
-        bucket = self._open(request.record, parsed.target)
-        source = None if parsed.source is None else self._open(request.source_record, parsed.source)
-        makes = parsed.operation.name == _CREATE
-        if parsed.operation.name not in _WITHOUT_BUCKET and bucket is None:
-            raise _no_bucket()
-        for one in (None if makes else bucket, source):
-            if one is not None and one.region != authorization.region:
-                raise any_request.wrong_region(authorization.region, one.region)
+        parsed = requests.parse_s3_request(method, path, query, headers, request.domain)
+        bucket = self._open_bucket_record(request.record, parsed.target)
+        source = None if parsed.source is None else self._open_bucket_record(request.source_record, parsed.source)
+        is_creation = parsed.operation.name == _CREATE_BUCKET
+        if parsed.operation.name not in _OPERATIONS_WITHOUT_BUCKET and bucket is None:
+            raise _build_no_such_bucket_error()
+        for involved in (None if is_creation else bucket, source):
+            if involved is not None and involved.region != authorization.region:
+                raise s3.wrong_region_error(authorization.region, involved.region)
         if authorization.region not in self._regions:
-            raise any_request.wrong_region(authorization.region, self._regions[0])
+            raise s3.wrong_region_error(authorization.region, self._regions[0])
         self._last_uses.record(credential.access_key_id, credential.session, "s3", authorization.region, now)
-        new, location = self._asked_of_bucket(request.body if makes else b"", request, claims)
-        judged = _Judged(request, parsed, claims, credential, bucket, source, new, location, now)
-        for one, name in zip((bucket, source), _EXPECTED_OWNERS, strict=True):
-            if one is not None and parsed.headers.get(name, one.account) != one.account:
+        new, location = self._parse_bucket_configuration(request.body if is_creation else b"", request, claims)
+        verified = _VerifiedRequest(request, parsed, claims, credential, bucket, source, new, location, now)
+        for involved, name in zip((bucket, source), _EXPECTED_OWNER_HEADERS, strict=True):
+            if involved is not None and parsed.headers.get(name, involved.account) != involved.account:
                 raise ServiceError(
                     "AccessDenied", "The bucket does not belong to the account that the request expects."
                 )
-        self._require_access(judged)
-        return judged
+        self._require_access(verified)
+        return verified
 
-    def _asked_of_bucket(
-        self, body: bytes, request: StorageRequest, claims: any_request.SignatureClaims
-    ) -> tuple[new_buckets.NewBucket, Region]:
+    def _parse_bucket_configuration(
+        self, body: bytes, request: StorageRequest, claims: s3.SignatureClaims
+    ) -> tuple[bucket_creation.CreateBucketConfiguration, Region]:
         """Return the configuration in a CreateBucket body, and the bucket's region; raises ServiceError."""
         signed = Region(claims.authorization.region)
-        new = new_buckets.parse_new_bucket(body)
-        location = new_buckets.location(new.region, signed, self._regions)
+        new = bucket_creation.parse_bucket_configuration(body)
+        location = bucket_creation.choose_bucket_region(new.region, signed, self._regions)
         if new.tags or location != signed:
-            _signed_body(request, claims)
+            _require_signed_body(request, claims)
         return new, location
 
-    def _open(self, record: bytes, name: requests.ObjectName) -> Bucket | None:
+    def _open_bucket_record(self, record: bytes, name: requests.ObjectName) -> Bucket | None:
         return buckets.open_bucket(record, name.bucket, self._bucket_keys()) if record else None
 
-    def _require_access(self, judged: _Judged) -> None:
+    def _require_access(self, verified: _VerifiedRequest) -> None:
         """Raise ServiceError AccessDenied unless the policies allow every access that the request needs."""
-        wanted = access.accesses(judged.parsed, judged.request.deleted, copies_tags=judged.request.copies_tags)
-        if judged.new.tags:
-            wanted = (*wanted, access.ObjectAccess("s3:PutBucketTagging", judged.parsed.target))
-        decide = self._prepare_decisions(judged)
-        for needed in wanted:
-            asked, decision = decide(needed, access.inherited(judged.parsed, needed, judged.request.data_keys))
-            if not isinstance(decision, Allowed) and (needed.needs_allow or isinstance(decision, ExplicitDeny)):
-                raise ServiceError("AccessDenied", _reason(decision, asked))
-
-    def _may_learn_of_absence(self, judged: _Judged) -> bool:
-        """Whether the caller may learn that the object which the request needs does not exist."""
-        name = existence.find_required_object(judged.parsed)
-        if name is None or judged.request.data_keys:  # an object with a data key exists
-            return True
-        decide = self._prepare_decisions(judged)
-        # A caller who may list with the object's name as the prefix could find out anyway.
-        with_prefix: list[dict[str, Values]] = [{conditions.FROM_PARAMETERS["prefix"]: name.key}]
-        accesses = existence.list_listing_accesses(judged.parsed, name)
-        return any(isinstance(decide(needed, with_prefix)[1], Allowed) for needed in accesses)
-
-    def _prepare_decisions(self, judged: _Judged) -> _Decide:
-        """Return a function that evaluates one access of this request; it raises ServiceError."""
-        holder = judged.credential.holder
-        caller = caller_of(holder.principal, holder.attached)
-        identity = tuple(
-            [_compiled(text, kind) for kind, text in attached_policies(holder.attached, holder.account_policies)]
+        accesses = access.list_required_accesses(
+            verified.parsed, verified.request.deleted, copies_tags=verified.request.copies_tags
         )
-        shared: dict[str, Values] = {
-            **_context(judged),
-            **access.of_request(judged.parsed, judged.claims, judged.now, secure=judged.request.secure),
-            **of_time(judged.now),
-            "aws:requestedregion": judged.location,
-            **of_principal(caller),
+        if verified.new_bucket.tags:
+            accesses = (*accesses, access.ObjectAccess("s3:PutBucketTagging", verified.parsed.target))
+        decide = self._prepare_decisions(verified)
+        for needed in accesses:
+            evaluation, decision = decide(
+                needed, access.list_inherited_conditions(verified.parsed, needed, verified.request.data_keys)
+            )
+            if not isinstance(decision, Allow) and (needed.needs_allow or isinstance(decision, ExplicitDeny)):
+                raise ServiceError("AccessDenied", _describe_denial(decision, evaluation))
+
+    def _may_learn_of_absence(self, verified: _VerifiedRequest) -> bool:
+        """Whether the caller may learn that the object which the request needs does not exist."""
+        name = missing_objects.find_required_object(verified.parsed)
+        if name is None or verified.request.data_keys:  # an object with a data key exists
+            return True
+        decide = self._prepare_decisions(verified)
+        # A caller who may list with the object's name as the prefix could find out anyway.
+        with_prefix: list[dict[str, ConditionValue]] = [{conditions.CONDITION_KEY_BY_PARAMETER["prefix"]: name.key}]
+        accesses = missing_objects.list_listing_accesses(verified.parsed, name)
+        return any(isinstance(decide(needed, with_prefix)[1], Allow) for needed in accesses)
+
+    def _prepare_decisions(self, verified: _VerifiedRequest) -> _AccessEvaluator:
+        """Return a function that evaluates one access of this request; it raises ServiceError."""
+        holder = verified.credential.holder
+        caller = build_caller_principal(holder.principal, holder.attached)
+        identity = tuple(
+            [
+                _compile_cached(text, kind)
+                for kind, text in list_attached_policies(holder.attached, holder.account_policies)
+            ]
+        )
+        shared: dict[str, ConditionValue] = {
+            **_build_condition_values(verified),
+            **access.build_request_conditions(
+                verified.parsed, verified.claims, verified.now, secure=verified.request.secure
+            ),
+            **get_time_conditions(verified.now),
+            "aws:requestedregion": verified.location,
+            **get_principal_conditions(caller),
         }
         # CreateBucket is not subject to the policy of an existing bucket with the same name.
-        target = None if judged.parsed.operation.name == _CREATE else judged.bucket
+        target = None if verified.parsed.operation.name == _CREATE_BUCKET else verified.bucket
 
         def decide(
-            needed: access.ObjectAccess, alternatives: Iterable[dict[str, Values]]
+            needed: access.ObjectAccess, alternatives: Iterable[dict[str, ConditionValue]]
         ) -> tuple[EvaluationRequest, PolicyDecision]:
-            bucket = judged.source if needed.in_source else target
+            bucket = verified.source if needed.in_source else target
             if needed.in_source and bucket is None:
-                raise _no_bucket()
-            context = shared | access.of_access(judged.parsed, needed, bucket)
-            asked = EvaluationRequest(
+                raise _build_no_such_bucket_error()
+            context = shared | access.build_access_conditions(verified.parsed, needed, bucket)
+            evaluation = EvaluationRequest(
                 principal=caller,
                 action=needed.action,
                 resource=needed.resource,
                 resource_account=holder.account if bucket is None else bucket.account,
                 context=context,
             )
-            others = (replace(asked, context=context | values) for values in alternatives)
-            policy = _compiled(bucket.policy, PolicyKind.KEY) if bucket is not None and bucket.policy else None
-            evaluate = partial(_evaluate_any, asked, others, policy, identity)
-            return asked, self._throttle.run(holder.account, judged.now, evaluate)
+            others = (replace(evaluation, context=context | values) for values in alternatives)
+            policy = _compile_cached(bucket.policy, PolicyKind.KEY) if bucket is not None and bucket.policy else None
+            evaluate = partial(_evaluate_any, evaluation, others, policy, identity)
+            return evaluation, self._throttle.run(holder.account, verified.now, evaluate)
 
         return decide
 
-    def _prove(self, judged: _Judged, audience: OperatorId, voucher: Voucher) -> PermittedRequest:
+    def _build_verdict(self, verified: _VerifiedRequest, audience: OperatorId, voucher: Voucher) -> PermittedRequest:
         """Return the verdict for an authorized request, with proofs for its KMS requests; raises ServiceError."""
-        holder, bucket = judged.credential.holder, judged.bucket
-        if judged.request.chunks is not None:
-            return PermittedRequest(voucher.index, holder.account, judged.region, ())
-        changed = self._changed(judged)
-        shown = self._shown(judged) if self._may_learn_of_absence(judged) else existence.MAY_NOT_LIST
-        caller = StandingClaims(
+        holder, bucket = verified.credential.holder, verified.bucket
+        if verified.request.chunks is not None:
+            return PermittedRequest(voucher.index, holder.account, verified.region, ())
+        changed = self._update_bucket_record(verified)
+        content = (
+            self._read_bucket_setting(verified)
+            if self._may_learn_of_absence(verified)
+            else missing_objects.MAY_NOT_LIST
+        )
+        caller = SharedClaims(
             principal=holder.principal,
             account=holder.account,
-            region=judged.region,
+            region=verified.region,
             action="",
             audience=audience,
-            context={**_context(judged), VIA_SERVICE: key_requests.via(judged.region)},
+            context={**_build_condition_values(verified), VIA_SERVICE: key_requests.via_service_name(verified.region)},
             attached=holder.attached,
-            chain=(sha256(judged.claims.string_to_sign),),
+            chain=(sha256(verified.claims.string_to_sign),),
             account_policies=holder.account_policies,
         )
-        needed: list[tuple[StandingClaims, key_requests.KeyRequest]] = []
-        if judged.request.needs_default_key and bucket is not None:
+        needed: list[tuple[SharedClaims, key_requests.KeyRequest]] = []
+        if verified.request.needs_default_key and bucket is not None:
             owner = replace(
                 caller,
                 principal=root_arn(bucket.account),
                 account=bucket.account,
                 attached=None,
-                existing=self._existing(key_requests.default_key_policy(bucket)),
-                account_policies=self._credentials.account_policies(bucket.account),
+                existing_principals=self._find_existing_principals(key_requests.build_default_key_policy(bucket)),
+                account_policies=self._credentials.get_account_policies(bucket.account),
             )
-            needed = [(owner, key_requests.default_key_request(bucket))]
+            needed = [(owner, key_requests.build_default_key_request(bucket))]
         else:
-            following = key_requests.key_requests(judged.parsed, bucket, judged.request.data_keys)
-            needed = [(caller, one) for one in following]
+            required = key_requests.build_key_requests(verified.parsed, bucket, verified.request.data_keys)
+            needed = [(caller, key_request) for key_request in required]
         return PermittedRequest(
             voucher.index,
             holder.account,
-            judged.region,
-            tuple([self._proven(standing, one, voucher, judged.now) for standing, one in needed]),
+            verified.region,
+            tuple(
+                [
+                    self._prove_key_request(shared_claims, key_request, voucher, verified.now)
+                    for shared_claims, key_request in needed
+                ]
+            ),
             b""
             if changed is None
-            else buckets.seal_bucket(changed, self._bucket_keys(), self._randomness, judged.request.record),
-            shown,
+            else buckets.seal_bucket(changed, self._bucket_keys(), self._randomness, verified.request.record),
+            content,
         )
 
-    def _proven(
-        self, standing: StandingClaims, request: key_requests.KeyRequest, voucher: Voucher, now: int
+    def _prove_key_request(
+        self, shared_claims: SharedClaims, request: key_requests.KeyRequest, voucher: Voucher, now: int
     ) -> ProvenKeyRequest:
-        claims = encoded(replace(standing, action=request.action))
-        proof_id = self._request_ids.make()
-        proof = voucher.prover.prove(claims, proof_id, sha256(request.body), now, now + LIFETIME)
-        return ProvenKeyRequest(request.action, request.body, proof, AccountId(standing.account))
+        claims = encode_shared_claims(replace(shared_claims, action=request.action))
+        proof_id = self._request_ids.generate()
+        proof = voucher.prover.prove(claims, proof_id, sha256(request.body), now, now + PROOF_LIFETIME_MS)
+        return ProvenKeyRequest(request.action, request.body, proof, AccountId(shared_claims.account))
 
-    def _changed(self, judged: _Judged) -> Bucket | None:
+    def _update_bucket_record(self, verified: _VerifiedRequest) -> Bucket | None:
         """Return the bucket record after the request; None if the request does not change it. Raises ServiceError."""
-        bucket, name = judged.bucket, judged.parsed.operation.name
-        if name == _CREATE:
-            return _new_bucket(judged)
-        if bucket is None or name not in _CHANGING:
+        bucket, name = verified.bucket, verified.parsed.operation.name
+        if name == _CREATE_BUCKET:
+            return _build_new_bucket(verified)
+        if bucket is None or name not in _RECORD_CHANGING_OPERATIONS:
             return None
         if name == "PutBucketPolicy":
-            return replace(bucket, policy=self._new_policy(bucket, _signed_body(judged.request, judged.claims)))
+            return replace(
+                bucket,
+                policy=self._prepare_bucket_policy(bucket, _require_signed_body(verified.request, verified.claims)),
+            )
         if name == "PutBucketEncryption":
-            return buckets.with_encryption(bucket, _signed_body(judged.request, judged.claims))
+            return buckets.with_encryption(bucket, _require_signed_body(verified.request, verified.claims))
         return replace(bucket, policy="") if name == "DeleteBucketPolicy" else replace(bucket, default_key="")
 
-    def _shown(self, judged: _Judged) -> str:
+    def _read_bucket_setting(self, verified: _VerifiedRequest) -> str:
         """Return the requested part of the bucket record, or for CreateBucket the bucket's region.
 
         Raises ServiceError NoSuchBucketPolicy.
         """
-        bucket, name = judged.bucket, judged.parsed.operation.name
-        if name == _CREATE:
-            return judged.location if bucket is None else bucket.region
+        bucket, name = verified.bucket, verified.parsed.operation.name
+        if name == _CREATE_BUCKET:
+            return verified.location if bucket is None else bucket.region
         if bucket is None or name not in ("GetBucketPolicy", "GetBucketEncryption"):
             return ""
         if name == "GetBucketEncryption":
-            return buckets.encryption_of(bucket)
+            return buckets.render_encryption_configuration(bucket)
         if not bucket.policy:
             raise ServiceError("NoSuchBucketPolicy", "The bucket policy does not exist")
-        names = {unique_id: arn for arn, unique_id in self._existing(bucket.policy).items()}
-        return rename_in_policy(bucket.policy, lambda one: names.get(one, one))
+        names = {unique_id: arn for arn, unique_id in self._find_existing_principals(bucket.policy).items()}
+        return rename_in_policy(bucket.policy, lambda principal_name: names.get(principal_name, principal_name))
 
-    def _new_policy(self, bucket: Bucket, body: bytes) -> str:
+    def _prepare_bucket_policy(self, bucket: Bucket, body: bytes) -> str:
         """Validate a new bucket policy, and return it with unique ids in place of ARNs; raises ServiceError."""
-        if len(body) > _LONGEST_POLICY:
-            raise ServiceError("PolicyTooLarge", f"The policy is longer than {_LONGEST_POLICY} bytes.")
+        if len(body) > _MAX_BUCKET_POLICY_BYTES:
+            raise ServiceError("PolicyTooLarge", f"The policy is longer than {_MAX_BUCKET_POLICY_BYTES} bytes.")
         try:
-            document = parse(body)
+            document = parse_policy(body)
             conditions.require_known_keys(document)
             require_effective_denies(document)
             policy = compile_policy(document)
-            if not access.concerns_bucket(policy, bucket.name):
-                raise malformed("Policy has invalid resource")
-            existing = self._existing(body.decode())
+            if not access.is_scoped_to_bucket(policy, bucket.name):
+                raise build_malformed_policy_error("Policy has invalid resource")
+            existing = self._find_existing_principals(body.decode())
             require_existing_principals(policy, existing)
             return replace_arns_by_ids(body.decode(), PolicyKind.KEY, existing, bucket.account)
         except ServiceError as error:
             raise ServiceError("MalformedPolicy", error.message) from None
 
-    def _existing(self, policy: str) -> dict[str, str]:
-        return self._credentials.existing(tuple(principals_in(policy)))
+    def _find_existing_principals(self, policy: str) -> dict[str, str]:
+        return self._credentials.find_existing_principals(tuple(find_policy_principals(policy)))
 
 
 def _evaluate_any(
-    asked: EvaluationRequest,
-    others: Iterable[EvaluationRequest],
+    evaluation: EvaluationRequest,
+    alternatives: Iterable[EvaluationRequest],
     policy: CompiledPolicy | None,
     identity: AttachedPolicies,
     budget: Budget,
 ) -> PolicyDecision:
     """Evaluate an access, which is also allowed if any of the alternative requests is."""
-    decision = evaluate_bucket(asked, policy, identity, budget)
-    if isinstance(decision, Allowed):
+    decision = evaluate_bucket(evaluation, policy, identity, budget)
+    if isinstance(decision, Allow):
         return decision
-    decisions = (evaluate_bucket(other, policy, identity, budget) for other in others)
-    return next((found for found in decisions if isinstance(found, Allowed)), decision)
+    decisions = (evaluate_bucket(other, policy, identity, budget) for other in alternatives)
+    return next((found for found in decisions if isinstance(found, Allow)), decision)
 
 
-def _new_bucket(judged: _Judged) -> Bucket | None:
+def _build_new_bucket(verified: _VerifiedRequest) -> Bucket | None:
     """Return the record for a new bucket; None if the caller's account already owns it.
 
     Raises ServiceError BucketAlreadyExists if another account does.
     """
-    account, taken = judged.credential.holder.account, judged.bucket
-    if taken is None:
-        return Bucket(name=judged.parsed.target.bucket, account=account, region=judged.location, created=judged.now)
-    if taken.account == account:
+    account, existing = verified.credential.holder.account, verified.bucket
+    if existing is None:
+        return Bucket(
+            name=verified.parsed.target.bucket, account=account, region=verified.location, created=verified.now
+        )
+    if existing.account == account:
         return None
     raise ServiceError("BucketAlreadyExists", "The requested bucket name is not available.")
 
 
-def _no_bucket() -> ServiceError:
+def _build_no_such_bucket_error() -> ServiceError:
     return ServiceError("NoSuchBucket", "The specified bucket does not exist")
 
 
-def _reason(decision: Denial, asked: EvaluationRequest) -> str:
+def _describe_denial(decision: Denial, evaluation: EvaluationRequest) -> str:
     """Return the denial message in Amazon S3's wording. Only principals of the owner's account get the reason."""
-    if asked.principal.account != asked.resource_account:
+    if evaluation.principal.account != evaluation.resource_account:
         return "Access Denied"
-    where = "" if asked.action == "s3:ListAllMyBuckets" else f' on resource: "{asked.resource}"'
-    why = reason_for_denial(decision, asked)
-    return f"User: {asked.principal.arn} is not authorized to perform: {asked.action}{where} {why}"
+    where = "" if evaluation.action == "s3:ListAllMyBuckets" else f' on resource: "{evaluation.resource}"'
+    why = format_denial_reason(decision, evaluation)
+    return f"User: {evaluation.principal.arn} is not authorized to perform: {evaluation.action}{where} {why}"
 
 
-def _context(judged: _Judged) -> Mapping[str, str]:
+def _build_condition_values(verified: _VerifiedRequest) -> Mapping[str, str]:
     """Return the condition keys that derive from the credential and the connection."""
-    request, holder = judged.request, judged.credential.holder
+    request, holder = verified.request, verified.credential.holder
     context = {**holder.context, "aws:securetransport": "true" if request.secure else "false"}
-    if judged.credential.second_factor is not None:
-        context["aws:multifactorauthage"] = str(max(0, judged.now - judged.credential.second_factor) // 1000)
+    if verified.credential.mfa_time is not None:
+        context["aws:multifactorauthage"] = str(max(0, verified.now - verified.credential.mfa_time) // 1000)
     if request.source:
         context["aws:sourceip"] = request.source
     return context
 
 
-def _signed_body(request: StorageRequest, claims: any_request.SignatureClaims) -> bytes:
+def _require_signed_body(request: StorageRequest, claims: s3.SignatureClaims) -> bytes:
     """Return the body; raises ServiceError if it is unsigned, because the storage service could have altered it."""
     if claims.payload != sha256(request.body).hex():
         raise ServiceError(
@@ -403,6 +431,6 @@ def _signed_body(request: StorageRequest, claims: any_request.SignatureClaims) -
     return request.body
 
 
-@lru_cache(_POLICIES)
-def _compiled(policy: str, kind: PolicyKind) -> CompiledPolicy:
-    return compile_policy(conditions.refusing_unknown(parse(policy, kind)))
+@lru_cache(_MAX_CACHED_POLICIES)
+def _compile_cached(policy: str, kind: PolicyKind) -> CompiledPolicy:
+    return compile_policy(conditions.restrict_unknown_keys(parse_policy(policy, kind)))

@@ -10,22 +10,22 @@ from typing import Any, Final, Generic, TypeVar
 import msgspec
 from msgspec.structs import asdict, replace
 
-from keystead.core.encoding import StrictCodec, shortened
+from keystead.core.encoding import StrictCodec, build_trimming_encoder
 from keystead.core.identities.managed_policies import ManagedPolicy
-from keystead.core.identities.register import Identity
-from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.principals import Identity
 from keystead.core.identities.splice import Splice, find_splice
+from keystead.core.identities.store import IdentityStore
 from keystead.errors import FormatError
 
-_FIELDS_BEFORE_HISTORY: Final = 10
-_NAME: Final = "an identity store"
-_NIL: Final = b"\xc0"
-_ARN_PARTS: Final = 6
-_KINDS: Final = frozenset({"root", "user", "role"})
+_FIELD_COUNT_BEFORE_HISTORY: Final = 10
+_FORMAT_NAME: Final = "an identity store"
+_MSGPACK_NIL: Final = b"\xc0"
+_ARN_PART_COUNT: Final = 6
+_IDENTITY_KINDS: Final = frozenset({"root", "user", "role"})
 EntryType = TypeVar("EntryType", Identity, ManagedPolicy)
 
 
-class _RawStore(StoredRegister, frozen=True, array_like=True):
+class _RawStore(IdentityStore, frozen=True, array_like=True):
     """The store with its identities and managed policies still encoded."""
 
     identities: tuple[msgspec.Raw, ...] = ()  # type: ignore[assignment]
@@ -33,10 +33,12 @@ class _RawStore(StoredRegister, frozen=True, array_like=True):
 
 
 _encoder: Final = msgspec.msgpack.Encoder()
-_codec: Final[StrictCodec[StoredRegister]] = StrictCodec(_RawStore, _NAME, shortened(_RawStore, _FIELDS_BEFORE_HISTORY))
+_codec: Final[StrictCodec[IdentityStore]] = StrictCodec(
+    _RawStore, _FORMAT_NAME, build_trimming_encoder(_RawStore, _FIELD_COUNT_BEFORE_HISTORY)
+)
 
 
-def encode_store(stored: StoredRegister) -> bytes:
+def encode_store(stored: IdentityStore) -> bytes:
     """Return the canonical encoding."""
     identities = tuple([msgspec.Raw(_encoder.encode(identity)) for identity in stored.identities])
     policies = tuple([msgspec.Raw(_encoder.encode(policy)) for policy in stored.policies])
@@ -51,7 +53,7 @@ class StoreCodec:
         self._identities = _EntryCodec(Identity, is_valid_identity)
         self._policies = _EntryCodec(ManagedPolicy, _is_valid_policy)
 
-    def encode(self, stored: StoredRegister) -> tuple[bytes, StoredRegister]:
+    def encode(self, stored: IdentityStore) -> tuple[bytes, IdentityStore]:
         """Return the canonical encoding, and the store that ``decode`` would return for it; raises as that does."""
         identities, encoded_identities = self._identities.encode_all(stored.identities)
         policies, encoded_policies = self._policies.encode_all(stored.policies)
@@ -59,27 +61,27 @@ class StoreCodec:
         fields = _decode_fields(rest) | {"identities": identities, "policies": policies}
         # The identities are the first field, so rest[1] is their empty array. Unlike msgspec, join releases the
         # interpreter lock while it copies.
-        header = _encoder.encode([None] * len(identities)).removesuffix(_NIL * len(identities))
-        return b"".join((rest[:1], header, *encoded_identities, rest[2:])), StoredRegister(**fields)
+        header = _encoder.encode([None] * len(identities)).removesuffix(_MSGPACK_NIL * len(identities))
+        return b"".join((rest[:1], header, *encoded_identities, rest[2:])), IdentityStore(**fields)
 
-    def decode(self, content: bytes) -> StoredRegister:
+    def decode(self, content: bytes) -> IdentityStore:
         """Return the store; raises FormatError unless it is canonical and a service could run on it."""
         fields = _decode_fields(content)
         fields["identities"] = self._identities.decode_all(fields["identities"])
         fields["policies"] = self._policies.decode_all(fields["policies"])
-        return StoredRegister(**fields)
+        return IdentityStore(**fields)
 
 
 def _decode_fields(content: bytes) -> dict[str, Any]:
     fields = asdict(_codec.decode(content))
     if not fields["session_keys"] or not fields["bucket_keys"]:
-        raise FormatError(f"{_NAME} must have keys for sessions and buckets")
+        raise FormatError(f"{_FORMAT_NAME} must have keys for sessions and buckets")
     return fields
 
 
 class _EntryCodec(Generic[EntryType]):
     def __init__(self, kind: type[EntryType], is_valid: Callable[[EntryType], bool]) -> None:
-        self._codec: StrictCodec[EntryType] = StrictCodec(kind, f"an entry of {_NAME}")
+        self._codec: StrictCodec[EntryType] = StrictCodec(kind, f"an entry of {_FORMAT_NAME}")
         self._is_valid: Callable[[EntryType], bool] = is_valid
         self._latest: tuple[tuple[EntryType, ...], tuple[bytes, ...]] = (), ()
         """The entries of the latest version, and their encodings."""
@@ -103,16 +105,16 @@ class _EntryCodec(Generic[EntryType]):
     def _decode(self, encoded: bytes) -> EntryType:
         entry = self._codec.decode(encoded)
         if not self._is_valid(entry):
-            raise FormatError(f"{_NAME} has an entry with a malformed ARN or inconsistent fields")
+            raise FormatError(f"{_FORMAT_NAME} has an entry with a malformed ARN or inconsistent fields")
         return entry
 
 
 def is_valid_identity(identity: Identity) -> bool:
     """Whether an identity is well formed enough that none of its properties raises."""
-    has_arn = len(identity.arn.split(":", _ARN_PARTS - 1)) == _ARN_PARTS
-    return has_arn and identity.kind in _KINDS and len(identity.policy_names) <= len(identity.policies)
+    has_arn = len(identity.arn.split(":", _ARN_PART_COUNT - 1)) == _ARN_PART_COUNT
+    return has_arn and identity.kind in _IDENTITY_KINDS and len(identity.policy_names) <= len(identity.policies)
 
 
 def _is_valid_policy(policy: ManagedPolicy) -> bool:
-    has_arn = len(policy.arn.split(":", _ARN_PARTS - 1)) == _ARN_PARTS
+    has_arn = len(policy.arn.split(":", _ARN_PART_COUNT - 1)) == _ARN_PART_COUNT
     return has_arn and any(version.number == policy.default for version in policy.versions)

@@ -6,17 +6,17 @@ from typing import Final, Literal
 
 import msgspec
 
-from keystead.core.audit.archiving import is_short
-from keystead.core.protocols.coordination import Status
+from keystead.core.audit.archiving import is_disk_space_low
+from keystead.core.protocols.coordination import DomainStatus
 from keystead.core.protocols.module_session.messages import DiskSpace, ReadDiskSpace
 from keystead.errors import PeerUnavailable, Refusal
 from keystead.services.coordinator.key_maintenance import ModuleControl
 
-INTERVAL: Final = 30.0
+POLL_INTERVAL_SECONDS: Final = 30.0
 _NEXT_STEP: Final = "archive the audit trail, or enlarge the disk: see docs/how-to/audit-trail.md"
 
 
-class DiskShort(msgspec.Struct, frozen=True):
+class LowDiskSpaceNotice(msgspec.Struct, frozen=True):
     """The notice about low disk space, for the log and for webhooks."""
 
     event: Literal["audit_disk_short"]
@@ -30,11 +30,14 @@ class DiskShort(msgspec.Struct, frozen=True):
     next_step: str
 
 
-class SpaceMonitor:
+class DiskSpaceMonitor:
     """Polls the modules on the event loop. Unreachable modules are skipped, because the installers report them."""
 
     def __init__(
-        self, modules: Iterable[ModuleControl], status: Callable[[], Status], publish: Callable[[DiskShort], None]
+        self,
+        modules: Iterable[ModuleControl],
+        status: Callable[[], DomainStatus],
+        publish: Callable[[LowDiskSpaceNotice], None],
     ) -> None:
         """``modules`` yields the current modules, ``status`` supplies their names, and ``publish`` sends a notice."""
         self._modules = modules
@@ -47,22 +50,24 @@ class SpaceMonitor:
         """Poll until cancelled."""
         while True:
             await asyncio.gather(*(self._read_space(module) for module in self._modules))
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def _read_space(self, module: ModuleControl) -> None:
         try:
-            answer = await module.control(ReadDiskSpace())
+            response = await module.control(ReadDiskSpace())
         except (PeerUnavailable, Refusal):
             return
-        if isinstance(answer, DiskSpace):
-            self._process(answer)
+        if isinstance(response, DiskSpace):
+            self._notify_if_low(response)
 
-    def _process(self, space: DiskSpace) -> None:
+    def _notify_if_low(self, space: DiskSpace) -> None:
         """Publish a notice when disk space becomes low, and again each time the free space halves."""
-        if not is_short(space.free, space.disk):
+        if not is_disk_space_low(space.free, space.disk):
             self._reported.pop(space.module, None)
         elif space.free <= self._reported.get(space.module, space.disk) // 2:
             self._reported[space.module] = space.free
-            name = next((one.name for one in self._status().modules if one.module == space.module), "")
-            notice = DiskShort("audit_disk_short", name, space.module.hex(), space.trail, space.free, _NEXT_STEP)
+            name = next((module.name for module in self._status().modules if module.module == space.module), "")
+            notice = LowDiskSpaceNotice(
+                "audit_disk_short", name, space.module.hex(), space.trail, space.free, _NEXT_STEP
+            )
             self._publish(notice)

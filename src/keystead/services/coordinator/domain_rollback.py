@@ -13,21 +13,21 @@ from keystead.persistence.domain_directory import DomainDirectory
 from keystead.services.coordinator.installation.ledger import Ledger
 
 POLL_INTERVAL_SECONDS: Final = 2.0
-_NEWEST_INSTALLED: Final = "SELECT token FROM domain_tokens WHERE stage = ? ORDER BY version DESC LIMIT 1"
-_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
+_SELECT_NEWEST_INSTALLED_TOKEN: Final = "SELECT token FROM domain_tokens WHERE stage = ? ORDER BY version DESC LIMIT 1"  # noqa: S105 - not a secret
+_SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
 
 
-async def is_listed(operator: OperatorId, documents: DomainDirectory, database: Queries) -> bool:
+async def is_operator_listed(operator: OperatorId, documents: DomainDirectory, database: Queries) -> bool:
     """Whether the newest known state of the domain lists an operator; raises RepositoryUnavailable.
 
     Links no longer send documents to a removed host, so it can only learn of its removal from the database.
     """
     state = documents.state
-    for (token,) in await database.fetch(_NEWEST_INSTALLED, (InstallationStage.INSTALLED,)):
+    for (token,) in await database.fetch(_SELECT_NEWEST_INSTALLED_TOKEN, (InstallationStage.INSTALLED,)):
         with suppress(FormatError):
             stored = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(token).body).state
             state = stored if stored.version > state.version else state
-    return state.operator(operator) is not None
+    return state.find_operator(operator) is not None
 
 
 async def wait_for_lost_versions(ledger: Ledger, database: Queries) -> None:
@@ -36,6 +36,6 @@ async def wait_for_lost_versions(ledger: Ledger, database: Queries) -> None:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         installed = ledger.installed[1].version  # read first, because the ledger follows the database
         with suppress(RepositoryError):
-            ((stored,),) = await database.fetch(_NEWEST_VERSION, (InstallationStage.INSTALLED,))
+            ((stored,),) = await database.fetch(_SELECT_NEWEST_VERSION, (InstallationStage.INSTALLED,))
             if stored < installed:
                 return

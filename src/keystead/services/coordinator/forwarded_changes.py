@@ -10,8 +10,8 @@ from keystead.core.keys.repository import KeyWriter
 from keystead.core.protocols.module_session.messages import (
     ForwardedChanges,
     ReadForwardedChanges,
-    expected,
-    signed_changes,
+    encode_changes_for_signing,
+    expect_response,
 )
 from keystead.errors import (
     FormatError,
@@ -23,12 +23,12 @@ from keystead.errors import (
 )
 from keystead.primitives.labels import Label
 from keystead.primitives.signatures import verify_ed25519
-from keystead.services.coordinator.format_levels import GreetedModule
+from keystead.services.coordinator.format_levels import ConnectedModule
 from keystead.services.coordinator.installation.coordinator import Reporter
 
-INTERVAL: Final = 0.5
+POLL_INTERVAL_SECONDS: Final = 0.5
 """An account's first stored object waits for one poll."""
-_LEVEL: Final = 3
+_MIN_FORMAT_LEVEL: Final = 3
 """Modules that cannot read this format level do not support ReadForwardedChanges."""
 
 
@@ -38,8 +38,8 @@ class ForwardedChangeWriter:
     def __init__(
         self,
         writer: KeyWriter,
-        modules: Iterable[GreetedModule],
-        newest_level: Callable[[GreetedModule], int],
+        modules: Iterable[ConnectedModule],
+        newest_level: Callable[[ConnectedModule], int],
         members: Callable[[], Iterable[Member]],
         report: Reporter,
     ) -> None:
@@ -52,31 +52,31 @@ class ForwardedChangeWriter:
         self._newest_level = newest_level
         self._members = members
         self._report = report
-        self._written: dict[bytes, int] = {}
+        self._last_written: dict[bytes, int] = {}
         """The number of the last change that was written, by incarnation of a module."""
 
     async def run(self) -> None:
         """Write changes until cancelled."""
         while True:
             await asyncio.gather(*(self._write_all(module) for module in self._modules))
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    async def _write_all(self, module: GreetedModule) -> None:
+    async def _write_all(self, module: ConnectedModule) -> None:
         greeting = module.greeting
-        if greeting is None or self._newest_level(module) < _LEVEL:
+        if greeting is None or self._newest_level(module) < _MIN_FORMAT_LEVEL:
             return
         try:
             while True:
-                after = self._written.get(greeting.incarnation, 0)
-                answer = expected(ForwardedChanges, await module.control(ReadForwardedChanges(after)))
-                if not answer.changes:
+                after = self._last_written.get(greeting.incarnation, 0)
+                response = expect_response(ForwardedChanges, await module.control(ReadForwardedChanges(after)))
+                if not response.changes:
                     return
                 keys = {member.id: member.ed25519 for member in self._members()}
-                signed = signed_changes(greeting.incarnation, after, answer)
-                verify_ed25519(keys.get(greeting.module, b""), Label.FORWARDED_CHANGES, signed, answer.signature)
-                for change in answer.changes:
+                signed = encode_changes_for_signing(greeting.incarnation, after, response)
+                verify_ed25519(keys.get(greeting.module, b""), Label.FORWARDED_CHANGES, signed, response.signature)
+                for change in response.changes:
                     await self._write(change)
-                self._written[greeting.incarnation] = answer.last
+                self._last_written[greeting.incarnation] = response.last
         except SignatureError:
             self._report("key_use_not_signed", module=greeting.module.hex())
         except (PeerUnavailable, Refusal, FormatError):

@@ -24,7 +24,7 @@ ALLOWED_AFTER_LOSS: Final = (
     change_request.RemoveHost,
     change_request.RemoveMember,
     change_request.RemoveOperator,
-    change_request.Recover,
+    change_request.RecoverDomain,
     change_request.RecordDestruction,
     change_request.ReinstateDomainKey,
 )
@@ -88,7 +88,7 @@ class JournalKeeper:
             # Before the copy is touched, so that a host with a full disk still orders changes for the others.
             has_pending = await self._sequence()
             await self._read_losses()
-            is_behind = await self._follow()
+            is_behind = await self._copy_new_entries()
             return await self._prune() or has_pending or is_behind
 
     async def check_domain_change(self, change: change_request.DomainChange) -> None:
@@ -102,13 +102,13 @@ class JournalKeeper:
 
     async def _sequence(self) -> bool:
         is_in_use = await self._journal.read_newest() is not None
-        if is_in_use or await SqlLevelRepository(self._database).level() >= journal.FORMAT_LEVEL:
+        if is_in_use or await SqlLevelRepository(self._database).level() >= journal.MIN_FORMAT_LEVEL:
             return await self._journal.sequence(self._clock.now())
         # Going back to the earlier version drops the tables. A copy would then look like evidence of a loss.
         await self._journal.discard_pending()
         return False
 
-    async def _follow(self) -> bool:
+    async def _copy_new_entries(self) -> bool:
         """Copy a batch of new entries; return whether there are more."""
         copy = await self._copy.open()
         copied, newest = await copy.read_newest(), await self._journal.read_newest()
@@ -118,12 +118,12 @@ class JournalKeeper:
             return False  # the copy stays as it is until an operator has decided
         entries = await self._journal.read_durable(copied)
         if entries is None:
-            return await self._compare(copy)
+            return await self._diagnose_divergence(copy)
         if entries:
             await copy.append(entries)
         return bool(entries) and newest is not None and entries[-1].position < newest.position
 
-    async def _compare(self, copy: SqlJournal) -> bool:
+    async def _diagnose_divergence(self, copy: SqlJournal) -> bool:
         """Find out why the database does not continue the copy; return whether the copy can follow it again."""
         if not await self._is_member():
             self._report("warning", "journal_copy_ignored", reason="the domain does not list this coordinator")

@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
-from keystead.core.domain.change_request import DamagedKey, DiscardDamaged
-from keystead.core.domain.succession import approved_change
-from keystead.core.keys.record import ALIASES, GRANTS, Change
+from keystead.core.domain.change_request import DamagedKey, DiscardDamagedKeys
+from keystead.core.domain.succession import verify_approved_change
+from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, Change
 from keystead.core.keys.repository import HeadReader, KeyWriter
 from keystead.core.ports import Clock
 from keystead.core.protocols.module_session import messages
@@ -22,25 +22,25 @@ from keystead.primitives.digest import sha256
 from keystead.services.coordinator.installation.coordinator import Reporter
 from keystead.services.coordinator.installation.ledger import Ledger
 
-SWEEP_INTERVAL: Final = 3600.0
+SWEEP_INTERVAL_SECONDS: Final = 3600.0
 """Time between the starts of two sweeps, unless a sweep takes longer."""
 KEYS_PER_PAGE: Final = 64
-REST: Final = 2.0
+PAGE_DELAY_FACTOR: Final = 2.0
 """Delay after each page, as a multiple of the time that the page took. Ten million keys take about an hour."""
-_FIRST: Final = KeyId("")
-_UNEXPECTED: Final = "the module sent an unexpected response"
+_MIN_KEY_ID: Final = KeyId("")
+_UNEXPECTED_RESPONSE: Final = "the module sent an unexpected response"
 
 
 class ModuleControl(Protocol):
     """A connection to a module."""
 
-    async def control(self, request: messages.Request) -> messages.Answer:
+    async def control(self, request: messages.Request) -> messages.Response:
         """Send a request and return the response; raises the module's Refusal, or PeerUnavailable."""
 
 
-async def first_answer(
+async def call_first_available(
     modules: Iterable[ModuleControl], request: messages.Request
-) -> tuple[ModuleControl, messages.Answer]:
+) -> tuple[ModuleControl, messages.Response]:
     """Try the modules in turn; return the first that succeeds and its response, or raise the last error."""
     failure: KeysteadError = PeerUnavailable("no module is configured")
     for module in modules:
@@ -72,32 +72,32 @@ class KeySweeper:
                 await self.sweep()
             except KeysteadError as error:
                 self._report("sweep_failed", reason=str(error))
-            await asyncio.sleep(max(began + SWEEP_INTERVAL - now(), 0.0))
+            await asyncio.sleep(max(began + SWEEP_INTERVAL_SECONDS - now(), 0.0))
 
     async def sweep(self) -> int:
         """Check all keys, return how many were deleted or rotated; raises RepositoryUnavailable, PeerUnavailable."""
         now = asyncio.get_running_loop().time
-        after, ended, rotated, began = _FIRST, 0, 0, now()
-        while page := await self._reader.page_of_heads(after, KEYS_PER_PAGE):
+        after, deleted, rotated, began = _MIN_KEY_ID, 0, 0, now()
+        while page := await self._reader.list_heads(after, KEYS_PER_PAGE):
             after = page[-1][0]
-            ended += await self._delete_page(page)
+            deleted += await self._delete_page(page)
             rotated += await self._rotate_page(page)
-            await asyncio.sleep(REST * (now() - began))
+            await asyncio.sleep(PAGE_DELAY_FACTOR * (now() - began))
             began = now()
-        for event, count in (("keys_ended", ended), ("keys_rotated", rotated)):
+        for event, count in (("keys_ended", deleted), ("keys_rotated", rotated)):
             if count:
                 self._report(event, count=count)
-        return ended + rotated
+        return deleted + rotated
 
     async def _delete_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
         """Process the deletions of a page; return their number."""
         heads = tuple(head for _, head in page)
-        witness, answer = await first_answer(self._modules, messages.AttestDue(heads))
-        if not isinstance(answer, messages.DueAttested) or len(answer.statements) != len(heads):
-            raise FormatError(_UNEXPECTED)
+        witness, response = await call_first_available(self._modules, messages.AttestDue(heads))
+        if not isinstance(response, messages.ExpiryStatementsResponse) or len(response.statements) != len(heads):
+            raise FormatError(_UNEXPECTED_RESPONSE)
         due = [
             (key_id, head, statement)
-            for (key_id, head), statement in zip(page, answer.statements, strict=True)
+            for (key_id, head), statement in zip(page, response.statements, strict=True)
             if statement
         ]
         return sum([await self._delete_due(witness, *key) for key in due])
@@ -105,10 +105,10 @@ class KeySweeper:
     async def _rotate_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
         """Process the rotations of a page; return their number."""
         heads = tuple(head for _, head in page)
-        _, answer = await first_answer(self._modules, messages.RotateDue(heads))
-        if not isinstance(answer, messages.DueRotated) or len(answer.changes) != len(heads):
-            raise FormatError(_UNEXPECTED)
-        due = [(key, change) for (key, _), change in zip(page, answer.changes, strict=True) if change]
+        _, response = await call_first_available(self._modules, messages.RotateDue(heads))
+        if not isinstance(response, messages.ScheduledRotationResponse) or len(response.changes) != len(heads):
+            raise FormatError(_UNEXPECTED_RESPONSE)
+        due = [(key, change) for (key, _), change in zip(page, response.changes, strict=True) if change]
         return sum([await self._store_rotation(*key) for key in due])
 
     async def _store_rotation(self, key_id: KeyId, change: Change) -> bool:
@@ -122,15 +122,19 @@ class KeySweeper:
 
     async def _delete_due(self, witness: ModuleControl, key_id: KeyId, head: bytes, statement: bytes) -> bool:
         """Delete a key that is due; return whether that succeeded. The next sweep retries it."""
-        record = await self._reader.record(key_id)
+        record = await self._reader.get_record(key_id)
         if record is None or sha256(record.head) != sha256(head):
             return False
-        attachments = {kind: each for kind, each in record.attachments.items() if kind in {ALIASES, GRANTS}}
+        attachments = {
+            kind: content
+            for kind, content in record.attachments.items()
+            if kind in {ALIASES_ATTACHMENT, GRANTS_ATTACHMENT}
+        }
         for module in [module for module in self._modules if module is not witness] or [witness]:
             try:
-                answer = await module.control(messages.EndDue(head, attachments, statement))
-                if isinstance(answer, messages.DueEnded):
-                    await self._writer.apply(answer.change)
+                response = await module.control(messages.EndDue(head, attachments, statement))
+                if isinstance(response, messages.ScheduledDeletionResponse):
+                    await self._writer.apply(response.change)
                     return True
             except (PeerUnavailable, Refusal, RepositoryError) as error:
                 self._report("key_not_ended", key=key_id, reason=str(error))
@@ -174,21 +178,21 @@ class DamageDiscarder:
         were processed before stay processed.
         """
         state, position = self._ledger.installed
-        change = approved_change(state, position.hash, approved, self._clock.now(), DiscardDamaged)
+        change = verify_approved_change(state, position.hash, approved, self._clock.now(), DiscardDamagedKeys)
         for damaged in change.keys:
             await self._discard(damaged, approved)
         return state.version
 
-    async def _discard(self, named: DamagedKey, approved: bytes) -> None:
-        record = await self._reader.record(named.key_id)
+    async def _discard(self, damaged: DamagedKey, approved: bytes) -> None:
+        record = await self._reader.get_record(damaged.key_id)
         if record is None:
             return  # already removed
-        _, answer = await first_answer(self._modules, messages.DiscardDamage(approved, named.key, record))
-        done = messages.expected(messages.DamageDiscarded, answer)
-        if done.change is not None:
-            await self._writer.apply(done.change)
-        elif done.is_lost:
-            await self._writer.remove(named.key_id, record.head)
+        _, response = await call_first_available(self._modules, messages.DiscardDamage(approved, damaged.key, record))
+        result = messages.expect_response(messages.DiscardDamageResponse, response)
+        if result.change is not None:
+            await self._writer.apply(result.change)
+        elif result.is_lost:
+            await self._writer.remove(damaged.key_id, record.head)
         else:
             return
-        self._report("damage_discarded", key=named.key, versions=named.versions, is_lost=done.is_lost)
+        self._report("damage_discarded", key=damaged.key, versions=damaged.versions, is_lost=result.is_lost)

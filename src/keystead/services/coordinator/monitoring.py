@@ -8,28 +8,28 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol
 import msgspec
 
 from keystead.core import metrics
-from keystead.core.domain_key_rotation.closed import closed_keys
+from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
 from keystead.core.ports import Clock, Randomness
-from keystead.core.protocols.coordination import Status
-from keystead.core.protocols.module_session.messages import Alarm, ReadAlarm
+from keystead.core.protocols.coordination import DomainStatus
+from keystead.core.protocols.module_session.messages import ReadAlarm, TamperAlarmResponse
 from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.identifiers import ModuleId
 from keystead.persistence.database import Database
-from keystead.persistence.rewrapping import homes_of_heads
-from keystead.persistence.rotations import last_backup
-from keystead.services.coordinator.disk_space import DiskShort, SpaceMonitor
+from keystead.persistence.rewrapping import list_metadata_domain_keys
+from keystead.persistence.rotations import read_last_backup
+from keystead.services.coordinator.disk_space import DiskSpaceMonitor, LowDiskSpaceNotice
 from keystead.services.coordinator.installation.coordinator import Reporter
 from keystead.services.coordinator.installation.delay_monitor import DelayMonitor, DelayNotice
 from keystead.services.coordinator.installation.ledger import Ledger
 from keystead.services.coordinator.key_maintenance import ModuleControl
 
 if TYPE_CHECKING:
-    from keystead.transport.webhook import Webhook
+    from keystead.transport.http.webhook import Webhook
 
-ALTERED: Final = "records_altered"
+RECORDS_ALTERED_EVENT: Final = "records_altered"
 
 
-class RecordsAltered(msgspec.Struct, frozen=True):
+class AlteredRecordsNotice(msgspec.Struct, frozen=True):
     """The notice about tampered key records, for the log and for webhooks."""
 
     event: Literal["records_altered"]
@@ -41,22 +41,26 @@ class RecordsAltered(msgspec.Struct, frozen=True):
     reason: str
 
 
-def new_alarm(alarm: Alarm, previous: Alarm | None, names: Mapping[ModuleId, str]) -> RecordsAltered | None:
+def build_alarm_notice(
+    alarm: TamperAlarmResponse, previous: TamperAlarmResponse | None, names: Mapping[ModuleId, str]
+) -> AlteredRecordsNotice | None:
     """Return a notice if the module has rejected more requests since the last alarm, else None."""
-    before = previous.altered if previous is not None and previous.incarnation == alarm.incarnation else 0
-    if alarm.altered <= before:
+    before = previous.tampered_record_count if previous is not None and previous.incarnation == alarm.incarnation else 0
+    if alarm.tampered_record_count <= before:
         return None
     name = names.get(ModuleId(alarm.module), "")
-    return RecordsAltered(ALTERED, name, alarm.module.hex(), alarm.altered, alarm.reason)
+    return AlteredRecordsNotice(
+        RECORDS_ALTERED_EVENT, name, alarm.module.hex(), alarm.tampered_record_count, alarm.reason
+    )
 
 
-INTERVAL: Final = 1.0
+POLL_INTERVAL_SECONDS: Final = 1.0
 
 
 class AlarmMeter(Protocol):
     """Records the metric for altered key records."""
 
-    def altered(self, member: str, refused: int) -> None:
+    def set_altered_count(self, member: str, refused: int) -> None:
         """Set how many requests a member has rejected since it started because of altered records."""
 
 
@@ -66,8 +70,8 @@ class AlarmMonitor:
     def __init__(
         self,
         modules: Iterable[ModuleControl],
-        status: Callable[[], Status],
-        publish: Callable[[RecordsAltered], None],
+        status: Callable[[], DomainStatus],
+        publish: Callable[[AlteredRecordsNotice], None],
         meter: AlarmMeter,
     ) -> None:
         """``modules`` yields the current modules, ``status`` supplies their names, and ``publish`` sends a notice."""
@@ -75,33 +79,35 @@ class AlarmMonitor:
         self._status = status
         self._publish = publish
         self._meter = meter
-        self._previous: dict[bytes, Alarm] = {}
+        self._previous: dict[bytes, TamperAlarmResponse] = {}
 
     async def run(self) -> None:
         """Poll until cancelled."""
         while True:
             await asyncio.gather(*(self._read_alarm(module) for module in self._modules))
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def _read_alarm(self, module: ModuleControl) -> None:
         try:
-            answer = await module.control(ReadAlarm())
+            response = await module.control(ReadAlarm())
         except (PeerUnavailable, Refusal):
             return
-        if isinstance(answer, Alarm):
-            self._process(answer)
+        if isinstance(response, TamperAlarmResponse):
+            self._process_alarm(response)
 
-    def _process(self, alarm: Alarm) -> None:
-        names = {one.module: one.name for one in self._status().modules}
-        notice = new_alarm(alarm, self._previous.get(alarm.module), names)
+    def _process_alarm(self, alarm: TamperAlarmResponse) -> None:
+        names = {module.module: module.name for module in self._status().modules}
+        notice = build_alarm_notice(alarm, self._previous.get(alarm.module), names)
         self._previous[alarm.module] = alarm
         if name := names.get(alarm.module):
-            self._meter.altered(name, alarm.altered)
+            self._meter.set_altered_count(name, alarm.tampered_record_count)
         if notice is not None:
             self._publish(notice)
 
 
-def publish(notice: DelayNotice | RecordsAltered | DiskShort, report: Reporter, webhooks: "Iterable[Webhook]") -> None:
+def publish_notice(
+    notice: DelayNotice | AlteredRecordsNotice | LowDiskSpaceNotice, report: Reporter, webhooks: "Iterable[Webhook]"
+) -> None:
     """Log a notice, and post it to the webhooks as JSON."""
     fields = msgspec.to_builtins(notice)
     report(fields.pop("event"), **fields)
@@ -109,20 +115,20 @@ def publish(notice: DelayNotice | RecordsAltered | DiskShort, report: Reporter, 
         webhook.send(msgspec.json.encode(notice))
 
 
-class Metrics:
+class DomainMetrics:
     """The metrics of the domain and its members. Owned by the event loop."""
 
     def __init__(self) -> None:
         """Start without samples."""
-        self._status: Status | None = None
+        self._status: DomainStatus | None = None
         self._delayed = False
         self._altered: dict[str, int] = {}
 
-    def observe(self, status: Status, delayed: DelayNotice | None) -> None:
+    def observe(self, status: DomainStatus, delayed: DelayNotice | None) -> None:
         """Update the metrics of the domain and its members."""
         self._status, self._delayed = status, delayed is not None
 
-    def altered(self, member: str, refused: int) -> None:
+    def set_altered_count(self, member: str, refused: int) -> None:
         """Set how many requests a member has rejected because of altered records."""
         self._altered[member] = refused
 
@@ -134,73 +140,73 @@ class Metrics:
         yield metrics.DOMAIN_VERSION.sample(status.version)
         yield metrics.INSTALLATION_VERSION.sample(status.in_flight or 0)
         yield metrics.INSTALLATION_DELAYED.sample(self._delayed)
-        for one in status.modules:
-            if one.name:
-                yield metrics.MEMBER_WAITED_FOR.sample(one.waited_for, one.name)
-                yield metrics.MEMBER_REACHABLE.sample(one.reachable, one.name)
-                yield metrics.RECORDS_ALTERED.sample(self._altered.get(one.name, 0), one.name)
+        for module in status.modules:
+            if module.name:
+                yield metrics.MEMBER_WAITED_FOR.sample(module.waited_for, module.name)
+                yield metrics.MEMBER_REACHABLE.sample(module.reachable, module.name)
+                yield metrics.RECORDS_ALTERED.sample(self._altered.get(module.name, 0), module.name)
 
 
-class Monitoring:
+class DomainMonitor:
     """Watches one domain for a coordinator."""
 
     def __init__(
         self,
         webhooks: "Sequence[Webhook]",
-        patience: int,
-        status: Callable[[], Status],
+        delay_threshold_ms: int,
+        status: Callable[[], DomainStatus],
         modules: Iterable[ModuleControl],
         clock: Clock,
         report: Reporter,
     ) -> None:
         """An installation counts as delayed after ``delay_threshold_ms``."""
         self._webhooks = webhooks
-        self._metrics = Metrics()
+        self._metrics = DomainMetrics()
         self.samples = self._metrics.samples
         """Returns the samples of the domain."""
-        notify = partial(publish, report=report, webhooks=webhooks)
-        self._watch = DelayMonitor(status, notify, self._metrics, clock, patience)
-        self._alarm = AlarmMonitor(modules, status, notify, self._metrics)
-        self._space = SpaceMonitor(modules, status, notify)
+        notify = partial(publish_notice, report=report, webhooks=webhooks)
+        self._delay_monitor = DelayMonitor(status, notify, self._metrics, clock, delay_threshold_ms)
+        self._alarm_monitor = AlarmMonitor(modules, status, notify, self._metrics)
+        self._disk_space_monitor = DiskSpaceMonitor(modules, status, notify)
 
     async def run(self) -> None:
         """Watch until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._watch.run())
-            tasks.create_task(self._alarm.run())
-            tasks.create_task(self._space.run())
+            tasks.create_task(self._delay_monitor.run())
+            tasks.create_task(self._alarm_monitor.run())
+            tasks.create_task(self._disk_space_monitor.run())
             for webhook in self._webhooks:
                 tasks.create_task(webhook.run())
 
 
-async def problem_of_keys(database: Database, ledger: Ledger) -> str:
+async def describe_unreadable_keys(database: Database, ledger: Ledger) -> str:
     """Return why some keys are unusable after a database restore; empty if all are usable or the query fails."""
     try:
-        found = closed_keys(await homes_of_heads(database), ledger.installed[0])
+        found = report_unreadable_keys(await list_metadata_domain_keys(database), ledger.installed[0])
         return "; ".join(f"{problem}: {next_step}" for problem, next_step in found)
     except RepositoryError:
         return ""
 
 
-async def samples_of_backup(database: Database, ledger: Ledger) -> list[metrics.Sample]:
+async def read_backup_samples(database: Database, ledger: Ledger) -> list[metrics.Sample]:
     """Return the metrics of the last backup; none if the database does not respond."""
     try:
-        taken, needed = await last_backup(database) or (0, None)
+        taken, needed = await read_last_backup(database) or (0, None)
     except RepositoryError:
         return []
     alive = {entry.id for entry in ledger.installed[0].domain_keys}
     is_restorable = bool(taken) and (needed is None or needed <= alive)
-    return [metrics.BACKUP_TAKEN.sample(taken / 1000), metrics.BACKUP_RESTORABLE.sample(is_restorable)]
+    return [metrics.LAST_BACKUP_TIME.sample(taken / 1000), metrics.BACKUP_RESTORABLE.sample(is_restorable)]
 
 
-def webhooks_at(urls: Sequence[str], randomness: Randomness, report: Reporter) -> "list[Webhook]":
+def create_webhooks(urls: Sequence[str], randomness: Randomness, report: Reporter) -> "list[Webhook]":
     """Return the webhooks at these URLs; raises OperatorError unless they use HTTPS or are on this host."""
     if not urls:
         return []
-    from keystead.transport.webhook import Webhook, webhook_url  # noqa: PLC0415 - its HTTP client is rarely needed
+    from keystead.transport.http.webhook import Webhook, parse_webhook_url  # noqa: PLC0415 - its HTTP client is rarely needed
 
     try:
-        return [Webhook(webhook_url(text), randomness, report) for text in urls]
+        return [Webhook(parse_webhook_url(text), randomness, report) for text in urls]
     except FormatError as error:
         # The URL may hold a secret, so it is not repeated.
         raise OperatorError(f"a URL in notify cannot be used: {error}", "write https://host/path") from None

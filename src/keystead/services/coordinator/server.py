@@ -12,12 +12,12 @@ from keystead.core.protocols import coordination
 from keystead.errors import FormatLevelError, Refusal, RepositoryError, RotationDenied
 from keystead.identifiers import ModuleId
 from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
-from keystead.services.coordinator.format_levels import FormatLevels
+from keystead.services.coordinator.format_levels import FormatLevelManager
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.services.coordinator.installation.installer import Installer
 from keystead.services.coordinator.key_maintenance import DamageDiscarder
 
-MAX_WAITING: Final = 16
+MAX_QUEUED_REQUESTS: Final = 16
 """Maximum number of queued requests per connection. A connection that exceeds it is closed."""
 
 
@@ -30,73 +30,77 @@ class RequestHandler:
         installers: Iterable[Installer],
         rotations: RotationHandler | None = None,
         discarding: DamageDiscarder | None = None,
-        levels: FormatLevels | None = None,
+        levels: FormatLevelManager | None = None,
     ) -> None:
         """Without ``rotations``, ``discarding`` or ``levels`` the coordinator does not offer these requests."""
         self._levels = levels
-        self._discarding = discarding
+        self._discarder = discarding
         self._rotations = rotations
         self._coordinator = coordinator
         self._installers = installers
 
-    async def answer(self, request: coordination.Request) -> coordination.Answer:
+    async def handle(self, request: coordination.Request) -> coordination.Response:
         """Return the response to a request; raises the coordinator's Refusal, or RepositoryError."""
         if isinstance(request, coordination.ReadFormatLevel | coordination.RaiseFormatLevel):
-            return await self._about_format_level(request)
-        if self._levels is not None and isinstance(request, coordination.Install | coordination.AbandonInstallation):
+            return await self._handle_format_level_request(request)
+        if self._levels is not None and isinstance(
+            request, coordination.InstallToken | coordination.AbandonInstallation
+        ):
             await self._levels.require_readable(request)
-        return await self._about_domain(request)
+        return await self._handle_domain_request(request)
 
-    async def _about_domain(self, request: coordination.Request) -> coordination.Answer:
+    async def _handle_domain_request(self, request: coordination.Request) -> coordination.Response:
         match request:
-            case coordination.Install():
+            case coordination.InstallToken():
                 reported = [installer.position for installer in self._installers if installer.position is not None]
-                return coordination.Accepted(await self._coordinator.install(request, reported))
+                return coordination.AcceptedResponse(await self._coordinator.install(request, reported))
             case coordination.AbandonInstallation():
-                return coordination.Accepted(await self._coordinator.abandon(request.approved))
-            case coordination.DiscardDamage() if self._discarding is not None:
-                return coordination.Accepted(await self._discarding.discard(request.approved))
+                return coordination.AcceptedResponse(await self._coordinator.abandon(request.approved))
+            case coordination.DiscardDamage() if self._discarder is not None:
+                return coordination.AcceptedResponse(await self._discarder.discard(request.approved))
             case coordination.AwaitInstallation():
-                position = await self._coordinator.until_installed(request.version)
+                position = await self._coordinator.wait_until_installed(request.version)
                 return coordination.InstalledVersion(position.version, position.hash)
-            case coordination.OrderRotation() | coordination.ReadRotation():
-                return await self._about_rotation(request)
+            case coordination.SubmitRotationOrder() | coordination.ReadRotation():
+                return await self._handle_rotation_request(request)
             case _:
                 return self.status()
 
-    async def _about_format_level(
+    async def _handle_format_level_request(
         self, request: coordination.ReadFormatLevel | coordination.RaiseFormatLevel
     ) -> coordination.FormatLevelStatus:
         if self._levels is None:
             raise FormatLevelError("this coordinator does not know the format level")
         if isinstance(request, coordination.RaiseFormatLevel):
             return await self._levels.raise_level(request.level)
-        return await self._levels.levels()
+        return await self._levels.read_status()
 
-    async def _about_rotation(
-        self, request: coordination.OrderRotation | coordination.ReadRotation
+    async def _handle_rotation_request(
+        self, request: coordination.SubmitRotationOrder | coordination.ReadRotation
     ) -> coordination.RotationStatus:
         if self._rotations is None:
             raise RotationDenied("this coordinator rotates no domain keys")
-        if isinstance(request, coordination.OrderRotation):
-            return await self._rotations.order(request)
-        return await self._rotations.status()
+        if isinstance(request, coordination.SubmitRotationOrder):
+            return await self._rotations.execute_order(request)
+        return await self._rotations.read_status()
 
-    def status(self) -> coordination.Status:
+    def status(self) -> coordination.DomainStatus:
         """Return the current status of the domain, its members and the installation."""
         ledger = self._coordinator.ledger
         state, position = ledger.installed
         in_flight = ledger.in_flight
         reached = {
-            installer.greeting.module: self._module(ModuleId(installer.greeting.module), installer)
+            installer.greeting.module: self._build_module_status(ModuleId(installer.greeting.module), installer)
             for installer in self._installers
             if installer.greeting is not None
         }
         offline = {member.id for member in ledger.newest[0].members if member.role is MemberRole.RECOVERY}
         unreached = {
-            member: self._module(member, None) for member in ledger.modules() if member not in reached.keys() | offline
+            member: self._build_module_status(member, None)
+            for member in ledger.list_members()
+            if member not in reached.keys() | offline
         }
-        return coordination.Status(
+        return coordination.DomainStatus(
             state.domain_id,
             position.version,
             position.hash,
@@ -107,37 +111,37 @@ class RequestHandler:
             None if in_flight is None else in_flight.position.hash,
         )
 
-    def _module(self, module: ModuleId, installer: Installer | None) -> coordination.ModuleStatus:
+    def _build_module_status(self, module: ModuleId, installer: Installer | None) -> coordination.ModuleStatus:
         ledger = self._coordinator.ledger
         # A module that the token in flight removes is still a member; abandoning that token needs its release.
-        member = ledger.newest[0].member(module) or ledger.installed[0].member(module)
+        member = ledger.newest[0].find_member(module) or ledger.installed[0].find_member(module)
         name = "" if member is None else member.name
         if installer is None or installer.greeting is None:
-            found = coordination.ModuleStatus(module, name, reachable=False, trouble="the module was never reachable")
+            status = coordination.ModuleStatus(module, name, reachable=False, trouble="the module was never reachable")
         else:
-            found = coordination.ModuleStatus(
+            status = coordination.ModuleStatus(
                 module,
                 name,
                 reachable=installer.reachable,
                 incarnation=installer.greeting.incarnation,
                 version=None if installer.position is None else installer.position.version,
                 trouble=installer.trouble,
-                since=installer.since,
-                retry=installer.retry,
+                since=installer.failing_since,
+                retry=installer.next_retry_at,
             )
-        return self._with_progress(found)
+        return self._add_installation_progress(status)
 
-    def _with_progress(self, found: coordination.ModuleStatus) -> coordination.ModuleStatus:
+    def _add_installation_progress(self, status: coordination.ModuleStatus) -> coordination.ModuleStatus:
         """Add the module's progress in the current installation to its status."""
         entry = self._coordinator.ledger.in_flight
         if entry is None:
-            return found
-        module = ModuleId(found.module)
+            return status
+        module = ModuleId(status.module)
         return msgspec.structs.replace(
-            found,
+            status,
             promised=module in entry.promises,
             installed=module in entry.installed,
-            waited_for=module in entry.missing,
+            waited_for=module in entry.pending_members,
         )
 
 
@@ -147,18 +151,18 @@ class OperatorConnection(ChannelHandler):
     def __init__(self, handler: RequestHandler) -> None:
         self._handler = handler
         self._channel: Channel | None = None
-        self._waiting: asyncio.Queue[coordination.Request] = asyncio.Queue(MAX_WAITING)
-        self._answering: asyncio.Task[None] | None = None
+        self._queue: asyncio.Queue[coordination.Request] = asyncio.Queue(MAX_QUEUED_REQUESTS)
+        self._serving_task: asyncio.Task[None] | None = None
 
     def opened(self, channel: Channel) -> None:
         """Start serving requests."""
         self._channel = channel
-        self._answering = asyncio.get_running_loop().create_task(self._answer_all(channel))
+        self._serving_task = asyncio.get_running_loop().create_task(self._serve_requests(channel))
 
     def received(self, message: Buffer) -> None:
         """Queue a request."""
         try:
-            self._waiting.put_nowait(coordination.REQUESTS.decode(message))
+            self._queue.put_nowait(coordination.REQUEST_CODEC.decode(message))
         except (Refusal, asyncio.QueueFull):
             if self._channel is not None:
                 self._channel.close()
@@ -166,16 +170,16 @@ class OperatorConnection(ChannelHandler):
     def closed(self) -> None:
         """Stop serving requests."""
         self._channel = None
-        if self._answering is not None:
-            self._answering.cancel()
+        if self._serving_task is not None:
+            self._serving_task.cancel()
 
-    async def _answer_all(self, channel: Channel) -> None:
+    async def _serve_requests(self, channel: Channel) -> None:
         while True:
-            request = await self._waiting.get()
+            request = await self._queue.get()
             try:
-                answer = await self._handler.answer(request)
+                response = await self._handler.handle(request)
             except Refusal as refusal:
-                answer = coordination.RequestRefused(refusal.number, str(refusal))
+                response = coordination.ErrorResponse(refusal.number, str(refusal))
             except RepositoryError as error:
-                answer = coordination.RequestRefused(Refusal.number, str(error))
-            channel.send(coordination.ANSWERS.encode(answer))
+                response = coordination.ErrorResponse(Refusal.number, str(error))
+            channel.send(coordination.RESPONSE_CODEC.encode(response))

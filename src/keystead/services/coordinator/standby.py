@@ -8,13 +8,13 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.errors import PeerUnavailable
 from keystead.persistence.lease import Lease
 
-MOST_PENDING: Final = 16
+MAX_PENDING_MESSAGES: Final = 16
 """Limit on an operator's messages that are buffered until the leader is connected."""
-_AT_ONCE: Final = 0.5
+_UNCONTESTED_LEASE_WAIT_SECONDS: Final = 0.5
 """A coordinator acquires the lease within this time if there is no other leader."""
 
 
-async def until_leading(
+async def wait_for_leadership(
     lease: Lease, network: Network, address: str, leader: Callable[[], str | None], stopped: asyncio.Task[None]
 ) -> bool:
     """Return True as soon as this coordinator is the leader, or False if it is ``stopped`` first.
@@ -23,7 +23,9 @@ async def until_leading(
     ``ForwardedConnection``.
     """
     acquiring = asyncio.create_task(lease.acquire())
-    await asyncio.wait((acquiring, stopped), timeout=_AT_ONCE, return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait(
+        (acquiring, stopped), timeout=_UNCONTESTED_LEASE_WAIT_SECONDS, return_when=asyncio.FIRST_COMPLETED
+    )
     if not acquiring.done() and not stopped.done():
         listener = await network.listen(address, lambda: ForwardedConnection(network, leader))
         await asyncio.wait((acquiring, stopped), return_when=asyncio.FIRST_COMPLETED)
@@ -40,7 +42,7 @@ class ForwardedConnection(ChannelHandler):
         self._network = network
         self._leader = leader
         self._operator: Channel | None = None
-        self._leading: Channel | None = None
+        self._leader_channel: Channel | None = None
         self._pending: list[bytes] = []
         self._connecting: asyncio.Task[None] | None = None
 
@@ -51,9 +53,9 @@ class ForwardedConnection(ChannelHandler):
 
     def received(self, message: Buffer) -> None:
         """Forward a request to the leader."""
-        if self._leading is not None:
-            self._leading.send(message)
-        elif len(self._pending) < MOST_PENDING:
+        if self._leader_channel is not None:
+            self._leader_channel.send(message)
+        elif len(self._pending) < MAX_PENDING_MESSAGES:
             self._pending.append(bytes(message))
         elif self._operator is not None:
             self._operator.close()
@@ -63,25 +65,25 @@ class ForwardedConnection(ChannelHandler):
         self._operator = None
         if self._connecting is not None:
             self._connecting.cancel()
-        if self._leading is not None:
-            self._leading.close()
+        if self._leader_channel is not None:
+            self._leader_channel.close()
 
     async def _connect(self, operator: Channel) -> None:
         address = self._leader()
         try:
             if address is None:
                 raise PeerUnavailable("no coordinator is the leader")
-            leading = await self._network.connect(address, _Answers(operator))
+            leader_channel = await self._network.connect(address, _LeaderConnection(operator))
         except PeerUnavailable:
             operator.close()
             return
         for message in self._pending:
-            leading.send(message)
+            leader_channel.send(message)
         self._pending.clear()
-        self._leading = leading
+        self._leader_channel = leader_channel
 
 
-class _Answers(ChannelHandler):
+class _LeaderConnection(ChannelHandler):
     """The connection to the leader, whose responses are relayed to the operator."""
 
     def __init__(self, operator: Channel) -> None:

@@ -13,7 +13,7 @@ from keystead.core.database_hosts import POSTGRESQL_PORT
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Clock, Disk, Network
 from keystead.core.protocols.introductions import CLIENT_USER, Introduction
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import PeerUnavailable, Refusal, RepositoryUnavailable
 from keystead.persistence.database import Queries
 from keystead.primitives.digest import sha256
@@ -25,11 +25,11 @@ from keystead.services.database.event_log import EventLog
 from keystead.services.database.grants import GrantKeeper
 from keystead.services.database.health_monitor import HealthMonitor
 from keystead.services.database.takeover import Takeover
-from keystead.transport.exchange import exchange
+from keystead.transport.exchange import send_one_request
 
-LOOK: Final = 1.0
+POLL_INTERVAL_SECONDS: Final = 1.0
 CLEANUP_INTERVAL_SECONDS: Final = 30.0
-_END_STRANGERS: Final = """
+_TERMINATE_UNTRUSTED_SESSIONS: Final = """
 SELECT pg_terminate_backend(pid) FROM (
     SELECT pid, usename, substring(client_dn FROM 'O=([0-9a-f]+)') AS signer
     FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE client_dn IS NOT NULL
@@ -43,7 +43,7 @@ class Agent:
     """The database agent of one host. Owned by one event loop."""
 
     def __init__(
-        self, own: Introduction, folders: files.Folders, disk: Disk, public: Disk, network: Network, log: EventLog
+        self, own: Introduction, folders: files.Directories, disk: Disk, public: Disk, network: Network, log: EventLog
     ) -> None:
         """``disk`` writes the agent's private directory, and ``public`` the one that services read."""
         self._own = own
@@ -53,7 +53,7 @@ class Agent:
         self._log = log
         self._etcd, self._patroni = Etcd(own, folders), patroni.Patroni(own, folders)
         self._accepted = files.read_accepted_hosts(disk)
-        self._in_etcd: set[str] = set()
+        self._hosts_in_etcd: set[str] = set()
         self._is_reloaded = False
         self._clients = ClientCertificates(own, folders, disk, public, log)
         self.monitor = HealthMonitor(own, folders, network, log)
@@ -68,13 +68,13 @@ class Agent:
         self._member_count = 0
         self._problem = "it has just started"
 
-    def report(self) -> Report:
+    def build_report(self) -> MonitoringReport:
         """Return the metrics of all servers, and the problem of this host's server if it has one."""
-        return Report(self._problem, tuple(self.monitor.list_samples()))
+        return MonitoringReport(self._problem, tuple(self.monitor.list_samples()))
 
     def list_hosts(self) -> list[Introduction]:
         """Return this host and the others that it has accepted."""
-        return self._all
+        return self._all_hosts
 
     async def run(
         self,
@@ -94,24 +94,27 @@ class Agent:
                 # An attacker who can write the domain's directory could hide the versions that added a host.
                 is_usable = state is not None and state.version >= self._accepted.version
                 try:
-                    await self._look(state if is_usable else None, agents)
+                    await self._reconcile(state if is_usable else None, agents)
                     if self._clients.is_active() or is_upgraded():
-                        await self._clients.synchronize(self._etcd, self._all)
+                        await self._clients.synchronize(self._etcd, self._all_hosts)
                 except PeerUnavailable as error:
                     self._problem = str(error)
                 except OSError as error:  # exiting on a full disk would also stop etcd and the handover
                     self._problem = f"it cannot write its files or start etcd: {error.strerror}"
-                await asyncio.sleep(LOOK)
+                await asyncio.sleep(POLL_INTERVAL_SECONDS)
         finally:
             await self._etcd.stop()
 
-    async def end_strangers(self, server: Queries) -> None:
+    async def terminate_untrusted_sessions(self, server: Queries) -> None:
         """Terminate the sessions whose certificates this host's PostgreSQL no longer accepts, until cancelled."""
         while True:
-            signers, revoked = ",".join(host.signer.hex() for host in self._all), ",".join(self._clients.list_revoked())
+            signers, revoked = (
+                ",".join(host.signer.hex() for host in self._all_hosts),
+                ",".join(self._clients.list_revoked()),
+            )
             with suppress(RepositoryUnavailable):
-                await server.fetch(_END_STRANGERS, (signers, CLIENT_USER, revoked))
-            await asyncio.sleep(LOOK)
+                await server.fetch(_TERMINATE_UNTRUSTED_SESSIONS, (signers, CLIENT_USER, revoked))
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def take_over_when_stalled(self, server: Queries) -> None:
         """Take part in replacing a primary that no standby streams from, until cancelled."""
@@ -119,8 +122,8 @@ class Agent:
 
     def list_takeover_hosts(self) -> list[str]:
         """Return the names of all hosts; none if a server that is not among them may have the last commits."""
-        is_complete = self._member_count == len(self._all) and self._disk.read(files.HOST_REMOVED) is None
-        return [host.name for host in self._all] if is_complete else []
+        is_complete = self._member_count == len(self._all_hosts) and self._disk.read(files.HOST_REMOVED) is None
+        return [host.name for host in self._all_hosts] if is_complete else []
 
     async def maintain_users(self, grants: GrantKeeper) -> None:
         """Keep the services' database users up to date, and switch this host's services to them, until cancelled."""
@@ -130,9 +133,9 @@ class Agent:
                 if await grants.renew():
                     self._log.info("grants_renewed")
                 if not self._clients.is_active() and "primary" in standings.values() and await grants.has_grants():
-                    serving = [host for host in self._all if standings.get(host.name) not in {"away", "behind"}]
+                    serving = [host for host in self._all_hosts if standings.get(host.name) not in {"away", "behind"}]
                     self._clients.activate_if_admitted(serving)
-            await asyncio.sleep(LOOK)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def remove_expired_copies(self, clock: Clock, server: Queries) -> None:
         """Keep the former data directories of this host within their limits, until cancelled."""
@@ -146,108 +149,118 @@ class Agent:
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
 
     @property
-    def _others(self) -> list[Introduction]:
+    def _other_hosts(self) -> list[Introduction]:
         return [host.introduction for host in self._accepted.hosts]
 
     @property
-    def _all(self) -> list[Introduction]:
-        return [self._own, *self._others]
+    def _all_hosts(self) -> list[Introduction]:
+        return [self._own, *self._other_hosts]
 
-    async def _look(self, state: DomainState | None, others: Mapping[str, str]) -> None:
-        answering = set() if state is None else await self._meet(state, others)
+    async def _reconcile(self, state: DomainState | None, others: Mapping[str, str]) -> None:
+        responding = set() if state is None else await self._collect_introductions(state, others)
         if self._write_certificates():
             await self._etcd.stop()  # etcd reads the certificates only when it starts
-        await self._etcd.keep_running(self._others)
-        members = await self._etcd.members()
+        await self._etcd.ensure_running(self._other_hosts)
+        members = await self._etcd.list_members()
         self._member_count = len(members)
-        self._in_etcd = {host.name for host in self._others if any(one.is_of(host) for one in members)}
+        self._hosts_in_etcd = {
+            host.name for host in self._other_hosts if any(member.belongs_to(host) for member in members)
+        }
         if state is not None:
-            await self._change_members(members, state, answering)
-        self._write_servers()
-        await self._tend_patroni(is_alone=len(members) == 1)
+            await self._change_members(members, state, responding)
+        self._write_server_configuration()
+        await self._update_patroni(is_alone=len(members) == 1)
 
-    async def _meet(self, state: DomainState, others: Mapping[str, str]) -> set[str]:
+    async def _collect_introductions(self, state: DomainState, others: Mapping[str, str]) -> set[str]:
         """Request introductions from the hosts that are not in etcd; return the names of those that responded."""
-        names = sorted(others.keys() - self._in_etcd)
-        answers = await asyncio.gather(*(self._ask(others[name]) for name in names))
-        answered = {name: answer for name, answer in zip(names, answers, strict=True) if answer is not None}
-        for name in answered.keys() - {one.name for one in self._others}:
+        names = sorted(others.keys() - self._hosts_in_etcd)
+        responses = await asyncio.gather(*(self._fetch_introduction(others[name]) for name in names))
+        introductions = {
+            name: response for name, response in zip(names, responses, strict=True) if response is not None
+        }
+        for name in introductions.keys() - {other.name for other in self._other_hosts}:
             try:
-                host = database_hosts.accepted(answered[name], name, state, self._all)
+                host = database_hosts.accept_introduction(introductions[name], name, state, self._all_hosts)
             except Refusal as refusal:
-                self._log.rarely("warning", "introduction_refused", host=name, reason=str(refusal))
+                self._log.log_throttled("warning", "introduction_refused", host=name, reason=str(refusal))
             else:
-                self._store(files.AcceptedHosts(state.version, (*self._accepted.hosts, host)))
-        return set(answered)
+                self._store_accepted_hosts(files.AcceptedHosts(state.version, (*self._accepted.hosts, host)))
+        return set(introductions)
 
-    async def _ask(self, address: str) -> bytes | None:
+    async def _fetch_introduction(self, address: str) -> bytes | None:
         with suppress(PeerUnavailable):
-            return await exchange(self._network, address, b"?", "another host")
+            return await send_one_request(self._network, address, b"?", "another host")
         return None
 
     async def _change_members(
-        self, members: list[database_hosts.Member], state: DomainState, answering: set[str]
+        self, members: list[database_hosts.EtcdMember], state: DomainState, responding: set[str]
     ) -> None:
-        hosts = tuple(database_hosts.trusted(members, self._accepted.hosts, state))
+        hosts = tuple(database_hosts.list_trusted_hosts(members, self._accepted.hosts, state))
         if hosts != self._accepted.hosts:
             self._disk.write(files.HOST_REMOVED, b"")
-            self._store(files.AcceptedHosts(state.version, hosts))
-        step = database_hosts.next_step(members, hosts, state, answering)
+            self._store_accepted_hosts(files.AcceptedHosts(state.version, hosts))
+        step = database_hosts.plan_membership_change(members, hosts, state, responding)
         if step is not None:
             try:
-                await self._etcd.take(step)
+                await self._etcd.change_membership(step)
             except PeerUnavailable as error:
-                self._log.rarely("warning", "members_not_changed", host=step.host.name, reason=str(error))
+                self._log.log_throttled("warning", "members_not_changed", host=step.host.name, reason=str(error))
             else:
                 self._log.info("members_changed", action=step.action, host=step.host.name)
 
-    async def _tend_patroni(self, *, is_alone: bool) -> None:
+    async def _update_patroni(self, *, is_alone: bool) -> None:
         status = await self._patroni.fetch_status()
         # Not earlier: Patroni would write into a data directory that is still being made.
         if not self._is_reloaded and status.is_running:
             await self._patroni.reload()
             self._is_reloaded = True
-        found = self.monitor.standings
-        has_replicated = "synchronous" in found.values() and found.keys() == {host.name for host in self._all}
+        standings = self.monitor.standings
+        has_replicated = "synchronous" in standings.values() and standings.keys() == {
+            host.name for host in self._all_hosts
+        }
         if has_replicated and self._disk.read(files.HOST_REMOVED) is not None:
             self._disk.remove(files.HOST_REMOVED)
         # Require a standby only once there is one, or changes would block while the second host clones the database.
-        require_standby = False if is_alone else True if "synchronous" in found.values() else None
-        if "primary" in found.values() or require_standby is not None:  # before that, there may be no settings yet
+        require_standby = False if is_alone else True if "synchronous" in standings.values() else None
+        if "primary" in standings.values() or require_standby is not None:  # before that, there may be no settings yet
             changed = await self._patroni.update_settings(require_standby=require_standby)
             if changed:
                 self._log.info("settings_changed", settings=sorted(changed))
         self._problem = ""
 
-    def _store(self, accepted: files.AcceptedHosts) -> None:
+    def _store_accepted_hosts(self, accepted: files.AcceptedHosts) -> None:
         self._disk.write(files.HOSTS, msgspec.msgpack.encode(accepted))
         self._accepted = accepted
 
     def _write_certificates(self) -> bool:
         """Write the certificates that etcd, PostgreSQL and the services trust; return whether the servers changed."""
-        servers = b"".join(one.server_certificate for one in self._all)
-        if _renew(self._disk, files.CLIENTS, servers + b"".join(self._clients.list_trusted(self._all))):
+        servers = b"".join(host.server_certificate for host in self._all_hosts)
+        if _write_if_changed(
+            self._disk, files.CLIENTS, servers + b"".join(self._clients.list_trusted(self._all_hosts))
+        ):
             self._is_reloaded = False
-        return _renew(self._public, files.SERVERS, servers)
+        return _write_if_changed(self._public, files.SERVERS, servers)
 
-    def _write_servers(self) -> None:
+    def _write_server_configuration(self) -> None:
         """Write Patroni's configuration and the servers' addresses. This host must be a member of etcd."""
-        servers = b"".join(one.server_certificate for one in self._all)
+        servers = b"".join(host.server_certificate for host in self._all_hosts)
         name = f"servers-{sha256(servers).hex()[:16]}.pem"
-        _renew(self._disk, name, servers)
-        chosen = patroni.configuration(
+        _write_if_changed(self._disk, name, servers)
+        configuration = patroni.build_configuration(
             self._own,
             self._folders,
             str(self._folders.own / name),
-            may_found=not self._others,
+            may_bootstrap=not self._other_hosts,
             is_fenced=self._takeover.is_fenced,
         )
-        if _renew(self._disk, files.PATRONI, msgspec.json.format(msgspec.json.encode(chosen))):  # JSON is YAML
+        if _write_if_changed(
+            self._disk, files.PATRONI, msgspec.json.format(msgspec.json.encode(configuration))
+        ):  # JSON is YAML
             self._is_reloaded = False
             for former in {path.name for path in self._folders.own.glob("servers-*.pem")} - {name}:
                 self._disk.remove(former)
-        addresses = "".join(f"{one.address}:{POSTGRESQL_PORT}\n" for one in self._all)
-        _renew(self._public, files.ADDRESSES, addresses.encode())
+        addresses = "".join(f"{host.address}:{POSTGRESQL_PORT}\n" for host in self._all_hosts)
+        _write_if_changed(self._public, files.ADDRESSES, addresses.encode())
 
 
 async def _may_lack_changes(server: Queries) -> bool:
@@ -259,7 +272,7 @@ async def _may_lack_changes(server: Queries) -> bool:
         return True
 
 
-def _renew(disk: Disk, name: str, content: bytes) -> bool:
+def _write_if_changed(disk: Disk, name: str, content: bytes) -> bool:
     """Write a file unless it already has this content; return whether it was written."""
     is_new = disk.read(name) != content
     if is_new:

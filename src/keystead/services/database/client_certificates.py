@@ -53,7 +53,7 @@ def decode_record(encoded: bytes, host: Introduction) -> ClientRecord:
 class ClientCertificates:
     """The records of all hosts, by the hexadecimal id of their coordinator. Owned by one event loop."""
 
-    def __init__(self, own: Introduction, folders: files.Folders, disk: Disk, public: Disk, log: EventLog) -> None:
+    def __init__(self, own: Introduction, folders: files.Directories, disk: Disk, public: Disk, log: EventLog) -> None:
         """Load the stored records, because PostgreSQL may run while etcd does not."""
         self._own = own
         self._folders = folders
@@ -91,7 +91,7 @@ class ClientCertificates:
         signer, encoded = self._own.signer.hex(), msgspec.msgpack.encode(own_record)
         if published.get(signer) != encoded:
             await etcd.put(f"{_KEY_PREFIX}{signer}", encoded)
-        records = self._accept(published, hosts)
+        records = self._merge_records(published, hosts)
         if records != self._records:
             self._disk.write(files.CLIENT_RECORDS, msgspec.msgpack.encode(records))
             self._records = records
@@ -103,14 +103,14 @@ class ClientCertificates:
     def activate_if_admitted(self, serving: Collection[Introduction]) -> None:
         """Switch this host's services to their own certificates, if every serving host accepts all of them."""
         own_record = self._records.get(self._own.signer.hex())
-        if own_record is None or own_record.certificates.keys() != set(service_users.ROLES):
+        if own_record is None or own_record.certificates.keys() != set(service_users.DATABASE_SERVICES):
             return
         records = [self._records.get(host.signer.hex()) for host in serving]
         if all(record is not None and own_record.digest in record.admitted for record in records):
             self._public.write(service_users.ACTIVE_MARKER, b"")
             self._log.info("service_users_activated")
 
-    def _accept(self, published: Mapping[str, bytes], hosts: Sequence[Introduction]) -> dict[str, ClientRecord]:
+    def _merge_records(self, published: Mapping[str, bytes], hosts: Sequence[Introduction]) -> dict[str, ClientRecord]:
         """Return the record of each host. If the published one is missing or malformed, the stored one stays."""
         records = {}
         for host in hosts:
@@ -121,12 +121,12 @@ class ClientCertificates:
                 try:
                     records[signer] = decode_record(published[signer], host)
                 except FormatError as error:
-                    self._log.rarely("warning", "client_certificates_refused", host=host.name, reason=str(error))
+                    self._log.log_throttled("warning", "client_certificates_refused", host=host.name, reason=str(error))
         return records
 
     def _read_own_certificates(self) -> dict[str, bytes]:
         certificates = {}
-        for role in service_users.ROLES:
+        for role in service_users.DATABASE_SERVICES:
             with suppress(FileNotFoundError):
                 certificates[role] = service_users.locate_certificate(self._folders.public, role).read_bytes()
         return certificates

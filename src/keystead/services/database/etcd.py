@@ -7,18 +7,25 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.database_hosts import ETCD_PORT, LOCAL_ETCD_PORT, Member, Step, member_name, member_url
+from keystead.core.database_hosts import (
+    ETCD_PORT,
+    LOCAL_ETCD_PORT,
+    EtcdMember,
+    MembershipChange,
+    format_member_name,
+    format_member_url,
+)
 from keystead.core.protocols.introductions import Introduction
 from keystead.errors import PeerUnavailable
-from keystead.services.database.files import ALONE, Folders
-from keystead.services.database.https import LOOPBACK, JsonServer
+from keystead.services.database.files import ALONE, Directories
+from keystead.services.database.json_client import LOOPBACK, JsonClient
 
 PROGRAM: Final = "/usr/bin/etcd"
-_STOPPED_WITHIN: Final = 2.0
+_STOP_TIMEOUT_SECONDS: Final = 2.0
 """Enough for a leader to hand over. After that etcd only waits for clients to leave, which Patroni never does."""
 
 
-class _Listed(msgspec.Struct, frozen=True):
+class _ClientApiMember(msgspec.Struct, frozen=True):
     """A member in the format of etcd's client API."""
 
     id: int = msgspec.field(name="ID")
@@ -27,19 +34,19 @@ class _Listed(msgspec.Struct, frozen=True):
     is_learner: bool = msgspec.field(name="isLearner", default=False)
 
     @property
-    def member(self) -> Member:
+    def member(self) -> EtcdMember:
         """The member as an ``EtcdMember``."""
-        return Member(self.id, self.name, ",".join(self.urls), self.is_learner)
+        return EtcdMember(self.id, self.name, ",".join(self.urls), self.is_learner)
 
 
-class _ListedToPeer(_Listed, frozen=True):
+class _PeerApiMember(_ClientApiMember, frozen=True):
     """A member in the format of etcd's peer API."""
 
     id: int = msgspec.field(name="id")
 
 
-class _List(msgspec.Struct, frozen=True):
-    members: list[_Listed]
+class _MemberListResponse(msgspec.Struct, frozen=True):
+    members: list[_ClientApiMember]
 
 
 class Entry(msgspec.Struct, frozen=True):
@@ -56,38 +63,44 @@ class _TransactionResult(msgspec.Struct, frozen=True):
     succeeded: bool = False
 
 
-class _Range(msgspec.Struct, frozen=True):
+class _RangeResponse(msgspec.Struct, frozen=True):
     kvs: list[Entry] = []
 
 
 class Etcd:
     """This host's etcd member. Owned by one event loop."""
 
-    def __init__(self, own: Introduction, folders: Folders) -> None:
+    def __init__(self, own: Introduction, folders: Directories) -> None:
         self._own = own
         self._folders = folders
         self._data = folders.own / "etcd"
-        self._local = JsonServer(LOOPBACK, LOCAL_ETCD_PORT, own.server_certificate, folders.certificate, folders.key)
+        self._local = JsonClient(LOOPBACK, LOCAL_ETCD_PORT, own.server_certificate, folders.certificate, folders.key)
         self._process: asyncio.subprocess.Process | None = None
         self._was_started_alone = False
 
-    async def keep_running(self, others: Iterable[Introduction]) -> None:
+    async def ensure_running(self, others: Iterable[Introduction]) -> None:
         """Start etcd unless it is running. Raises PeerUnavailable for a new member that no other host has added yet."""
         if self._process is not None and self._process.returncode is None:
             return
         has_data = any(self._data.glob("member/wal/*.wal"))
         self._was_started_alone = (self._folders.own / ALONE).exists()
         if self._was_started_alone:
-            first = ["--force-new-cluster"] if has_data else []
-            first.append(f"--initial-cluster={member_name(self._own)}={member_url(self._own)}")
+            cluster_arguments = ["--force-new-cluster"] if has_data else []
+            cluster_arguments.append(
+                f"--initial-cluster={format_member_name(self._own)}={format_member_url(self._own)}"
+            )
         elif has_data:
-            first = []
+            cluster_arguments = []
         else:
-            members = await self._members_with_this(others)
-            names = [member_name(self._own) if one.is_of(self._own) else one.name for one in members]
-            cluster = ",".join(f"{name}={one.url}" for name, one in zip(names, members, strict=True))
-            first = ["--initial-cluster-state=existing", f"--initial-cluster={cluster}"]
-        self._process = await asyncio.create_subprocess_exec(PROGRAM, *self._arguments(), *first, env={})
+            members = await self._fetch_members_to_join(others)
+            names = [
+                format_member_name(self._own) if member.belongs_to(self._own) else member.name for member in members
+            ]
+            cluster = ",".join(f"{name}={member.url}" for name, member in zip(names, members, strict=True))
+            cluster_arguments = ["--initial-cluster-state=existing", f"--initial-cluster={cluster}"]
+        self._process = await asyncio.create_subprocess_exec(
+            PROGRAM, *self._build_arguments(), *cluster_arguments, env={}
+        )
 
     async def stop(self) -> None:
         """Stop etcd, and wait for the process to exit."""
@@ -97,21 +110,21 @@ class Etcd:
         with suppress(ProcessLookupError):
             process.terminate()
             with suppress(TimeoutError):
-                await asyncio.wait_for(process.wait(), _STOPPED_WITHIN)
+                await asyncio.wait_for(process.wait(), _STOP_TIMEOUT_SECONDS)
             process.kill()
         await process.wait()
 
-    async def members(self) -> list[Member]:
+    async def list_members(self) -> list[EtcdMember]:
         """Return all members; raises PeerUnavailable, also while this member is a learner."""
-        listed = await self._local.ask("POST", "/v3/cluster/member/list", _List, {})
+        response = await self._local.request_json("POST", "/v3/cluster/member/list", _MemberListResponse, {})
         if self._was_started_alone:  # otherwise an operator has just created the file, for the next start
             (self._folders.own / ALONE).unlink(missing_ok=True)
             self._was_started_alone = False
-        return [one.member for one in listed.members]
+        return [entry.member for entry in response.members]
 
-    async def take(self, step: Step) -> None:
+    async def change_membership(self, step: MembershipChange) -> None:
         """Apply a membership change; raises PeerUnavailable, also if etcd rejects it as unsafe for now."""
-        adding = {"peerURLs": [member_url(step.host)], "isLearner": True}
+        adding = {"peerURLs": [format_member_url(step.host)], "isLearner": True}
         body = adding if step.action == "add" else {"ID": str(step.member)}
         await self._local.send("POST", f"/v3/cluster/member/{step.action}", body)
 
@@ -119,7 +132,7 @@ class Etcd:
         """Return the values under a prefix, which may be stale, by the rest of their keys; raises PeerUnavailable."""
         start = prefix.encode()
         request = {"key": start, "range_end": start + b"\xff", "serializable": True}
-        found = await self._local.ask("POST", "/v3/kv/range", _Range, request)
+        found = await self._local.request_json("POST", "/v3/kv/range", _RangeResponse, request)
         return {entry.key.removeprefix(start).decode(errors="replace"): entry.value for entry in found.kvs}
 
     async def put(self, key: str, value: bytes) -> None:
@@ -129,7 +142,7 @@ class Etcd:
     async def read_all(self, revision: int = 0) -> dict[str, Entry]:
         """Return all keys as a majority has them, now or at an earlier revision; raises PeerUnavailable."""
         request = {"key": b"\0", "range_end": b"\0", "revision": str(revision)}
-        found = await self._local.ask("POST", "/v3/kv/range", _Range, request)
+        found = await self._local.request_json("POST", "/v3/kv/range", _RangeResponse, request)
         return {entry.key.decode(errors="replace"): entry for entry in found.kvs}
 
     async def put_if_unchanged(self, revisions: Mapping[str, int], entries: Iterable[Entry]) -> bool:
@@ -144,27 +157,27 @@ class Etcd:
                 for entry in entries
             ],
         }
-        return (await self._local.ask("POST", "/v3/kv/txn", _TransactionResult, request)).succeeded
+        return (await self._local.request_json("POST", "/v3/kv/txn", _TransactionResult, request)).succeeded
 
     async def delete(self, key: str) -> None:
         """Delete a key if it exists; raises PeerUnavailable."""
         await self._local.send("POST", "/v3/kv/deleterange", {"key": key.encode()})
 
-    async def _members_with_this(self, others: Iterable[Introduction]) -> Sequence[Member]:
+    async def _fetch_members_to_join(self, others: Iterable[Introduction]) -> Sequence[EtcdMember]:
         folders = self._folders
         for other in others:
-            peer = JsonServer(other.address, ETCD_PORT, other.server_certificate, folders.certificate, folders.key)
+            peer = JsonClient(other.address, ETCD_PORT, other.server_certificate, folders.certificate, folders.key)
             with suppress(PeerUnavailable):
-                members = [one.member for one in await peer.ask("GET", "/members", list[_ListedToPeer])]
+                members = [entry.member for entry in await peer.request_json("GET", "/members", list[_PeerApiMember])]
                 # A member that has a name has run before. Without its data, it could vote twice.
-                if any(one.is_of(self._own) and not one.name for one in members):
+                if any(entry.belongs_to(self._own) and not entry.name for entry in members):
                     return members
         raise PeerUnavailable("no other host has added this one to the database yet")
 
-    def _arguments(self) -> list[str]:
+    def _build_arguments(self) -> list[str]:
         folders, local = self._folders, f"https://{LOOPBACK}:{LOCAL_ETCD_PORT}"
         return [
-            f"--name={member_name(self._own)}",
+            f"--name={format_member_name(self._own)}",
             f"--data-dir={self._data}",
             f"--listen-client-urls={local}",
             f"--advertise-client-urls={local}",
@@ -173,7 +186,7 @@ class Etcd:
             "--client-cert-auth",
             f"--trusted-ca-file={folders.certificate}",
             f"--listen-peer-urls=https://0.0.0.0:{ETCD_PORT}",
-            f"--initial-advertise-peer-urls={member_url(self._own)}",
+            f"--initial-advertise-peer-urls={format_member_url(self._own)}",
             f"--peer-cert-file={folders.certificate}",
             f"--peer-key-file={folders.key}",
             "--peer-client-cert-auth",

@@ -9,5 +9,5 @@ class EventLog(Protocol):
     def info(self, event: str, **fields: object) -> None:
         """Log a normal event."""
 
-    def rarely(self, level: Literal["warning", "error"], event: str, /, **fields: object) -> None:
+    def log_throttled(self, level: Literal["warning", "error"], event: str, /, **fields: object) -> None:
         """Log an event that may repeat at every attempt, with rate limiting."""

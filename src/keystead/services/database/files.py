@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.database_hosts import Host
+from keystead.core.database_hosts import AcceptedHost
 from keystead.core.ports import Disk
 
 INTRODUCTION: Final = "introduction"
@@ -35,7 +35,7 @@ class AcceptedHosts(msgspec.Struct, frozen=True):
     """The other hosts, and the version of the domain at which the last one was accepted."""
 
     version: int = 0
-    hosts: tuple[Host, ...] = ()
+    hosts: tuple[AcceptedHost, ...] = ()
 
 
 def read_accepted_hosts(disk: Disk) -> AcceptedHosts:
@@ -44,7 +44,7 @@ def read_accepted_hosts(disk: Disk) -> AcceptedHosts:
     return AcceptedHosts() if stored is None else msgspec.msgpack.decode(stored, type=AcceptedHosts)
 
 
-class Folders(msgspec.Struct, frozen=True):
+class Directories(msgspec.Struct, frozen=True):
     """The directories of a host's database server."""
 
     own: Path

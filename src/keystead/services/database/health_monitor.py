@@ -19,7 +19,7 @@ from keystead.core.protocols.introductions import Introduction
 from keystead.errors import PeerUnavailable
 from keystead.services.database import files, former_data, patroni
 from keystead.services.database.event_log import EventLog
-from keystead.transport.exchange import exchange
+from keystead.transport.exchange import send_one_request
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 HANDOVER_INTERVAL_SECONDS: Final = 60.0
@@ -30,7 +30,7 @@ DISK_REQUEST: Final = b"disk"
 class HealthMonitor:
     """One host's view of all database servers. Owned by one event loop."""
 
-    def __init__(self, own: Introduction, folders: files.Folders, network: Network, log: EventLog) -> None:
+    def __init__(self, own: Introduction, folders: files.Directories, network: Network, log: EventLog) -> None:
         self._own = own
         self._folders = folders
         self._network = network
@@ -82,7 +82,7 @@ class HealthMonitor:
 
     async def _fetch_disk(self, address: str) -> DiskStatus | None:
         with suppress(PeerUnavailable, msgspec.DecodeError):
-            response = await exchange(self._network, address, DISK_REQUEST, "another host")
+            response = await send_one_request(self._network, address, DISK_REQUEST, "another host")
             return msgspec.msgpack.decode(response, type=DiskStatus)
         return None
 
@@ -92,7 +92,7 @@ class HealthMonitor:
         A switchover would have to pass through this host's etcd. And without that etcd, Patroni's failsafe mode keeps a
         running primary in place.
         """
-        self._log.rarely("error", "disk_full_handing_over", free_bytes=self._disks[self._own.name].free_bytes)
+        self._log.log_throttled("error", "disk_full_handing_over", free_bytes=self._disks[self._own.name].free_bytes)
         command = ("stop", "--mode=fast", "--no-wait", f"--pgdata={self._folders.own / files.DATA}")
         process = await asyncio.create_subprocess_exec(
             self._folders.programs / "pg_ctl", *command, stdout=subprocess.DEVNULL

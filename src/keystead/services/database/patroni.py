@@ -13,19 +13,19 @@ from keystead.core.database_hosts import LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRES
 from keystead.core.protocols.introductions import CLIENT_USER, SERVER_USER, Introduction
 from keystead.errors import PeerUnavailable
 from keystead.persistence import service_users
-from keystead.services.database.files import CLIENTS, DATA, Folders
-from keystead.services.database.https import LOOPBACK, JsonServer
+from keystead.services.database.files import CLIENTS, DATA, Directories
+from keystead.services.database.json_client import LOOPBACK, JsonClient
 
 PROGRAM: Final = "/opt/keystead-patroni/bin/patroni"
 SUPERUSER: Final = "postgres"
-READER: Final = service_users.format_user_name("cryptography")
+READER_USER: Final = service_users.format_user_name("cryptography")
 """The user as which the agent reads the repository."""
-_REPLICATOR: Final = "replicator"
-_FIRST_STATEMENTS: Final = (
+_REPLICATION_USER: Final = "replicator"
+_BOOTSTRAP_STATEMENTS: Final = (
     f"CREATE USER {CLIENT_USER} IN ROLE pg_monitor",
     f"CREATE DATABASE keystead OWNER {CLIENT_USER} TEMPLATE template0",
 )
-_SHARED: Final = {
+_CLUSTER_DEFAULTS: Final = {
     "ttl": 20,  # seconds until others take over from a host that has vanished; Patroni accepts no less
     "loop_wait": 2,
     "retry_timeout": 4,
@@ -53,7 +53,9 @@ class _StoredConfiguration(msgspec.Struct, frozen=True):
 
 
 def find_outdated_settings(
-    current: Mapping[str, Any], defaults: Mapping[str, Any] = _SHARED, former: Mapping[str, Any] = _FORMER_DEFAULTS
+    current: Mapping[str, Any],
+    defaults: Mapping[str, Any] = _CLUSTER_DEFAULTS,
+    former: Mapping[str, Any] = _FORMER_DEFAULTS,
 ) -> dict[str, Any]:
     """Return the patch that gives a database of an earlier version the defaults of this one; empty if it has them."""
     patch: dict[str, Any] = {}
@@ -67,12 +69,12 @@ def find_outdated_settings(
     return patch
 
 
-def configuration(
-    own: Introduction, folders: Folders, servers: str, *, may_found: bool, is_fenced: bool = False
+def build_configuration(
+    own: Introduction, folders: Directories, servers: str, *, may_bootstrap: bool, is_fenced: bool = False
 ) -> dict[str, Any]:
     """Return Patroni's configuration. Patroni rereads the file ``servers`` only if its name has changed."""
     tls = {"certfile": folders.certificate, "keyfile": folders.key}
-    found = {
+    settings = {
         "scope": "keystead",
         "name": own.name,
         "log": {"level": "WARNING"},
@@ -94,17 +96,17 @@ def configuration(
         },
         "watchdog": {"mode": "off"},
         "tags": {"nostream": is_fenced},
-        "postgresql": _postgresql(own, folders),
+        "postgresql": _build_postgresql_section(own, folders),
     }
-    if may_found:
-        statements = [part for one in _FIRST_STATEMENTS for part in ("-c", one)]
-        found["bootstrap"] = {
-            "dcs": _SHARED,
+    if may_bootstrap:
+        statements = [part for statement in _BOOTSTRAP_STATEMENTS for part in ("-c", statement)]
+        settings["bootstrap"] = {
+            "dcs": _CLUSTER_DEFAULTS,
             "initdb": [{"encoding": "UTF8"}, {"locale": "C"}, "data-checksums"],
             # Patroni adds where to connect.
             "post_init": shlex.join([str(folders.programs / "psql"), "-Xv", "ON_ERROR_STOP=1", *statements, "-d"]),
         }
-    return found
+    return settings
 
 
 def is_configured_as_fenced(stored: bytes | None) -> bool:
@@ -115,14 +117,14 @@ def is_configured_as_fenced(stored: bytes | None) -> bool:
         return True
 
 
-def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
+def _build_postgresql_section(own: Introduction, folders: Directories) -> dict[str, Any]:
     tls = {
         "sslmode": "verify-full",
         "sslrootcert": folders.servers,
         "sslcert": folders.certificate,
         "sslkey": folders.key,
     }
-    clients = [CLIENT_USER, *map(service_users.format_user_name, service_users.ROLES)]
+    clients = [CLIENT_USER, *map(service_users.format_user_name, service_users.DATABASE_SERVICES)]
     return {
         "listen": f"0.0.0.0:{POSTGRESQL_PORT}",
         "connect_address": f"{own.address}:{POSTGRESQL_PORT}",
@@ -139,17 +141,17 @@ def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
         "use_unix_socket_repl": True,
         "authentication": {
             "superuser": {"username": SUPERUSER, **tls},
-            "replication": {"username": _REPLICATOR, **tls},
+            "replication": {"username": _REPLICATION_USER, **tls},
         },
         # There are no passwords. Servers of version 0.3 need the superuser for pg_rewind.
         "pg_hba": [
             "local all all peer map=servers",
             "local replication all peer map=servers",
             f"hostssl keystead {','.join(clients)} all cert",
-            f"hostssl all {SUPERUSER},{_REPLICATOR} all cert map=servers",
-            f"hostssl replication {_REPLICATOR} all cert map=servers",
+            f"hostssl all {SUPERUSER},{_REPLICATION_USER} all cert map=servers",
+            f"hostssl replication {_REPLICATION_USER} all cert map=servers",
         ],
-        "pg_ident": [f"servers {SERVER_USER} {user}" for user in (SUPERUSER, _REPLICATOR, READER)],
+        "pg_ident": [f"servers {SERVER_USER} {user}" for user in (SUPERUSER, _REPLICATION_USER, READER_USER)],
         "parameters": {
             "unix_socket_directories": str(folders.sockets),
             "ssl": "on",
@@ -169,9 +171,9 @@ def _postgresql(own: Introduction, folders: Folders) -> dict[str, Any]:
 class StatusProbe:
     """Queries each host's Patroni for the status of its server."""
 
-    def __init__(self, folders: Folders) -> None:
+    def __init__(self, folders: Directories) -> None:
         self._folders = folders
-        self._servers: dict[Introduction, JsonServer] = {}
+        self._servers: dict[Introduction, JsonClient] = {}
 
     async def fetch_statuses(self, hosts: Sequence[Introduction]) -> dict[str, ServerStatus]:
         """Return the status of each host that responds, by name."""
@@ -179,13 +181,13 @@ class StatusProbe:
         statuses = await asyncio.gather(*(self._fetch_status(self._servers[host]) for host in hosts))
         return {host.name: status for host, status in zip(hosts, statuses, strict=True) if status is not None}
 
-    def _make_client(self, host: Introduction) -> JsonServer:
+    def _make_client(self, host: Introduction) -> JsonClient:
         folders = self._folders
-        return JsonServer(host.address, PATRONI_PORT, host.server_certificate, folders.certificate, folders.key)
+        return JsonClient(host.address, PATRONI_PORT, host.server_certificate, folders.certificate, folders.key)
 
-    async def _fetch_status(self, server: JsonServer) -> ServerStatus | None:
+    async def _fetch_status(self, server: JsonClient) -> ServerStatus | None:
         try:
-            return await server.ask("GET", "/patroni", ServerStatus)
+            return await server.request_json("GET", "/patroni", ServerStatus)
         except PeerUnavailable:
             return None
 
@@ -193,9 +195,9 @@ class StatusProbe:
 class Patroni:
     """This host's Patroni. Every method raises PeerUnavailable."""
 
-    def __init__(self, own: Introduction, folders: Folders) -> None:
+    def __init__(self, own: Introduction, folders: Directories) -> None:
         self._name = own.name
-        self._local = JsonServer(LOOPBACK, PATRONI_PORT, own.server_certificate, folders.certificate, folders.key)
+        self._local = JsonClient(LOOPBACK, PATRONI_PORT, own.server_certificate, folders.certificate, folders.key)
 
     async def reload(self) -> None:
         """Make Patroni reread its configuration, and PostgreSQL its certificates."""
@@ -203,7 +205,7 @@ class Patroni:
 
     async def fetch_status(self) -> ServerStatus:
         """Return the status of this host's server."""
-        return await self._local.ask("GET", "/patroni", ServerStatus)
+        return await self._local.request_json("GET", "/patroni", ServerStatus)
 
     async def switch_over(self, successor: str) -> None:
         """Have this host's primary hand over to the synchronous standby."""
@@ -215,7 +217,7 @@ class Patroni:
         ``require_standby`` says whether changes wait while there is no synchronous standby, as in the first seconds
         after a failover. None leaves that as it is.
         """
-        current = await self._local.ask("GET", "/config", dict[str, Any])
+        current = await self._local.request_json("GET", "/config", dict[str, Any])
         patch = find_outdated_settings(current)
         if require_standby is not None and current.get("synchronous_mode_strict", False) != require_standby:
             patch["synchronous_mode_strict"] = require_standby

@@ -7,7 +7,7 @@ the same number, Patroni would not notice on its return that the two have diverg
 from pathlib import Path
 from typing import Final
 
-from keystead.host.system import sync_names
+from keystead.host.system import fsync_directory
 
 _PLACEHOLDER: Final = b"# Skipped: another server may have used this timeline.\n"
 
@@ -21,7 +21,7 @@ def skip_timelines(wal_directory: Path, first: int, last: int) -> None:
         path = wal_directory / f"{timeline:08X}.history"
         if not path.exists():
             path.write_bytes(_PLACEHOLDER)
-    sync_names(wal_directory)
+    fsync_directory(wal_directory)
 
 
 def remove_unused_placeholders(wal_directory: Path) -> None:

@@ -103,7 +103,9 @@ class Takeover:
             last_used = await self._records.find_last_used_timeline(snapshot)
             skipped_timelines.skip_timelines(self._wal_directory, vote.timeline + 1, last_used)
             if await self._records.take_over(snapshot, voters, last_used + 1):
-                self._log.rarely("warning", "standby_taking_over", former_primary=state.last_primary, voters=voters)
+                self._log.log_throttled(
+                    "warning", "standby_taking_over", former_primary=state.last_primary, voters=voters
+                )
 
     async def _prepare_vote(self, sync_revision: int, server: Queries) -> Vote | None:
         """Return this server's vote; None until the fence holds and the position is final."""

@@ -14,36 +14,36 @@ from keystead.identifiers import ModuleId
 from keystead.persistence.domain_directory import DomainDirectory
 
 
-class FollowedDomain:
+class DomainTracker:
     """The newest domain state that this process has seen. It never reverts to an older one."""
 
-    def __init__(self, published: Callable[[], DomainDirectory]) -> None:
+    def __init__(self, read_published: Callable[[], DomainDirectory]) -> None:
         """``read_published`` returns the verified documents. It is first called when a domain key is needed."""
-        self._published = published
+        self._read_published = read_published
         self._newest: tuple[DomainState, bytes] | None = None
         """The state and the hash of its domain token."""
 
-    def follow(self, token: bytes, promises: Sequence[bytes]) -> None:
+    def accept_token(self, token: bytes, promises: Sequence[bytes]) -> None:
         """Verify an installed domain token, and adopt its state if it is newer.
 
         Raises a Refusal if the token or its promises are invalid, and OperatorError if the documents are missing.
         """
-        state, known = self._refreshed()
-        if domain_token.token_hash(token) == known:
+        state, known_hash = self._refresh()
+        if domain_token.hash_token(token) == known_hash:
             return
-        successor = succession.accept(state, known, token, None)
-        promise.require_promises(state, known, successor, promises)
+        successor = succession.verify_successor(state, known_hash, token, None)
+        promise.require_promises(state, known_hash, successor, promises)
         self._newest = successor.state, successor.hash
 
-    def device_key(self, module: ModuleId) -> bytes:
+    def get_device_key(self, module: ModuleId) -> bytes:
         """Return the modulus of the RSA key in a member's device; raises NotExportable if it has none."""
-        member = self._refreshed()[0].member(module)
+        member = self._refresh()[0].find_member(module)
         if member is None or not member.device_key:
             raise NotExportable("domain keys leave a device only for devices of the domain's members")
         return member.device_key
 
-    def _refreshed(self) -> tuple[DomainState, bytes]:
-        published = self._published()
+    def _refresh(self) -> tuple[DomainState, bytes]:
+        published = self._read_published()
         if self._newest is None or published.state.version > self._newest[0].version:
             self._newest = published.state, published.hash
         return self._newest

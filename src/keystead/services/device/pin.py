@@ -7,7 +7,7 @@ from keystead.core.ports import Disk
 from keystead.core.text import decode_text
 from keystead.errors import FormatError, OperatorError
 
-_REFUSED: Final = "refused-pin"
+_REJECTED_PIN_FILE: Final = "refused-pin"
 
 
 class PinFile:
@@ -22,7 +22,7 @@ class PinFile:
         """Return the PIN; raises OperatorError if it cannot be read or the device has rejected it."""
         try:
             pin, _, _ = decode_text(self._path.read_bytes()).partition("\n")
-            was_refused = self._disk.read(_REFUSED) == self._version()
+            was_refused = self._disk.read(_REJECTED_PIN_FILE) == self._read_file_version()
         except (OSError, FormatError):
             raise OperatorError(
                 f"cannot read the PIN in {self._path}", "name a file in pin_file that the device service may read"
@@ -34,11 +34,11 @@ class PinFile:
             )
         return pin.rstrip("\r")
 
-    def refuse(self) -> None:
+    def mark_rejected(self) -> None:
         """Record that the device rejected this PIN, so that ``read`` does not return it again."""
-        self._disk.write(_REFUSED, self._version())
+        self._disk.write(_REJECTED_PIN_FILE, self._read_file_version())
 
-    def _version(self) -> bytes:
+    def _read_file_version(self) -> bytes:
         """Return a value that changes whenever the file is written, and reveals nothing about its content."""
-        found = self._path.stat()
-        return f"{found.st_ino} {found.st_mtime_ns}".encode()
+        status = self._path.stat()
+        return f"{status.st_ino} {status.st_mtime_ns}".encode()

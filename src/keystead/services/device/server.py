@@ -8,11 +8,11 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols import device
 from keystead.errors import DeviceUnavailable, FormatError, OperatorError, PeerUnavailable, Refusal
 from keystead.identifiers import ModuleId
-from keystead.services.device.domain import FollowedDomain
-from keystead.services.device.token import KeyObject, Token
+from keystead.services.device.domain import DomainTracker
+from keystead.services.device.token import KeyObject, Pkcs11Token
 
 
-class KeyInUse(NamedTuple):
+class OpenKey(NamedTuple):
     """A key that the module has opened."""
 
     key: KeyObject
@@ -23,14 +23,14 @@ class KeyInUse(NamedTuple):
 class DeviceConnection(ChannelHandler):
     """One connection from the module. It closes on an invalid request, or when the device's session is lost."""
 
-    def __init__(self, token: Token, domain: FollowedDomain | None, report: Callable[[str], None]) -> None:
+    def __init__(self, token: Pkcs11Token, domain: DomainTracker | None, report: Callable[[str], None]) -> None:
         """Domain keys are supported only if ``domain`` is given. ``report`` logs the reason for each failure."""
         self._token = token
         self._domain = domain
         self._report = report
         self._channel: Channel | None = None
-        self._keys: dict[int, KeyInUse] = {}
-        self._numbers = count()
+        self._keys: dict[int, OpenKey] = {}
+        self._handles = count()
 
     def opened(self, channel: Channel) -> None:
         """Store the channel for responses."""
@@ -40,10 +40,10 @@ class DeviceConnection(ChannelHandler):
         """Respond to a request."""
         if self._channel is None:
             return
-        answer: device.Answer
+        response: device.Response
         try:
-            request = device.REQUESTS.decode(message)
-            answer = _ANSWERS[type(request)](self, request)
+            request = device.REQUEST_CODEC.decode(message)
+            response = _HANDLERS[type(request)](self, request)
         except (FormatError, PeerUnavailable) as error:
             self._report(str(error))
             self._channel.close()
@@ -51,103 +51,103 @@ class DeviceConnection(ChannelHandler):
         except (Refusal, OperatorError) as error:
             self._report(str(error))
             number = error.number if isinstance(error, Refusal) else DeviceUnavailable.number
-            answer = device.Refused(number, str(error))
-        self._channel.send(device.ANSWERS.encode(answer))
+            response = device.ErrorResponse(number, str(error))
+        self._channel.send(device.RESPONSE_CODEC.encode(response))
 
     def closed(self) -> None:
         """Close all open keys."""
         self._channel = None
-        for number in list(self._keys):
-            self.close_key(device.CloseKey(number))
+        for handle in list(self._keys):
+            self.close_key(device.CloseKey(handle))
 
     def list_root_secrets(self, _: device.ListRootSecrets) -> device.RootSecrets:
         """Return the generations that exist."""
-        return device.RootSecrets(self._token.root_secrets())
+        return device.RootSecrets(self._token.list_root_secrets())
 
-    def create_root_secret(self, request: device.CreateRootSecret) -> device.Done:
+    def create_root_secret(self, request: device.CreateRootSecret) -> device.SuccessResponse:
         """Create the root secret of a generation."""
         self._token.create_root_secret(request.generation)
-        return device.Done()
+        return device.SuccessResponse()
 
-    def destroy_root_secret(self, request: device.DestroyRootSecret) -> device.Done:
+    def destroy_root_secret(self, request: device.DestroyRootSecret) -> device.SuccessResponse:
         """Destroy the root secret of a generation."""
         self._token.destroy_root_secret(request.generation)
-        return device.Done()
+        return device.SuccessResponse()
 
-    def open_root_secret(self, request: device.OpenRootSecret) -> device.Opened:
+    def open_root_secret(self, request: device.OpenRootSecret) -> device.KeyHandleResponse:
         """Open the root secret of a generation."""
-        return self._open(self._token.root_secret(request.generation), is_shared=False)
+        return self._register_key(self._token.get_root_secret(request.generation), is_shared=False)
 
-    def authenticate(self, request: device.Authenticate) -> device.Code:
+    def authenticate(self, request: device.ComputeMac) -> device.MacResponse:
         """Compute an HMAC with an open key."""
-        return device.Code(self._token.authenticate(self._opened(request.key).key, request.message))
+        return device.MacResponse(self._token.authenticate(self._get_open_key(request.key).key, request.message))
 
-    def close_key(self, request: device.CloseKey) -> device.Done:
+    def close_key(self, request: device.CloseKey) -> device.SuccessResponse:
         """Close a key, and destroy this device's copy if it is a shared key."""
         closed = self._keys.pop(request.key, None)
         if closed is not None and closed.is_shared:
             self._token.discard(closed.key)
-        return device.Done()
+        return device.SuccessResponse()
 
     def read_public_key(self, _: device.ReadPublicKey) -> device.PublicKey:
         """Return the public key to which keys are wrapped."""
-        return device.PublicKey(b"" if self._domain is None else self._token.public_key())
+        return device.PublicKey(b"" if self._domain is None else self._token.get_public_key())
 
-    def unwrap_key(self, request: device.UnwrapKey) -> device.Opened:
+    def unwrap_key(self, request: device.UnwrapKey) -> device.KeyHandleResponse:
         """Open a wrapped key."""
-        self._followed()
-        return self._open(self._token.unwrap(request.wrapped, request.name), is_shared=True)
+        self._require_domain()
+        return self._register_key(self._token.unwrap(request.wrapped, request.name), is_shared=True)
 
-    def generate_key(self, request: device.GenerateKey) -> device.KeyGenerated:
+    def generate_key(self, request: device.GenerateKey) -> device.GenerateKeyResponse:
         """Generate a key."""
-        self._followed()
+        self._require_domain()
         key = self._token.generate(request.name)
         try:
-            wrapped = self._token.wrap(key, self._token.public_key())
+            wrapped = self._token.wrap(key, self._token.get_public_key())
         except Exception:
             self._token.discard(key)
             raise
-        return device.KeyGenerated(self._open(key, is_shared=True).key, wrapped)
+        return device.GenerateKeyResponse(self._register_key(key, is_shared=True).key, wrapped)
 
-    def wrap_key(self, request: device.WrapKey) -> device.KeyWrapped:
+    def wrap_key(self, request: device.WrapKey) -> device.WrapKeyResponse:
         """Wrap a key for the device of a member."""
-        modulus = self._followed().device_key(ModuleId(request.member))
-        found = self._opened(request.key)
-        if not found.is_shared:
+        modulus = self._require_domain().get_device_key(ModuleId(request.member))
+        open_key = self._get_open_key(request.key)
+        if not open_key.is_shared:
             raise FormatError("only shared keys can be wrapped for other members")
-        return device.KeyWrapped(self._token.wrap(found.key, modulus))
+        return device.WrapKeyResponse(self._token.wrap(open_key.key, modulus))
 
-    def show_domain(self, request: device.ShowDomain) -> device.Done:
+    def show_domain(self, request: device.PresentDomainToken) -> device.SuccessResponse:
         """Verify and adopt the domain token that the module has installed."""
-        self._followed().follow(request.token, request.promises)
-        return device.Done()
+        self._require_domain().accept_token(request.token, request.promises)
+        return device.SuccessResponse()
 
-    def _followed(self) -> FollowedDomain:
+    def _require_domain(self) -> DomainTracker:
         if self._domain is None:
             raise DeviceUnavailable("the device service is not configured for domain keys")
         return self._domain
 
-    def _open(self, key: KeyObject, *, is_shared: bool) -> device.Opened:
-        number = next(self._numbers)
-        self._keys[number] = KeyInUse(key, is_shared)
-        return device.Opened(number)
+    def _register_key(self, key: KeyObject, *, is_shared: bool) -> device.KeyHandleResponse:
+        handle = next(self._handles)
+        self._keys[handle] = OpenKey(key, is_shared)
+        return device.KeyHandleResponse(handle)
 
-    def _opened(self, number: int) -> KeyInUse:
-        if number not in self._keys:
+    def _get_open_key(self, handle: int) -> OpenKey:
+        if handle not in self._keys:
             raise FormatError("the key is not open on this connection")
-        return self._keys[number]
+        return self._keys[handle]
 
 
-_ANSWERS: Final[Mapping[type[device.Request], Callable[[DeviceConnection, Any], device.Answer]]] = {
+_HANDLERS: Final[Mapping[type[device.Request], Callable[[DeviceConnection, Any], device.Response]]] = {
     device.ListRootSecrets: DeviceConnection.list_root_secrets,
     device.CreateRootSecret: DeviceConnection.create_root_secret,
     device.DestroyRootSecret: DeviceConnection.destroy_root_secret,
     device.OpenRootSecret: DeviceConnection.open_root_secret,
-    device.Authenticate: DeviceConnection.authenticate,
+    device.ComputeMac: DeviceConnection.authenticate,
     device.CloseKey: DeviceConnection.close_key,
     device.ReadPublicKey: DeviceConnection.read_public_key,
     device.UnwrapKey: DeviceConnection.unwrap_key,
     device.GenerateKey: DeviceConnection.generate_key,
     device.WrapKey: DeviceConnection.wrap_key,
-    device.ShowDomain: DeviceConnection.show_domain,
+    device.PresentDomainToken: DeviceConnection.show_domain,
 }

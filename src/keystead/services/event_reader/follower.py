@@ -5,31 +5,39 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 from keystead.core.audit.accounts import AccountChains
-from keystead.core.audit.archiving import AccountEndStated, ReadAccountEnd, ReadWritten, WrittenContent
-from keystead.core.audit.blocks import DIGEST, FIRST_DIGEST, AccountBlock, AccountEnds, PartHeader, UseBlock, read_block
+from keystead.core.audit.archiving import AccountEndResponse, LivePartContent, ReadAccountEnd, ReadLivePart
+from keystead.core.audit.blocks import (
+    DIGEST_BYTES,
+    FIRST_DIGEST,
+    AccountBlock,
+    AccountEnds,
+    PartHeader,
+    RecordBlock,
+    read_block,
+)
 from keystead.core.ports import Clock, Network
 from keystead.identifiers import ModuleId
-from keystead.persistence.event_index import EventIndex, Position
-from keystead.transport.trail_client import ask
+from keystead.persistence.event_index import EventIndex, TrailPosition
+from keystead.transport.clients.audit_trail_client import query_audit_trail
 
-Report: TypeAlias = Callable[..., object]
+Reporter: TypeAlias = Callable[..., object]
 """Logs an event with its fields, and rate-limits repetitions."""
-_NOWHERE: Final = Position(0, 0, b"")
+_INITIAL_POSITION: Final = TrailPosition(0, 0, b"")
 
 
-class Follower:
+class TrailFollower:
     """Indexes the audit trail that is served on one socket. Owned by the event loop."""
 
-    def __init__(self, network: Network, address: str, index: EventIndex, clock: Clock, report: Report) -> None:
+    def __init__(self, network: Network, address: str, index: EventIndex, clock: Clock, report: Reporter) -> None:
         """``report`` logs when an audit trail does not continue where it ended."""
         self._network = network
         self._address = address
         self._index = index
         self._clock = clock
         self._report = report
-        self._reading = asyncio.Lock()
-        self._position = _NOWHERE
-        self._rest = b""
+        self._read_lock = asyncio.Lock()
+        self._position = _INITIAL_POSITION
+        self._incomplete_block = b""
         """The bytes after the position that do not form a complete block yet."""
         self._is_indexed = True
         """Whether everything read so far is in the index; False after a failed write."""
@@ -37,99 +45,106 @@ class Follower:
         """Splits a first audit file of version 1 into per-account chains, as the module does later."""
         self.module: ModuleId | None = None
         """The module that owns the audit trail; None until it has responded."""
-        self.until = 0
+        self.complete_until_ms = 0
         """The Unix time at which the index last had everything that the module had written."""
 
-    async def account_end(self, account: str) -> bytes:
+    async def fetch_account_end(self, account: str) -> bytes:
         """Return the module's statement of where an account's audit records end; raises PeerUnavailable, Refusal."""
-        return (await ask(self._network, self._address, ReadAccountEnd(account), AccountEndStated)).statement
+        return (
+            await query_audit_trail(self._network, self._address, ReadAccountEnd(account), AccountEndResponse)
+        ).statement
 
-    async def follow(self) -> None:
+    async def catch_up(self) -> None:
         """Index everything that the module has written so far; raises PeerUnavailable, Refusal, sqlite3.Error."""
-        async with self._reading:
+        async with self._read_lock:
             now = self._clock.now()
             if self.module is not None and not self._is_indexed:
                 self._resume(self.module)
-            while await self._read_piece():
+            while await self._read_chunk():
                 pass
-            self.until = now
+            self.complete_until_ms = now
 
-    async def _read_piece(self) -> bool:
+    async def _read_chunk(self) -> bool:
         """Read the next chunk of the audit trail; return False at its end."""
-        at = self._position
+        position = self._position
         # Reread the last bytes, which end in a block's digest. If they differ, this is a different trail.
-        known = (at.digest + self._rest)[-DIGEST:] if at.end else b""
-        start = at.end + len(self._rest) - len(known)
-        answer = await ask(self._network, self._address, ReadWritten(at.part, start), WrittenContent)
-        if answer.module != self.module:
-            self._resume(answer.module)
+        overlap = (position.digest + self._incomplete_block)[-DIGEST_BYTES:] if position.end else b""
+        start = position.end + len(self._incomplete_block) - len(overlap)
+        response = await query_audit_trail(
+            self._network, self._address, ReadLivePart(position.part, start), LivePartContent
+        )
+        if response.module != self.module:
+            self._resume(response.module)
             return True
-        if not answer.first:
+        if not response.first:
             return False
-        if not answer.first <= at.part <= answer.newest or not answer.content.startswith(known):
-            self._begin_again(answer)
-        elif content := answer.content[len(known) :]:
-            self._take(answer, self._rest + content)
-        elif at.part < answer.newest:
-            self._position, self._rest = Position(at.part + 1, 0, at.digest), b""  # the rest was torn by a crash
+        if not response.first <= position.part <= response.newest or not response.content.startswith(overlap):
+            self._restart_indexing(response)
+        elif content := response.content[len(overlap) :]:
+            self._index_blocks(response, self._incomplete_block + content)
+        elif position.part < response.newest:
+            self._position, self._incomplete_block = (
+                TrailPosition(position.part + 1, 0, position.digest),
+                b"",
+            )  # the rest was torn by a crash
         else:
             return False
         return True
 
     def _resume(self, module: ModuleId) -> None:
         """Continue from the position that the index has stored for a module."""
-        known = self._index.position(module)
-        if known is None:
-            self._index.begin(module, _NOWHERE)
-        self.module, self._position, self._rest = module, known or _NOWHERE, b""
-        self._accounts = AccountChains(2, self._index.ends(module) if self._position.part == 1 else {})
+        stored = self._index.get_position(module)
+        if stored is None:
+            self._index.reset_module(module, _INITIAL_POSITION)
+        self.module, self._position, self._incomplete_block = module, stored or _INITIAL_POSITION, b""
+        self._accounts = AccountChains(2, self._index.get_account_ends(module) if self._position.part == 1 else {})
         self._is_indexed = True
 
-    def _begin_again(self, answer: WrittenContent) -> None:
+    def _restart_indexing(self, response: LivePartContent) -> None:
         """Drop the module's indexed events, and start over at its oldest audit file."""
         if self._position.part:
-            self._report("events_indexed_again", module=answer.module.hex(), part=self._position.part)
-        self._position, self._rest = Position(answer.first, 0, b""), b""
+            self._report("events_indexed_again", module=response.module.hex(), part=self._position.part)
+        self._position, self._incomplete_block = TrailPosition(response.first, 0, b""), b""
         self._accounts = AccountChains(2, {})
-        self._index.begin(answer.module, self._position)
+        self._index.reset_module(response.module, self._position)
         self._is_indexed = True
 
-    def _take(self, answer: WrittenContent, written: bytes) -> None:
+    def _index_blocks(self, response: LivePartContent, written: bytes) -> None:
         """Index the complete blocks that follow the position."""
-        at, view = self._position, memoryview(written)
-        end, digest = 0, at.digest if at.end else FIRST_DIGEST
-        used: list[bytes] = []
+        position, view = self._position, memoryview(written)
+        end, digest = 0, position.digest if position.end else FIRST_DIGEST
+        records: list[bytes] = []
         has_earlier = self._is_indexed = False
         while (found := read_block(view, end, digest)) is not None:
             block, digest, end = found
             match block:
                 case PartHeader():
-                    if at.digest not in (b"", block.previous):
-                        self._begin_again(answer)
+                    if position.digest not in (b"", block.previous):
+                        self._restart_indexing(response)
                         return
                     has_earlier = block.uses > 0
                 case AccountEnds():
-                    self._compare(answer.module, block)
+                    self._check_account_ends(response.module, block)
                 case AccountBlock():
-                    used += block.accounts
-                case UseBlock() if at.part == 1:
-                    used += self._apart(block)
+                    records += block.accounts
+                case RecordBlock() if position.part == 1:
+                    records += self._split_by_account(block)
                 case _:
                     pass
-        self._rest = written[end:]
+        self._incomplete_block = written[end:]
         if end:
-            self._position = Position(at.part, at.end + end, digest)
-            self._index.add(answer.module, used, self._position, has_earlier=has_earlier)
+            self._position = TrailPosition(position.part, position.end + end, digest)
+            self._index.add(response.module, records, self._position, has_earlier=has_earlier)
         self._is_indexed = True
 
-    def _apart(self, frame: UseBlock) -> Sequence[bytes]:
+    def _split_by_account(self, frame: RecordBlock) -> Sequence[bytes]:
         """Return a block's audit records, grouped by account."""
-        block = self._accounts.block(frame)
-        self._accounts.wrote(0)
+        block = self._accounts.build_block(frame)
+        self._accounts.commit_block(0)
         return block.accounts if isinstance(block, AccountBlock) else ()
 
-    def _compare(self, module: ModuleId, listed: AccountEnds) -> None:
+    def _check_account_ends(self, module: ModuleId, listed: AccountEnds) -> None:
         """Drop the events split here if the module's chains differ, which means that it had other version 1 files."""
         if self._accounts.ends and self._accounts.ends != listed.ends:
-            self._index.begin(module, self._position)
+            self._index.reset_module(module, self._position)
         self._accounts = AccountChains(2, {})

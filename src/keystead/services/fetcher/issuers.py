@@ -11,38 +11,38 @@ import msgspec
 from keystead.errors import PeerUnavailable
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
-TIMEOUT: Final = 2.0
+REQUEST_TIMEOUT_SECONDS: Final = 2.0
 """Applies separately to connecting and to receiving the response."""
-_LONGEST: Final = 256 * 1024
+_MAX_RESPONSE_BYTES: Final = 256 * 1024
 """Includes the headers. Enough for a hundred keys with their certificates."""
-_DESCRIPTION: Final = "/.well-known/openid-configuration"
+_DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 
 
-class _Description(msgspec.Struct, frozen=True):
+class _DiscoveryDocument(msgspec.Struct, frozen=True):
     """The fields of an issuer's discovery document that the fetcher uses."""
 
     issuer: str
     jwks_uri: str
 
 
-class Issuers:
+class IssuerClient:
     """A blocking client for the issuers on the allowed hosts."""
 
     def __init__(self, hosts: Collection[str], tls: ssl.SSLContext, monotonic: Callable[[], float]) -> None:
         """``hosts`` lists the allowed host names, each with its port unless that is 443."""
         self._hosts = frozenset(map(str.lower, hosts))
-        self._http = HttpClient(TIMEOUT, _LONGEST, tls, deadline_clock=monotonic)
+        self._http = HttpClient(REQUEST_TIMEOUT_SECONDS, _MAX_RESPONSE_BYTES, tls, deadline_clock=monotonic)
 
-    def key_set(self, issuer: str) -> bytes:
+    def fetch_key_set(self, issuer: str) -> bytes:
         """Return an issuer's unparsed JSON Web Key Set; raises PeerUnavailable."""
-        content = self._get(issuer.removesuffix("/") + _DESCRIPTION)
+        content = self._get(issuer.removesuffix("/") + _DISCOVERY_PATH)
         try:
-            description = msgspec.json.decode(content, type=_Description)
+            discovery = msgspec.json.decode(content, type=_DiscoveryDocument)
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise PeerUnavailable(f"{issuer} does not describe itself like an OpenID Connect provider") from None
-        if description.issuer != issuer:  # section 4.3
-            raise PeerUnavailable(f"{issuer} calls itself {description.issuer}")
-        return self._get(description.jwks_uri)
+        if discovery.issuer != issuer:  # section 4.3
+            raise PeerUnavailable(f"{issuer} calls itself {discovery.issuer}")
+        return self._get(discovery.jwks_uri)
 
     def _get(self, url: str) -> bytes:
         """Return the content at a URL. Redirects are not followed, because they could lead to any host."""

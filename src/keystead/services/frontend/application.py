@@ -7,41 +7,41 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from keystead.core.protocols.authentication import AuthenticationRequest
-from keystead.core.request_ids import RequestIds, format_request_id
+from keystead.core.request_ids import RequestIdGenerator, format_request_id
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.identifiers import Region
-from keystead.key_requests.admission import Admission, Admitted
-from keystead.key_requests.execution import Executed, Execution
+from keystead.key_requests.admission import AdmissionController, AdmittedRequest
+from keystead.key_requests.execution import ExecutedRequest, RequestExecutor
 from keystead.services.frontend import caller_identity
 from keystead.services.frontend.health import HealthCheck
-from keystead.services.frontend.ports import Authentication, PermittedStage
-from keystead.services.frontend.request_meter import IDENTITY, UNKNOWN, RequestMeter
-from keystead.services.frontend.stages.named import with_arns, with_named
-from keystead.services.frontend.stages.other_region import OtherRegion
-from keystead.services.frontend.stages.received import received
-from keystead.services.frontend.stages.rendered import INTERNAL, public_error, rendered, rendered_error
+from keystead.services.frontend.ports import Authenticator, PermittedStage
+from keystead.services.frontend.request_meter import CALLER_IDENTITY_OPERATION, UNKNOWN_LABEL, RequestMeter
+from keystead.services.frontend.stages.cross_region import CrossRegionStage
+from keystead.services.frontend.stages.principals import replace_ids_with_arns, resolve_named_principals
+from keystead.services.frontend.stages.receive import receive_request
+from keystead.services.frontend.stages.render import KMS_INTERNAL_ERROR, render_error, render_response, to_client_error
 from keystead.services.frontend.stages.signed_aliases import wait_for_next_signature_time
 from keystead.transport.http import cross_origin, health
-from keystead.transport.http.messages import Client, HttpRequest, HttpResponse
-from keystead.transport.replies import in_task, start
+from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder
+from keystead.transport.replies import ensure_task, run_without_task
 
 Reporter: TypeAlias = Callable[[str, str], None]
 """Logs the ID of a failed request and the name of the error. No value from the request reaches a log."""
 
 
-class Application:
+class KmsApplication:
     """Handles the HTTP requests of the AWS KMS API. Owned by one event loop."""
 
     def __init__(
         self,
-        authentication: Authentication,
-        admission: Admission,
-        executions: Mapping[Region, Execution],
+        authentication: Authenticator,
+        admission: AdmissionController,
+        executors: Mapping[Region, RequestExecutor],
         health_check: HealthCheck,
-        request_ids: RequestIds,
+        request_ids: RequestIdGenerator,
         report: Reporter,
         meter: RequestMeter | None = None,
-        permitted: Mapping[tuple[Region, str], PermittedStage] = MappingProxyType({}),
+        permitted_stages: Mapping[tuple[Region, str], PermittedStage] = MappingProxyType({}),
     ) -> None:
         """Serve the regions in ``executors``; ``report`` logs internal errors, and ``meter`` counts requests.
 
@@ -50,105 +50,113 @@ class Application:
         """
         self._authentication = authentication
         self._admission = admission
-        self._other_region = OtherRegion(authentication, admission, self._execution)
-        self._executions = executions
+        self._cross_region_stage = CrossRegionStage(authentication, admission, self._get_executor)
+        self._executors = executors
         self._health_check = health_check
         self._request_ids = request_ids
         self._report = report
         self._meter = meter or RequestMeter()
-        self._permitted = permitted
+        self._permitted_stages = permitted_stages
 
-    def __call__(self, request: HttpRequest, client: Client) -> None:
+    def __call__(self, request: HttpRequest, client: Responder) -> None:
         """Respond to one request, immediately or later. Never raises."""
         if request.names.target is None:
             self._serve_without_target(request, client)
         else:
-            start(self._serve(request, client))
+            run_without_task(self._serve(request, client))
 
-    def _serve_without_target(self, request: HttpRequest, client: Client) -> None:
+    def _serve_without_target(self, request: HttpRequest, client: Responder) -> None:
         """Serve the few requests that have no ``X-Amz-Target``: health, GetCallerIdentity, CORS preflight."""
-        if request.path in health.READY and request.method in health.METHODS:
-            start(self._serve_health(client))
-        elif request.path == health.LIVE and request.method in health.METHODS:
-            client.answer(health.response({}, works=True))
-        elif caller_identity.is_query(request):
-            start(self._serve_identity(request, client))
+        if request.path in health.READINESS_PATHS and request.method in health.METHODS:
+            run_without_task(self._serve_health(client))
+        elif request.path == health.LIVENESS_PATH and request.method in health.METHODS:
+            client.respond(health.build_response({}, is_healthy=True))
+        elif caller_identity.is_query_request(request):
+            run_without_task(self._serve_caller_identity(request, client))
         elif cross_origin.is_preflight(request):
-            client.answer(cross_origin.preflight_response(request, self._request_ids.make()))
+            client.respond(cross_origin.build_preflight_response(request, self._request_ids.generate()))
         else:
-            began = self._meter.now()
-            error = self._fail(client, ServiceError("UnknownOperationException"), self._request_ids.make())
-            self._meter.count(UNKNOWN, error, began)
+            started = self._meter.now()
+            error = self._send_error(client, ServiceError("UnknownOperationException"), self._request_ids.generate())
+            self._meter.record_request(UNKNOWN_LABEL, error, started)
 
-    async def _serve(self, request: HttpRequest, client: Client) -> None:
+    async def _serve(self, request: HttpRequest, client: Responder) -> None:
         """Take an AWS KMS request through all stages. It needs no task as long as it awaits only ``PendingReply``."""
-        began, operation, request_id = self._meter.now(), UNKNOWN, b""
+        started, operation, request_id = self._meter.now(), UNKNOWN_LABEL, b""
         try:
-            got = received(request)
-            operation, signed = got.operation.name, got.signed
+            received_request = receive_request(request)
+            operation, signed = received_request.operation.name, received_request.signed
             authenticated = await self._authentication.authenticate(signed)
             request_id = authenticated.request_id
-            admitted = self._admission.admit(got.operation, got.body, authenticated, signed.body_digest)
-            if got.operation.has_extra_stages:
-                signed, admitted = await with_named(signed, admitted, self._authentication)
+            admitted = self._admission.admit(
+                received_request.operation, received_request.body, authenticated, signed.body_digest
+            )
+            if received_request.operation.has_extra_stages:
+                signed, admitted = await resolve_named_principals(signed, admitted, self._authentication)
                 request_id = admitted.authenticated.request_id
-            executed = await self._execution(authenticated.region).execute(admitted)
-            if got.operation.has_extra_stages:
-                executed = await self._completed(signed, admitted, executed)
-            client.answer(rendered(executed, request_id))
+            executed = await self._get_executor(authenticated.region).execute(admitted)
+            if received_request.operation.has_extra_stages:
+                executed = await self._run_extra_stages(signed, admitted, executed)
+            client.respond(render_response(executed, request_id))
             failure = executed.outcome.code
         except Exception as error:  # noqa: BLE001 - the client gets a response, and other requests continue
-            failure = self._fail(client, error, request_id or self._request_ids.make())
-        self._meter.count(operation, failure, began)
+            failure = self._send_error(client, error, request_id or self._request_ids.generate())
+        self._meter.record_request(operation, failure, started)
 
-    async def _completed(self, signed: AuthenticationRequest, admitted: Admitted, executed: Executed) -> Executed:
+    async def _run_extra_stages(
+        self, signed: AuthenticationRequest, admitted: AdmittedRequest, executed: ExecutedRequest
+    ) -> ExecutedRequest:
         """Run the stages that follow the module's execution, and return the final outcome."""
         if executed.outcome.replication_message:
-            executed = await self._other_region.complete(signed, admitted, executed)
+            executed = await self._cross_region_stage.complete(signed, admitted, executed)
         if admitted.operation.is_permit:
-            executed = await self._permitted_stage(admitted).complete(admitted, executed)
+            executed = await self._get_permitted_stage(admitted).complete(admitted, executed)
         await wait_for_next_signature_time(admitted, executed)
-        return await with_arns(signed, admitted, executed, self._authentication)
+        return await replace_ids_with_arns(signed, admitted, executed, self._authentication)
 
-    def _fail(
+    def _send_error(
         self,
-        client: Client,
+        client: Responder,
         error: Exception,
         request_id: bytes,
-        render: Callable[[Exception, bytes], HttpResponse] = rendered_error,
+        render: Callable[[Exception, bytes], HttpResponse] = render_error,
     ) -> str:
         """Respond with an error, and return its code.
 
         An unhealthy front end also closes the connection, so that a load balancer can route the retry elsewhere.
         """
-        shown = public_error(error)
-        if shown is INTERNAL:
+        client_error = to_client_error(error)
+        if client_error is KMS_INTERNAL_ERROR:
             self._report(format_request_id(request_id).decode(), type(error).__name__)
-        client.answer(replace(render(error, request_id), closes=self._health_check.has_failed))
-        return shown.code
+        client.respond(replace(render(error, request_id), closes_connection=self._health_check.has_failed))
+        return client_error.code
 
-    def _execution(self, region: Region) -> Execution:
-        execution = self._executions.get(region)
-        if execution is None:
+    def _get_executor(self, region: Region) -> RequestExecutor:
+        executor = self._executors.get(region)
+        if executor is None:
             raise PeerUnavailable("this front end serves no domain of the region")
-        return execution
+        return executor
 
-    def _permitted_stage(self, admitted: Admitted) -> PermittedStage:
-        stage = self._permitted.get((admitted.authenticated.region, admitted.operation.name))
+    def _get_permitted_stage(self, admitted: AdmittedRequest) -> PermittedStage:
+        stage = self._permitted_stages.get((admitted.authenticated.region, admitted.operation.name))
         if stage is None:
             raise PeerUnavailable("this front end cannot complete the operation in the region")
         return stage
 
-    async def _serve_identity(self, request: HttpRequest, client: Client) -> None:
-        began, failure = self._meter.now(), ""
+    async def _serve_caller_identity(self, request: HttpRequest, client: Responder) -> None:
+        started, failure = self._meter.now(), ""
         try:
-            authenticated = await self._authentication.authenticate(caller_identity.authentication_request(request))
-            client.answer(caller_identity.identity_response(authenticated))
+            authenticated = await self._authentication.authenticate(
+                caller_identity.build_authentication_request(request)
+            )
+            client.respond(caller_identity.render_identity_response(authenticated))
         except Exception as error:  # noqa: BLE001 - as above
-            failure = self._fail(client, error, self._request_ids.make(), caller_identity.error_response)
-        self._meter.count(IDENTITY, failure, began)
+            failure = self._send_error(
+                client, error, self._request_ids.generate(), caller_identity.render_error_response
+            )
+        self._meter.record_request(CALLER_IDENTITY_OPERATION, failure, started)
 
-    async def _serve_health(self, client: Client) -> None:
-        await in_task()
-        found = await self._health_check.health()
-        client.answer(health.response(found, works=found.keys_can_be_used))
+    async def _serve_health(self, client: Responder) -> None:
+        await ensure_task()
+        result = await self._health_check.get_health()
+        client.respond(health.build_response(result, is_healthy=result.keys_can_be_used))

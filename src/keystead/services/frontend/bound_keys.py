@@ -10,23 +10,29 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from keystead.core.keys.repository import HeadReader
-from keystead.core.protocols.key_store_requests import KeyBinding, next_bindings
-from keystead.core.protocols.module_session.messages import Answer, BoundKeysReport, ReportBoundKeys, Request, expected
+from keystead.core.protocols.key_store_requests import KeyBinding, parse_next_bindings
+from keystead.core.protocols.module_session.messages import (
+    BoundKeysReport,
+    ReportBoundKeys,
+    Request,
+    Response,
+    expect_response,
+)
 from keystead.errors import KeysteadError
 from keystead.identifiers import KeyId
 from keystead.key_requests.ports import KeyStoreService
 
-INTERVAL: Final = 1.0
+PAGE_INTERVAL_SECONDS: Final = 1.0
 
 
 class ModuleCalls(Protocol):
     """The modules of one region."""
 
-    async def control(self, request: Request) -> Answer:
+    async def control(self, request: Request) -> Response:
         """Return one module's response to a control call; raises its Refusal, or PeerUnavailable."""
 
 
-class BoundKeys:
+class BoundKeyReporter:
     """Reports the states of one region's keys that are bound to custom key stores."""
 
     def __init__(
@@ -41,27 +47,27 @@ class BoundKeys:
     async def run(self) -> None:
         """Report keys until cancelled; log a repeated failure once."""
         bindings: tuple[KeyBinding, ...] = ()
-        trouble = ""
+        failure = ""
         while True:
-            await asyncio.sleep(INTERVAL)
-            before, trouble = trouble, ""
+            await asyncio.sleep(PAGE_INTERVAL_SECONDS)
+            previous_failure, failure = failure, ""
             try:
                 bindings = await self.report_page(bindings)
             except KeysteadError as error:
-                bindings, trouble = (), f"{type(error).__name__}: {error}"
-                if trouble != before:
-                    self._report(trouble)
+                bindings, failure = (), f"{type(error).__name__}: {error}"
+                if failure != previous_failure:
+                    self._report(failure)
 
     async def report_page(self, bindings: tuple[KeyBinding, ...]) -> tuple[KeyBinding, ...]:
         """Report these keys, and return the keys to report next.
 
         Raises RepositoryUnavailable, PeerUnavailable, FormatError, or a module's Refusal.
         """
-        question = ReportBoundKeys(tuple([(binding, await self._head(binding)) for binding in bindings]))
-        request = expected(BoundKeysReport, await self._modules.control(question)).request
-        return next_bindings(await self._key_stores.send_request(request))
+        call = ReportBoundKeys(tuple([(binding, await self._read_metadata_record(binding)) for binding in bindings]))
+        request = expect_response(BoundKeysReport, await self._modules.control(call)).request
+        return parse_next_bindings(await self._key_stores.send_request(request))
 
-    async def _head(self, binding: KeyBinding) -> bytes:
+    async def _read_metadata_record(self, binding: KeyBinding) -> bytes:
         """Return the sealed metadata record of a key; empty if there is no such key."""
-        record = await self._reader.record(KeyId(binding.resource.rpartition("/")[2]))
+        record = await self._reader.get_record(KeyId(binding.resource.rpartition("/")[2]))
         return b"" if record is None else record.head

@@ -6,36 +6,36 @@ operations are not served here, because their responses contain secrets that a c
 
 from typing import Final
 
-from keystead.core.identities.operations.sts import caller_identity
+from keystead.core.identities.operations.caller_identity import render_caller_identity
 from keystead.core.protocols.authentication import AuthenticatedRequest, AuthenticationRequest
 from keystead.core.protocols.aws_query import decoding, rendering
-from keystead.core.protocols.proof import read_claims
+from keystead.core.protocols.proof import read_unverified_claims
 from keystead.core.request_ids import format_request_id
 from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
-from keystead.services.frontend.stages.received import PATH
-from keystead.services.frontend.stages.rendered import OK, public_error
-from keystead.transport.http.messages import HttpRequest, HttpResponse, response_head
+from keystead.services.frontend.stages.receive import API_PATH
+from keystead.services.frontend.stages.render import STATUS_OK, to_client_error
+from keystead.transport.http.messages import HttpRequest, HttpResponse, encode_response_head
 
-_NAME: Final = "GetCallerIdentity"
-_PARAMETERS: Final = [f"Action={_NAME}".encode(), f"Version={decoding.VERSIONS[decoding.STS]}".encode()]
+_ACTION: Final = "GetCallerIdentity"
+_EXPECTED_PARAMETERS: Final = [f"Action={_ACTION}".encode(), f"Version={decoding.API_VERSIONS[decoding.STS]}".encode()]
 
 
 def check_operation(body: bytes) -> None:
     """Raise ServiceError UnknownOperationException unless the body requests GetCallerIdentity."""
-    if sorted(body.split(b"&", len(_PARAMETERS))) != _PARAMETERS:
+    if sorted(body.split(b"&", len(_EXPECTED_PARAMETERS))) != _EXPECTED_PARAMETERS:
         raise ServiceError(
             "UnknownOperationException", "GetCallerIdentity is the only AWS STS operation at this endpoint."
         )
 
 
-def is_query(request: HttpRequest) -> bool:
+def is_query_request(request: HttpRequest) -> bool:
     """Return whether the request uses the AWS query protocol, as STS requests do."""
-    content_type = request.header(request.names.content_type).partition(b";")[0].strip().lower()
-    return content_type == decoding.CONTENT_TYPE.encode() and request.method == b"POST" and request.path == PATH
+    content_type = request.get_header(request.names.content_type).partition(b";")[0].strip().lower()
+    return content_type == decoding.CONTENT_TYPE.encode() and request.method == b"POST" and request.path == API_PATH
 
 
-def authentication_request(request: HttpRequest) -> AuthenticationRequest:
+def build_authentication_request(request: HttpRequest) -> AuthenticationRequest:
     """Return the request for the authentication service; raises ServiceError unless the action is GetCallerIdentity."""
     body = request.body
     check_operation(body)
@@ -44,26 +44,26 @@ def authentication_request(request: HttpRequest) -> AuthenticationRequest:
     )
 
 
-def identity_response(authenticated: AuthenticatedRequest) -> HttpResponse:
+def render_identity_response(authenticated: AuthenticatedRequest) -> HttpResponse:
     """Return the response to an authenticated request; raises FormatError if the proof is malformed."""
-    claims, request_id = read_claims(authenticated.proof), _text(authenticated.request_id)
+    claims, request_id = read_unverified_claims(authenticated.proof), _format_id(authenticated.request_id)
     user_id = claims.context.get("aws:userid", claims.account)  # a root user has the account id
-    content = caller_identity(claims.principal, user_id, claims.account)
-    return _response(OK, rendering.render(decoding.STS, _NAME, content, request_id), request_id)
+    content = render_caller_identity(claims.principal, user_id, claims.account)
+    return _build_response(STATUS_OK, rendering.render_response(decoding.STS, _ACTION, content, request_id), request_id)
 
 
-def error_response(error: Exception, request_id: bytes) -> HttpResponse:
+def render_error_response(error: Exception, request_id: bytes) -> HttpResponse:
     """Return the response to a failed request. It reveals nothing about internal errors."""
-    shown, text_id = public_error(error), _text(request_id)
-    name = rendering.caller_error_name(shown.code)
-    body = rendering.error_body(decoding.STS, name, shown.message, text_id)
-    return _response(rendering.status_of(name), body, text_id)
+    client_error, text_id = to_client_error(error), _format_id(request_id)
+    name = rendering.translate_authentication_error_code(client_error.code)
+    body = rendering.render_error(decoding.STS, name, client_error.message, text_id)
+    return _build_response(rendering.get_error_status(name), body, text_id)
 
 
-def _response(status: int, body: bytes, request_id: str) -> HttpResponse:
+def _build_response(status: int, body: bytes, request_id: str) -> HttpResponse:
     headers = {"Content-Type": rendering.CONTENT_TYPE, "x-amzn-RequestId": request_id}
-    return HttpResponse(response_head(status, headers), body)
+    return HttpResponse(encode_response_head(status, headers), body)
 
 
-def _text(request_id: bytes) -> str:
+def _format_id(request_id: bytes) -> str:
     return format_request_id(request_id).decode()

@@ -10,16 +10,16 @@ from math import ceil
 from typing import Final
 
 from keystead.core import metrics
-from keystead.core.clocks import HostAnswer, Offset, offset, outliers, should_leave
+from keystead.core.clocks import ClockOffset, HostClockReport, estimate_offset, find_skewed_hosts, should_stop_serving
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Network
-from keystead.core.protocols.monitoring import REPORTS, Report
+from keystead.core.protocols.monitoring import REPORT_CODEC, MonitoringReport
 from keystead.errors import FormatError, PeerUnavailable, RepositoryError
 from keystead.transport.monitoring import read_report
 
-INTERVAL: Final = 2.0
+COMPARISON_INTERVAL_SECONDS: Final = 2.0
 
 
-class ClockComparison:
+class ClockMonitor:
     """Tracks the offsets of other clocks from this host's. Owned by one event loop."""
 
     def __init__(self, network: Network, clock: Clock, database_time: Callable[[], Awaitable[int]] | None) -> None:
@@ -29,9 +29,9 @@ class ClockComparison:
         self._database_time = database_time
         self._addresses: Mapping[str, str] = {}
         self._own_link = ""
-        self._hosts: Mapping[str, HostAnswer | None] = {}
-        self._database: Offset | None = None
-        self._presence = _Presence()
+        self._hosts: Mapping[str, HostClockReport | None] = {}
+        self._database: ClockOffset | None = None
+        self._readiness_connection = _ReadinessConnection()
 
     def use(self, hosts: Mapping[str, str], own_link: str) -> None:
         """Replace the hosts to compare with; ``hosts`` maps their names to addresses.
@@ -41,15 +41,15 @@ class ClockComparison:
         """
         self._addresses, self._own_link = hosts, own_link
 
-    def is_right(self) -> bool:
+    def is_clock_acceptable(self) -> bool:
         """Return whether this host's clock is correct, or the host should serve anyway (see ``core.clocks``)."""
-        return not should_leave([self._hosts.get(name) for name in self._addresses], self._database)
+        return not should_stop_serving([self._hosts.get(name) for name in self._addresses], self._database)
 
-    def outliers(self) -> frozenset[str]:
+    def find_outliers(self) -> frozenset[str]:
         """Return the names of the hosts whose clocks would make their services reject what this host has verified."""
-        return outliers(self._hosts)
+        return find_skewed_hosts(self._hosts)
 
-    def hosts(self) -> Mapping[str, HostAnswer | None]:
+    def get_host_reports(self) -> Mapping[str, HostClockReport | None]:
         """Return each other host's latest report, by name; None for a host that did not respond."""
         return self._hosts
 
@@ -69,53 +69,53 @@ class ClockComparison:
     ) -> None:
         """Compare clocks until cancelled. ``is_ready`` returns whether this front end can serve requests."""
         while True:
-            self._hosts, self._database = await asyncio.gather(self._ask_hosts(), self._ask_database())
-            await self._tell_own_link(is_ready=await is_ready())
-            if certificate_expires is not None and self._presence.channel is not None:
+            self._hosts, self._database = await asyncio.gather(self._query_hosts(), self._query_database())
+            await self._signal_readiness(is_ready=await is_ready())
+            if certificate_expires is not None and self._readiness_connection.channel is not None:
                 with suppress(FormatError):  # OpenSSL accepts some certificates that we cannot parse
-                    told = Report("", (metrics.CERTIFICATE_EXPIRES.sample(certificate_expires()),))
-                    self._presence.channel.send(REPORTS.encode(told))
-            await asyncio.sleep(INTERVAL)
+                    report = MonitoringReport("", (metrics.CERTIFICATE_EXPIRES.sample(certificate_expires()),))
+                    self._readiness_connection.channel.send(REPORT_CODEC.encode(report))
+            await asyncio.sleep(COMPARISON_INTERVAL_SECONDS)
 
-    async def _ask_hosts(self) -> Mapping[str, HostAnswer | None]:
+    async def _query_hosts(self) -> Mapping[str, HostClockReport | None]:
         addresses = dict(self._addresses)
-        answers = await asyncio.gather(*map(self._ask_host, addresses.values()))
-        return dict(zip(addresses, answers, strict=True))
+        reports = await asyncio.gather(*map(self._query_host, addresses.values()))
+        return dict(zip(addresses, reports, strict=True))
 
-    async def _ask_host(self, address: str) -> HostAnswer | None:
-        asked, began = self._clock.now(), self._clock.monotonic()
+    async def _query_host(self, address: str) -> HostClockReport | None:
+        sent_at_ms, started = self._clock.now(), self._clock.monotonic()
         try:
             report = await read_report(self._network, address)
         except PeerUnavailable:  # version 0.2.0 does not report its time either
             return None
-        time = report.time(metrics.HOST_TIME)
+        time = report.get_timestamp(metrics.HOST_TIME)
         if time is None:
             return None
-        ahead = self._offset(asked, began, round(time * 1000))
-        return HostAnswer(ahead, not report.problem, report.time(metrics.CERTIFICATE_EXPIRES))
+        ahead = self._compute_offset(sent_at_ms, started, round(time * 1000))
+        return HostClockReport(ahead, not report.problem, report.get_timestamp(metrics.CERTIFICATE_EXPIRES))
 
-    async def _ask_database(self) -> Offset | None:
+    async def _query_database(self) -> ClockOffset | None:
         if self._database_time is None:
             return None
-        asked, began = self._clock.now(), self._clock.monotonic()
+        sent_at_ms, started = self._clock.now(), self._clock.monotonic()
         try:
-            return self._offset(asked, began, await self._database_time())
+            return self._compute_offset(sent_at_ms, started, await self._database_time())
         except RepositoryError:
             return None
 
-    def _offset(self, asked: int, began: float, answer: int) -> Offset:
-        return offset(asked, ceil((self._clock.monotonic() - began) * 1000), answer)
+    def _compute_offset(self, sent_at_ms: int, started: float, remote_time_ms: int) -> ClockOffset:
+        return estimate_offset(sent_at_ms, ceil((self._clock.monotonic() - started) * 1000), remote_time_ms)
 
-    async def _tell_own_link(self, *, is_ready: bool) -> None:
+    async def _signal_readiness(self, *, is_ready: bool) -> None:
         """Keep a connection to this host's link open for as long as this front end can serve requests."""
         if not is_ready:
-            self._presence.end()
-        elif self._own_link and self._presence.channel is None:
+            self._readiness_connection.close()
+        elif self._own_link and self._readiness_connection.channel is None:
             with suppress(PeerUnavailable):
-                await self._network.connect(self._own_link, self._presence)
+                await self._network.connect(self._own_link, self._readiness_connection)
 
 
-class _Presence(ChannelHandler):
+class _ReadinessConnection(ChannelHandler):
     """A connection to this host's link. While it is open, the link counts this front end as ready."""
 
     def __init__(self) -> None:
@@ -132,7 +132,7 @@ class _Presence(ChannelHandler):
         """Drop the channel; the next round reconnects."""
         self.channel = None
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Close the connection."""
         if self.channel is not None:
             self.channel.close()

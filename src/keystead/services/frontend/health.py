@@ -12,7 +12,7 @@ from keystead.core.ports import Clock
 from keystead.errors import RecordError, RepositoryError
 from keystead.identifiers import KeyId
 from keystead.key_requests.ports import Standbys
-from keystead.transport.http.health import MAX_AGE
+from keystead.transport.http.health import RESULT_CACHE_SECONDS
 
 _NO_KEY: Final = KeyId("")
 
@@ -46,7 +46,7 @@ class HealthCheck:
     def __init__(
         self,
         modules: Sequence[Callable[[], Awaitable[bool]]],
-        vouches: Callable[[], Awaitable[bool]],
+        can_authenticate: Callable[[], Awaitable[bool]],
         readers: Sequence[KeyReader],
         clock: Clock,
         is_clock_right: Callable[[], bool] = lambda: True,
@@ -59,7 +59,7 @@ class HealthCheck:
         ``can_authenticate`` returns whether requests can be authenticated in all regions.
         """
         self._modules = modules
-        self._vouches = vouches
+        self._can_authenticate = can_authenticate
         self._readers = readers
         self._clock = clock
         self._is_clock_right = is_clock_right
@@ -70,30 +70,30 @@ class HealthCheck:
         self.has_failed = False
         """Whether the last check found that keys cannot be used, or cannot be changed."""
 
-    async def health(self) -> Health:
+    async def get_health(self) -> Health:
         """Return the health across all regions, from a result at most ``RESULT_CACHE_SECONDS`` old."""
         async with self._lock:
             if self._clock.monotonic() >= self._expires:
                 self._health = await self._check()
                 # Without a primary this host may be cut off from the others, which could change keys for its clients.
                 self.has_failed = not (self._health.keys_can_be_used and self._health.primary)
-                self._expires = self._clock.monotonic() + MAX_AGE
+                self._expires = self._clock.monotonic() + RESULT_CACHE_SECONDS
             return self._health
 
     async def is_ready(self) -> bool:
         """Return whether requests can be served."""
-        return (await self.health()).keys_can_be_used
+        return (await self.get_health()).keys_can_be_used
 
     async def _check(self) -> Health:
-        modules = all([await answers() for answers in self._modules])
-        authentication = await self._vouches()
+        modules = all([await is_responsive() for is_responsive in self._modules])
+        authentication = await self._can_authenticate()
         repository = all([await self._can_read(reader) for reader in self._readers])
-        primary = not any(one.are_read() for one in self._standbys)
+        primary = not any(standbys.are_in_use() for standbys in self._standbys)
         return Health(modules, authentication, repository, self._is_clock_right(), primary)
 
     async def _can_read(self, reader: KeyReader) -> bool:
         try:
-            await reader.record(_NO_KEY)
+            await reader.get_record(_NO_KEY)
         except (RepositoryError, RecordError):
             return False
         return True

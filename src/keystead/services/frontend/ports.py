@@ -4,11 +4,11 @@ from collections.abc import Awaitable
 from typing import Protocol
 
 from keystead.core.protocols.authentication import AuthenticatedRequest, AuthenticationRequest
-from keystead.key_requests.admission import Admitted
-from keystead.key_requests.execution import Executed
+from keystead.key_requests.admission import AdmittedRequest
+from keystead.key_requests.execution import ExecutedRequest
 
 
-class Authentication(Protocol):
+class Authenticator(Protocol):
     """The authentication service."""
 
     def authenticate(self, request: AuthenticationRequest) -> Awaitable[AuthenticatedRequest]:
@@ -21,5 +21,5 @@ class Authentication(Protocol):
 class PermittedStage(Protocol):
     """Produces the response to an operation that modules only authorize and do not execute."""
 
-    async def complete(self, admitted: Admitted, executed: Executed) -> Executed:
+    async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
         """Return the outcome with the client's response, or unchanged if the module rejected the request."""

@@ -18,17 +18,17 @@ from keystead.core.keys.record import Change
 from keystead.core.keys.repository import HeadReader, KeyWriter
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, KeysteadError, PeerUnavailable
-from keystead.identifiers import MULTI_REGION, KeyId, Region
+from keystead.identifiers import MULTI_REGION_PREFIX, KeyId, Region
 
 T = TypeVar("T")
 
-INTERVAL: Final = 60.0
+POLL_INTERVAL_SECONDS: Final = 60.0
 """How often to look for keys with pending replication."""
-RETRY_INTERVAL: Final = 1.0
+RETRY_INTERVAL_SECONDS: Final = 1.0
 """Delay before retrying a failed replication, for example to a region that is down."""
-REPLICA_WAIT: Final = 1.0
+REPLICA_WAIT_TIMEOUT_SECONDS: Final = 1.0
 """How long the creation of a replica waits for the primary key to list it."""
-PAGE: Final = 256
+PAGE_SIZE: Final = 256
 MAX_ROUNDS: Final = 16
 """Limits the messages in one exchange and the rounds for one key, because a compromised module could loop forever."""
 
@@ -36,7 +36,7 @@ MAX_ROUNDS: Final = 16
 class RegionModules(Protocol):
     """The modules of one region."""
 
-    async def control(self, request: messages.Request) -> messages.Answer:
+    async def control(self, request: messages.Request) -> messages.Response:
         """Return one module's response to a control call; raises its Refusal, or PeerUnavailable."""
 
     def announce(self, heads: Sequence[bytes]) -> None:
@@ -49,7 +49,7 @@ class RegionAccess(msgspec.Struct, frozen=True):
     reader: HeadReader
     writer: KeyWriter
     modules: RegionModules
-    changed: Callable[[Change], None]
+    on_change: Callable[[Change], None]
     """Called after every written change."""
 
 
@@ -62,13 +62,13 @@ class Replicator:
         self._report = report
         self._reported: set[str] = set()
         self._due: dict[KeyId, None] = {}
-        self._awaited: dict[KeyId, asyncio.Event] = {}
+        self._attempt_events: dict[KeyId, asyncio.Event] = {}
         self._has_due = asyncio.Event()
 
     def schedule(self, change: Change) -> None:
         """Replicate the keys of a written change soon."""
         for key in change.keys:
-            if key.key_id.startswith(MULTI_REGION):
+            if key.key_id.startswith(MULTI_REGION_PREFIX):
                 self._mark_due(key.key_id)
 
     async def schedule_and_wait(self, change: Change) -> None:
@@ -80,9 +80,9 @@ class Replicator:
         self.schedule(change)
         for key in change.keys:
             if key.replication_pending and (key.revives or not key.replaces):
-                attempted = self._awaited.setdefault(key.key_id, asyncio.Event())
+                attempted = self._attempt_events.setdefault(key.key_id, asyncio.Event())
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(attempted.wait(), REPLICA_WAIT)
+                    await asyncio.wait_for(attempted.wait(), REPLICA_WAIT_TIMEOUT_SECONDS)
 
     async def run(self) -> None:
         """Replicate until cancelled."""
@@ -91,7 +91,7 @@ class Replicator:
             while True:
                 await self._has_due.wait()
                 if not await self.replicate_due():
-                    await asyncio.sleep(RETRY_INTERVAL)
+                    await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
     async def replicate_due(self) -> bool:
         """Replicate the keys that are due; return False if some failed and are due again."""
@@ -104,29 +104,29 @@ class Replicator:
             self._reported.clear()
         return not failed
 
-    async def find_unsettled(self) -> bool:
+    async def find_pending(self) -> bool:
         """Mark keys with pending replication as due; return False if a region could not be polled."""
-        return None not in [await self._attempt(self._find_in_region(access)) for access in self._regions.values()]
+        return None not in [await self._try_step(self._find_in_region(access)) for access in self._regions.values()]
 
     async def _find_in_region(self, access: RegionAccess) -> bool:
         """Mark a region's pending keys as due if a module finds that they have something to replicate."""
         after = KeyId("")
-        while page := await access.reader.page_of_pending_replication(after, PAGE):
+        while page := await access.reader.list_heads_pending_replication(after, PAGE_SIZE):
             after = page[-1][0]
-            answer = await access.modules.control(messages.FindPendingReplication(tuple([head for _, head in page])))
-            if not isinstance(answer, messages.PendingReplicationFound) or len(answer.found) != len(page):
+            response = await access.modules.control(messages.FindPendingReplication(tuple([head for _, head in page])))
+            if not isinstance(response, messages.PendingReplicationResponse) or len(response.found) != len(page):
                 raise FormatError("unexpected response from the module to FindPendingReplication")
-            for (key_id, _), found in zip(page, answer.found, strict=True):
+            for (key_id, _), found in zip(page, response.found, strict=True):
                 if found:
                     self._mark_due(key_id)
         return True
 
     async def _poll(self) -> None:
-        backoff = Backoff(RETRY_INTERVAL, INTERVAL)
+        backoff = Backoff(RETRY_INTERVAL_SECONDS, POLL_INTERVAL_SECONDS)
         while True:  # the first delay also gives the modules time to connect
             await asyncio.sleep(backoff.next_delay())
-            if await self.find_unsettled():
-                backoff = Backoff(INTERVAL, INTERVAL)
+            if await self.find_pending():
+                backoff = Backoff(POLL_INTERVAL_SECONDS, POLL_INTERVAL_SECONDS)
 
     def _report_once(self, error: KeysteadError) -> None:
         cause = f"{type(error).__name__}: {error}"
@@ -140,14 +140,14 @@ class Replicator:
 
     async def _replicate(self, key_id: KeyId) -> bool:
         """Replicate a key until nothing changes; return False if a step failed."""
-        awaited = self._awaited.pop(key_id, None)
+        awaited = self._attempt_events.pop(key_id, None)
         try:
             for _ in range(MAX_ROUNDS):
-                done = [
+                results = [
                     replicated for region in self._regions for replicated in await self._replicate_from(region, key_id)
                 ]
-                if True not in done:
-                    return None not in done
+                if True not in results:
+                    return None not in results
             return False
         finally:
             if awaited is not None:
@@ -158,35 +158,35 @@ class Replicator:
 
         A region that is down does not hold up the others.
         """
-        written = await self._attempt(self._write_messages(region, key_id))
+        written = await self._try_step(self._write_messages(region, key_id))
         if written is None:
             return [None]
         if written.change is not None:
             return [True]
         return [
-            await self._attempt(self._exchange(key_id, message, region, to))
-            for to, message in written.replication_messages.items()
+            await self._try_step(self._exchange(key_id, message, region, recipient))
+            for recipient, message in written.replication_messages.items()
         ]
 
-    async def _attempt(self, step: Awaitable[T]) -> T | None:
+    async def _try_step(self, step: Awaitable[T]) -> T | None:
         try:
             return await step
         except KeysteadError as error:
             self._report_once(error)
             return None
 
-    async def _write_messages(self, region: Region, key_id: KeyId) -> messages.ReplicationWritten:
+    async def _write_messages(self, region: Region, key_id: KeyId) -> messages.WriteReplicationResponse:
         """Return the replication messages for a region's key. If the module returns a change instead, store it."""
         access = self._regions[region]
-        record = await access.reader.record(key_id)
+        record = await access.reader.get_record(key_id)
         if record is None:
-            return messages.ReplicationWritten(None)
-        answer = messages.expected(
-            messages.ReplicationWritten, await access.modules.control(messages.WriteReplication(record))
+            return messages.WriteReplicationResponse(None)
+        response = messages.expect_response(
+            messages.WriteReplicationResponse, await access.modules.control(messages.WriteReplication(record))
         )
-        if answer.change is not None:
-            await _write(access, answer.change)
-        return answer
+        if response.change is not None:
+            await _write_change(access, response.change)
+        return response
 
     async def _exchange(self, key_id: KeyId, replication_message: bytes, sender: Region, recipient: Region) -> bool:
         """Deliver a message and the replies to it; return whether a key changed."""
@@ -195,25 +195,25 @@ class Replicator:
             access = self._regions.get(recipient)
             if access is None:
                 raise PeerUnavailable(f"no modules of {recipient} are known here")
-            record = await access.reader.record(key_id)
+            record = await access.reader.get_record(key_id)
             if record is None:
                 return changed
-            answer = messages.expected(
-                messages.ReplicationApplied,
+            response = messages.expect_response(
+                messages.ApplyReplicationResponse,
                 await access.modules.control(messages.ApplyReplication(replication_message, record)),
             )
-            if answer.change is not None:
-                await _write(access, answer.change)
+            if response.change is not None:
+                await _write_change(access, response.change)
                 changed = True
-            if not answer.reply:
+            if not response.reply:
                 return changed
-            replication_message, sender, recipient = answer.reply, recipient, sender
+            replication_message, sender, recipient = response.reply, recipient, sender
         raise FormatError("the modules of two regions exchanged too many replication messages")
 
 
-async def _write(access: RegionAccess, change: Change) -> None:
+async def _write_change(access: RegionAccess, change: Change) -> None:
     try:
         await access.writer.apply(change)
         access.modules.announce([key.head for key in change.keys])
     finally:
-        access.changed(change)
+        access.on_change(change)

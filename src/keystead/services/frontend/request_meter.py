@@ -11,15 +11,15 @@ from time import monotonic
 from typing import Final
 
 from keystead.core import metrics
-from keystead.core.metrics import BOUNDS, Durations, Sample
+from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, DurationHistogram, Sample
 from keystead.core.operations.table import OPERATIONS
-from keystead.core.protocols.aws_json.rendering import COMMON_ERRORS, INTERNAL_ERROR, status_of
+from keystead.core.protocols.aws_json.rendering import COMMON_ERROR_STATUSES, INTERNAL_ERROR_STATUS, get_error_status
 from keystead.core.protocols.aws_json.shapes import ERRORS
 
-UNKNOWN: Final = "unknown"
+UNKNOWN_LABEL: Final = "unknown"
 """The label for requests that name no operation, and for errors that no service model declares."""
-IDENTITY: Final = "GetCallerIdentity"
-THROTTLING: Final = "ThrottlingException"
+CALLER_IDENTITY_OPERATION: Final = "GetCallerIdentity"
+THROTTLING_ERROR_CODE: Final = "ThrottlingException"
 
 
 class RequestMeter:
@@ -28,24 +28,28 @@ class RequestMeter:
     def __init__(self, now: Callable[[], float] = monotonic) -> None:
         """``now`` returns a monotonic time in seconds."""
         self.now = now
-        self._durations = {name: Durations() for name in (*OPERATIONS, IDENTITY, UNKNOWN)}
+        self._durations = {
+            name: DurationHistogram() for name in (*OPERATIONS, CALLER_IDENTITY_OPERATION, UNKNOWN_LABEL)
+        }
         self._errors: Counter[tuple[str, str]] = Counter()
 
-    def count(self, operation: str, error: str, began: float) -> None:
+    def record_request(self, operation: str, error: str, started: float) -> None:
         """Record a request that has just been answered; ``error`` is empty if it succeeded."""
-        took = self.now() - began
+        elapsed = self.now() - started
         durations = self._durations[operation]
-        durations.counts[bisect_left(BOUNDS, took)] += 1  # not Durations.add: the call would cost a third more
-        durations.total += took
+        durations.counts[bisect_left(BUCKET_BOUNDS_SECONDS, elapsed)] += (
+            1  # not Durations.add: the call would cost a third more
+        )
+        durations.total += elapsed
         if error:
-            self._errors[operation, error if error in ERRORS or error in COMMON_ERRORS else UNKNOWN] += 1
+            self._errors[operation, error if error in ERRORS or error in COMMON_ERROR_STATUSES else UNKNOWN_LABEL] += 1
 
     def samples(self) -> Iterator[Sample]:
         """Return the metric samples about requests."""
         outcomes: Counter[tuple[str, str]] = Counter()
         errors: Counter[str] = Counter()
         for (operation, error), count in self._errors.items():
-            outcomes[operation, _outcome(error)] += count
+            outcomes[operation, _classify_error(error)] += count
             errors[error] += count
         for operation, durations in self._durations.items():
             yield from durations.samples(metrics.REQUEST_DURATION, operation)
@@ -58,7 +62,7 @@ class RequestMeter:
             yield metrics.REQUEST_ERRORS.sample(count, error)
 
 
-def _outcome(error: str) -> str:
-    if error == THROTTLING:
+def _classify_error(error: str) -> str:
+    if error == THROTTLING_ERROR_CODE:
         return "throttled"
-    return "server_error" if status_of(error) >= INTERNAL_ERROR else "client_error"
+    return "server_error" if get_error_status(error) >= INTERNAL_ERROR_STATUS else "client_error"

@@ -15,13 +15,13 @@ from opentelemetry.trace import Span, SpanKind, StatusCode, Tracer, set_span_in_
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from keystead.core.operations.table import OPERATIONS
-from keystead.services.frontend.application import Application
-from keystead.transport.http.messages import Client, HttpRequest, HttpResponse
+from keystead.services.frontend.application import KmsApplication
+from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder
 
-Wrap: TypeAlias = Callable[[Any], Any]
+DependencyWrapper: TypeAlias = Callable[[Any], Any]
 """Takes a dependency of the application, and returns it or a proxy for it."""
 
-STAGES: Final[Mapping[str, str]] = MappingProxyType(
+SPAN_NAMES: Final[Mapping[str, str]] = MappingProxyType(
     {
         "authenticate": "authenticate",
         "locate": "read records",
@@ -31,37 +31,39 @@ STAGES: Final[Mapping[str, str]] = MappingProxyType(
     }
 )
 """Span names, by the name of the method that each span measures."""
-_NAMES: Final = {operation.target.encode(): operation.name for operation in OPERATIONS.values()}
+_OPERATION_NAMES_BY_TARGET: Final = {operation.target.encode(): operation.name for operation in OPERATIONS.values()}
 _PROPAGATOR: Final = TraceContextTextMapPropagator()
-_REQUEST_ID: Final = b"x-amzn-RequestId: "
+_REQUEST_ID_HEADER: Final = b"x-amzn-RequestId: "
 
 
 class TracedApplication:
     """Wraps the KMS application, and traces the requests that the sampler selects."""
 
-    def __init__(self, make: Callable[[Wrap], Application], tracer: Tracer) -> None:
+    def __init__(self, create_application: Callable[[DependencyWrapper], KmsApplication], tracer: Tracer) -> None:
         """``create_application`` builds the application with wrapped dependencies, once for each traced request."""
-        self._make = make
-        self._plain = make(lambda part: part)
+        self._create_application = create_application
+        self._untraced = create_application(lambda dependency: dependency)
         self._tracer = tracer
 
-    def __call__(self, request: HttpRequest, client: Client) -> None:
+    def __call__(self, request: HttpRequest, client: Responder) -> None:
         """Respond to one request, immediately or later. Never raises."""
         target = request.names.target
-        name = None if target is None else _NAMES.get(request.values[target])
+        name = None if target is None else _OPERATION_NAMES_BY_TARGET.get(request.values[target])
         if name is None:
-            self._plain(request, client)
+            self._untraced(request, client)
             return
         attributes = {"rpc.system": "aws-api", "rpc.service": "KMS", "rpc.method": name}
-        span = self._tracer.start_span(name, _parent(request), SpanKind.SERVER, attributes)
+        span = self._tracer.start_span(name, _extract_parent_context(request), SpanKind.SERVER, attributes)
         if span.is_recording():
             context = set_span_in_context(span)
-            self._make(lambda part: _TracedPart(part, self._tracer, context))(request, _TracedClient(client, span))
+            self._create_application(lambda dependency: _TracingProxy(dependency, self._tracer, context))(
+                request, _TracingResponder(client, span)
+            )
         else:
-            self._plain(request, client)
+            self._untraced(request, client)
 
 
-def _parent(request: HttpRequest) -> Context:
+def _extract_parent_context(request: HttpRequest) -> Context:
     """Return the context in the W3C Trace Context headers; empty if there are none."""
     names = request.names.text.split(b";")
     headers = {
@@ -72,19 +74,21 @@ def _parent(request: HttpRequest) -> Context:
     return _PROPAGATOR.extract(headers, Context())
 
 
-class _TracedPart:
+class _TracingProxy:
     """A proxy for a dependency that records calls to the methods in SPAN_NAMES as spans of one request."""
 
-    def __init__(self, part: Any, tracer: Tracer, context: Context) -> None:  # noqa: ANN401 - any type
-        self._part = part
+    def __init__(self, dependency: Any, tracer: Tracer, context: Context) -> None:  # noqa: ANN401 - any type
+        self._dependency = dependency
         self._tracer = tracer
         self._context = context
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - as above
-        method, stage = getattr(self._part, name), STAGES.get(name)
-        return method if stage is None else partial(self._run, stage, method)
+        method, stage = getattr(self._dependency, name), SPAN_NAMES.get(name)
+        return method if stage is None else partial(self._call_in_span, stage, method)
 
-    async def _run(self, stage: str, method: Callable[..., Any], *arguments: object, **options: object) -> object:
+    async def _call_in_span(
+        self, stage: str, method: Callable[..., Any], *arguments: object, **options: object
+    ) -> object:
         span = self._tracer.start_span(stage, self._context)
         try:
             return await method(*arguments, **options)
@@ -95,19 +99,21 @@ class _TracedPart:
             span.end()
 
 
-class _TracedClient(Client):
+class _TracingResponder(Responder):
     """Ends the span of a request when it is answered."""
 
-    def __init__(self, client: Client, span: Span) -> None:
+    def __init__(self, client: Responder, span: Span) -> None:
         self._client = client
         self._span = span
 
-    def answer(self, answer: HttpResponse) -> None:
+    def respond(self, response: HttpResponse) -> None:
         """Send the response to the client."""
-        self._client.answer(answer)
-        status = int(answer.head.split(maxsplit=2)[1])
+        self._client.respond(response)
+        status = int(response.head.split(maxsplit=2)[1])
         self._span.set_attribute("http.response.status_code", status)
-        self._span.set_attribute("aws.request_id", answer.head.partition(_REQUEST_ID)[2].partition(b"\r")[0].decode())
+        self._span.set_attribute(
+            "aws.request_id", response.head.partition(_REQUEST_ID_HEADER)[2].partition(b"\r")[0].decode()
+        )
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             self._span.set_status(StatusCode.ERROR)
         self._span.end()

@@ -14,37 +14,37 @@ from typing import Any, Final, NamedTuple, TypeVar
 import pkcs11
 from pkcs11 import Attribute, KeyType, Mechanism, MechanismFlag, ObjectClass, Session, exceptions
 
-from keystead.core.key_stores.store import Failure, KeyStore, KeyStoreError
+from keystead.core.key_stores.store import KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
-from keystead.core.tokens.ciphertext_blob import TAG, VECTOR_SIZES, OuterLayer
+from keystead.core.tokens.ciphertext_blob import OUTER_IV_SIZES, OUTER_TAG_BYTES, OuterLayer
 from keystead.errors import FormatError, ServiceError
-from keystead.services.key_stores.ports import KeyStoreBacking
-from keystead.transport.pkcs11_errors import LOST, PASSING, is_lost
+from keystead.services.key_stores.ports import KeyStoreBackend
+from keystead.transport.pkcs11_errors import SESSION_LOST_ERRORS, TRANSIENT_ERRORS, is_session_lost
 
 T = TypeVar("T")
 
-_REFUSED_LOGINS: Final = {
-    exceptions.PinExpired: Failure.WRONG_PASSWORD,
-    exceptions.PinIncorrect: Failure.WRONG_PASSWORD,
-    exceptions.PinInvalid: Failure.WRONG_PASSWORD,
-    exceptions.PinLenRange: Failure.WRONG_PASSWORD,
-    exceptions.PinLocked: Failure.LOCKED_OUT,
-    exceptions.UserPinNotInitialized: Failure.NO_USER,
+_LOGIN_FAILURES: Final = {
+    exceptions.PinExpired: KeyStoreFailure.WRONG_PASSWORD,
+    exceptions.PinIncorrect: KeyStoreFailure.WRONG_PASSWORD,
+    exceptions.PinInvalid: KeyStoreFailure.WRONG_PASSWORD,
+    exceptions.PinLenRange: KeyStoreFailure.WRONG_PASSWORD,
+    exceptions.PinLocked: KeyStoreFailure.LOCKED_OUT,
+    exceptions.UserPinNotInitialized: KeyStoreFailure.NO_USER,
 }
 """HSMs lock a user out after a few of these, so there is no retry until the customer reconnects the key store."""
 _FAILURES: Final = {
-    **_REFUSED_LOGINS,
-    exceptions.NoSuchKey: Failure.NO_HSM_KEY,
-    exceptions.NoSuchToken: Failure.NO_TOKEN,
+    **_LOGIN_FAILURES,
+    exceptions.NoSuchKey: KeyStoreFailure.NO_HSM_KEY,
+    exceptions.NoSuchToken: KeyStoreFailure.NO_TOKEN,
 }
-_WRONG_CIPHERTEXT: Final = (exceptions.EncryptedDataInvalid, exceptions.EncryptedDataLenRange)
+_INVALID_CIPHERTEXT_ERRORS: Final = (exceptions.EncryptedDataInvalid, exceptions.EncryptedDataLenRange)
 
-TIMEOUT: Final = 3.0
+OPERATION_TIMEOUT_SECONDS: Final = 3.0
 _KEY_BITS: Final = 256
-_VECTOR: Final = VECTOR_SIZES[0]
+_IV_BYTES: Final = OUTER_IV_SIZES[0]
 
 
-class Cluster(NamedTuple):
+class ClusterConfig(NamedTuple):
     """The configuration of an HSM cluster."""
 
     library: str
@@ -53,52 +53,52 @@ class Cluster(NamedTuple):
     """Label of the token."""
     user: str = ""
     """User name, for libraries that expect ``user:password`` as the PIN; else empty."""
-    makes_vectors: bool = False
+    generates_ivs: bool = False
     """Whether the HSMs generate initialization vectors."""
 
 
-class Clusters(KeyStoreBacking):
+class HsmBackend(KeyStoreBackend):
     """The backend for all configured HSM clusters.
 
     Only a library's own thread touches its sessions and failed logins.
     """
 
-    def __init__(self, clusters: Mapping[str, Cluster]) -> None:
+    def __init__(self, clusters: Mapping[str, ClusterConfig]) -> None:
         """``clusters`` maps cluster IDs to their configurations."""
         self._clusters = clusters
         libraries = {cluster.library for cluster in clusters.values()}
         self._threads = {library: ThreadPoolExecutor(1, "pkcs11") for library in libraries}
         self._sessions: dict[str, Session] = {}
         """Logged-in sessions, by cluster id."""
-        self._refused: dict[str, Failure] = {}
+        self._login_failures: dict[str, KeyStoreFailure] = {}
         """The reason why each cluster rejected its password, by cluster ID."""
 
-    async def reach(self, store: KeyStore, _request: KeyStoreRequest) -> None:
+    async def connect(self, store: KeyStore, _request: KeyStoreRequest) -> None:
         """Log in again, with the current password of the key store."""
-        await self.leave(store)
-        await self._run(store, lambda _session: None)
+        await self.disconnect(store)
+        await self._run_in_session(store, lambda _session: None)
 
-    async def leave(self, store: KeyStore) -> None:
+    async def disconnect(self, store: KeyStore) -> None:
         """Log out."""
 
-        def leave(cluster: Cluster) -> None:
-            self._refused.pop(store.cluster, None)
+        def log_out(cluster: ClusterConfig) -> None:
+            self._login_failures.pop(store.cluster, None)
             session = self._sessions.pop(store.cluster, None)
             if session is not None:
                 try:
                     session.close()
                 except exceptions.PKCS11Error:
-                    self._finalize(cluster.library)
+                    self._finalize_library(cluster.library)
 
-        await self._timed(store, leave)
+        await self._run_with_timeout(store, log_out)
 
-    async def place(self, store: KeyStore, request: KeyStoreRequest) -> str:
+    async def provision_key(self, store: KeyStore, request: KeyStoreRequest) -> str:
         """Generate a key in the token, named after the customer's key id, unless it exists."""
         name = request.resource.rpartition("/")[2]
 
-        def make(session: Session) -> None:
+        def generate_if_missing(session: Session) -> None:
             try:
-                _key(session, name)
+                _get_key(session, name)
             except exceptions.NoSuchKey:
                 session.generate_key(
                     KeyType.AES,
@@ -110,26 +110,28 @@ class Clusters(KeyStoreBacking):
                     template={Attribute.SENSITIVE: True, Attribute.EXTRACTABLE: False},
                 )
 
-        await self._run(store, make)
+        await self._run_in_session(store, generate_if_missing)
         return name
 
     async def encrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
         """Encrypt in the token, with the customer's key ARN as additional authenticated data."""
 
         def encrypt(session: Session) -> bytes:
-            return self._encrypted(session, store, request, request.content).encode()
+            return self._encrypt_in_session(session, store, request, request.content).encode()
 
-        return await self._run(store, encrypt)
+        return await self._run_in_session(store, encrypt)
 
     async def decrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
         """Decrypt in the token; raises InvalidCiphertextException only if the ciphertext is at fault."""
         try:
             parts = OuterLayer.decode(request.content)
         except FormatError:
-            raise _invalid_ciphertext() from None
-        if len(parts.vector) != _VECTOR:
-            raise _invalid_ciphertext()
-        return await self._run(store, lambda session: self._decrypted(session, store, request, parts))
+            raise _make_invalid_ciphertext_error() from None
+        if len(parts.vector) != _IV_BYTES:
+            raise _make_invalid_ciphertext_error()
+        return await self._run_in_session(
+            store, lambda session: self._decrypt_in_session(session, store, request, parts)
+        )
 
     async def destroy(self, store: KeyStore, key: str) -> None:
         """Destroy the key that has this name as both label and ID, as ``provision_key`` sets them."""
@@ -138,75 +140,79 @@ class Clusters(KeyStoreBacking):
             with suppress(exceptions.NoSuchKey):
                 session.get_key(object_class=ObjectClass.SECRET_KEY, label=key, id=key.encode()).destroy()
 
-        await self._run(store, destroy)
+        await self._run_in_session(store, destroy)
 
-    async def random(self, store: KeyStore, size: int) -> bytes:
+    async def generate_random(self, store: KeyStore, size: int) -> bytes:
         """Generate random bytes in the token."""
-        return await self._run(store, lambda session: bytes(session.generate_random(size * 8)))
+        return await self._run_in_session(store, lambda session: bytes(session.generate_random(size * 8)))
 
-    def _encrypted(self, session: Session, store: KeyStore, request: KeyStoreRequest, content: bytes) -> OuterLayer:
+    def _encrypt_in_session(
+        self, session: Session, store: KeyStore, request: KeyStoreRequest, content: bytes
+    ) -> OuterLayer:
         """Encrypt the content; raises KeyStoreError if the HSM returns an unusable or unsafe result.
 
         An HSM that generates the initialization vector writes it into our buffer. AWS CloudHSM does this, and requires
         the buffer to contain zeros.
         """
-        makes_vectors = self._clusters[store.cluster].makes_vectors
-        vector = bytearray(_VECTOR) if makes_vectors else bytearray(session.generate_random(_VECTOR * 8))
-        sealed = _key(session, request.key).encrypt(content, **_gcm(vector, request))
-        if not any(vector) or len(sealed) != len(content) + TAG:
-            raise KeyStoreError(Failure.HSM_FAILED)
-        return OuterLayer(vector=bytes(vector), ciphertext=sealed[:-TAG], tag=sealed[-TAG:])
+        generates_ivs = self._clusters[store.cluster].generates_ivs
+        iv = bytearray(_IV_BYTES) if generates_ivs else bytearray(session.generate_random(_IV_BYTES * 8))
+        sealed = _get_key(session, request.key).encrypt(content, **_build_gcm_parameters(iv, request))
+        if not any(iv) or len(sealed) != len(content) + OUTER_TAG_BYTES:
+            raise KeyStoreError(KeyStoreFailure.HSM_FAILED)
+        return OuterLayer(vector=bytes(iv), ciphertext=sealed[:-OUTER_TAG_BYTES], tag=sealed[-OUTER_TAG_BYTES:])
 
-    def _decrypted(self, session: Session, store: KeyStore, request: KeyStoreRequest, parts: OuterLayer) -> bytes:
+    def _decrypt_in_session(
+        self, session: Session, store: KeyStore, request: KeyStoreRequest, parts: OuterLayer
+    ) -> bytes:
         """Decrypt; raises InvalidCiphertextException only for a wrong tag."""
-        key = _key(session, request.key)
+        key = _get_key(session, request.key)
         try:
-            return _opened(key, request, parts)
-        except _WRONG_CIPHERTEXT:
-            raise _invalid_ciphertext() from None
-        except (*PASSING, *LOST):
+            return _decrypt_outer_layer(key, request, parts)
+        except _INVALID_CIPHERTEXT_ERRORS:
+            raise _make_invalid_ciphertext_error() from None
+        except (*TRANSIENT_ERRORS, *SESSION_LOST_ERRORS):
             raise
         except exceptions.PKCS11Error:
             # Not every library has a distinct return value for a wrong tag. So let the HSM decrypt something it has
             # just encrypted with the same key: if that fails too, this raises, and the ciphertext is not at fault.
-            _opened(key, request, self._encrypted(session, store, request, b"test"))
+            _decrypt_outer_layer(key, request, self._encrypt_in_session(session, store, request, b"test"))
         try:
-            return _opened(key, request, parts)
-        except (*PASSING, *LOST):
+            return _decrypt_outer_layer(key, request, parts)
+        except (*TRANSIENT_ERRORS, *SESSION_LOST_ERRORS):
             raise
         except exceptions.PKCS11Error:
-            raise _invalid_ciphertext() from None
+            raise _make_invalid_ciphertext_error() from None
 
-    async def _run(self, store: KeyStore, work: Callable[[Session], T]) -> T:
+    async def _run_in_session(self, store: KeyStore, work: Callable[[Session], T]) -> T:
         """Run ``work`` in the session, and retry once in a new session if it was lost; raises KeyStoreError."""
 
-        def run(cluster: Cluster) -> T:
+        def run(cluster: ClusterConfig) -> T:
             try:
-                return work(self._session(store, cluster))
+                return work(self._ensure_session(store, cluster))
             except exceptions.PKCS11Error as error:
-                if not is_lost(error):
+                if not is_session_lost(error):
                     raise
-            self._finalize(cluster.library)
-            return work(self._session(store, cluster))
+            self._finalize_library(cluster.library)
+            return work(self._ensure_session(store, cluster))
 
-        return await self._timed(store, run)
+        return await self._run_with_timeout(store, run)
 
-    def _session(self, store: KeyStore, cluster: Cluster) -> Session:
+    def _ensure_session(self, store: KeyStore, cluster: ClusterConfig) -> Session:
         """Return a logged-in session."""
-        if store.cluster in self._refused:
-            raise KeyStoreError(self._refused[store.cluster])
+        if store.cluster in self._login_failures:
+            raise KeyStoreError(self._login_failures[store.cluster])
         session = self._sessions.get(store.cluster)
         if session is None:
             token = pkcs11.lib(cluster.library).get_token(token_label=cluster.token)
             password = f"{cluster.user}:{store.password}" if cluster.user else store.password
             try:
                 session = self._sessions[store.cluster] = token.open(rw=True, user_pin=password)
-            except tuple(_REFUSED_LOGINS) as error:
-                self._refused[store.cluster] = _REFUSED_LOGINS[type(error)]
+            except tuple(_LOGIN_FAILURES) as error:
+                self._login_failures[store.cluster] = _LOGIN_FAILURES[type(error)]
                 raise
         return session
 
-    def _finalize(self, library: str) -> None:
+    def _finalize_library(self, library: str) -> None:
         """Discard all sessions and logins of a library; it is initialized again on next use.
 
         Otherwise a login outlives its session, and the next login fails (CKR_USER_ALREADY_LOGGED_IN).
@@ -217,46 +223,46 @@ class Clusters(KeyStoreBacking):
         with suppress(exceptions.PKCS11Error):
             pkcs11.lib(library).finalize()
 
-    async def _timed(self, store: KeyStore, work: Callable[[Cluster], T]) -> T:
+    async def _run_with_timeout(self, store: KeyStore, work: Callable[[ClusterConfig], T]) -> T:
         """Run ``work`` in the library's thread; raises KeyStoreError for its errors, and after a timeout."""
         cluster = self._clusters.get(store.cluster)
         if cluster is None:
-            raise KeyStoreError(Failure.NO_TOKEN)
+            raise KeyStoreError(KeyStoreFailure.NO_TOKEN)
 
         def run() -> T:
             try:
                 return work(cluster)
             except exceptions.PKCS11Error as error:
-                failure = _failure(error)
+                failure = _classify_error(error)
             # Raised outside of the block, so that the original error is freed in this thread: its traceback has objects
             # that call the library when they are deleted.
             raise KeyStoreError(failure)
 
         try:
-            async with asyncio.timeout(TIMEOUT):
+            async with asyncio.timeout(OPERATION_TIMEOUT_SECONDS):
                 return await asyncio.get_running_loop().run_in_executor(self._threads[cluster.library], run)
         except TimeoutError:
-            raise KeyStoreError(Failure.HSM_UNAVAILABLE) from None
+            raise KeyStoreError(KeyStoreFailure.HSM_UNAVAILABLE) from None
 
 
-def _failure(error: exceptions.PKCS11Error) -> Failure:
-    unavailable = isinstance(error, PASSING) or is_lost(error)
-    return _FAILURES.get(type(error), Failure.HSM_UNAVAILABLE if unavailable else Failure.HSM_FAILED)
+def _classify_error(error: exceptions.PKCS11Error) -> KeyStoreFailure:
+    unavailable = isinstance(error, TRANSIENT_ERRORS) or is_session_lost(error)
+    return _FAILURES.get(type(error), KeyStoreFailure.HSM_UNAVAILABLE if unavailable else KeyStoreFailure.HSM_FAILED)
 
 
-def _invalid_ciphertext() -> ServiceError:
+def _make_invalid_ciphertext_error() -> ServiceError:
     return ServiceError("InvalidCiphertextException")
 
 
-def _key(session: Session, name: str) -> Any:  # noqa: ANN401, its type depends on the capabilities of the key
+def _get_key(session: Session, name: str) -> Any:  # noqa: ANN401, its type depends on the capabilities of the key
     return session.get_key(object_class=ObjectClass.SECRET_KEY, label=name)
 
 
-def _opened(key: Any, request: KeyStoreRequest, parts: OuterLayer) -> bytes:  # noqa: ANN401, as above
-    return bytes(key.decrypt(parts.ciphertext + parts.tag, **_gcm(parts.vector, request)))
+def _decrypt_outer_layer(key: Any, request: KeyStoreRequest, parts: OuterLayer) -> bytes:  # noqa: ANN401, as above
+    return bytes(key.decrypt(parts.ciphertext + parts.tag, **_build_gcm_parameters(parts.vector, request)))
 
 
-def _gcm(vector: bytes | bytearray, request: KeyStoreRequest) -> dict[str, Any]:
+def _build_gcm_parameters(iv: bytes | bytearray, request: KeyStoreRequest) -> dict[str, Any]:
     """Return the AES-256-GCM parameters (NIST SP 800-38D), with the customer's key ARN as authenticated data."""
-    parameters = pkcs11.GCMParams(vector, request.resource.encode(), TAG * 8)  # type: ignore[arg-type] # may be written
+    parameters = pkcs11.GCMParams(iv, request.resource.encode(), OUTER_TAG_BYTES * 8)  # type: ignore[arg-type] # may be written
     return {"mechanism": Mechanism.AES_GCM, "mechanism_param": parameters}

@@ -3,23 +3,23 @@
 from collections.abc import Mapping
 from typing import Protocol, TypeAlias
 
-from keystead.core.key_stores.store import Failure, KeyStore, KeyStoreError
+from keystead.core.key_stores.store import KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
 
 
-class KeyStoreBacking(Protocol):
+class KeyStoreBackend(Protocol):
     """The backend for one type of key store.
 
     Every method may raise KeyStoreError. The request names the key, the operation and the caller.
     """
 
-    async def reach(self, store: KeyStore, request: KeyStoreRequest) -> None:
+    async def connect(self, store: KeyStore, request: KeyStoreRequest) -> None:
         """Open a new connection, and check that keys can be used."""
 
-    async def leave(self, store: KeyStore) -> None:
+    async def disconnect(self, store: KeyStore) -> None:
         """Close all connections."""
 
-    async def place(self, store: KeyStore, request: KeyStoreRequest) -> str:
+    async def provision_key(self, store: KeyStore, request: KeyStoreRequest) -> str:
         """Create or look up the backing key for a new KMS key, and return its name. Idempotent."""
 
     async def encrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
@@ -31,17 +31,17 @@ class KeyStoreBacking(Protocol):
     async def destroy(self, store: KeyStore, key: str) -> None:
         """Destroy a key that ``provision_key`` created, if it still exists. External keys are never destroyed."""
 
-    async def random(self, store: KeyStore, size: int) -> bytes:
+    async def generate_random(self, store: KeyStore, size: int) -> bytes:
         """Return random bytes; external key stores do not support it."""
 
 
-Backings: TypeAlias = Mapping[str, KeyStoreBacking]
+Backends: TypeAlias = Mapping[str, KeyStoreBackend]
 """Backends by key store type."""
 
 
-def backing_of(backings: Backings, store: KeyStore) -> KeyStoreBacking:
+def get_backend(backends: Backends, store: KeyStore) -> KeyStoreBackend:
     """Return the backend of a key store; raises KeyStoreError if its type is no longer configured."""
-    found = backings.get(store.type)
-    if found is None:
-        raise KeyStoreError(Failure.NO_TOKEN)
-    return found
+    backend = backends.get(store.type)
+    if backend is None:
+        raise KeyStoreError(KeyStoreFailure.NO_TOKEN)
+    return backend

@@ -17,21 +17,21 @@ from contextlib import suppress
 from types import MappingProxyType
 from typing import Final, TypeVar
 
-from keystead.core.key_stores.store import Failure, KeyStore, KeyStoreError
+from keystead.core.key_stores.store import KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.ports import Clock
 from keystead.core.protocols import xks_proxy
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
 from keystead.core.tokens.ciphertext_blob import OuterLayer
 from keystead.errors import FormatError, ServiceError
-from keystead.services.key_stores.ports import KeyStoreBacking
+from keystead.services.key_stores.ports import KeyStoreBackend
 from keystead.transport.http.client import HttpClient
 
 T = TypeVar("T")
 
-THREADS: Final = 32
+MAX_CONCURRENT_REQUESTS_PER_HOST: Final = 32
 """Time in the queue counts toward the timeout. A slow host does not delay the others."""
 
-_PROBES: Final = MappingProxyType({socket.TCP_KEEPIDLE: 10, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3})
+_KEEPALIVE_OPTIONS: Final = MappingProxyType({socket.TCP_KEEPIDLE: 10, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3})
 """TCP keepalive, so that firewalls keep idle connections and dead ones are detected.
 
 The first probe is sent after 10 idle seconds, then one every 5; three lost ones end the connection.
@@ -52,52 +52,55 @@ class ProxyConnection(http.client.HTTPConnection):
         self.sock = socket.create_connection(self._address, self.timeout)
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for option, value in _PROBES.items():
+        for option, value in _KEEPALIVE_OPTIONS.items():
             self.sock.setsockopt(socket.IPPROTO_TCP, option, value)
         self.sock = self._tls.wrap_socket(self.sock, server_hostname=self.host)
 
     @property
-    def is_quiet(self) -> bool:
+    def is_reusable(self) -> bool:
         """Whether the connection is still usable: unexpected data means that the proxy closed it."""
-        looking = select.poll()
-        looking.register(self.sock, select.POLLIN)
-        return not looking.poll(0)
+        poller = select.poll()
+        poller.register(self.sock, select.POLLIN)
+        return not poller.poll(0)
 
 
-class Proxies(KeyStoreBacking):
+class XksBackend(KeyStoreBackend):
     """The backend for all external key stores. Event loop only; worker threads borrow the connections."""
 
     def __init__(
         self, addresses: Mapping[str, tuple[str, int]], tls: ssl.SSLContext, timeout: float, clock: Clock
     ) -> None:
         """``addresses`` maps each allowed host to the address to connect to; ``timeout`` is in seconds."""
-        self._hosts = {host.lower(): (at, ThreadPoolExecutor(THREADS, host)) for host, at in addresses.items()}
+        self._hosts = {
+            host.lower(): (address, ThreadPoolExecutor(MAX_CONCURRENT_REQUESTS_PER_HOST, host))
+            for host, address in addresses.items()
+        }
         self._tls = tls
         self._timeout = timeout
         self._clock = clock
         self._http = HttpClient(timeout, deadline_clock=clock.monotonic)
         self._idle: defaultdict[str, list[ProxyConnection]] = defaultdict(list)
 
-    async def reach(self, store: KeyStore, request: KeyStoreRequest) -> None:
+    async def connect(self, store: KeyStore, request: KeyStoreRequest) -> None:
         """Check the health of the proxy."""
-        await self.leave(store)
+        await self.disconnect(store)
         xks_proxy.check_health(
             await self._call(
                 store,
                 request,
                 "health",
-                xks_proxy.XksRequest(request_metadata=xks_proxy.request_metadata(request)),
+                xks_proxy.XksRequest(request_metadata=xks_proxy.build_request_metadata(request)),
                 xks_proxy.XksHealthResponse,
             )
         )
 
-    async def leave(self, store: KeyStore) -> None:
+    async def disconnect(self, store: KeyStore) -> None:
         """Close the idle connections. Other key stores with the same endpoint will reconnect."""
         self._close_idle(store.endpoint)
 
-    async def place(self, store: KeyStore, request: KeyStoreRequest) -> str:
+    async def provision_key(self, store: KeyStore, request: KeyStoreRequest) -> str:
         """Return the id of the external key, if it exists and is suitable."""
-        payload = xks_proxy.XksRequest(request_metadata=xks_proxy.request_metadata(request))
+        payload = xks_proxy.XksRequest(request_metadata=xks_proxy.build_request_metadata(request))
         xks_proxy.check_key(
             await self._call(store, request, f"keys/{request.key}/metadata", payload, xks_proxy.XksKeyResponse)
         )
@@ -106,11 +109,11 @@ class Proxies(KeyStoreBacking):
     async def encrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
         """Encrypt with the customer's key ARN as additional authenticated data."""
         payload = xks_proxy.XksEncryptRequest(
-            request_metadata=xks_proxy.request_metadata(request),
+            request_metadata=xks_proxy.build_request_metadata(request),
             plaintext=request.content,
             additional_authenticated_data=request.resource.encode(),
         )
-        return xks_proxy.outer_layer(
+        return xks_proxy.extract_outer_layer(
             payload,
             await self._call(store, request, f"keys/{request.key}/encrypt", payload, xks_proxy.XksEncryptResponse),
         ).encode()
@@ -122,7 +125,7 @@ class Proxies(KeyStoreBacking):
         except FormatError:
             raise ServiceError("InvalidCiphertextException") from None
         payload = xks_proxy.XksDecryptRequest(
-            request_metadata=xks_proxy.request_metadata(request),
+            request_metadata=xks_proxy.build_request_metadata(request),
             ciphertext=parts.ciphertext,
             ciphertext_metadata=parts.metadata or None,
             initialization_vector=parts.vector,
@@ -135,34 +138,36 @@ class Proxies(KeyStoreBacking):
 
     async def destroy(self, _store: KeyStore, _key: str) -> None:
         """Raise KeyStoreError: the proxy API has no such operation."""
-        raise KeyStoreError(Failure.UNSUPPORTED)
+        raise KeyStoreError(KeyStoreFailure.UNSUPPORTED)
 
-    async def random(self, _store: KeyStore, _size: int) -> bytes:
+    async def generate_random(self, _store: KeyStore, _size: int) -> bytes:
         """Raise KeyStoreError: the proxy API has no such operation."""
-        raise KeyStoreError(Failure.UNSUPPORTED)
+        raise KeyStoreError(KeyStoreFailure.UNSUPPORTED)
 
     async def _call(
         self, store: KeyStore, request: KeyStoreRequest, action: str, payload: xks_proxy.XksRequest, expected: type[T]
     ) -> T:
-        sent = xks_proxy.proxy_request(store, request.region, action, payload, self._clock.now())
-        if sent.host.lower() not in self._hosts:
-            raise KeyStoreError(Failure.UNREACHABLE)
-        address, threads = self._hosts[sent.host.lower()]
+        proxy_request = xks_proxy.build_proxy_request(store, request.region, action, payload, self._clock.now())
+        if proxy_request.host.lower() not in self._hosts:
+            raise KeyStoreError(KeyStoreFailure.UNREACHABLE)
+        address, threads = self._hosts[proxy_request.host.lower()]
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(self._timeout):
-                status, body = await loop.run_in_executor(threads, self._post, store.endpoint, address, sent)
+                status, body = await loop.run_in_executor(threads, self._post, store.endpoint, address, proxy_request)
         except TimeoutError:
-            raise KeyStoreError(Failure.LATE) from None
+            raise KeyStoreError(KeyStoreFailure.LATE) from None
         except ssl.SSLError:
-            raise KeyStoreError(Failure.NO_TLS) from None
+            raise KeyStoreError(KeyStoreFailure.NO_TLS) from None
         except OSError:
-            raise KeyStoreError(Failure.UNREACHABLE) from None
+            raise KeyStoreError(KeyStoreFailure.UNREACHABLE) from None
         except (http.client.HTTPException, ValueError):  # ValueError comes from a negative chunk length
-            raise KeyStoreError(Failure.UNREADABLE) from None
+            raise KeyStoreError(KeyStoreFailure.UNREADABLE) from None
         return xks_proxy.parse_response(status, body, expected)
 
-    def _post(self, endpoint: str, address: tuple[str, int], sent: xks_proxy.ProxyRequest) -> tuple[int, bytes]:
+    def _post(
+        self, endpoint: str, address: tuple[str, int], proxy_request: xks_proxy.ProxyRequest
+    ) -> tuple[int, bytes]:
         """Send a request, over an idle connection if possible, and return the response's status and body.
 
         The proxy may close an idle connection just as it is reused, so the request is then retried on a new one. That
@@ -173,13 +178,15 @@ class Proxies(KeyStoreBacking):
         """
         if (idle := self._take_idle(endpoint)) is not None:
             try:
-                return self._exchange(endpoint, idle, sent)
+                return self._exchange(endpoint, idle, proxy_request)
             except TimeoutError:
                 self._close_idle(endpoint)
                 raise
             except (ConnectionError, ssl.SSLError):
                 pass
-        return self._exchange(endpoint, ProxyConnection(sent.host, address, self._tls, self._timeout), sent)
+        return self._exchange(
+            endpoint, ProxyConnection(proxy_request.host, address, self._tls, self._timeout), proxy_request
+        )
 
     def _close_idle(self, endpoint: str) -> None:
         for connection in self._idle.pop(endpoint, []):
@@ -190,14 +197,18 @@ class Proxies(KeyStoreBacking):
         with suppress(IndexError):
             while True:
                 connection = self._idle[endpoint].pop()
-                if connection.is_quiet:
+                if connection.is_reusable:
                     return connection
                 connection.close()
         return None
 
-    def _exchange(self, endpoint: str, connection: ProxyConnection, sent: xks_proxy.ProxyRequest) -> tuple[int, bytes]:
+    def _exchange(
+        self, endpoint: str, connection: ProxyConnection, proxy_request: xks_proxy.ProxyRequest
+    ) -> tuple[int, bytes]:
         try:
-            response = self._http.send(connection, "POST", sent.path, sent.body, sent.headers)
+            response = self._http.send(
+                connection, "POST", proxy_request.path, proxy_request.body, proxy_request.headers
+            )
             status, body = response.status, response.read()
         except BaseException:
             connection.close()

@@ -10,34 +10,46 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final, TypeAlias
 
-from keystead.core.key_stores.store import KeyStore, KeyStoreError, apply_statuses, bindings, orphaned_keys, unbind_keys
+from keystead.core.key_stores.store import (
+    KeyStore,
+    KeyStoreError,
+    apply_statuses,
+    iter_live_bindings,
+    list_orphaned_keys,
+    unbind_keys,
+)
 from keystead.core.ports import Clock
-from keystead.core.protocols.key_store_requests import BINDING_STATUSES, BINDINGS, KeyBinding, KeyStoreRequest
-from keystead.services.key_stores.ports import Backings, backing_of
-from keystead.services.key_stores.register import Register
+from keystead.core.protocols.key_store_requests import (
+    BINDING_STATUSES_CODEC,
+    BINDINGS_CODEC,
+    KeyBinding,
+    KeyStoreRequest,
+)
+from keystead.services.key_stores.ports import Backends, get_backend
+from keystead.services.key_stores.registry import KeyStoreRegistry
 
 Reporter: TypeAlias = Callable[[str, str], object]
 """Receives the key that could not be destroyed, and the reason."""
 
-PAGE: Final = 64
-AGAIN: Final = 60.0
+PAGE_SIZE: Final = 64
+DESTROY_RETRY_INTERVAL_SECONDS: Final = 60.0
 
 
-class Reconciliation:
+class Reconciler:
     """Applies reports, and destroys orphaned keys. Event loop only."""
 
-    def __init__(self, register: Register, backings: Backings, clock: Clock, report: Reporter) -> None:
+    def __init__(self, registry: KeyStoreRegistry, backends: Backends, clock: Clock, report: Reporter) -> None:
         """``report`` logs failures."""
-        self._register = register
-        self._backings = backings
+        self._registry = registry
+        self._backends = backends
         self._clock = clock
         self._report = report
-        self._round: Iterator[KeyBinding] = iter(())
-        self._has_ended = asyncio.Event()
+        self._remaining_bindings: Iterator[KeyBinding] = iter(())
+        self._stores_changed = asyncio.Event()
 
-    def reconciled(self, request: KeyStoreRequest) -> bytes:
+    def apply_report(self, request: KeyStoreRequest) -> bytes:
         """Apply a module's report, and return the keys to report on next; raises FormatError."""
-        statuses, stores = BINDING_STATUSES.decode(request.content), self._register.stores
+        statuses, stores = BINDING_STATUSES_CODEC.decode(request.content), self._registry.stores
         reported = [
             stores[name] for name in dict.fromkeys(status.binding.store for status in statuses) if name in stores
         ]
@@ -45,43 +57,45 @@ class Reconciliation:
             after for store in reported if (after := apply_statuses(store, statuses, self._clock.now())) is not store
         ]
         if changed:
-            self._register.put(*changed)
-            self._has_ended.set()
-        return BINDINGS.encode(tuple(islice(self._round, PAGE)) or self._begun_again())
+            self._registry.put(*changed)
+            self._stores_changed.set()
+        return BINDINGS_CODEC.encode(tuple(islice(self._remaining_bindings, PAGE_SIZE)) or self._start_round())
 
     async def run(self) -> None:
         """Destroy orphaned keys until cancelled."""
         while True:
-            self._has_ended.clear()
-            await self.destroy()
+            self._stores_changed.clear()
+            await self.destroy_orphaned_keys()
             with suppress(TimeoutError):
-                async with asyncio.timeout(AGAIN):
-                    await self._has_ended.wait()
+                async with asyncio.timeout(DESTROY_RETRY_INTERVAL_SECONDS):
+                    await self._stores_changed.wait()
 
-    async def destroy(self) -> None:
+    async def destroy_orphaned_keys(self) -> None:
         """Destroy the orphaned keys of every connected key store."""
-        for store in list(self._register.stores.values()):
+        for store in list(self._registry.stores.values()):
             if store.state == "CONNECTED":
-                await self._destroyed(store)
+                await self._destroy_orphans_in_store(store)
 
-    async def _destroyed(self, store: KeyStore) -> None:
+    async def _destroy_orphans_in_store(self, store: KeyStore) -> None:
         """Destroy the orphaned keys of one key store, up to the first failure."""
-        gone = []
-        for key in orphaned_keys(store):
+        destroyed = []
+        for key in list_orphaned_keys(store):
             try:
-                await backing_of(self._backings, store).destroy(store, key)
+                await get_backend(self._backends, store).destroy(store, key)
             except KeyStoreError as failure:
                 self._report(key, str(failure))
                 break
-            gone.append(key)
-        present = self._register.stores.get(store.id)
-        if gone and present is not None:
+            destroyed.append(key)
+        current = self._registry.stores.get(store.id)
+        if destroyed and current is not None:
             try:
-                self._register.put(unbind_keys(present, *gone))
+                self._registry.put(unbind_keys(current, *destroyed))
             except OSError as error:  # the next attempt repeats it, which is harmless
-                self._report(gone[0], str(error))
+                self._report(destroyed[0], str(error))
 
-    def _begun_again(self) -> tuple[KeyBinding, ...]:
+    def _start_round(self) -> tuple[KeyBinding, ...]:
         """Start the next round, and return its first page."""
-        self._round = iter([binding for store in self._register.stores.values() for binding in bindings(store)])
-        return tuple(islice(self._round, PAGE))
+        self._remaining_bindings = iter(
+            [binding for store in self._registry.stores.values() for binding in iter_live_bindings(store)]
+        )
+        return tuple(islice(self._remaining_bindings, PAGE_SIZE))

@@ -6,22 +6,22 @@ from collections.abc import Callable, Iterator
 from keystead.core import metrics
 from keystead.core.domain.state import DomainState
 from keystead.core.key_stores.administration import find_store
-from keystead.core.key_stores.store import EXTERNAL, KeyStore, KeyStoreError, bind_key
-from keystead.core.keys.metadata import StoreKey
-from keystead.core.metrics import Durations, Sample
-from keystead.core.operations.key_store_port import key_unavailable
-from keystead.core.operations.quotas import KEY_STORE, SHARED, spend, throttled
+from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore, KeyStoreError, bind_key
+from keystead.core.keys.metadata import BackingKey
+from keystead.core.metrics import DurationHistogram, Sample
+from keystead.core.operations.key_store_port import build_key_unavailable_error
+from keystead.core.operations.quotas import KEY_STORE_QUOTA, SHARED_QUOTA_RATES, build_throttling_error, spend_quota
 from keystead.core.ports import Clock
 from keystead.core.protocols import key_store_requests
-from keystead.core.protocols.signed import active_members
+from keystead.core.protocols.signed import get_active_member_keys
 from keystead.errors import ServiceError
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.key_stores.administration import Administration
-from keystead.services.key_stores.ports import Backings, backing_of
-from keystead.services.key_stores.reconciliation import Reconciliation
-from keystead.services.key_stores.register import Register
+from keystead.services.key_stores.administration import KeyStoreManager
+from keystead.services.key_stores.ports import Backends, get_backend
+from keystead.services.key_stores.reconciliation import Reconciler
+from keystead.services.key_stores.registry import KeyStoreRegistry
 
-_CONNECTED = b"1"
+_CONNECTED_RESPONSE = b"1"
 
 
 class RequestHandler:
@@ -29,29 +29,29 @@ class RequestHandler:
 
     def __init__(
         self,
-        register: Register,
-        administration: Administration,
-        reconciliation: Reconciliation,
-        backings: Backings,
+        registry: KeyStoreRegistry,
+        manager: KeyStoreManager,
+        reconciler: Reconciler,
+        backends: Backends,
         state: Callable[[], DomainState],
         clock: Clock,
         key: OperatorKey,
-        rate: float = SHARED[KEY_STORE],
+        rate: float = SHARED_QUOTA_RATES[KEY_STORE_QUOTA],
     ) -> None:
         """``state`` returns the newest known domain state, and ``key`` signs responses.
 
         ``rate`` is the maximum number of requests per second for each key store.
         """
-        self._register = register
-        self._administration = administration
-        self._reconciliation = reconciliation
-        self._backings = backings
+        self._registry = registry
+        self._manager = manager
+        self._reconciler = reconciler
+        self._backends = backends
         self._state = state
         self._clock = clock
         self._key = key
         self._rate = rate
-        self._due: dict[str, float] = {}
-        self._durations: defaultdict[str, Durations] = defaultdict(Durations)
+        self._quota_states: dict[str, float] = {}
+        self._durations: defaultdict[str, DurationHistogram] = defaultdict(DurationHistogram)
         self._errors: Counter[tuple[str, str]] = Counter()
 
     def samples(self) -> Iterator[Sample]:
@@ -61,84 +61,84 @@ class RequestHandler:
         for (task, code), count in self._errors.items():
             yield metrics.KEY_STORE_ERRORS.sample(count, task, code)
 
-    async def answer(self, encoded: bytes) -> bytes:
+    async def handle_request(self, encoded: bytes) -> bytes:
         """Return the signed response; raises Refusal unless an active member of the domain signed the request."""
-        request = key_store_requests.verified_request(encoded, active_members(self._state()), self._clock.now())
-        began = self._clock.monotonic()
+        request = key_store_requests.verify_request(encoded, get_active_member_keys(self._state()), self._clock.now())
+        started = self._clock.monotonic()
         try:
             content = await self._perform(request)
-            await self._register.until_shared()
-            answer = key_store_requests.KeyStoreResponse(request=encoded, content=content)
+            await self._registry.wait_until_shared()
+            response = key_store_requests.KeyStoreResponse(request=encoded, content=content)
         except ServiceError as error:
             self._errors[request.task, error.code] += 1
-            answer = key_store_requests.KeyStoreResponse(request=encoded, code=error.code, message=error.message)
-        self._durations[request.task].add(self._clock.monotonic() - began)
-        return key_store_requests.signed_response(answer, self._key.sign_ed25519)
+            response = key_store_requests.KeyStoreResponse(request=encoded, code=error.code, message=error.message)
+        self._durations[request.task].add(self._clock.monotonic() - started)
+        return key_store_requests.sign_response(response, self._key.sign_ed25519)
 
     async def _perform(self, request: key_store_requests.KeyStoreRequest) -> bytes:
         match request.task:
             case "manage":
-                return await self._administration.perform(request)
+                return await self._manager.perform(request)
             case "place":
-                return await self._place_key(request)
+                return await self._provision_key(request)
             case "random":
-                return await self._random_bytes(request)
+                return await self._generate_random(request)
             case "look":
                 return self._read_state(request)
             case "reconcile":
-                return self._reconciliation.reconciled(request)
+                return self._reconciler.apply_report(request)
             case "encrypt" | "decrypt":
                 return await self._use_key(request)
 
-    async def _place_key(self, request: key_store_requests.KeyStoreRequest) -> bytes:
-        store = self._connected(request)
+    async def _provision_key(self, request: key_store_requests.KeyStoreRequest) -> bytes:
+        store = self._require_connected_store(request)
         if request.content != store.type.encode():
             raise ServiceError("ValidationException", f"The Origin of a key in this key store is {store.type}.")
         try:
-            key = await backing_of(self._backings, store).place(store, request)
+            key = await get_backend(self._backends, store).provision_key(store, request)
         except KeyStoreError as failure:
-            raise failure.placing() from None
-        store = self._connected(request)  # checked again: it may have been disconnected meanwhile
-        self._register.put(bind_key(store, key, request.resource, self._clock.now()))
-        return key_store_requests.STORE_KEYS.encode(StoreKey(store=store.id, key=key, cluster=store.cluster))
+            raise failure.to_create_key_error() from None
+        store = self._require_connected_store(request)  # checked again: it may have been disconnected meanwhile
+        self._registry.put(bind_key(store, key, request.resource, self._clock.now()))
+        return key_store_requests.BACKING_KEY_CODEC.encode(BackingKey(store=store.id, key=key, cluster=store.cluster))
 
-    async def _random_bytes(self, request: key_store_requests.KeyStoreRequest) -> bytes:
-        store = find_store(self._register.stores, request.account, request.store)
-        if store.type == EXTERNAL:
+    async def _generate_random(self, request: key_store_requests.KeyStoreRequest) -> bytes:
+        store = find_store(self._registry.stores, request.account, request.store)
+        if store.type == EXTERNAL_STORE_TYPE:
             raise ServiceError("UnsupportedOperationException", "External key stores cannot generate random bytes.")
-        connected = self._connected(request)
-        self._count(connected)
+        connected = self._require_connected_store(request)
+        self._consume_quota(connected)
         try:
-            return await backing_of(self._backings, connected).random(connected, int(request.content))
+            return await get_backend(self._backends, connected).generate_random(connected, int(request.content))
         except KeyStoreError as failure:
-            raise failure.placing() from None
+            raise failure.to_create_key_error() from None
 
     def _read_state(self, request: key_store_requests.KeyStoreRequest) -> bytes:
-        store = self._register.stores.get(request.store)
-        return _CONNECTED if store is not None and store.state == "CONNECTED" else b""
+        store = self._registry.stores.get(request.store)
+        return _CONNECTED_RESPONSE if store is not None and store.state == "CONNECTED" else b""
 
     async def _use_key(self, request: key_store_requests.KeyStoreRequest) -> bytes:
-        store = self._register.stores.get(request.store)
+        store = self._registry.stores.get(request.store)
         if store is None or store.state != "CONNECTED":
-            raise key_unavailable(request.resource)
-        self._count(store)
+            raise build_key_unavailable_error(request.resource)
+        self._consume_quota(store)
         if request.key not in store.keys:  # its record was written after the grace period
-            self._register.put(bind_key(store, request.key, request.resource, self._clock.now()))
+            self._registry.put(bind_key(store, request.key, request.resource, self._clock.now()))
         try:
-            backing = backing_of(self._backings, store)
-            return await (backing.encrypt if request.task == "encrypt" else backing.decrypt)(store, request)
+            backend = get_backend(self._backends, store)
+            return await (backend.encrypt if request.task == "encrypt" else backend.decrypt)(store, request)
         except KeyStoreError as failure:
-            raise failure.using() from None
+            raise failure.to_usage_error() from None
 
-    def _count(self, store: KeyStore) -> None:
+    def _consume_quota(self, store: KeyStore) -> None:
         """Count a request against the key store's quota, or raise ThrottlingException without counting it."""
-        due = spend(self._due.get(store.id, 0.0), self._clock.monotonic(), self._rate)
+        due = spend_quota(self._quota_states.get(store.id, 0.0), self._clock.monotonic(), self._rate)
         if due is None:
-            raise throttled()
-        self._due[store.id] = due
+            raise build_throttling_error()
+        self._quota_states[store.id] = due
 
-    def _connected(self, request: key_store_requests.KeyStoreRequest) -> KeyStore:
-        store = find_store(self._register.stores, request.account, request.store)
+    def _require_connected_store(self, request: key_store_requests.KeyStoreRequest) -> KeyStore:
+        store = find_store(self._registry.stores, request.account, request.store)
         if store.state != "CONNECTED":
-            raise store.invalid_state()
+            raise store.build_invalid_state_error()
         return store

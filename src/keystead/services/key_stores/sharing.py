@@ -12,95 +12,101 @@ from keystead.core.ports import Disk, Randomness
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError, SealError
 from keystead.persistence.database import Database
 from keystead.persistence.sealed_file import SealedFile
-from keystead.persistence.shared_register import KEY_STORES, SharedRegister, newest
+from keystead.persistence.shared_store import KEY_STORE_REGISTRY_NAME, SharedStore, fetch_sealed_store
 from keystead.primitives.secret import Secret
-from keystead.services.key_stores.register import Register
+from keystead.services.key_stores.registry import KeyStoreRegistry
 
-AskForKeys: TypeAlias = Callable[[], Awaitable[Sequence[Secret]]]
+KeyFetcher: TypeAlias = Callable[[], Awaitable[Sequence[Secret]]]
 """Returns the registry's keys, newest first, or none if there are none yet. Raises PeerUnavailable, Refusal."""
-_LOOK_AT_DATABASE: Final = 1.0
-_LOOK_AT_KEYS: Final = 2.0
+_OPEN_RETRY_INTERVAL_SECONDS: Final = 1.0
+_KEY_POLL_INTERVAL_SECONDS: Final = 2.0
 
 
-def open_register(disk: Disk, randomness: Randomness) -> Register:
+def open_registry(disk: Disk, randomness: Randomness) -> KeyStoreRegistry:
     """Return this host's registry; raises OperatorError."""
     try:
-        return Register(disk, randomness)
+        return KeyStoreRegistry(disk, randomness)
     except Refusal as error:
         raise OperatorError(f"the key store registry cannot be read: {error}", "restore a backup") from None
 
 
-async def take_over(file: SealedFile, database: Database, ask: AskForKeys) -> None:
+async def pull_shared_registry(file: SealedFile, database: Database, fetch_keys: KeyFetcher) -> None:
     """Replace the local file with the one in the database, unless the local one is newer.
 
     If both have the same generation, the database wins, because a change is stored there before the client gets its
     response. Raises SealError or FormatError if no available key opens it, PeerUnavailable, RepositoryError.
     """
-    stored = await newest(database, KEY_STORES)
-    if stored is None or stored == file.sealed or file.generation_of(stored) < file.generation_of(file.sealed):
+    stored = await fetch_sealed_store(database, KEY_STORE_REGISTRY_NAME)
+    if stored is None or stored == file.sealed or file.parse_generation(stored) < file.parse_generation(file.sealed):
         return
     try:
-        file.put(stored)
+        file.replace_from_peer(stored)
     except SealError:
-        for key in await ask():
+        for key in await fetch_keys():
             with suppress(SealError):
-                file.put(stored, key)
+                file.replace_from_peer(stored, key)
                 return
         raise
 
 
-async def until_opened(file: SealedFile, database: Database, ask: AskForKeys, report: Callable[[str], object]) -> None:
+async def wait_until_readable(
+    file: SealedFile, database: Database, fetch_keys: KeyFetcher, report: Callable[[str], object]
+) -> None:
     """Return once this host can open the shared registry. Until then it must not take over from another host."""
     while True:
         try:
-            await take_over(file, database, ask)
+            await pull_shared_registry(file, database, fetch_keys)
         except RepositoryError:
-            await asyncio.sleep(_LOOK_AT_DATABASE)
+            await asyncio.sleep(_OPEN_RETRY_INTERVAL_SECONDS)
         except (PeerUnavailable, Refusal) as error:
             report(str(error))
-            await asyncio.sleep(_LOOK_AT_DATABASE)
+            await asyncio.sleep(_OPEN_RETRY_INTERVAL_SECONDS)
         else:
             return
 
 
-async def open_shared_register(disk: Disk, database: Database, ask: AskForKeys, randomness: Randomness) -> Register:
+async def open_shared_registry(
+    disk: Disk, database: Database, fetch_keys: KeyFetcher, randomness: Randomness
+) -> KeyStoreRegistry:
     """Return the newest registry of all hosts, set up to share every change; raises OperatorError."""
 
     async def share(file: SealedFile) -> None:
-        await SharedRegister(database, KEY_STORES, file).synchronize()
+        await SharedStore(database, KEY_STORE_REGISTRY_NAME, file).synchronize()
 
-    file = open_register(disk, randomness).file
+    file = open_registry(disk, randomness).file
     try:
-        await take_over(file, database, ask)
+        await pull_shared_registry(file, database, fetch_keys)
         await share(file)
     except (RepositoryError, PeerUnavailable, Refusal) as error:
         raise OperatorError(
-            f"cannot read the shared key stores: {error}", "check the database", may_pass=True
+            f"cannot read the shared key stores: {error}", "check the database", is_transient=True
         ) from None
-    register = open_register(disk, randomness)
-    register.share = share
-    return register
+    registry = open_registry(disk, randomness)
+    registry.share = share
+    return registry
 
 
-async def follow_keys(register: Register, ask: AskForKeys, report: Callable[[str], object]) -> None:
+async def poll_for_new_keys(
+    registry: KeyStoreRegistry, fetch_keys: KeyFetcher, report: Callable[[str], object]
+) -> None:
     """Reseal the registry whenever there is a newer key, until cancelled."""
     has_failed = False
     while True:
         try:
-            await use_newest_key(register, ask)
+            await use_newest_key(registry, fetch_keys)
         except (PeerUnavailable, Refusal, RepositoryError, OSError) as error:
             if has_failed:  # a single failure is normal while the authentication service starts
                 report(str(error))
             has_failed = True
         else:
             has_failed = False
-        await asyncio.sleep(_LOOK_AT_KEYS)
+        await asyncio.sleep(_KEY_POLL_INTERVAL_SECONDS)
 
 
-async def use_newest_key(register: Register, ask: AskForKeys) -> None:
+async def use_newest_key(registry: KeyStoreRegistry, fetch_keys: KeyFetcher) -> None:
     """Reseal the registry under the newest key, and share the result with other hosts.
 
     Raises PeerUnavailable, Refusal, RepositoryError, OSError.
     """
-    register.use_keys(await ask())
-    await register.until_shared()
+    registry.use_keys(await fetch_keys())
+    await registry.wait_until_shared()

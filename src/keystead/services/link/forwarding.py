@@ -8,15 +8,15 @@ from typing import Final, cast
 from keystead.core.ports import ChannelHandler
 from keystead.transport.unix import UnixChannel
 
-UNSENT: Final = 256 * 1024
+MAX_WRITE_BUFFER_BYTES: Final = 256 * 1024
 """When a connection has more unsent bytes than this, reading from the other connection pauses."""
-LINGER: Final = 5.0
+LINGER_SECONDS: Final = 5.0
 """Time for a peer to read the remaining bytes after the other connection has closed."""
-SILENCE: Final = 2
+DEAD_PEER_TIMEOUT_SECONDS: Final = 2
 """The kernel closes a connection to another host after this long without a TCP acknowledgement."""
 
 
-def end_with_silence(connection: socket.socket) -> None:
+def enable_dead_peer_detection(connection: socket.socket) -> None:
     """Have the kernel close the connection when the other host vanishes. Accepted connections inherit this.
 
     The connection also closes if the other host reads no data for the same time (tcp(7), TCP_USER_TIMEOUT).
@@ -24,30 +24,30 @@ def end_with_silence(connection: socket.socket) -> None:
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE * 1000)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_PEER_TIMEOUT_SECONDS * 1000)
 
 
-class End(asyncio.Protocol):
+class ForwardingEnd(asyncio.Protocol):
     """One end of a forwarded connection. Data that arrives before ``join`` is buffered."""
 
-    def __init__(self, made: Callable[["End"], None] | None = None) -> None:
+    def __init__(self, on_connected: Callable[["ForwardingEnd"], None] | None = None) -> None:
         """``on_connected`` is called when the connection is open."""
-        self.ended: Callable[[End], None] | None = None
+        self.on_closed: Callable[[ForwardingEnd], None] | None = None
         """Called when the connection has closed."""
-        self.other: End | None = None
+        self.other: ForwardingEnd | None = None
         """The end that receives this end's data."""
-        self.early = bytearray()
+        self.early_data = bytearray()
         """Data received before ``join`` or ``hand_over``."""
-        self._made = made
+        self._on_connected = on_connected
         self._transport: asyncio.Transport | None = None
-        self._lingering: asyncio.TimerHandle | None = None
+        self._linger_timer: asyncio.TimerHandle | None = None
 
     @property
     def transport(self) -> asyncio.Transport | None:
         """The open connection; None if it is not open, or is closing."""
         return None if self._transport is None or self._transport.is_closing() else self._transport
 
-    def join(self, other: "End") -> None:
+    def join(self, other: "ForwardingEnd") -> None:
         """Start forwarding between both ends. When either closes, the other closes too."""
         self.other, other.other = other, self
         for end, opposite in ((self, other), (other, self)):
@@ -56,7 +56,7 @@ class End(asyncio.Protocol):
                 return
             end.transport.resume_reading()
         for end, opposite in ((self, other), (other, self)):
-            early, end.early = end.early, bytearray()
+            early, end.early_data = end.early_data, bytearray()
             opposite.write(early)
 
     def hand_over(self, handler: ChannelHandler) -> None:
@@ -67,7 +67,7 @@ class End(asyncio.Protocol):
         channel = UnixChannel(handler, lambda _: self.connection_lost(None))
         self.transport.set_protocol(channel)
         channel.connection_made(self.transport)
-        channel.data_received(bytes(self.early))
+        channel.data_received(bytes(self.early_data))
         self.transport.resume_reading()
 
     def write(self, data: bytes | bytearray) -> None:
@@ -78,7 +78,7 @@ class End(asyncio.Protocol):
     def close(self) -> None:
         """Close once all data is sent, or after LINGER_SECONDS."""
         if self.transport is not None:
-            self._lingering = asyncio.get_running_loop().call_later(LINGER, self.abort)
+            self._linger_timer = asyncio.get_running_loop().call_later(LINGER_SECONDS, self.abort)
             self.transport.close()
 
     def abort(self) -> None:
@@ -89,19 +89,19 @@ class End(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Store the transport, and call ``on_connected``."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport is not a subclass
-        self._transport.set_write_buffer_limits(high=UNSENT)
-        if self._made is not None:
-            self._made(self)
+        self._transport.set_write_buffer_limits(high=MAX_WRITE_BUFFER_BYTES)
+        if self._on_connected is not None:
+            self._on_connected(self)
 
     def data_received(self, data: bytes) -> None:
         """Forward the data, or buffer it if there is no other end yet."""
         if self.other is not None:
             self.other.write(data)
             return
-        self.early += data
-        self.hold_back()
+        self.early_data += data
+        self.handle_early_data()
 
-    def hold_back(self) -> None:
+    def handle_early_data(self) -> None:
         """Pause reading until there is another end."""
         if self.transport is not None:
             self.transport.pause_reading()
@@ -119,10 +119,10 @@ class End(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio names it
         """Close the other end."""
         self._transport = None
-        if self._lingering is not None:
-            self._lingering.cancel()
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
         other, self.other = self.other, None
         if other is not None:
             other.close()
-        if self.ended is not None:
-            self.ended(self)
+        if self.on_closed is not None:
+            self.on_closed(self)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from keystead.core.protocols.links import MOST_HOSTS, HostAddress, Hosts
+from keystead.core.protocols.links import MAX_HOSTS, HostAddress, HostList
 
 
 class KnownHosts:
@@ -19,59 +19,59 @@ class KnownHosts:
         self.own: HostAddress | None = None
         """This host's address as announced to others; None if it is unknown."""
         self._known = dict(known)
-        self._named: Mapping[str, HostAddress] | None = None
+        self._configured: Mapping[str, HostAddress] | None = None
         """The addresses that an operator has configured; None until they are first read."""
-        self._heard: set[str] = set()
+        self._self_announced: set[str] = set()
         """Hosts that have announced their own address."""
         self._listed: set[str] = set()
         """Hosts that the domain listed at the last check."""
 
-    def name(self, hosts: Mapping[str, HostAddress]) -> None:
+    def apply_configured(self, hosts: Mapping[str, HostAddress]) -> None:
         """Merge the addresses that an operator has configured on this host.
 
         A changed address replaces the known one. So does a newly configured address, unless that host has announced its
         own.
         """
-        before = hosts if self._named is None else self._named
-        for name, one in hosts.items():
-            is_new = name not in before and name not in self._heard
-            if name not in self._known or is_new or one != before.get(name, one):
-                self._known[name] = one
-        self._named = hosts
+        before = hosts if self._configured is None else self._configured
+        for name, address in hosts.items():
+            is_new = name not in before and name not in self._self_announced
+            if name not in self._known or is_new or address != before.get(name, address):
+                self._known[name] = address
+        self._configured = hosts
 
-    def hear(self, sender: str, told: Hosts) -> None:
+    def merge_announcement(self, sender: str, announcement: HostList) -> None:
         """Merge another link's announcement. It overrides the sender's own address, and only adds unknown hosts."""
-        if told.own is not None:
-            self._known[sender] = told.own
-            self._heard.add(sender)
-        for name, one in told.others:
-            if name not in self._known and self._has_room():
-                self._known[name] = one
+        if announcement.own is not None:
+            self._known[sender] = announcement.own
+            self._self_announced.add(sender)
+        for name, address in announcement.others:
+            if name not in self._known and self._ensure_capacity():
+                self._known[name] = address
 
-    def _has_room(self) -> bool:
+    def _ensure_capacity(self) -> bool:
         """Return whether another host fits, evicting an unlisted one if needed: a compromised link can invent hosts."""
-        if len(self._known) >= MOST_HOSTS:
-            unlisted = next((name for name in self._known if name not in self._listed | self._heard), None)
+        if len(self._known) >= MAX_HOSTS:
+            unlisted = next((name for name in self._known if name not in self._listed | self._self_announced), None)
             if unlisted is None:
                 return False
             del self._known[unlisted]
         return True
 
-    def others(self, is_listed: Callable[[str], bool]) -> dict[str, HostAddress]:
+    def select_listed_hosts(self, is_listed: Callable[[str], bool]) -> dict[str, HostAddress]:
         """Return the other hosts whose links the domain lists."""
-        found = {name: one for name, one in sorted(self._known.items()) if is_listed(name)}
-        self._listed = set(found)
-        return found
+        listed = {name: address for name, address in sorted(self._known.items()) if is_listed(name)}
+        self._listed = set(listed)
+        return listed
 
-    def told(self) -> Hosts:
+    def build_announcement(self) -> HostList:
         """Return the addresses to announce to other links, with the hosts that the domain lists first."""
         known = sorted(self._known.items(), key=lambda entry: (entry[0] not in self._listed, entry[0]))
-        can_be_told = [(name, one) for name, one in known if _can_be_told(one)]
-        own = self.own if self.own is not None and _can_be_told(self.own) else None
-        return Hosts(own, tuple(can_be_told[:MOST_HOSTS]))
+        announceable = [(name, address) for name, address in known if _is_announceable(address)]
+        own = self.own if self.own is not None and _is_announceable(self.own) else None
+        return HostList(own, tuple(announceable[:MAX_HOSTS]))
 
 
-def _can_be_told(host: HostAddress) -> bool:
+def _is_announceable(host: HostAddress) -> bool:
     """Return whether other links accept this address. An operator may configure one that is valid only locally."""
     try:
         msgspec.convert(msgspec.to_builtins(host), HostAddress)

@@ -9,15 +9,15 @@ from keystead.core.backoff import Backoff
 from keystead.core.ports import Randomness
 from keystead.core.protocols import links
 from keystead.errors import PeerUnavailable, Refusal
-from keystead.services.link.documents import DocumentExchange, DomainDocuments, EventLog
-from keystead.services.link.forwarding import End, end_with_silence
-from keystead.services.link.trust import Trust
+from keystead.services.link.documents import DocumentExchange, DocumentSynchronizer, EventLog
+from keystead.services.link.forwarding import ForwardingEnd, enable_dead_peer_detection
+from keystead.services.link.trust import LinkAuthenticator
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.unix import BoundSocket
 
-PATIENCE: Final = 2.0
+CONNECT_TIMEOUT_SECONDS: Final = 2.0
 """Includes the TLS handshake."""
-STABLE: Final = 1.0
+STABLE_CONNECTION_SECONDS: Final = 1.0
 """A connection that lasts this long resets the backoff."""
 
 
@@ -33,25 +33,25 @@ class PeerAddress(NamedTuple):
 class Peer:
     """The link of another host."""
 
-    def __init__(self, address: PeerAddress, trust: Trust, log: EventLog) -> None:
+    def __init__(self, address: PeerAddress, trust: LinkAuthenticator, log: EventLog) -> None:
         """Connections are opened on demand."""
         self.name = address.name
-        self.connected = False
+        self.is_connected = False
         """Whether a document exchange with this link is running."""
         self._address = address
         self._trust = trust
         self._log = log
 
-    async def connect(self, opening: links.Opening) -> End:
+    async def connect(self, opening: links.Opening) -> ForwardingEnd:
         """Open a new connection and send ``opening`` as its first message; raises PeerUnavailable."""
-        end = End()
+        end = ForwardingEnd()
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
                 await asyncio.get_running_loop().create_connection(
                     lambda: end,
                     self._address.host,
                     self._address.port,
-                    ssl=self._trust.client(self.name),
+                    ssl=self._trust.get_client_context(self.name),
                     server_hostname="",
                 )
             self._trust.admit(end, self.name)
@@ -62,37 +62,37 @@ class Peer:
             end.abort()
             raise PeerUnavailable(str(refusal)) from None
         if end.transport is not None:
-            end_with_silence(end.transport.get_extra_info("socket"))
-        message = links.OPENINGS.encode(opening)
+            enable_dead_peer_detection(end.transport.get_extra_info("socket"))
+        message = links.OPENING_CODEC.encode(opening)
         end.write(len(message).to_bytes(4, "big") + message)
         return end
 
-    async def exchange_documents(self, documents: DomainDocuments, randomness: Randomness) -> None:
+    async def exchange_documents(self, documents: DocumentSynchronizer, randomness: Randomness) -> None:
         """Maintain a document exchange with the other link until cancelled."""
         loop = asyncio.get_running_loop()
         backoff = Backoff(jitter=randomness)
         while True:
-            begun = loop.time()
+            started = loop.time()
             try:
-                end = await self.connect(links.Exchange(documents.domain))
+                end = await self.connect(links.OpenExchange(documents.domain))
             except PeerUnavailable as error:
-                self._log.rarely("warning", "host_unreachable", host=self.name, reason=str(error))
+                self._log.log_throttled("warning", "host_unreachable", host=self.name, reason=str(error))
             else:
-                described = _described(end)
+                tls_fields = _describe_tls(end)
                 exchange = DocumentExchange(documents, self.name, accepted=False)
                 end.hand_over(exchange)
-                await exchange.begun.wait()
+                await exchange.started.wait()
                 if exchange.newest is None:  # in TLS 1.3, a client learns of its rejection only after the handshake
-                    self._log.rarely("warning", "host_refused", host=self.name)
+                    self._log.log_throttled("warning", "host_refused", host=self.name)
                 else:
-                    self.connected = True
-                    self._log.info("host_connected", host=self.name, **described)
+                    self.is_connected = True
+                    self._log.info("host_connected", host=self.name, **tls_fields)
                 try:
                     await exchange.ended.wait()
                 finally:
                     exchange.close()
-                    self.connected = False
-                if loop.time() - begun >= STABLE:
+                    self.is_connected = False
+                if loop.time() - started >= STABLE_CONNECTION_SECONDS:
                     backoff.reset()
             await asyncio.sleep(backoff.next_delay())
 
@@ -103,11 +103,11 @@ class RemoteService:
     def __init__(self, peer: Peer, service: str, bound: BoundSocket, log: EventLog) -> None:
         """Accept connections on the bound socket."""
         self._peer = peer
-        self._opening = links.Forward(service)
+        self._opening = links.OpenForwarding(service)
         self._bound = bound
         self._log = log
         self._connecting: set[asyncio.Task[None]] = set()
-        self._acceptor = Acceptor(bound.socket, lambda: End(self._made), lambda: False)
+        self._acceptor = Acceptor(bound.socket, lambda: ForwardingEnd(self._start_forwarding), lambda: False)
 
     async def close(self) -> None:
         """Accept no more connections, and release the address. Open connections stay."""
@@ -116,16 +116,16 @@ class RemoteService:
             task.cancel()
         self._bound.release()
 
-    def _made(self, local: End) -> None:
+    def _start_forwarding(self, local: ForwardingEnd) -> None:
         task = asyncio.get_running_loop().create_task(self._forward(local))
         self._connecting.add(task)
         task.add_done_callback(self._connecting.discard)
 
-    async def _forward(self, local: End) -> None:
+    async def _forward(self, local: ForwardingEnd) -> None:
         try:
             local.join(await self._peer.connect(self._opening))
         except PeerUnavailable as error:
-            self._log.rarely("warning", "host_unreachable", host=self._peer.name, reason=str(error))
+            self._log.log_throttled("warning", "host_unreachable", host=self._peer.name, reason=str(error))
             local.abort()
 
 
@@ -134,8 +134,8 @@ class Peers:
 
     def __init__(
         self,
-        trust: Trust,
-        documents: DomainDocuments,
+        trust: LinkAuthenticator,
+        documents: DocumentSynchronizer,
         bind: Callable[[str, str], BoundSocket],
         randomness: Randomness,
         log: EventLog,
@@ -149,9 +149,9 @@ class Peers:
         self._exchanges: dict[PeerAddress, tuple[Peer, asyncio.Task[None]]] = {}
         self._services: dict[tuple[PeerAddress, str], RemoteService] = {}
 
-    def connected(self) -> dict[str, bool]:
+    def get_connection_states(self) -> dict[str, bool]:
         """Return, for each host name, whether a document exchange with that host is running."""
-        return {peer.name: peer.connected for peer, _ in self._exchanges.values()}
+        return {peer.name: peer.is_connected for peer, _ in self._exchanges.values()}
 
     async def use(self, wanted: Mapping[PeerAddress, Collection[str]], tasks: asyncio.TaskGroup) -> None:
         """Link to exactly these hosts, and forward to the listed services on each.
@@ -173,7 +173,7 @@ class Peers:
             self._services[address, service] = RemoteService(peer, service, bound, self._log)
 
 
-def _described(end: End) -> dict[str, Any]:
+def _describe_tls(end: ForwardingEnd) -> dict[str, Any]:
     """Return a connection's cipher and, from Python 3.15, its key exchange group, as log fields."""
     tls: ssl.SSLObject | None = None if end.transport is None else end.transport.get_extra_info("ssl_object")
     if tls is None:

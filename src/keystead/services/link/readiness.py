@@ -4,11 +4,11 @@ from contextlib import suppress
 
 from keystead.core import metrics
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock
-from keystead.core.protocols.monitoring import REPORTS, Report
+from keystead.core.protocols.monitoring import REPORT_CODEC, MonitoringReport
 from keystead.errors import FormatError
 
 
-class Readiness:
+class ReadinessTracker:
     """Tracks the front ends on this host that can serve requests. Each keeps a connection open while it can.
 
     If a front end exits for any reason, the kernel closes its connection.
@@ -17,25 +17,27 @@ class Readiness:
     def __init__(self, clock: Clock) -> None:
         """Start with no ready front end."""
         self._clock = clock
-        self._ready: set[FrontEndPresence] = set()
+        self._ready: set[FrontEndConnection] = set()
 
     def accept(self) -> ChannelHandler:
         """Return the handler of a front end's connection."""
-        return FrontEndPresence(self._ready)
+        return FrontEndConnection(self._ready)
 
-    async def report(self) -> Report:
+    async def build_report(self) -> MonitoringReport:
         """Return the report for other hosts: time, readiness, and the earliest certificate expiry."""
         problem = "" if self._ready else "no front end can serve requests"
         samples = [metrics.HOST_TIME.sample(self._clock.now() / 1000)]
-        if ends := [one.certificate_expires for one in self._ready if one.certificate_expires is not None]:
-            samples.append(metrics.CERTIFICATE_EXPIRES.sample(min(ends)))
-        return Report(problem, tuple(samples))
+        if expiries := [
+            front_end.certificate_expires for front_end in self._ready if front_end.certificate_expires is not None
+        ]:
+            samples.append(metrics.CERTIFICATE_EXPIRES.sample(min(expiries)))
+        return MonitoringReport(problem, tuple(samples))
 
 
-class FrontEndPresence(ChannelHandler):
+class FrontEndConnection(ChannelHandler):
     """The connection of a front end that can serve requests."""
 
-    def __init__(self, ready: "set[FrontEndPresence]") -> None:
+    def __init__(self, ready: "set[FrontEndConnection]") -> None:
         self._ready = ready
         self.certificate_expires: float | None = None
         """The Unix time in seconds that the front end last reported."""
@@ -47,7 +49,7 @@ class FrontEndPresence(ChannelHandler):
     def received(self, message: Buffer) -> None:
         """Record when the front end's certificate expires."""
         with suppress(FormatError):
-            self.certificate_expires = REPORTS.decode(message).time(metrics.CERTIFICATE_EXPIRES)
+            self.certificate_expires = REPORT_CODEC.decode(message).get_timestamp(metrics.CERTIFICATE_EXPIRES)
 
     def closed(self) -> None:
         """Stop counting the front end as ready."""

@@ -7,18 +7,18 @@ from typing import Final
 
 from keystead.core.protocols import links
 from keystead.errors import Refusal
-from keystead.services.link.documents import DocumentExchange, DomainDocuments, EventLog
-from keystead.services.link.forwarding import End, end_with_silence
-from keystead.services.link.readiness import Readiness
-from keystead.services.link.trust import Trust
+from keystead.services.link.documents import DocumentExchange, DocumentSynchronizer, EventLog
+from keystead.services.link.forwarding import ForwardingEnd, enable_dead_peer_detection
+from keystead.services.link.readiness import ReadinessTracker
+from keystead.services.link.trust import LinkAuthenticator
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.monitoring import ReportSender
-from keystead.transport.unix import socket_path
+from keystead.transport.unix import parse_socket_path
 
-PATIENCE: Final = 5.0
+HANDSHAKE_TIMEOUT_SECONDS: Final = 5.0
 """Applies separately to the TLS handshake and to the first message."""
-MOST_HANDSHAKES: Final = 512
-_PREFIX: Final = 4
+MAX_CONCURRENT_HANDSHAKES: Final = 512
+_LENGTH_PREFIX_BYTES: Final = 4
 
 
 class LinkServer:
@@ -27,12 +27,12 @@ class LinkServer:
     def __init__(
         self,
         listener: socket.socket,
-        trust: Trust,
+        trust: LinkAuthenticator,
         offers: Mapping[str, str],
-        documents: DomainDocuments,
-        readiness: Readiness,
+        documents: DocumentSynchronizer,
+        readiness: ReadinessTracker,
         log: EventLog,
-        patience: float = PATIENCE,
+        timeout_seconds: float = HANDSHAKE_TIMEOUT_SECONDS,
     ) -> None:
         """Start accepting; ``offers`` maps each offered service to its local address."""
         self._trust = trust
@@ -40,16 +40,16 @@ class LinkServer:
         self._documents = documents
         self._readiness = readiness
         self._log = log
-        self._patience = patience
+        self._timeout_seconds = timeout_seconds
         self._connecting: set[asyncio.Task[None]] = set()
-        end_with_silence(listener)
+        enable_dead_peer_detection(listener)
         self._acceptor = Acceptor(
             listener,
-            lambda: IncomingEnd(self, patience),
+            lambda: IncomingEnd(self, timeout_seconds),
             lambda: False,
-            trust.server,
-            patience,
-            MOST_HANDSHAKES,
+            trust.server_context,
+            timeout_seconds,
+            MAX_CONCURRENT_HANDSHAKES,
         )
 
     async def close(self) -> None:
@@ -63,53 +63,53 @@ class LinkServer:
         try:
             return self._trust.admit(end)
         except Refusal as refusal:
-            self._log.rarely("warning", "link_refused", reason=str(refusal))
+            self._log.log_throttled("warning", "link_refused", reason=str(refusal))
             end.abort()
             return None
 
     def serve(self, end: "IncomingEnd", host: str, encoded: bytes) -> None:
         """Act on a connection's first message, or close the connection if that is not possible."""
         try:
-            opening = links.OPENINGS.decode(encoded)
+            opening = links.OPENING_CODEC.decode(encoded)
         except Refusal as refusal:
-            self._log.rarely("warning", "link_refused", host=host, reason=str(refusal))
+            self._log.log_throttled("warning", "link_refused", host=host, reason=str(refusal))
             end.abort()
             return
-        if isinstance(opening, links.Exchange):
+        if isinstance(opening, links.OpenExchange):
             if opening.domain == self._documents.domain:
                 end.hand_over(DocumentExchange(self._documents, host, accepted=True))
             else:
-                self._log.rarely("warning", "link_refused", host=host, reason="it belongs to another domain")
+                self._log.log_throttled("warning", "link_refused", host=host, reason="it belongs to another domain")
                 end.abort()
         elif opening.service in self.offers:
             task = asyncio.get_running_loop().create_task(self._forward(end, opening.service))
             self._connecting.add(task)
             task.add_done_callback(self._connecting.discard)
-        elif opening.service == links.CLOCK:
-            end.hand_over(ReportSender(self._readiness.report))
+        elif opening.service == links.CLOCK_SERVICE:
+            end.hand_over(ReportSender(self._readiness.build_report))
         else:
-            self._log.rarely("warning", "service_not_offered", host=host)  # service names could flood the log
+            self._log.log_throttled("warning", "service_not_offered", host=host)  # service names could flood the log
             end.abort()
 
-    async def _forward(self, end: End, service: str) -> None:
-        local, path = End(), socket_path(self.offers[service])
+    async def _forward(self, end: ForwardingEnd, service: str) -> None:
+        local, path = ForwardingEnd(), parse_socket_path(self.offers[service])
         try:
             await asyncio.get_running_loop().create_unix_connection(lambda: local, str(path))
         except OSError as error:
-            self._log.rarely("warning", "service_unavailable", service=service, reason=error.strerror)
+            self._log.log_throttled("warning", "service_unavailable", service=service, reason=error.strerror)
             end.abort()
         else:
             end.join(local)
 
 
-class IncomingEnd(End):
+class IncomingEnd(ForwardingEnd):
     """This host's end of a connection from another host. The first message states the connection's purpose."""
 
-    def __init__(self, server: LinkServer, patience: float) -> None:
+    def __init__(self, server: LinkServer, timeout_seconds: float) -> None:
         """Close the connection if the first message takes longer than ``timeout_seconds``."""
         super().__init__()
         self._server = server
-        self._patience = patience
+        self._timeout_seconds = timeout_seconds
         self._host: str | None = None
         """The other host's name; None once the first message has arrived."""
         self._timeout: asyncio.TimerHandle | None = None
@@ -118,7 +118,7 @@ class IncomingEnd(End):
         """Authenticate the other host."""
         super().connection_made(transport)
         self._host = self._server.admit(self)
-        self._timeout = asyncio.get_running_loop().call_later(self._patience, self.abort)
+        self._timeout = asyncio.get_running_loop().call_later(self._timeout_seconds, self.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Close the other end."""
@@ -126,21 +126,21 @@ class IncomingEnd(End):
         if self._timeout is not None:
             self._timeout.cancel()
 
-    def hold_back(self) -> None:
+    def handle_early_data(self) -> None:
         """Handle the first message once it is complete, and buffer the rest until there is another end."""
         if self._host is None:
-            super().hold_back()
+            super().handle_early_data()
             return
-        size = _PREFIX + int.from_bytes(self.early[:_PREFIX], "big")
-        if len(self.early) < _PREFIX:
+        size = _LENGTH_PREFIX_BYTES + int.from_bytes(self.early_data[:_LENGTH_PREFIX_BYTES], "big")
+        if len(self.early_data) < _LENGTH_PREFIX_BYTES:
             return
-        if size > _PREFIX + links.LONGEST_OPENING:
+        if size > _LENGTH_PREFIX_BYTES + links.MAX_OPENING_BYTES:
             self.abort()
-        elif len(self.early) >= size:
+        elif len(self.early_data) >= size:
             host, self._host = self._host, None
-            opening = bytes(self.early[_PREFIX:size])
-            del self.early[:size]
+            opening = bytes(self.early_data[_LENGTH_PREFIX_BYTES:size])
+            del self.early_data[:size]
             if self._timeout is not None:
                 self._timeout.cancel()
-            super().hold_back()
+            super().handle_early_data()
             self._server.serve(self, host, opening)

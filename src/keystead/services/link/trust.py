@@ -11,14 +11,14 @@ from typing import Final
 from keystead.core.domain.state import DomainState, Operator, Permission
 from keystead.errors import NotPermitted, PeerUnavailable
 from keystead.primitives import operator_certificates
-from keystead.primitives.openssh import FILE_KEY, OperatorKey
-from keystead.services.link.forwarding import End
+from keystead.primitives.openssh import ED25519_KEY_TYPE, OperatorKey
+from keystead.services.link.forwarding import ForwardingEnd
 
-MOST_CONNECTIONS: Final = 256
+MAX_CONNECTIONS_PER_LINK: Final = 256
 """Counts only connections that the other link opened."""
 
 
-class Trust:
+class LinkAuthenticator:
     """Tracks the links that the domain lists, and the open connections with them."""
 
     def __init__(self, key: OperatorKey, state: DomainState) -> None:
@@ -26,13 +26,13 @@ class Trust:
         self._key = key
         self._links: Mapping[bytes, Operator] = {}
         """The trusted links, by raw Ed25519 public key."""
-        self._connections: dict[End, tuple[Operator, bool]] = {}
+        self._connections: dict[ForwardingEnd, tuple[Operator, bool]] = {}
         """Each connection's operator, and whether the other link opened it."""
-        self._contexts: dict[str, ssl.SSLContext] = {}
+        self._client_contexts: dict[str, ssl.SSLContext] = {}
         """TLS contexts for outgoing connections, by host name."""
-        self.server = self._newest = self._context(ssl.PROTOCOL_TLS_SERVER, ())
+        self.server_context = self._newest_server_context = self._create_context(ssl.PROTOCOL_TLS_SERVER, ())
         """Given to the listener once. Each new connection is still switched to the newest context."""
-        self.server.sni_callback = self._choose
+        self.server_context.sni_callback = self._select_newest_context
         self.use(state)
 
     def use(self, state: DomainState, installing: DomainState | None = None) -> None:
@@ -41,32 +41,37 @@ class Trust:
         ``installing`` is the next state, which is already approved. Its links must be trusted so that its installation
         can reach the module on a new host.
         """
-        listed = [one for each in (installing, state) if each for one in each.operators_with(Permission.LINK).values()]
-        links = {one.public.ed25519: one for one in listed if one.public.kind == FILE_KEY}
+        listed = [
+            link
+            for domain_state in (installing, state)
+            if domain_state
+            for link in domain_state.get_operators_with(Permission.LINK).values()
+        ]
+        links = {link.public.ed25519: link for link in listed if link.public.kind == ED25519_KEY_TYPE}
         if links == self._links:
             return
         self._links = links
-        self._newest = self._context(ssl.PROTOCOL_TLS_SERVER, links)
-        self._contexts = {}
+        self._newest_server_context = self._create_context(ssl.PROTOCOL_TLS_SERVER, links)
+        self._client_contexts = {}
         for end, (operator, _) in list(self._connections.items()):
             if operator.public.ed25519 not in links:
                 end.abort()
 
-    def lists(self, host: str) -> bool:
+    def is_listed(self, host: str) -> bool:
         """Return whether the domain lists the link of a host other than this one."""
         own = self._key.public.ed25519
-        return any(one.name == host for key, one in self._links.items() if key != own)
+        return any(link.name == host for key, link in self._links.items() if key != own)
 
-    def client(self, host: str) -> ssl.SSLContext:
+    def get_client_context(self, host: str) -> ssl.SSLContext:
         """Return the TLS context for connecting to a host; raises PeerUnavailable if its link is not listed."""
-        if host not in self._contexts:
-            keys = [key for key, one in self._links.items() if one.name == host]
+        if host not in self._client_contexts:
+            keys = [key for key, link in self._links.items() if link.name == host]
             if not keys:
                 raise PeerUnavailable(f"the domain lists no operator {host} with the permission link")
-            self._contexts[host] = self._context(ssl.PROTOCOL_TLS_CLIENT, keys)
-        return self._contexts[host]
+            self._client_contexts[host] = self._create_context(ssl.PROTOCOL_TLS_CLIENT, keys)
+        return self._client_contexts[host]
 
-    def admit(self, end: End, host: str | None = None) -> str:
+    def admit(self, end: ForwardingEnd, host: str | None = None) -> str:
         """Authenticate a new connection and return the other host's name.
 
         It is closed if the domain removes that host.
@@ -78,14 +83,14 @@ class Trust:
         certificate = None if tls is None else tls.getpeercert(binary_form=True)
         if certificate is None:
             raise NotPermitted("the connection has closed")
-        operator = self._links.get(operator_certificates.certified_key(certificate))
+        operator = self._links.get(operator_certificates.read_certificate_key(certificate))
         if operator is None or host not in {None, operator.name}:
             raise NotPermitted("the other end is not a link of this domain, or not the expected one")
         connection = operator, host is None
-        if host is None and list(self._connections.values()).count(connection) >= MOST_CONNECTIONS:
+        if host is None and list(self._connections.values()).count(connection) >= MAX_CONNECTIONS_PER_LINK:
             raise NotPermitted(f"the link of {operator.name} has too many connections")
         self._connections[end] = connection
-        end.ended = self._forget
+        end.on_closed = self._remove_connection
         return operator.name
 
     def close(self) -> None:
@@ -93,14 +98,16 @@ class Trust:
         for end in list(self._connections):
             end.abort()
 
-    def _forget(self, end: End) -> None:
+    def _remove_connection(self, end: ForwardingEnd) -> None:
         self._connections.pop(end, None)
 
-    def _choose(self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _: ssl.SSLContext) -> None:
+    def _select_newest_context(
+        self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _: ssl.SSLContext
+    ) -> None:
         """Switch a connection to the newest context. OpenSSL calls this even if the client sends no server name."""
-        connection.context = self._newest
+        connection.context = self._newest_server_context
 
-    def _context(self, side: int, trusted: Iterable[bytes]) -> ssl.SSLContext:
+    def _create_context(self, side: int, trusted: Iterable[bytes]) -> ssl.SSLContext:
         context = ssl.SSLContext(side)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.check_hostname = False  # ``admit`` compares the key, which is stronger than a host name
@@ -108,12 +115,12 @@ class Trust:
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if side == ssl.PROTOCOL_TLS_SERVER:
             context.num_tickets = 0  # a resumed session would not be checked against the newest list
-        anchors = b"".join(map(operator_certificates.anchor, trusted))
+        anchors = b"".join(map(operator_certificates.create_trust_anchor, trusted))
         if anchors:
             context.load_verify_locations(cadata=anchors)
         # OpenSSL reads keys only from files, so use an anonymous in-memory file.
         with os.fdopen(os.memfd_create("certificate", os.MFD_CLOEXEC), "wb") as file:
-            file.write(operator_certificates.certified(self._key))
+            file.write(operator_certificates.create_certificate_with_key(self._key))
             file.flush()
             context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
         return context

@@ -7,18 +7,23 @@ from collections.abc import Container, Iterable
 
 import msgspec
 
-from keystead.core.domain.change_request import DiscardDamaged
-from keystead.core.domain.succession import approved_change
+from keystead.core.domain.change_request import DiscardDamagedKeys
+from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys.imported import remove_material
-from keystead.core.keys.next_state import next_state, token_fields
+from keystead.core.keys.next_state import build_next_state, build_token_digest_fields
 from keystead.core.keys.record import Change, KeyRecord, OpenedKey, TokenChange
-from keystead.core.protocols.module_session.messages import DamageDiscarded, DamageFound, DiscardDamage, FindDamage
+from keystead.core.protocols.module_session.messages import (
+    DiscardDamage,
+    DiscardDamageResponse,
+    FindDamage,
+    FindDamageResponse,
+)
 from keystead.errors import RecordError, RetiredKey, StateMismatch
 from keystead.primitives.digest import sha256
 from keystead.services.security_module.module import SecurityModule
 
 
-class _Examined(msgspec.Struct, frozen=True):
+class _DamageReport(msgspec.Struct, frozen=True):
     """The intact and the damaged versions of a key whose metadata record decrypts."""
 
     key: OpenedKey
@@ -29,29 +34,33 @@ class _Examined(msgspec.Struct, frozen=True):
     """The intact tokens under the newest domain key. Empty for a shredded key, whose tokens must not be rewrapped."""
 
 
-def find_damage(module: SecurityModule, request: FindDamage) -> DamageFound:
+def find_damage(module: SecurityModule, request: FindDamage) -> FindDamageResponse:
     """Report which parts of a record fail to decrypt; raises RetiredKey if a retired domain key is the only cause."""
-    examined = _examined(module, request.record)
-    return DamageFound(None) if examined is None else DamageFound(examined.key.metadata.arn, examined.damaged)
+    examined = _examine_record(module, request.record)
+    return (
+        FindDamageResponse(None)
+        if examined is None
+        else FindDamageResponse(examined.key.metadata.arn, examined.damaged)
+    )
 
 
-def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> DamageDiscarded:
+def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> DiscardDamageResponse:
     """Return the change that removes the damaged parts of a key's record.
 
     Raises StateMismatch if the quorum named another key or not all damaged parts, and RecordError if the record is
     outdated or belongs to another key. Errors of ``verify_approved_change`` and ``find_damage`` pass through.
     """
-    current = module.membership.current
+    current = module.membership.installed_domain
     # Stops the coordinator (T5) or a minority of operators (T7) from destroying key material on their own.
-    change = approved_change(current.state, current.hash, request.approved, now, DiscardDamaged)
+    change = verify_approved_change(current.state, current.hash, request.approved, now, DiscardDamagedKeys)
     named = next((damaged for damaged in change.keys if damaged.key == request.key), None)
     if named is None:
         raise StateMismatch("the quorum did not name this key")
-    examined = _examined(module, request.record)
+    examined = _examine_record(module, request.record)
     if examined is None:
         if not named.is_lost:
             raise StateMismatch("the key's metadata record is damaged too: make a new request")
-        return DamageDiscarded(None, is_lost=True)
+        return DiscardDamageResponse(None, is_lost=True)
     key, damaged = examined.key, examined.damaged
     # Stops the caller from applying the approval for one key to the record of another.
     if key.metadata.arn != named.key:
@@ -62,47 +71,49 @@ def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> 
     if not set(damaged) <= set(named.versions):
         raise StateMismatch("the quorum did not name all damaged versions of the key: make a new request")
     if not damaged:
-        return DamageDiscarded(None)
-    left = msgspec.structs.replace(key.metadata, **remove_material(key.metadata, damaged, module.vault.newest))
-    fields = token_fields(left, examined.rewrapped)
-    module.event_log.event(
+        return DiscardDamageResponse(None)
+    remaining = msgspec.structs.replace(
+        key.metadata, **remove_material(key.metadata, damaged, module.vault.newest_domain_key)
+    )
+    fields = build_token_digest_fields(remaining, examined.rewrapped)
+    module.event_log.log(
         "damage discarded", key=key.metadata.key_id, account=key.metadata.account, versions=" ".join(map(str, damaged))
     )
-    return DamageDiscarded(
-        Change((next_state(module.vault, key, tokens=examined.rewrapped, removed=damaged, **fields),))
+    return DiscardDamageResponse(
+        Change((build_next_state(module.vault, key, tokens=examined.rewrapped, removed=damaged, **fields),))
     )
 
 
-def _examined(module: SecurityModule, record: KeyRecord) -> _Examined | None:
+def _examine_record(module: SecurityModule, record: KeyRecord) -> _DamageReport | None:
     """Find out which parts of a record decrypt; return None if the metadata record does not."""
     try:
         key = module.vault.open_record(KeyRecord(record.head, {}, {}))
     except RecordError as error:
-        _require_damage(error)
+        _raise_if_retired(error)
         return None
-    named_tokens = {version.number: version.token for version in key.metadata.materials if version.is_there}
+    named_tokens = {version.number: version.token for version in key.metadata.all_versions if version.has_material}
     intact = {number: token for number, token in record.tokens.items() if named_tokens.get(number) == sha256(token)}
     key = msgspec.structs.replace(key, tokens=intact)
     if key.metadata.shredded:
-        return _Examined(key, _without(named_tokens.keys() | record.tokens.keys(), intact), ())
-    rewrapped = tuple([change for number in intact if (change := _rewrapped(module, key, number)) is not None])
+        return _DamageReport(key, _exclude_versions(named_tokens.keys() | record.tokens.keys(), intact), ())
+    rewrapped = tuple([change for number in intact if (change := _try_rewrap_token(module, key, number)) is not None])
     intact_versions = {change.version for change in rewrapped}
-    return _Examined(key, _without(named_tokens.keys() | record.tokens.keys(), intact_versions), rewrapped)
+    return _DamageReport(key, _exclude_versions(named_tokens.keys() | record.tokens.keys(), intact_versions), rewrapped)
 
 
-def _without(versions: Iterable[int], intact_versions: Container[int]) -> tuple[int, ...]:
+def _exclude_versions(versions: Iterable[int], intact_versions: Container[int]) -> tuple[int, ...]:
     return tuple(sorted(version for version in versions if version not in intact_versions))
 
 
-def _rewrapped(module: SecurityModule, key: OpenedKey, version: int) -> TokenChange | None:
+def _try_rewrap_token(module: SecurityModule, key: OpenedKey, version: int) -> TokenChange | None:
     try:
         return module.vault.rewrap_token(key, version)
     except RecordError as error:
-        _require_damage(error)
+        _raise_if_retired(error)
         return None
 
 
-def _require_damage(error: RecordError) -> None:
+def _raise_if_retired(error: RecordError) -> None:
     """Raise RetiredKey if the record is intact but its domain key is retired.
 
     That is reversible, so it is not damage.

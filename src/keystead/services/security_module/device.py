@@ -9,7 +9,7 @@ from keystead.core.protocols import device
 from keystead.errors import DeviceUnavailable, PeerUnavailable
 from keystead.identifiers import ModuleId
 
-A = TypeVar("A", bound=device.Answer)
+A = TypeVar("A", bound=device.Response)
 T = TypeVar("T")
 
 
@@ -17,10 +17,10 @@ class DeviceService(Protocol):
     """A connection to the device service."""
 
     @property
-    def losses(self) -> int:
+    def disconnect_count(self) -> int:
         """How many connections have ended so far. The end of a connection closes every open key."""
 
-    def call(self, request: device.Request) -> device.Answer:
+    def call(self, request: device.Request) -> device.Response:
         """Send a request and return the response.
 
         Raises PeerUnavailable if the connection ends, and DeviceUnavailable if the service does not respond.
@@ -38,23 +38,23 @@ class Device:
         self._service = service
 
     @property
-    def losses(self) -> int:
+    def disconnect_count(self) -> int:
         """How many connections have ended so far. The end of a connection closes every open key."""
-        return self._service.losses
+        return self._service.disconnect_count
 
-    def root_secrets(self) -> Mapping[int, "DeviceKey"]:
+    def list_root_secrets(self) -> Mapping[int, "DeviceKey"]:
         """Return the module's root secrets by generation."""
         found = self.call(device.RootSecrets, device.ListRootSecrets())
         return {generation: DeviceKey(self, device.OpenRootSecret(generation)) for generation in found.generations}
 
     def create_root_secret(self, generation: int) -> "DeviceKey":
         """Create the root secret of a generation, durably, and return it."""
-        self.call(device.Done, device.CreateRootSecret(generation))
+        self.call(device.SuccessResponse, device.CreateRootSecret(generation))
         return DeviceKey(self, device.OpenRootSecret(generation))
 
     def destroy_root_secret(self, generation: int) -> None:
         """Destroy the root secret of a generation, if it exists."""
-        self.call(device.Done, device.DestroyRootSecret(generation))
+        self.call(device.SuccessResponse, device.DestroyRootSecret(generation))
 
     @cached_property
     def public_key(self) -> bytes:
@@ -67,18 +67,20 @@ class Device:
 
     def generate(self, name: str) -> "DeviceKey":
         """Generate a key with the label ``name`` in the device."""
-        created = self.call(device.KeyGenerated, device.GenerateKey(name))
+        created = self.call(device.GenerateKeyResponse, device.GenerateKey(name))
         key = self.unwrap(created.wrapped, name)
-        key.opened = self.losses, created.key
+        key.open_handle = self.disconnect_count, created.key
         return key
 
     def wrap(self, key: "DeviceKey", member: ModuleId) -> bytes:
         """Wrap a key for the device of a domain member; raises NotExportable if the member has no device."""
-        return self.retry(lambda: self.call_once(device.KeyWrapped, device.WrapKey(key.number(), member))).wrapped
+        return self.retry(
+            lambda: self.call_once(device.WrapKeyResponse, device.WrapKey(key.ensure_open(), member))
+        ).wrapped
 
-    def follow(self, token: bytes, promises: tuple[bytes, ...]) -> None:
+    def send_domain_token(self, token: bytes, promises: tuple[bytes, ...]) -> None:
         """Send the installed domain token to the device service; raises a Refusal if the service rejects it."""
-        self.call(device.Done, device.ShowDomain(token, promises))
+        self.call(device.SuccessResponse, device.PresentDomainToken(token, promises))
 
     def call(self, kind: type[A], request: device.Request) -> A:
         """Send an idempotent request, retry it once after a disconnect, and return the response of type ``kind``."""
@@ -96,46 +98,46 @@ class Device:
 
     def call_once(self, kind: type[A], request: device.Request) -> A:
         """Send a request and return the response of type ``kind``; raises PeerUnavailable if the connection ends."""
-        answer = self._service.call(request)
-        if isinstance(answer, device.Refused):
-            raise answer.error()
-        if not isinstance(answer, kind):
+        response = self._service.call(request)
+        if isinstance(response, device.ErrorResponse):
+            raise response.to_exception()
+        if not isinstance(response, kind):
             raise DeviceUnavailable(f"unexpected response from the device service: expected {kind.__name__}")
-        return answer
+        return response
 
 
 class DeviceKey:
     """A handle to a key in the device. Implements ``RemoteKey``."""
 
-    def __init__(self, within: Device, opening: device.Request) -> None:
+    def __init__(self, hsm: Device, open_request: device.Request) -> None:
         """Create the handle. The request that opens the key is sent again on every new connection."""
-        self._device = within
-        self._opening = opening
-        self.opened: tuple[int, int] | None = None
+        self._device = hsm
+        self._open_request = open_request
+        self.open_handle: tuple[int, int] | None = None
         """The disconnect count at which the key was opened, and the key's number on that connection."""
 
     def __repr__(self) -> str:
         return "<DeviceKey>"
 
-    def authenticate(self, message: bytes) -> bytes:
+    def compute_hmac(self, message: bytes) -> bytes:
         """Return the HMAC-SHA-512 of the message; raises DeviceUnavailable."""
         return self._device.retry(
-            lambda: self._device.call_once(device.Code, device.Authenticate(self.number(), message)).code
+            lambda: self._device.call_once(device.MacResponse, device.ComputeMac(self.ensure_open(), message)).code
         )
 
-    def number(self) -> int:
+    def ensure_open(self) -> int:
         """Open the key if necessary, and return its number on the current connection.
 
         Raises PeerUnavailable if the connection ends.
         """
-        if self.opened is None or self.opened[0] != self._device.losses:
-            number = self._device.call_once(device.Opened, self._opening).key
-            self.opened = self._device.losses, number
-        return self.opened[1]
+        if self.open_handle is None or self.open_handle[0] != self._device.disconnect_count:
+            number = self._device.call_once(device.KeyHandleResponse, self._open_request).key
+            self.open_handle = self._device.disconnect_count, number
+        return self.open_handle[1]
 
     def wipe(self) -> None:
         """Close the key. The next use reopens it."""
-        opened, self.opened = self.opened, None
-        if opened is not None and opened[0] == self._device.losses:
+        opened, self.open_handle = self.open_handle, None
+        if opened is not None and opened[0] == self._device.disconnect_count:
             with suppress(DeviceUnavailable):  # a lost connection closes every key anyway
-                self._device.call(device.Done, device.CloseKey(opened[1]))
+                self._device.call(device.SuccessResponse, device.CloseKey(opened[1]))

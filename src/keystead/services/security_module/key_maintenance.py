@@ -10,10 +10,10 @@ can recognize, such as one from before a deletion was cancelled (L3).
 from collections.abc import Iterable
 from typing import Final
 
-from keystead.core.key_stores.store import fate
-from keystead.core.keys import ending
-from keystead.core.keys.receipt import NAMESPACE, receipt_body, sign_body
-from keystead.core.keys.record import Change, KeyRecord, merged
+from keystead.core.key_stores.store import get_bound_key_state
+from keystead.core.keys import scheduled_deletion
+from keystead.core.keys.receipt import RECEIPT_REQUEST_NAMESPACE, build_receipt_body, sign_receipt_body
+from keystead.core.keys.record import Change, KeyRecord, apply_key_change
 from keystead.core.keys.versions import rotate_due_key as next_version
 from keystead.core.protocols import key_store_requests
 from keystead.core.protocols.module_session import messages
@@ -27,7 +27,7 @@ from keystead.services.security_module.module import SecurityModule
 _NOT_DUE: Final = b""
 
 
-def pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -> tuple[bool, ...]:
+def find_pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -> tuple[bool, ...]:
     """Return, for each sealed metadata record, whether its key has replication messages to send.
 
     The result is False for a record that does not decrypt.
@@ -37,28 +37,28 @@ def pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -> tup
 
 def write_replication(
     module: SecurityModule, request: messages.WriteReplication, now: int
-) -> messages.ReplicationWritten:
+) -> messages.WriteReplicationResponse:
     """Return the key's next local change if it has one, and otherwise its messages to the configured regions.
 
     Errors of ``ReplicationMessages.write_message`` pass through.
     """
     key = module.vault.open_record(request.record)
     module.executor.require_newest(key.metadata, now)
-    change = replication.next_step(module.vault, key, now)
+    change = replication.build_follow_up_change(module.vault, key, now)
     if change is None:
         change = replication.stop_awaiting_primary(module.vault, key, module.replication_messages.excludes)
         if change is not None:
-            module.event_log.event("related key given up", key=key.metadata.key_id)
+            module.event_log.log("related key given up", key=key.metadata.key_id)
     if change is not None:
-        return messages.ReplicationWritten(change)
+        return messages.WriteReplicationResponse(change)
     related = key.metadata.multi_region
     unacknowledged = () if related is None else filter(module.replication_messages.knows, related.unacknowledged)
-    return messages.ReplicationWritten(
+    return messages.WriteReplicationResponse(
         None, {region: module.replication_messages.write_message(key, region) for region in unacknowledged}
     )
 
 
-def apply_replication(module: SecurityModule, request: messages.ApplyReplication) -> messages.ReplicationApplied:
+def apply_replication(module: SecurityModule, request: messages.ApplyReplication) -> messages.ApplyReplicationResponse:
     """Apply a replication message. Return the change, and a reply if the sender expects one.
 
     Raises RecordError. Errors of ``ReplicationMessages.read_message`` and ``write_message`` pass through.
@@ -75,18 +75,18 @@ def apply_replication(module: SecurityModule, request: messages.ApplyReplication
             raise RecordError(
                 "the replication message is part of a customer's request and cannot be applied on its own"
             )
-        change = replication.applied(module.vault, key, contents, replication_message.material, now)
+        change = replication.apply_replication_message(module.vault, key, contents, replication_message.material, now)
     if change is not None:
-        key = module.vault.open_record(merged(request.record, change.keys[0]))
-        module.event_log.event("related key changed", key=key.metadata.key_id, sender=contents.sender.region)
-    contends = replication.contends(key.metadata, contents)
+        key = module.vault.open_record(apply_key_change(request.record, change.keys[0]))
+        module.event_log.log("related key changed", key=key.metadata.key_id, sender=contents.sender.region)
+    contends = replication.has_primary_conflict(key.metadata, contents)
     if contends:
-        module.event_log.event(
+        module.event_log.log(
             "two primary keys", level="warning", key=key.metadata.key_id, sender=contents.sender.region
         )
-    answers = contents.asks and not contends and replication.is_up_to_date(key.metadata)
-    return messages.ReplicationApplied(
-        change, module.replication_messages.write_message(key, contents.sender.region) if answers else b""
+    should_reply = contents.asks and not contends and replication.is_up_to_date(key.metadata)
+    return messages.ApplyReplicationResponse(
+        change, module.replication_messages.write_message(key, contents.sender.region) if should_reply else b""
     )
 
 
@@ -97,23 +97,23 @@ def _has_pending_replication(module: SecurityModule, head: bytes) -> bool:
         return False
 
 
-def sign_receipt(module: SecurityModule, request: messages.SignReceipt) -> messages.ReceiptSigned:
+def sign_receipt(module: SecurityModule, request: messages.SignReceipt) -> messages.ReceiptResponse:
     """Return the body of a shredding receipt according to this member, and the member's signature.
 
     Raises UnknownOperator, NotPermitted or SignatureError if the caller may not request receipts. Raises RecordError if
     the record does not decrypt or is outdated. Raises NotShredded if the key is not marked for shredding, or if a
     previous root secret may still exist.
     """
-    current, identity = module.membership.current, module.identity
+    current, identity = module.membership.installed_domain, module.identity
     # Control messages are not authenticated, so this stops anyone who can merely connect from getting receipts.
-    operator = current.state.governor_or_carrier(OperatorId(request.operator), "the caller")
-    verify_sshsig(operator.public, NAMESPACE, sha256(request.head), request.signature)
+    operator = current.state.require_govern_or_carry(OperatorId(request.operator), "the caller")
+    verify_sshsig(operator.public, RECEIPT_REQUEST_NAMESPACE, sha256(request.head), request.signature)
     # A receipt must not claim destruction while an escrow can still open an old copy of the module's file.
     module.require_erasure_complete()
     key = module.vault.open_record(KeyRecord(request.head, request.tokens, {}))
     module.executor.require_newest(key.metadata, module.clock.now())  # a replica may exist again since it was deleted
-    body = receipt_body(key, current.state, current.hash)
-    return messages.ReceiptSigned(body, sign_body(body, identity.id, identity.signing).signature)
+    body = build_receipt_body(key, current.state, current.hash)
+    return messages.ReceiptResponse(body, sign_receipt_body(body, identity.id, identity.signing).signature)
 
 
 def report_bound_keys(
@@ -123,33 +123,33 @@ def report_bound_keys(
 
     A key is omitted if its metadata record does not decrypt or belongs to another key.
     """
-    fates = [(binding, _fate(module, binding, head)) for binding, head in keys]
+    fates = [(binding, _get_key_status(module, binding, head)) for binding, head in keys]
     statuses = tuple(
         [key_store_requests.BindingStatus(binding, found) for binding, found in fates if found is not None]
     )
     identity = module.identity
-    return key_store_requests.signed_request(
-        key_store_requests.reconcile_request(identity.id, now, statuses), identity.signing.sign_ed25519
+    return key_store_requests.sign_request(
+        key_store_requests.build_reconcile_request(identity.id, now, statuses), identity.signing.sign_ed25519
     )
 
 
-def _fate(
+def _get_key_status(
     module: SecurityModule, binding: key_store_requests.KeyBinding, sealed: bytes
-) -> key_store_requests.KeyFate | None:
+) -> key_store_requests.BoundKeyState | None:
     if not sealed:
         return "missing"
     try:
-        return fate(binding, module.vault.open_record(KeyRecord(sealed, {}, {})).metadata)
+        return get_bound_key_state(binding, module.vault.open_record(KeyRecord(sealed, {}, {})).metadata)
     except RecordError:
         return None
 
 
-def rotate_due(module: SecurityModule, heads: tuple[bytes, ...], now: int) -> tuple[Change | None, ...]:
+def rotate_due_keys(module: SecurityModule, heads: tuple[bytes, ...], now: int) -> tuple[Change | None, ...]:
     """Return a change with a new version for each key; None for a key that is not due or does not decrypt."""
-    return tuple(_rotate(module, head, now) for head in heads)
+    return tuple(_rotate_if_due(module, head, now) for head in heads)
 
 
-def _rotate(module: SecurityModule, head: bytes, now: int) -> Change | None:
+def _rotate_if_due(module: SecurityModule, head: bytes, now: int) -> Change | None:
     vault = module.vault
     try:
         key = vault.open_record(KeyRecord(head, {}, {}))
@@ -158,40 +158,40 @@ def _rotate(module: SecurityModule, head: bytes, now: int) -> Change | None:
         module.executor.require_newest(key.metadata, now)
     except (RotationNotDue, RecordError):
         return None
-    module.event_log.event(
+    module.event_log.log(
         "key rotated", key=key.metadata.key_id, account=key.metadata.account, due=key.metadata.rotation_due
     )
     return change
 
 
-def attest_due(module: SecurityModule, head: bytes, now: int) -> bytes:
+def attest_expiry(module: SecurityModule, head: bytes, now: int) -> bytes:
     """Return a signed statement that the key is due for deletion or shredding, or that its material has expired.
 
     The result is empty if nothing is due, or if the record does not decrypt or is outdated.
     """
     identity = module.identity
-    domain = module.membership.current.state.domain
+    domain = module.membership.installed_domain.state.domain
     try:
         key = module.vault.open_record(KeyRecord(head, {}, {}))
-        statement = ending.sign_due_statement(domain, key, now, identity.id, identity.signing)
+        statement = scheduled_deletion.sign_due_statement(domain, key, now, identity.id, identity.signing)
         module.executor.require_newest(key.metadata, now)
     except (EndNotDue, RecordError):
         return _NOT_DUE
     return statement
 
 
-def end_due(module: SecurityModule, request: messages.EndDue, now: int) -> Change:
+def end_due_key(module: SecurityModule, request: messages.EndDue, now: int) -> Change:
     """Return the change that deletes or shreds a due key, or removes its expired material.
 
     Raises EndNotDue; NotAgreed if the statement of another member is missing; RecordError if the record does not
     decrypt, or is outdated or incomplete; and FormatError, SignatureError or NoDomain.
     """
     key = module.vault.open_record(KeyRecord(request.head, {}, request.attachments))
-    state = module.membership.current.state
+    state = module.membership.installed_domain.state
     # A second member must agree, so that one module with a wrong clock cannot destroy a key early (L21).
-    moment = ending.agreed_due_date(state, key, request.statement, module.identity.id, now)
+    due_date = scheduled_deletion.verify_due_statement(state, key, request.statement, module.identity.id, now)
     module.executor.require_newest(key.metadata, now)
-    change = ending.end_change(module.vault, key, moment, now)
-    what = "material removed" if change.keys[0].removed else "key ended"
-    module.event_log.event(what, key=key.metadata.key_id, account=key.metadata.account, due=moment)
+    change = scheduled_deletion.build_end_change(module.vault, key, due_date, now)
+    event = "material removed" if change.keys[0].removed else "key ended"
+    module.event_log.log(event, key=key.metadata.key_id, account=key.metadata.account, due=due_date)
     return change

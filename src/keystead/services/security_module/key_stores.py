@@ -7,51 +7,51 @@ from collections.abc import Iterator, Sequence
 
 from keystead.core.operations.key_store_port import KeyStoreAction, KeyStoreContext, KeyStoreResult, KeyStores
 from keystead.core.protocols import key_store_requests
-from keystead.core.protocols.signed import active_members
+from keystead.core.protocols.signed import get_active_member_keys
 from keystead.errors import KeyStoreRequired, ProofReplayed, ServiceError
 from keystead.identifiers import ModuleId
-from keystead.primitives.openssh import OperatorPublic
+from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.signatures import IdentityKey
 
 
 class SignedKeyStoreRequests(KeyStores):
     """Implements ``KeyStores`` without state: any member can verify the response to another member's request."""
 
-    def __init__(self, module: ModuleId, signing: IdentityKey, services: Sequence[OperatorPublic]) -> None:
+    def __init__(self, module: ModuleId, signing: IdentityKey, services: Sequence[OperatorPublicKey]) -> None:
         """Sign as this module, and trust these key store services."""
         self._module = module
         self._signing = signing
         self._services = tuple(service.ed25519 for service in services)
 
-    def response_to(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
+    def get_response(self, context: KeyStoreContext, action: KeyStoreAction) -> KeyStoreResult:
         """Return the key store's result for this action of the current request.
 
         Raises KeyStoreRequired, with a signed key store request, if there is no response yet. Also raises ServiceError
         and Refusal.
         """
-        for request, answer in self._responses(context):
+        for request, response in self._verify_responses(context):
             if (request.task, request.resource) == (action.task, action.resource):
-                if answer.code:
-                    raise ServiceError(answer.code, answer.message)
-                return KeyStoreResult(request.content, answer.content)
+                if response.code:
+                    raise ServiceError(response.code, response.message)
+                return KeyStoreResult(request.content, response.content)
         raise KeyStoreRequired(
-            key_store_requests.signed_request(self._request(context, action), self._signing.sign_ed25519)
+            key_store_requests.sign_request(self._build_request(context, action), self._signing.sign_ed25519)
         )
 
-    def _responses(
+    def _verify_responses(
         self, context: KeyStoreContext
     ) -> Iterator[tuple[key_store_requests.KeyStoreRequest, key_store_requests.KeyStoreResponse]]:
-        members = active_members(context.domain)
+        members = get_active_member_keys(context.domain)
         for encoded in context.answers:
             # The front end (T3) delivers the responses. The signatures stop it from forging or altering one (M21).
-            request, answer = key_store_requests.verified_response(encoded, self._services, members, context.now)
+            request, response = key_store_requests.verify_response(encoded, self._services, members, context.now)
             # Stops the front end from reusing a response for another request, for example after the key store has
             # revoked access.
             if request.proof != context.claims.id:
                 raise ProofReplayed("the key store's response belongs to another request")
-            yield request, answer
+            yield request, response
 
-    def _request(self, context: KeyStoreContext, action: KeyStoreAction) -> key_store_requests.KeyStoreRequest:
+    def _build_request(self, context: KeyStoreContext, action: KeyStoreAction) -> key_store_requests.KeyStoreRequest:
         claims = context.claims
         return key_store_requests.KeyStoreRequest(
             module=self._module,

@@ -10,47 +10,51 @@ from keystead.core.audit import accounts
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import Permission
 from keystead.core.operations.key_store_port import NoKeyStores
-from keystead.core.operations.recipients import Attestation, NoTrustedRoots
+from keystead.core.operations.recipients import NoTrustedRoots, RecipientVerifier
 from keystead.core.ports import AppendOnlyLog, Buffer, Clock, Randomness
-from keystead.core.protocols.event_lookup import PERMITS, EventPage, Permit
+from keystead.core.protocols.event_lookup import PERMIT_CODEC, EventPage, Permit
 from keystead.core.protocols.module_session.connection import ModuleEnd
 from keystead.core.protocols.module_session.messages import NONCE_SIZE, Greeting
-from keystead.core.protocols.module_session.rewrapping import KeyUsage, decode_usage_request, encode_usages
+from keystead.core.protocols.module_session.rewrapping import (
+    DomainKeyUsage,
+    decode_usage_request,
+    encode_usage_response,
+)
 from keystead.errors import DeviceUnavailable, NotAMember, NotWrittenDown, Refusal
 from keystead.identifiers import DomainId, OperatorId
-from keystead.primitives.openssh import OperatorPublic
+from keystead.primitives.openssh import OperatorPublicKey
 from keystead.services.security_module.device import DeviceKey
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.key_stores import SignedKeyStoreRequests
 from keystead.services.security_module.membership.domain_keys import DomainKeys
 from keystead.services.security_module.membership.membership import Membership
 from keystead.services.security_module.membership.tokens import InstalledDomain, wipe_all
-from keystead.services.security_module.replication import NoPartners, Partners, ReplicationMessages
+from keystead.services.security_module.replication import NoPartners, PartnerDomainSource, ReplicationMessages
 from keystead.services.security_module.requests.frame import RequestExecutor
 from keystead.services.security_module.requests.rewrapping import RecordRewrapper
 from keystead.services.security_module.requests.sessions import Sessions
-from keystead.services.security_module.requests.stages import Peers
+from keystead.services.security_module.requests.stages import RequestPeers
 from keystead.services.security_module.state.store import ModuleIdentity, StateStore
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
-from keystead.services.security_module.vault.rsa_keys import RsaKeys
+from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
 from keystead.services.security_module.vault.vault import DomainVault
 
 
 class TrustAnchors(msgspec.Struct, frozen=True, kw_only=True):
     """The parties outside its domain that the module trusts. Only its own configuration can add to them."""
 
-    attestation: Attestation = NoTrustedRoots()
+    attestation: RecipientVerifier = NoTrustedRoots()
     """Verifies the attestation documents of recipients."""
-    key_stores: tuple[OperatorPublic, ...] = ()
+    key_stores: tuple[OperatorPublicKey, ...] = ()
     """Public keys of key store services."""
-    partners: Partners = NoPartners()
+    partners: PartnerDomainSource = NoPartners()
     """Domains of other regions."""
 
 
 NO_TRUST_ANCHORS: Final = TrustAnchors()
 
 
-class Host(msgspec.Struct, frozen=True):
+class HostServices(msgspec.Struct, frozen=True):
     """The services of the operating system that the module uses."""
 
     clock: Clock
@@ -68,9 +72,9 @@ class SecurityModule:
         self,
         state_store: StateStore,
         pin: Callable[[], DomainId | None],
-        host: Host,
+        host: HostServices,
         event_log: EventLog,
-        rsa_keys: RsaKeys | None = None,
+        rsa_keys: RsaKeyPool | None = None,
         trust_anchors: TrustAnchors = NO_TRUST_ANCHORS,
     ) -> None:
         """Construct the components. Call ``resume`` next, to install the domain that is stored on disk."""
@@ -82,7 +86,7 @@ class SecurityModule:
         self.incarnation = randomness.token(NONCE_SIZE)
         self.domain_keys = DomainKeys(randomness)
         self.hsm_keys = HsmKeys(self.domain_keys, self.identity.device, self.identity.id)
-        self.vault = DomainVault(self.domain_keys, randomness, rsa_keys or RsaKeys(), self.hsm_keys)
+        self.vault = DomainVault(self.domain_keys, randomness, rsa_keys or RsaKeyPool(), self.hsm_keys)
         self.sessions = Sessions(self.domain_keys, randomness)
         services = trust_anchors.key_stores
         key_stores = (
@@ -94,16 +98,16 @@ class SecurityModule:
             self.vault,
             self.sessions,
             event_log,
-            Peers(trust_anchors.attestation, key_stores, self.replication_messages, self._permit_events),
+            RequestPeers(trust_anchors.attestation, key_stores, self.replication_messages, self._sign_event_permit),
             trail.record,
             host.clock,
         )
         self.rewrapping = RecordRewrapper(self.vault)
         self.operators: dict[OperatorId, bytes] = {}
         """Ed25519 public keys of the installed operators."""
-        self.serving: frozenset[OperatorId] = frozenset()
+        self.serve_operators: frozenset[OperatorId] = frozenset()
         """Operators with the SERVE permission, which may submit customers' requests."""
-        self.carrying: frozenset[OperatorId] = frozenset()
+        self.carry_operators: frozenset[OperatorId] = frozenset()
         """Operators with the CARRY permission, which may have records rewrapped."""
         self.client_levels: dict[ModuleEnd, tuple[OperatorId, int]] = {}
         """The operator of each attached connection, and the newest format level that its process reads."""
@@ -111,7 +115,7 @@ class SecurityModule:
         """Whether the module is an active member and holds domain keys."""
         self.device_problem = ""
         """Why the domain keys in the module's device are currently unusable; empty if they are usable."""
-        self.trail_signed = 0
+        self.trail_signed_at_ms = 0
         """When the audit trail was last signed to its end, in milliseconds since the Unix epoch; 0 if not yet."""
         self.membership = Membership(state_store, pin, randomness, self._use_domain)
 
@@ -125,27 +129,27 @@ class SecurityModule:
         """Whether the module is an active member and can use the domain keys."""
         return self._is_serving_member and not self.device_problem
 
-    def _permit_events(self, page: EventPage, expires: int) -> bytes:
-        self.vault.permitted_level.require(accounts.LEVEL)
-        return PERMITS.encode(Permit(self.identity.id, expires, page), self.identity.signing.sign_ed25519)
+    def _sign_event_permit(self, page: EventPage, expires: int) -> bytes:
+        self.vault.permitted_level.require(accounts.MIN_FORMAT_LEVEL)
+        return PERMIT_CODEC.encode(Permit(self.identity.id, expires, page), self.identity.signing.sign_ed25519)
 
-    def device_failed(self, reason: str) -> None:
+    def report_device_failure(self, reason: str) -> None:
         """Take the module out of service until its device responds again, if the device holds the domain keys."""
         if self.identity.device is not None:
             self.device_problem = reason
-            self.event_log.rarely("device failed", reason=reason)
+            self.event_log.log_throttled("device failed", reason=reason)
 
-    def try_device(self) -> None:
+    def probe_device(self) -> None:
         """Put the module back in service if its device responds again."""
-        if self.device_problem and not self.membership.blank:
+        if self.device_problem and not self.membership.is_blank:
             with suppress(Refusal):
-                for key in self.membership.current.keys.values():
+                for key in self.membership.installed_domain.keys.values():
                     if isinstance(key, DeviceKey):
-                        key.authenticate(b"")
+                        key.compute_hmac(b"")
                 self.device_problem = ""
-                self.event_log.event("device answers")
+                self.event_log.log("device answers")
 
-    def require_service(self) -> None:
+    def require_in_service(self) -> None:
         """Raise NotAMember or DeviceUnavailable unless the module is in service. Clients then try another module."""
         if self.device_problem:
             raise DeviceUnavailable(self.device_problem)
@@ -164,20 +168,20 @@ class SecurityModule:
         """Sign the audit trail. If the disk fails, log it; the next call tries again."""
         try:
             self.trail.sign()
-            self.trail_signed = self.clock.now()
+            self.trail_signed_at_ms = self.clock.now()
         except NotWrittenDown as refusal:
-            self.event_log.rarely("audit trail not signed", reason=str(refusal))
+            self.event_log.log_throttled("audit trail not signed", reason=str(refusal))
 
     def close(self) -> None:
         """Sign the audit trail and wipe the domain keys."""
         self.sign_trail()
-        self.domain_keys.hold({}, None, frozenset())
-        if not self.membership.blank:
-            wipe_all(self.membership.current.keys.values())
+        self.domain_keys.replace_keys({}, None, frozenset())
+        if not self.membership.is_blank:
+            wipe_all(self.membership.installed_domain.keys.values())
 
-    def greeting(self) -> Greeting:
+    def make_greeting(self) -> Greeting:
         """Return the greeting for a new connection."""
-        current = None if self.membership.blank else self.membership.current
+        current = None if self.membership.is_blank else self.membership.installed_domain
         return Greeting(
             module=self.identity.id,
             incarnation=self.incarnation,
@@ -185,19 +189,19 @@ class SecurityModule:
             domain=None if current is None else current.state.domain_id,
             version=0 if current is None else current.state.version,
             token_hash=None if current is None else current.hash,
-            promised=self.membership.promised,
+            promised=self.membership.promised_hash,
         )
 
-    def usages(self, content: Buffer) -> bytearray:
+    def report_domain_key_usage(self, content: Buffer) -> bytearray:
         """Return the response to a request for usage counters; raises FormatError."""
         decode_usage_request(content)
-        operations, refusals = self.domain_keys.operations, self.domain_keys.refusals
+        operations, refusals = self.domain_keys.operation_counts, self.domain_keys.refusal_counts
         domain_keys = sorted(operations.keys() | refusals.keys())
         return bytearray(
-            encode_usages(
+            encode_usage_response(
                 tuple(
                     [
-                        KeyUsage(domain_key, operations[domain_key], refusals.get(domain_key, 0))
+                        DomainKeyUsage(domain_key, operations[domain_key], refusals.get(domain_key, 0))
                         for domain_key in domain_keys
                     ]
                 )
@@ -206,18 +210,18 @@ class SecurityModule:
 
     def _use_domain(self, current: InstalledDomain) -> None:
         state = current.state
-        serving = self._is_serving_member = self.identity.id in state.active and bool(current.keys)
+        serving = self._is_serving_member = self.identity.id in state.active_member_ids and bool(current.keys)
         # A removed member stops using the domain keys at once, and cached keys and sessions of the old state are
         # dropped.
-        self.domain_keys.hold(current.keys if serving else {}, state.newest if serving else None, state.retired)
-        self.vault.forget()
+        self.domain_keys.replace_keys(
+            current.keys if serving else {}, state.newest_key_id if serving else None, state.retired_key_ids
+        )
+        self.vault.clear_caches()
         self.hsm_keys.use_members([member.id for member in state.members if member.device_key])
         self.sessions.use_domain(state)
         self.executor.use_domain(state)
         self.replication_messages.use_domain(state)
         self.operators = {operator.id: operator.public.ed25519 for operator in state.operators}
-        self.serving = frozenset(state.operators_with(Permission.SERVE))
-        self.carrying = frozenset(state.operators_with(Permission.CARRY))
-        self.event_log.event(
-            "domain installed", domain=state.domain.hex(), version=state.version, keys=len(current.keys)
-        )
+        self.serve_operators = frozenset(state.get_operators_with(Permission.SERVE))
+        self.carry_operators = frozenset(state.get_operators_with(Permission.CARRY))
+        self.event_log.log("domain installed", domain=state.domain.hex(), version=state.version, keys=len(current.keys))

@@ -7,29 +7,29 @@ from collections.abc import Iterator
 
 from keystead.core import metrics
 from keystead.core.metrics import Sample
-from keystead.core.protocols.monitoring import Report
-from keystead.primitives.secret import memory
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.primitives.secret import get_arena
 from keystead.services.security_module.module import SecurityModule
 
 
-def report(module: SecurityModule) -> Report:
+def build_report(module: SecurityModule) -> MonitoringReport:
     """Return the health and the metrics of a module."""
     problem = "" if module.in_service else "the module is not an active member of its domain"
     problem = module.device_problem or problem
-    return Report(problem, tuple(_samples(module)))
+    return MonitoringReport(problem, tuple(_collect_samples(module)))
 
 
-def _samples(module: SecurityModule) -> Iterator[Sample]:
+def _collect_samples(module: SecurityModule) -> Iterator[Sample]:
     executor = module.executor
-    for operation, count in executor.operations.items():
+    for operation, count in executor.operation_counts.items():
         yield metrics.MODULE_REQUESTS.sample(count, operation)
-    for kind, count in executor.refusals.items():
+    for kind, count in executor.refusal_counts.items():
         yield metrics.MODULE_REFUSALS.sample(count, kind)
     for cache, size in executor.cached_bytes.items():
         yield metrics.MODULE_CACHE.sample(size, cache)
-    yield metrics.SECRET_MEMORY.sample(memory().size)
+    yield metrics.SECRET_MEMORY.sample(get_arena().mapped_bytes)
     usage = module.trail.usage()
-    yield metrics.TRAIL_SIZE.sample(usage.size)
-    yield metrics.TRAIL_FREE.sample(usage.free)
-    if module.trail_signed:
-        yield metrics.TRAIL_SIGNED.sample(module.trail_signed / 1000)
+    yield metrics.AUDIT_TRAIL_BYTES.sample(usage.size)
+    yield metrics.AUDIT_TRAIL_FREE_BYTES.sample(usage.free)
+    if module.trail_signed_at_ms:
+        yield metrics.AUDIT_TRAIL_SIGNATURE_TIME.sample(module.trail_signed_at_ms / 1000)

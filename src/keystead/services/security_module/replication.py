@@ -9,19 +9,25 @@ from contextlib import ExitStack
 from typing import Protocol
 
 from keystead.core.domain.state import DomainState
-from keystead.core.keys.metadata import EXTERNAL
-from keystead.core.keys.record import PUBLIC_KEY, OpenedKey
-from keystead.core.keys.vault import Material
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN
+from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, OpenedKey
+from keystead.core.keys.vault import PlaintextMaterial
 from keystead.core.replication import message as replication_messages
-from keystead.core.replication.message import Address, Contents, CustomersRequest, ReadMessage, ReplicationMessage
-from keystead.core.replication.shared import Shared, shared
+from keystead.core.replication.message import (
+    AuthorizedRequest,
+    MessageContents,
+    RegionAddress,
+    ReplicationMessage,
+    VerifiedMessage,
+)
+from keystead.core.replication.shared import SharedProperties, get_shared_properties
 from keystead.errors import FormatError, NoDomain, NotPinned, RecordError, ServiceError
 from keystead.identifiers import Region
 from keystead.services.security_module.state.store import ModuleIdentity
 from keystead.services.security_module.vault.vault import DomainVault
 
 
-class Partners(Protocol):
+class PartnerDomainSource(Protocol):
     """The domains of other regions that the module's configuration pins."""
 
     def state(self, region: Region) -> DomainState | None:
@@ -46,7 +52,9 @@ class NoPartners:
 class ReplicationMessages:
     """Implements ``Replication`` for operations. Owned by the event loop."""
 
-    def __init__(self, identity: Callable[[], ModuleIdentity], vault: DomainVault, partners: Partners) -> None:
+    def __init__(
+        self, identity: Callable[[], ModuleIdentity], vault: DomainVault, partners: PartnerDomainSource
+    ) -> None:
         """Sign with this identity, and exchange messages with these partners."""
         self._identity = identity
         self._vault = vault
@@ -65,26 +73,26 @@ class ReplicationMessages:
         """Whether the configuration pins no domain for the region."""
         return self._partners.excludes(region)
 
-    def write_message(self, key: OpenedKey, to: Region, about: CustomersRequest | None = None) -> bytes:
+    def write_message(self, key: OpenedKey, to: Region, about: AuthorizedRequest | None = None) -> bytes:
         """Return a signed message with the key's shared state for another region.
 
         Includes the key material, sealed to the members of that domain, if the region gets a new replica. Raises
         NotPinned, RecordError, ServiceError.
         """
-        partner, identity, metadata = self._partner(to), self._identity(), key.metadata
-        known, related = shared(metadata), metadata.multi_region
-        if known is None or related is None:
+        partner, identity, metadata = self._require_partner(to), self._identity(), key.metadata
+        shared_state, related = get_shared_properties(metadata), metadata.multi_region
+        if shared_state is None or related is None:
             raise RecordError("not a multi-Region key")
         replicas = () if metadata.shredded else metadata.replicas
         replicates = to in related.unacknowledged and to in replicas if about is None else about.makes_replica
-        contents = Contents(
-            sender=self._address(metadata.region),
+        contents = MessageContents(
+            sender=self._get_own_address(metadata.region),
             author=identity.id,
-            addressee=Address(to, partner.domain),
+            addressee=RegionAddress(to, partner.domain),
             account=metadata.account,
             key_id=metadata.key_id,
-            shared=known,
-            public_key=key.attachment(PUBLIC_KEY) if replicates else b"",
+            shared=shared_state,
+            public_key=key.get_attachment(PUBLIC_KEY_ATTACHMENT) if replicates else b"",
             ended=metadata.shredded > 0,
             asks=to in related.unacknowledged,
             request=b"" if about is None else about.request,
@@ -93,36 +101,44 @@ class ReplicationMessages:
         )
         if about is not None and about.makes_replica:
             self._require_attributes(partner, to)
-        with ExitStack() as wiped:
+        with ExitStack() as cleanup:
             numbers = (
-                [version.number for version in metadata.materials] if replicates and metadata.origin != EXTERNAL else []
+                [version.number for version in metadata.all_versions]
+                if replicates and metadata.origin != EXTERNAL_ORIGIN
+                else []
             )
-            material = [wiped.enter_context(self._vault.material(key, number)) for number in numbers]
-            members = [member for member in partner.members if member.id in partner.active]
+            material = [cleanup.enter_context(self._vault.material(key, number)) for number in numbers]
+            members = [member for member in partner.members if member.id in partner.active_member_ids]
             return replication_messages.sign_message(contents, material, members, identity.signing)
 
-    def read_contents(self, message: bytes, region: Region) -> Contents:
+    def read_contents(self, message: bytes, region: Region) -> MessageContents:
         """Verify a message for this region, and return its contents. Raises as ``Replication.read_contents`` does."""
-        return self._verified(message, region)[1]
+        return self._verify_message(message, region)[1]
 
-    def read_message(self, message: bytes, region: Region) -> ReadMessage:
+    def read_message(self, message: bytes, region: Region) -> VerifiedMessage:
         """Verify a message for this region, and decrypt its key material.
 
         Raises as ``Replication.read_message`` does.
         """
-        decoded, contents = self._verified(message, region)
-        return ReadMessage(contents, self._material(decoded, contents))
+        decoded, contents = self._verify_message(message, region)
+        return VerifiedMessage(contents, self._decrypt_material(decoded, contents))
 
-    def _verified(self, message: bytes, region: Region) -> tuple[ReplicationMessage, Contents]:
-        named = replication_messages.CONTENTS_CODEC.decode(replication_messages.CODEC.decode(message).contents)
+    def _verify_message(self, message: bytes, region: Region) -> tuple[ReplicationMessage, MessageContents]:
+        unverified = replication_messages.CONTENTS_CODEC.decode(
+            replication_messages.MESSAGE_CODEC.decode(message).contents
+        )
         # The unverified sender only selects the pinned domain to verify against. The check stops forged messages, and
         # messages that are redirected from another region.
-        return replication_messages.verify_message(message, self._address(region), self._partner(named.sender.region))
+        return replication_messages.verify_message(
+            message, self._get_own_address(region), self._require_partner(unverified.sender.region)
+        )
 
-    def _material(self, message: ReplicationMessage, contents: Contents) -> Mapping[int, Material]:
+    def _decrypt_material(
+        self, message: ReplicationMessage, contents: MessageContents
+    ) -> Mapping[int, PlaintextMaterial]:
         identity, state = self._identity(), contents.shared
         secrets = replication_messages.decrypt_material(message, identity.id, identity.sealing)
-        numbers = _numbers(state) if secrets else ()
+        numbers = _list_version_numbers(state) if secrets else ()
         if len(numbers) != len(secrets):
             raise FormatError("the replication message lacks the material of a version")
         return {
@@ -130,7 +146,7 @@ class ReplicationMessages:
             for number, secret in zip(numbers, secrets, strict=True)
         }
 
-    def _partner(self, region: Region) -> DomainState:
+    def _require_partner(self, region: Region) -> DomainState:
         partner = self._partners.state(region)
         # Stops a front end or the coordinator from having key material sealed to a domain of their own.
         if partner is None:
@@ -142,20 +158,20 @@ class ReplicationMessages:
 
         Otherwise replication would let a caller move a key out of the placement that this domain guarantees (M38).
         """
-        demanded = () if self._domain is None else self._domain.placement.of_modules
-        lacking = sorted(set(demanded).difference(partner.placement.of_modules))
+        demanded = () if self._domain is None else self._domain.placement.required_of_modules
+        lacking = sorted(set(demanded).difference(partner.placement.required_of_modules))
         if lacking:
             raise ServiceError(
                 "UnsupportedOperationException",
                 f"Region {region} does not demand {', '.join(lacking)} of its security modules, as this region does.",
             )
 
-    def _address(self, region: Region) -> Address:
+    def _get_own_address(self, region: Region) -> RegionAddress:
         if self._domain is None:
             raise NoDomain("the module has not joined a domain yet")
-        return Address(region, self._domain.domain)
+        return RegionAddress(region, self._domain.domain)
 
 
-def _numbers(state: Shared) -> tuple[int, ...]:
+def _list_version_numbers(state: SharedProperties) -> tuple[int, ...]:
     versions = state.versions if state.pending is None else (*state.versions, state.pending)
     return tuple([version.number for version in versions])

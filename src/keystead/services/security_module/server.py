@@ -7,9 +7,9 @@ dispatches. A rejected frame or a malformed message closes the connection. A rej
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.connection import ModuleEnd
-from keystead.core.protocols.module_session.messages import FRAME, GREETING_CALL, Call
-from keystead.core.protocols.module_session.rewrapping import RESEAL, USAGE
-from keystead.core.protocols.module_session.work import WORK, content_kind
+from keystead.core.protocols.module_session.messages import FRAME_KIND, UNSOLICITED_CALL_NUMBER, Call
+from keystead.core.protocols.module_session.rewrapping import REWRAP_KIND, USAGE_KIND
+from keystead.core.protocols.module_session.work import WORK_KIND, get_content_kind
 from keystead.errors import DeviceUnavailable, FormatError, MayNotRewrap, NotPermitted, Refusal
 from keystead.identifiers import OperatorId
 from keystead.primitives.secret import wipe
@@ -23,13 +23,13 @@ class ModuleHandler(ChannelHandler):
     def __init__(self, module: SecurityModule) -> None:
         """Serve connections of this module."""
         self._module = module
-        self._connection = ModuleEnd(module.greeting())
+        self._connection = ModuleEnd(module.make_greeting())
         self._channel: Channel | None = None
 
     def opened(self, channel: Channel) -> None:
         """Send the greeting."""
         self._channel = channel
-        channel.send(messages.encode_reply(GREETING_CALL, self._connection.greeting))
+        channel.send(messages.encode_reply(UNSOLICITED_CALL_NUMBER, self._connection.greeting))
 
     def received(self, message: Buffer) -> None:
         """Respond to a control message or a frame. A failed disk write halts the module."""
@@ -37,17 +37,17 @@ class ModuleHandler(ChannelHandler):
         if channel is None:
             return
         try:
-            if messages.kind_of(message) == FRAME:
-                channel.send(self._served(message))
+            if messages.get_message_kind(message) == FRAME_KIND:
+                channel.send(self._handle_frame(message))
             else:
-                channel.send(self._answered(messages.decode_call(message)))
+                channel.send(self._handle_control_message(messages.decode_call(message)))
         except Refusal as refusal:
-            self._note(refusal)
-            self._module.event_log.rarely("message refused", kind=type(refusal).__name__, reason=str(refusal))
-            channel.send(messages.encode_reply(GREETING_CALL, messages.refused(refusal)))
+            self._check_device_failure(refusal)
+            self._module.event_log.log_throttled("message refused", kind=type(refusal).__name__, reason=str(refusal))
+            channel.send(messages.encode_reply(UNSOLICITED_CALL_NUMBER, messages.build_error_response(refusal)))
             channel.close()
         except OSError as error:
-            self._module.event_log.event("disk failed", level="error", number=error.errno)
+            self._module.event_log.log("disk failed", level="error", number=error.errno)
             channel.close()
             self._module.halt()
         finally:
@@ -58,52 +58,56 @@ class ModuleHandler(ChannelHandler):
         """Drop the connection's keys."""
         self._channel = None
         self._module.client_levels.pop(self._connection, None)
-        self._connection.end()
+        self._connection.close()
 
-    def _served(self, frame: Buffer) -> bytes:
+    def _handle_frame(self, frame: Buffer) -> bytes:
         module = self._module
         now = module.clock.now()
         operator, content = self._connection.open(frame, module.operators, now)
         try:
-            answer = self._work(content, operator, now)
+            response = self._dispatch_frame(content, operator, now)
         finally:
             wipe(content)
         try:
-            return self._connection.seal(answer)
+            return self._connection.seal(response)
         finally:
-            wipe(answer)
+            wipe(response)
 
-    def _work(self, content: bytearray, operator: OperatorId, now: int) -> bytearray:
+    def _dispatch_frame(self, content: bytearray, operator: OperatorId, now: int) -> bytearray:
         module = self._module
-        module.require_service()
-        kind = content_kind(content)
-        if kind == WORK:
+        module.require_in_service()
+        kind = get_content_kind(content)
+        if kind == WORK_KIND:
             # Stops any other operator with a session, such as the coordinator or a link, from submitting requests.
-            if operator not in module.serving:
+            if operator not in module.serve_operators:
                 raise NotPermitted("the operator lacks the permission to serve")
-            return module.executor.work(content, operator, now)
-        if kind not in {RESEAL, USAGE}:
+            return module.executor.execute_frame(content, operator, now)
+        if kind not in {REWRAP_KIND, USAGE_KIND}:
             raise FormatError("content of an unknown kind")
         # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).
-        if operator not in module.carrying:
+        if operator not in module.carry_operators:
             raise MayNotRewrap("the operator lacks the permission to carry")
-        return module.rewrapping.work(content, module.executor.served) if kind == RESEAL else module.usages(content)
+        return (
+            module.rewrapping.rewrap_frame(content, module.executor.request_count)
+            if kind == REWRAP_KIND
+            else module.report_domain_key_usage(content)
+        )
 
-    def _note(self, refusal: Refusal) -> None:
+    def _check_device_failure(self, refusal: Refusal) -> None:
         """Take the module out of service if it cannot use its domain keys."""
         if isinstance(refusal, DeviceUnavailable):
-            self._module.device_failed(str(refusal))
+            self._module.report_device_failure(str(refusal))
 
-    def _answered(self, call: Call) -> bytes:
+    def _handle_control_message(self, call: Call) -> bytes:
         try:
-            answer = control.answer(self._module, self._connection, call.request, self._module.clock.now())
+            response = control.handle_message(self._module, self._connection, call.request, self._module.clock.now())
         except Refusal as refusal:
-            self._note(refusal)
-            self._module.event_log.rarely(
+            self._check_device_failure(refusal)
+            self._module.event_log.log_throttled(
                 "call refused",
                 call=type(call.request).__name__,
                 kind=type(refusal).__name__,
                 reason=str(refusal),
             )
-            answer = messages.refused(refusal)
-        return messages.encode_reply(call.number, answer)
+            response = messages.build_error_response(refusal)
+        return messages.encode_reply(call.number, response)

@@ -14,40 +14,45 @@ from msgspec.structs import replace
 
 from keystead.core.objects import data_keys, layout
 from keystead.core.objects.amendments import Amendment
-from keystead.core.objects.data_keys import TAG
+from keystead.core.objects.data_keys import DATA_KEY_TAG
 from keystead.core.objects.descriptions import check_tags
 from keystead.core.objects.locks import is_locked
 from keystead.core.objects.requests import ObjectName
 from keystead.core.ports import Clock
 from keystead.errors import ServiceError
-from keystead.services.storage.amendments import Amendments
-from keystead.services.storage.answers import encryption_headers, xml_answer
-from keystead.services.storage.bodies import Body
-from keystead.services.storage.customers import Customers, ReceivedRequest
+from keystead.services.storage.amendments import AmendmentStore
+from keystead.services.storage.bodies import RequestBody
+from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 from keystead.services.storage.lifecycle_tags import LifecycleConflict, check_tag_change
 from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.orphans import find_orphans
+from keystead.services.storage.responses import build_encryption_headers, build_xml_response
 from keystead.services.storage.stored_objects import (
-    Found,
+    ClientObjectReader,
     Replaced,
-    StoredObjects,
-    place,
-    until_undisturbed,
-    version_query,
+    StoredObject,
+    build_version_query,
+    object_path,
+    retry_on_conflict,
 )
 
-Find: TypeAlias = Callable[[], Awaitable[Found]]
+FindObject: TypeAlias = Callable[[], Awaitable[StoredObject]]
 
 
-class Changes:
+class AmendmentHandler:
     """Serves RewrapObject and the tagging operations. Owned by one event loop."""
 
     def __init__(
-        self, store: ObjectStore, customers: Customers, stored: StoredObjects, amendments: Amendments, clock: Clock
+        self,
+        store: ObjectStore,
+        key_provider: DataKeyProvider,
+        reader: ClientObjectReader,
+        amendments: AmendmentStore,
+        clock: Clock,
     ) -> None:
         self._store = store
-        self._customers = customers
-        self._stored = stored
+        self._key_provider = key_provider
+        self._reader = reader
         self._amendments = amendments
         self._clock = clock
 
@@ -55,32 +60,36 @@ class Changes:
         """Re-encrypt an object's data key under another KMS key, or under the newest material of the same key."""
         target = received.parsed.target
 
-        async def rewrapped(found: Found) -> Amendment:
-            new = (await self._customers.encrypted_again(received, found.data_keys)).stored
+        async def rewrap_data_key(stored_object: StoredObject) -> Amendment:
+            new = (await self._key_provider.reencrypt_data_key(received, stored_object.data_keys)).stored
             # The owner of the new key could make the version unreadable, which its lock is there to prevent.
-            if new.key_arn != found.data_key.key_arn and is_locked(found.response.headers, self._clock.now()):
+            if new.key_arn != stored_object.data_key.key_arn and is_locked(
+                stored_object.response.headers, self._clock.now()
+            ):
                 raise ServiceError(
                     "AccessDenied",
                     "The key of this version cannot be changed while a retention period or a legal hold protects it.",
                 )
-            return found.state.rewrapped(new)
+            return stored_object.state.with_data_key(new)
 
-        if not await self._amendments.are_permitted():
-            await self._customers.permit(received)
+        if not await self._amendments.is_enabled():
+            await self._key_provider.permit(received)
             raise ServiceError("InvalidRequest", "Finish the upgrade of the service first: keystead upgrade finish")
-        amended = await self.amend(target, lambda: self._stored.find_permitted(received, target, {}), rewrapped)
-        return Response(status=HTTPStatus.NO_CONTENT, headers=encryption_headers(amended.data_keys[0].key_arn))
+        amended = await self.amend(target, lambda: self._reader.find_for_request(received, target, {}), rewrap_data_key)
+        return Response(status=HTTPStatus.NO_CONTENT, headers=build_encryption_headers(amended.data_keys[0].key_arn))
 
     async def get_tagging(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """Return the tags of an object."""
-        await self._customers.permit(received)
-        found = await self._stored.find(received.parsed.target, {})
-        found.response.close()
-        return xml_answer(data_keys.write_tagging(found.state.tags))
+        await self._key_provider.permit(received)
+        stored_object = await self._reader.find(received.parsed.target, {})
+        stored_object.response.close()
+        return build_xml_response(data_keys.render_tagging_document(stored_object.state.tags))
 
     async def put_tagging(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Replace the tags of an object."""
-        tags = data_keys.read_tagging(await Body(http, received.parsed.headers).read(layout.SEGMENT))
+        tags = data_keys.parse_tagging_document(
+            await RequestBody(http, received.parsed.headers).read(layout.SEGMENT_BYTES)
+        )
         check_tags(tags)
         await self._replace_tags(received, tags)
         return Response()
@@ -91,58 +100,66 @@ class Changes:
         return Response(status=HTTPStatus.NO_CONTENT)
 
     async def _replace_tags(self, received: ReceivedRequest, tags: dict[str, str]) -> None:
-        await self._customers.permit(received)
+        await self._key_provider.permit(received)
         target = received.parsed.target
 
-        async def tagged(found: Found) -> Amendment:
-            return replace(found.state, tags=tags)
+        async def apply_tags(stored_object: StoredObject) -> Amendment:
+            return replace(stored_object.state, tags=tags)
 
-        if await self._amendments.are_permitted():
-            await self.amend(target, lambda: self._stored.find(target, {}), tagged)
+        if await self._amendments.is_enabled():
+            await self.amend(target, lambda: self._reader.find(target, {}), apply_tags)
         else:
-            await self._replace_first_tags(target, tags)
+            await self._replace_tags_in_store(target, tags)
 
-    async def _replace_first_tags(self, name: ObjectName, tags: Mapping[str, str]) -> None:
+    async def _replace_tags_in_store(self, name: ObjectName, tags: Mapping[str, str]) -> None:
         """Replace the tags in the object store itself, where services of version 0.2.0 read them."""
-        found = await self._stored.find(name, {})
-        found.response.close()
-        kept = {TAG: found.data_key.encode()} if found.state.data_keys else {}
-        document = data_keys.write_tagging({**tags, **kept})
-        require_success(*await self._store.read("PUT", place(name), version_query(name, "tagging"), {}, document))
+        stored_object = await self._reader.find(name, {})
+        stored_object.response.close()
+        data_key_tag = {DATA_KEY_TAG: stored_object.data_key.encode()} if stored_object.state.data_keys else {}
+        document = data_keys.render_tagging_document({**tags, **data_key_tag})
+        require_success(
+            *await self._store.read("PUT", object_path(name), build_version_query(name, "tagging"), {}, document)
+        )
 
-    async def amend(self, name: ObjectName, find: Find, change: Callable[[Found], Awaitable[Amendment]]) -> Amendment:
+    async def amend(
+        self, name: ObjectName, find: FindObject, change: Callable[[StoredObject], Awaitable[Amendment]]
+    ) -> Amendment:
         """Apply ``change`` to an object's current state, then store and return the new amendment.
 
         Retries if another request amends the object concurrently. If another request replaces the object, the amendment
         has no effect, as if it had been written first.
         """
-        await self._amendments.announce(name.bucket)
+        await self._amendments.enable_for_bucket(name.bucket)
 
         async def attempt() -> Amendment:
-            found = await find()
-            found.response.close()
-            amended = await change(found)
-            await check_tag_change(self._store, found, amended.tags)
-            if not await self._amendments.write(name, found.original.encode(), amended, found.revision):
+            stored_object = await find()
+            stored_object.response.close()
+            amended = await change(stored_object)
+            await check_tag_change(self._store, stored_object, amended.tags)
+            if not await self._amendments.write(
+                name, stored_object.envelope.encode(), amended, stored_object.amendment_etag
+            ):
                 raise Replaced
-            await self._recheck_tags(found, amended)
+            await self._recheck_tags(stored_object, amended)
             return amended
 
-        return await until_undisturbed(attempt)
+        return await retry_on_conflict(attempt)
 
-    async def _recheck_tags(self, found: Found, amended: Amendment) -> None:
+    async def _recheck_tags(self, stored_object: StoredObject, amended: Amendment) -> None:
         """Undo an amendment and raise LifecycleConflict, if its tags conflict with a rule that was added meanwhile."""
         try:
-            await check_tag_change(self._store, found, amended.tags)
+            await check_tag_change(self._store, stored_object, amended.tags)
         except LifecycleConflict:
-            original = found.original.encode()
-            current, revision = await self._amendments.read(found.name, original)
+            original = stored_object.envelope.encode()
+            current, revision = await self._amendments.read(stored_object.name, original)
             if current == amended:
-                await self._amendments.write(found.name, original, found.state, revision)
+                await self._amendments.write(stored_object.name, original, stored_object.state, revision)
             raise
 
-    async def clean_up(self, name: ObjectName) -> None:
+    async def delete_orphans(self, name: ObjectName) -> None:
         """Delete the amendments of deleted or replaced objects with this key. After a failure, the sweep does it."""
         scope = ObjectName(name.bucket, name.key)
         with suppress(ServiceError):
-            await self._amendments.delete(await find_orphans(self._store, scope, await self._amendments.list(scope)))
+            await self._amendments.delete(
+                await find_orphans(self._store, scope, await self._amendments.list_paths(scope))
+            )

@@ -10,8 +10,8 @@ from awscrt import checksums
 
 from keystead.errors import ServiceError
 
-CHECKSUM: Final = "x-amz-checksum-"
-_OTHERS: Final = ("type", "algorithm", "mode")
+CHECKSUM_HEADER_PREFIX: Final = "x-amz-checksum-"
+_NON_CHECKSUM_SUFFIXES: Final = ("type", "algorithm", "mode")
 """Headers with the checksum prefix and one of these suffixes contain no checksum."""
 
 
@@ -25,7 +25,7 @@ class Digest(Protocol):
         """Return the checksum of all data."""
 
 
-class _Cyclic:
+class _CrcDigest:
     """A cyclic redundancy check."""
 
     def __init__(self, function: Callable[[bytes, int], int], size: int) -> None:
@@ -40,14 +40,14 @@ class _Cyclic:
         return self._value.to_bytes(self._size, "big")
 
 
-_ALGORITHMS: Final[Mapping[str, Callable[[], Digest]]] = {
-    "crc32": lambda: _Cyclic(checksums.crc32, 4),
-    "crc32c": lambda: _Cyclic(checksums.crc32c, 4),
-    "crc64nvme": lambda: _Cyclic(checksums.crc64nvme, 8),
+_DIGEST_FACTORIES: Final[Mapping[str, Callable[[], Digest]]] = {
+    "crc32": lambda: _CrcDigest(checksums.crc32, 4),
+    "crc32c": lambda: _CrcDigest(checksums.crc32c, 4),
+    "crc64nvme": lambda: _CrcDigest(checksums.crc64nvme, 8),
     "sha1": hashlib.sha1,
     "sha256": hashlib.sha256,
 }
-_COMBINE: Final[Mapping[str, Callable[[int, int, int], int]]] = {
+_CRC_COMBINERS: Final[Mapping[str, Callable[[int, int, int], int]]] = {
     "crc32": checksums.combine_crc32,
     "crc32c": checksums.combine_crc32c,
     "crc64nvme": checksums.combine_crc64nvme,
@@ -55,31 +55,35 @@ _COMBINE: Final[Mapping[str, Callable[[int, int, int], int]]] = {
 """Each returns the CRC of two concatenated blocks, given both CRCs and the size of the second block."""
 
 
-def digest_for(algorithm: str) -> Digest:
+def create_digest(algorithm: str) -> Digest:
     """Return a new digest for a checksum algorithm; raises ServiceError if the algorithm is unknown."""
-    make = _ALGORITHMS.get(algorithm)
-    if make is None:
+    factory = _DIGEST_FACTORIES.get(algorithm)
+    if factory is None:
         raise ServiceError("InvalidRequest", f"Checksum algorithm provided is unsupported: {algorithm}")
-    return make()
+    return factory()
 
 
-def given_checksums(headers: Mapping[str, str]) -> dict[str, str]:
+def extract_checksums(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the checksums in the headers of a request, by algorithm."""
-    found = {name.removeprefix(CHECKSUM): value for name, value in headers.items() if name.startswith(CHECKSUM)}
-    return {name: value for name, value in found.items() if name not in _OTHERS}
+    found = {
+        name.removeprefix(CHECKSUM_HEADER_PREFIX): value
+        for name, value in headers.items()
+        if name.startswith(CHECKSUM_HEADER_PREFIX)
+    }
+    return {name: value for name, value in found.items() if name not in _NON_CHECKSUM_SUFFIXES}
 
 
-def require_possible(expected: Mapping[str, tuple[Digest, str]]) -> None:
+def validate_checksum_format(expected: Mapping[str, tuple[Digest, str]]) -> None:
     """Raise ServiceError for a checksum that is not Base64 of the right length.
 
     The code is InvalidDigest for Content-MD5, and InvalidRequest otherwise.
     """
     for name, (digest, value) in expected.items():
         try:
-            is_possible = len(b64decode(value, validate=True)) == len(digest.digest())
+            is_valid = len(b64decode(value, validate=True)) == len(digest.digest())
         except ValueError:
-            is_possible = False
-        if not is_possible:
+            is_valid = False
+        if not is_valid:
             code = "InvalidDigest" if name == "content-md5" else "InvalidRequest"
             raise ServiceError(code, f"Value for {name} header is invalid.")
 
@@ -88,36 +92,36 @@ class PartChecksums:
     """Computes the CRCs of a part, from which the CRCs of the whole object can be derived."""
 
     def __init__(self) -> None:
-        self._digests = {algorithm: digest_for(algorithm) for algorithm in _COMBINE}
+        self._digests = {algorithm: create_digest(algorithm) for algorithm in _CRC_COMBINERS}
 
-    async def passing(self, content: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
+    async def update_from_stream(self, content: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
         """Yield the content unchanged, and add it to the checksums."""
         async for piece in content:
             for digest in self._digests.values():
                 digest.update(piece)
             yield piece
 
-    def computed(self) -> dict[str, bytes]:
+    def get_checksums(self) -> dict[str, bytes]:
         """Return the checksums by algorithm."""
         return {algorithm: digest.digest() for algorithm, digest in self._digests.items()}
 
 
-def shown(checksum: bytes) -> str:
+def encode_checksum(checksum: bytes) -> str:
     """Return a checksum in Base64, as clients send it."""
     return b64encode(checksum).decode()
 
 
-def is_of_whole(value: str, algorithm: str, parts: Sequence[tuple[bytes, int]]) -> bool:
+def matches_object_checksum(value: str, algorithm: str, parts: Sequence[tuple[bytes, int]]) -> bool:
     """Whether a checksum matches an object whose parts have these checksums and sizes.
 
     Both types are accepted: the full-object checksum, and the composite checksum followed by the part count.
     """
-    composite = digest_for(algorithm)
+    composite = create_digest(algorithm)
     composite.update(b"".join([checksum for checksum, _ in parts]))
-    found = [f"{shown(composite.digest())}-{len(parts)}"]
-    if algorithm in _COMBINE:
-        combine, size = _COMBINE[algorithm], len(parts[0][0])
+    candidates = [f"{encode_checksum(composite.digest())}-{len(parts)}"]
+    if algorithm in _CRC_COMBINERS:
+        combine, size = _CRC_COMBINERS[algorithm], len(parts[0][0])
         numbers = [(int.from_bytes(checksum, "big"), length) for checksum, length in parts]
-        value_of_all, _ = reduce(lambda one, other: (combine(one[0], *other), 0), numbers)
-        found.append(shown(value_of_all.to_bytes(size, "big")))
-    return value in found
+        combined_crc, _ = reduce(lambda combined, part: (combine(combined[0], *part), 0), numbers)
+        candidates.append(encode_checksum(combined_crc.to_bytes(size, "big")))
+    return value in candidates

@@ -11,21 +11,21 @@ from xml.etree.ElementTree import Element
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.objects.documents import Content, document, name_of, parse_document
-from keystead.core.objects.names import key_of, stored_name
+from keystead.core.objects.documents import XmlContent, encode_document, get_local_name, parse_document
+from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
 from keystead.core.objects.requests import ObjectName
-from keystead.core.protocols.authentication import MOST_DELETED
+from keystead.core.protocols.authentication import MAX_DELETED_OBJECTS
 from keystead.errors import ServiceError
 from keystead.services.storage import null_versions
-from keystead.services.storage.answers import object_headers, stored_etags
 from keystead.services.storage.null_versions import VersionStack
 from keystead.services.storage.object_store import ObjectStore, require_success
-from keystead.services.storage.part_records import gathered
+from keystead.services.storage.part_records import gather_in_batches
+from keystead.services.storage.responses import extract_object_headers, to_store_etags
 from keystead.services.storage.store_products import StoreProduct
-from keystead.services.storage.stored_objects import place, version_query
+from keystead.services.storage.stored_objects import build_version_query, object_path
 from keystead.services.storage.versions import DELETE_MARKER_HEADER, NULL_VERSION, VERSION_HEADER, read_versioning
 
-_MEMBERS: Final = frozenset(("Key", "VersionId", "ETag"))
+_ALLOWED_ELEMENTS: Final = frozenset(("Key", "VersionId", "ETag"))
 _EMPTY_STACK: Final = VersionStack()
 
 
@@ -37,11 +37,11 @@ class Deletion(msgspec.Struct, frozen=True, gc=False):
     """The condition ``If-Match``, with ETags as the object store has them."""
 
 
-class _Plan(msgspec.Struct):
+class _DeletionPlan(msgspec.Struct):
     """The deletions of one request, split into those to send to the object store and those rejected."""
 
     accepted: list[Deletion] = []
-    refused: list[tuple[ObjectName, ServiceError]] = []
+    rejected: list[tuple[ObjectName, ServiceError]] = []
     stacks: dict[str, VersionStack] = {}
     """The versions of each key. Only filled for SeaweedFS, and only in a versioned bucket."""
 
@@ -54,73 +54,87 @@ def parse_deletions(bucket: str, body: bytes) -> tuple[list[Deletion], bool]:
     """
     root = parse_document(body)
     elements = root.findall("{*}Object")
-    if not 0 < len(elements) <= MOST_DELETED:
-        raise ServiceError("MalformedXML", f"The request must list 1 to {MOST_DELETED} objects.")
+    if not 0 < len(elements) <= MAX_DELETED_OBJECTS:
+        raise ServiceError("MalformedXML", f"The request must list 1 to {MAX_DELETED_OBJECTS} objects.")
     deletions = []
     for element in elements:
-        members = {name_of(member): member.text or "" for member in element}
-        if not members.get("Key") or members.keys() - _MEMBERS or len(list(element.iter())) != 1 + len(members):
+        members = {get_local_name(member): member.text or "" for member in element}
+        if (
+            not members.get("Key")
+            or members.keys() - _ALLOWED_ELEMENTS
+            or len(list(element.iter())) != 1 + len(members)
+        ):
             raise ServiceError("MalformedXML", "Each object must have one Key, and at most one VersionId and one ETag.")
         name = ObjectName(bucket, members["Key"], members.get("VersionId", ""))
-        stored_name(name.key)  # raises for a key that is too long
-        deletions.append(Deletion(name, stored_etags("if-match", members.get("ETag", ""))))
+        encode_object_key(name.key)  # raises for a key that is too long
+        deletions.append(Deletion(name, to_store_etags("if-match", members.get("ETag", ""))))
     return deletions, root.findtext("{*}Quiet", "").strip().lower() in ("true", "1")
 
 
 def format_deletions(deletions: Sequence[Deletion], *, is_quiet: bool) -> bytes:
     """Return the body of DeleteObjects for the object store."""
     entries = [
-        ("Object", _without_empty(Key=stored_name(entry.name.key), VersionId=entry.name.version, ETag=entry.etag))
+        (
+            "Object",
+            _drop_empty_values(Key=encode_object_key(entry.name.key), VersionId=entry.name.version, ETag=entry.etag),
+        )
         for entry in deletions
     ]
-    return document("Delete", [("Quiet", str(is_quiet).lower()), *entries])
+    return encode_document("Delete", [("Quiet", str(is_quiet).lower()), *entries])
 
 
-async def delete_one(store: ObjectStore, deletion: Deletion, headers: Mapping[str, str]) -> Mapping[str, str]:
+async def delete_object(store: ObjectStore, deletion: Deletion, headers: Mapping[str, str]) -> Mapping[str, str]:
     """Serve DeleteObject, and return the headers of its response; raises ServiceError."""
-    plan = await _make_plan(store, [deletion])
-    for _, error in plan.refused:
+    plan = await _plan_deletions(store, [deletion])
+    for _, error in plan.rejected:
         raise error
     (accepted,) = plan.accepted
     name, stack = accepted.name, plan.stacks.get(accepted.name.key, _EMPTY_STACK)
     result: Mapping[str, str]
     if stack.is_null_current and name.version not in ("", NULL_VERSION):
         # Unlike DeleteObject, SeaweedFS's DeleteObjects leaves the version null current.
-        result = _as_headers(name, await _send_list(store, plan.accepted, headers, is_quiet=False))
+        result = _to_delete_object_headers(
+            name, await _send_delete_objects(store, plan.accepted, headers, is_quiet=False)
+        )
     else:
         condition = {"if-match": accepted.etag} if accepted.etag else {}
-        response, body = await store.read("DELETE", place(name), version_query(name), {**headers, **condition})
+        response, body = await store.read(
+            "DELETE", object_path(name), build_version_query(name), {**headers, **condition}
+        )
         require_success(response, body)
-        result = object_headers(response)
-    await _finish(store, plan)
+        result = extract_object_headers(response)
+    await _finish_null_deletions(store, plan)
     return result
 
 
-async def delete_several(
+async def delete_objects(
     store: ObjectStore, deletions: Sequence[Deletion], headers: Mapping[str, str], *, is_quiet: bool
 ) -> Element:
     """Serve DeleteObjects, and return its result; raises ServiceError."""
-    plan = await _make_plan(store, deletions)
-    errors: list[tuple[str, Content]] = [
-        ("Error", _without_empty(Key=name.key, VersionId=name.version, Code=error.code, Message=error.message or ""))
-        for name, error in plan.refused
+    plan = await _plan_deletions(store, deletions)
+    errors: list[tuple[str, XmlContent]] = [
+        (
+            "Error",
+            _drop_empty_values(Key=name.key, VersionId=name.version, Code=error.code, Message=error.message or ""),
+        )
+        for name, error in plan.rejected
     ]
-    result = parse_document(document("DeleteResult", errors))
+    result = parse_document(encode_document("DeleteResult", errors))
     if plan.accepted:
-        result.extend(await _send_list(store, plan.accepted, headers, is_quiet=is_quiet))
-        await _finish(store, plan)
+        result.extend(await _send_delete_objects(store, plan.accepted, headers, is_quiet=is_quiet))
+        await _finish_null_deletions(store, plan)
     return result
 
 
-async def _make_plan(store: ObjectStore, deletions: Sequence[Deletion]) -> _Plan:
-    plan, bucket = _Plan(), deletions[0].name.bucket
+async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion]) -> _DeletionPlan:
+    plan, bucket = _DeletionPlan(), deletions[0].name.bucket
     versioning = await read_versioning(store, bucket) if store.product is StoreProduct.SEAWEEDFS else ""
     version_ids: defaultdict[str, set[str]] = defaultdict(set)
     for deletion in deletions:
         if versioning == "Suspended" or (versioning and deletion.name.version):
             version_ids[deletion.name.key].add(deletion.name.version)
-    reads = [partial(null_versions.read_stack, store, ObjectName(bucket, key)) for key in version_ids]
-    plan.stacks = dict(zip(version_ids, await gathered(reads), strict=True))
+    reads = [partial(null_versions.read_version_stack, store, ObjectName(bucket, key)) for key in version_ids]
+    plan.stacks = dict(zip(version_ids, await gather_in_batches(reads), strict=True))
     for deletion in deletions:
         name, stack = deletion.name, plan.stacks.get(deletion.name.key, _EMPTY_STACK)
         try:
@@ -130,7 +144,7 @@ async def _make_plan(store: ObjectStore, deletions: Sequence[Deletion]) -> _Plan
             is_suspended = versioning == "Suspended" and not name.version
             plan.accepted.append(_avoid_null_marker(deletion, stack) if is_suspended else deletion)
         except ServiceError as error:
-            plan.refused.append((name, error))
+            plan.rejected.append((name, error))
     return plan
 
 
@@ -141,17 +155,17 @@ def _avoid_null_marker(deletion: Deletion, stack: VersionStack) -> Deletion:
     if stack.has_null_marker:
         return deletion
     if stack.needs_delete_marker:
-        raise null_versions.refuse_delete_marker()
+        raise null_versions.null_marker_error()
     return replace(deletion, name=replace(deletion.name, version=NULL_VERSION))
 
 
-async def _finish(store: ObjectStore, plan: _Plan) -> None:
+async def _finish_null_deletions(store: ObjectStore, plan: _DeletionPlan) -> None:
     for name in (deletion.name for deletion in plan.accepted):
         if name.version == NULL_VERSION and name.key in plan.stacks:
             await null_versions.finish_null_deletion(store, name, plan.stacks[name.key])
 
 
-async def _send_list(
+async def _send_delete_objects(
     store: ObjectStore, deletions: Sequence[Deletion], headers: Mapping[str, str], *, is_quiet: bool
 ) -> Element:
     """Send DeleteObjects, and return its result with the keys decoded for clients."""
@@ -161,11 +175,11 @@ async def _send_list(
     require_success(response, content)
     result = parse_document(content)
     for key in result.iterfind("*/{*}Key"):
-        key.text = key_of(key.text or "")
+        key.text = decode_object_key(key.text or "")
     return result
 
 
-def _as_headers(name: ObjectName, result: Element) -> dict[str, str]:
+def _to_delete_object_headers(name: ObjectName, result: Element) -> dict[str, str]:
     """Convert the DeleteObjects result of one version to DeleteObject's headers; raises ServiceError."""
     if (code := result.findtext("{*}Error/{*}Code")) is not None:
         known = code if code in ("AccessDenied", "PreconditionFailed") else "InternalError"
@@ -174,5 +188,5 @@ def _as_headers(name: ObjectName, result: Element) -> dict[str, str]:
     return {VERSION_HEADER: name.version} | ({DELETE_MARKER_HEADER: "true"} if is_marker else {})
 
 
-def _without_empty(**members: str) -> dict[str, str]:
+def _drop_empty_values(**members: str) -> dict[str, str]:
     return {name: value for name, value in members.items() if value}

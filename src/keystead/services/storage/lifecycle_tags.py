@@ -13,17 +13,17 @@ from hashlib import md5
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import amendments_of
-from keystead.core.objects.data_keys import read_tagging
-from keystead.core.objects.documents import name_of
+from keystead.core.objects.amendments import amendment_path_prefix
+from keystead.core.objects.data_keys import parse_tagging_document
+from keystead.core.objects.documents import get_local_name
+from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
 from keystead.core.objects.lifecycle import TagFilter, find_tag_filters
-from keystead.core.objects.names import key_of, stored_name
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import FormatError, ServiceError
-from keystead.services.storage.amendments import Amendments
+from keystead.services.storage.amendments import AmendmentStore
 from keystead.services.storage.object_store import ObjectStore, StoreError, require_success
-from keystead.services.storage.stored_listings import VERSIONS, StoredListing
-from keystead.services.storage.stored_objects import Found, ObjectReader, place, version_query
+from keystead.services.storage.stored_listings import VERSION_LISTING, StoredListing
+from keystead.services.storage.stored_objects import ObjectReader, StoredObject, build_version_query, object_path
 from keystead.services.storage.versions import VERSION_HEADER
 
 _MAX_CHECKED_VERSIONS: Final = 100_000
@@ -41,13 +41,15 @@ class LifecycleConflict(ServiceError):
         )
 
 
-async def check_tag_change(store: ObjectStore, found: Found, tags: Mapping[str, str]) -> None:
+async def check_tag_change(store: ObjectStore, stored_object: StoredObject, tags: Mapping[str, str]) -> None:
     """Raise LifecycleConflict if a rule of the bucket would treat the object wrongly with these tags."""
-    if tags != found.state.tags:
-        await _check_version(store, find_tag_filters(await _read_rules(store, found.name.bucket)), found, tags)
+    if tags != stored_object.state.tags:
+        await _check_version(
+            store, find_tag_filters(await _read_rules(store, stored_object.name.bucket)), stored_object, tags
+        )
 
 
-async def put_rules(store: ObjectStore, amendments: Amendments, bucket: str, rules: bytes) -> None:
+async def put_lifecycle_rules(store: ObjectStore, amendments: AmendmentStore, bucket: str, rules: bytes) -> None:
     """Replace the rules of a bucket; raises LifecycleConflict if a new one would treat an object wrongly."""
     former_rules = await _read_rules(store, bucket)
     known = {(former.prefix, former.tags) for former in find_tag_filters(former_rules)}
@@ -61,17 +63,17 @@ async def put_rules(store: ObjectStore, amendments: Amendments, bucket: str, rul
         raise
 
 
-async def _check_bucket(store: ObjectStore, amendments: Amendments, bucket: str, filters: list[TagFilter]) -> None:
+async def _check_bucket(store: ObjectStore, amendments: AmendmentStore, bucket: str, filters: list[TagFilter]) -> None:
     if not filters:
         return
     # The name of an amendment has only a digest of the key, so the keys have to come from a listing.
-    amended = {name[: name.rindex("-") + 1] for name in await amendments.list(ObjectName(bucket, ""))}
+    amended = {name[: name.rindex("-") + 1] for name in await amendments.list_paths(ObjectName(bucket, ""))}
     if not amended:
         return
     reader = ObjectReader(store, amendments)
     for prefix in sorted({tag_filter.prefix for tag_filter in filters}):
         async for name in _list_versions(store, bucket, prefix):
-            if amendments_of(name) in amended:
+            if amendment_path_prefix(name) in amended:
                 await _check_listed_version(store, reader, filters, name)
 
 
@@ -79,38 +81,44 @@ async def _check_listed_version(
     store: ObjectStore, reader: ObjectReader, filters: Collection[TagFilter], name: ObjectName
 ) -> None:
     try:
-        found = await reader.find(name, {})
+        stored_object = await reader.find(name, {})
     except StoreError as error:
         if error.status == HTTPStatus.NOT_FOUND:  # deleted since it was listed
             return
         raise
-    found.response.close()
-    await _check_version(store, filters, found, found.state.tags)
+    stored_object.response.close()
+    await _check_version(store, filters, stored_object, stored_object.state.tags)
 
 
 async def _check_version(
-    store: ObjectStore, filters: Collection[TagFilter], found: Found, tags: Mapping[str, str]
+    store: ObjectStore, filters: Collection[TagFilter], stored_object: StoredObject, tags: Mapping[str, str]
 ) -> None:
-    filters = [tag_filter for tag_filter in filters if stored_name(found.name.key).startswith(tag_filter.prefix)]
+    filters = [
+        tag_filter for tag_filter in filters if encode_object_key(stored_object.name.key).startswith(tag_filter.prefix)
+    ]
     if not filters:
         return
-    first_tags = await _read_first_tags(store, found)
+    original_tags = await _read_original_tags(store, stored_object)
     for tag_filter in filters:
-        if tag_filter.matches(tags) != tag_filter.matches(first_tags):
-            raise LifecycleConflict(tag_filter, found.name.key)
+        if tag_filter.matches(tags) != tag_filter.matches(original_tags):
+            raise LifecycleConflict(tag_filter, stored_object.name.key)
 
 
-async def _read_first_tags(store: ObjectStore, found: Found) -> dict[str, str]:
-    if found.response.headers.get("x-amz-tagging-count", "0") == "0":
+async def _read_original_tags(store: ObjectStore, stored_object: StoredObject) -> dict[str, str]:
+    if stored_object.response.headers.get("x-amz-tagging-count", "0") == "0":
         return {}
-    name = ObjectName(found.name.bucket, found.name.key, found.response.headers.get(VERSION_HEADER, found.name.version))
-    response, body = await store.read("GET", place(name), version_query(name, "tagging"))
+    name = ObjectName(
+        stored_object.name.bucket,
+        stored_object.name.key,
+        stored_object.response.headers.get(VERSION_HEADER, stored_object.name.version),
+    )
+    response, body = await store.read("GET", object_path(name), build_version_query(name, "tagging"))
     require_success(response, body)
-    return read_tagging(body)
+    return parse_tagging_document(body)
 
 
 async def _list_versions(store: ObjectStore, bucket: str, prefix: str) -> AsyncIterator[ObjectName]:
-    listing, marker, count = StoredListing(store, bucket, VERSIONS), ("", ""), 0
+    listing, marker, count = StoredListing(store, bucket, VERSION_LISTING), ("", ""), 0
     while listing.has_more:
         if count >= _MAX_CHECKED_VERSIONS:
             raise ServiceError(
@@ -118,11 +126,11 @@ async def _list_versions(store: ObjectStore, bucket: str, prefix: str) -> AsyncI
                 f"A new lifecycle rule with tags can cover at most {_MAX_CHECKED_VERSIONS:,} versions, because objects "
                 "of this bucket were changed after they were stored. Add rules with longer prefixes.",
             )
-        async for name, entry in listing.page(prefix, *marker):
+        async for name, entry in listing.read_page(prefix, *marker):
             marker, count = (name, entry.findtext("{*}VersionId", "")), count + 1
-            if name_of(entry) == "Version":
+            if get_local_name(entry) == "Version":
                 with suppress(FormatError):  # not written by the storage service
-                    yield ObjectName(bucket, key_of(name), marker[1])
+                    yield ObjectName(bucket, decode_object_key(name), marker[1])
 
 
 async def _read_rules(store: ObjectStore, bucket: str) -> bytes:

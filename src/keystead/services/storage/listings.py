@@ -16,38 +16,49 @@ import msgspec
 from aiohttp.web import BaseRequest, Response
 
 from keystead.core.objects import layout
-from keystead.core.objects.documents import Content, document, name_of
-from keystead.core.objects.names import AFTER_ALL, key_of, stored_prefix
+from keystead.core.objects.documents import XmlContent, encode_document, get_local_name
+from keystead.core.objects.key_encoding import HIGHEST_CHARACTER, decode_object_key, encode_key_prefix
 from keystead.errors import FormatError, ServiceError
-from keystead.services.storage.answers import shown_etag, xml_answer
-from keystead.services.storage.customers import Customers, ReceivedRequest
+from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore
+from keystead.services.storage.responses import build_xml_response, to_client_etag
 from keystead.services.storage.store_products import StoreProduct
-from keystead.services.storage.stored_listings import MOST, OBJECTS, UPLOADS, VERSIONS, ListingKind, StoredListing
+from keystead.services.storage.stored_listings import (
+    MAX_PAGE_SIZE,
+    OBJECT_LISTING,
+    UPLOAD_LISTING,
+    VERSION_LISTING,
+    ListingKind,
+    StoredListing,
+)
 
-_DIGITS: Final = 10
+_MAX_PAGE_SIZE_DIGITS: Final = 10
 """As in Amazon S3."""
-_KINDS: Final = {"ListObjects": OBJECTS, "ListObjectVersions": VERSIONS, "ListMultipartUploads": UPLOADS}
+_LISTING_KINDS: Final = {
+    "ListObjects": OBJECT_LISTING,
+    "ListObjectVersions": VERSION_LISTING,
+    "ListMultipartUploads": UPLOAD_LISTING,
+}
 
 
-class Page(msgspec.Struct):
+class ListingPage(msgspec.Struct):
     """The parameters of a client's listing request, and the entries collected for it so far."""
 
     prefix: str
     delimiter: str
-    most: int
-    after: str
+    max_entries: int
+    start_after: str
     """The key or common prefix after which the page begins."""
-    after_id: str = ""
+    start_after_id: str = ""
     """The version ID or upload ID, within that key, after which the page begins."""
     entries: list[tuple[str, dict[str, str | int]]] = []
     prefixes: list[str] = []
-    last: str = ""
+    last_key: str = ""
     """Key of the last entry, or the last common prefix."""
     last_id: str = ""
     is_truncated: bool = False
 
-    def common_prefix(self, key: str) -> str:
+    def get_common_prefix(self, key: str) -> str:
         """Return the common prefix that a key is grouped under, or an empty string if the key itself is listed."""
         if not self.delimiter:
             return ""
@@ -56,148 +67,166 @@ class Page(msgspec.Struct):
 
     def add(self, entry: Element, key: str, identifier: str) -> bool:
         """Add an entry or its common prefix; return False if the page is full."""
-        common = self.common_prefix(key)
-        if common and common in (self.last, self.after):
+        common = self.get_common_prefix(key)
+        if common and common in (self.last_key, self.start_after):
             return True
-        if len(self.entries) + len(self.prefixes) >= self.most:
-            self.is_truncated = self.most > 0
+        if len(self.entries) + len(self.prefixes) >= self.max_entries:
+            self.is_truncated = self.max_entries > 0
             return False
         if common:
             self.prefixes.append(common)
-            self.last, self.last_id = common, ""
+            self.last_key, self.last_id = common, ""
         else:
-            self.entries.append((name_of(entry), {"Key": key, **_members(entry)}))
-            self.last, self.last_id = key, identifier
+            self.entries.append((get_local_name(entry), {"Key": key, **_convert_entry(entry)}))
+            self.last_key, self.last_id = key, identifier
         return True
 
 
-class Listings:
+class ListingHandler:
     """Serves ListObjects, ListObjectVersions and ListMultipartUploads. Owned by one event loop."""
 
-    def __init__(self, store: ObjectStore, customers: Customers) -> None:
+    def __init__(self, store: ObjectStore, key_provider: DataKeyProvider) -> None:
         self._store = store
-        self._customers = customers
+        self._key_provider = key_provider
 
     async def list(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
         """List objects, versions or uploads."""
-        await self._customers.permit(received)
-        kind, asked = _KINDS[received.parsed.operation.name], received.parsed.parameters
-        page = _page(kind, asked)
-        fill = _fill_with_uploads if kind is UPLOADS else _fill
+        await self._key_provider.permit(received)
+        kind, parameters = _LISTING_KINDS[received.parsed.operation.name], received.parsed.parameters
+        page = _parse_page_request(kind, parameters)
+        fill = _fill_with_uploads if kind is UPLOAD_LISTING else _fill_page
         await fill(page, StoredListing(self._store, received.parsed.target.bucket, kind))
-        if kind is VERSIONS and self._store.product is StoreProduct.SEAWEEDFS:
+        if kind is VERSION_LISTING and self._store.product is StoreProduct.SEAWEEDFS:
             _move_null_versions(page.entries)
-        members = _shown(page, kind, asked, received.parsed.target.bucket)
-        return xml_answer(document(kind.root, members))
+        members = _render_page(page, kind, parameters, received.parsed.target.bucket)
+        return build_xml_response(encode_document(kind.root_element, members))
 
 
-async def _fill(page: Page, listing: StoredListing) -> None:
+async def _fill_page(page: ListingPage, listing: StoredListing) -> None:
     """Read pages of the object store until the client's page is full, or nothing is left."""
-    name, identifier = stored_prefix(page.after), page.after_id
-    if page.after and page.common_prefix(page.after) == page.after:
-        name, identifier = name + AFTER_ALL, ""
+    name, identifier = encode_key_prefix(page.start_after), page.start_after_id
+    if page.start_after and page.get_common_prefix(page.start_after) == page.start_after:
+        name, identifier = name + HIGHEST_CHARACTER, ""
     while listing.has_more:
-        async for stored, entry in listing.page(stored_prefix(page.prefix), name, identifier):
+        async for stored, entry in listing.read_page(encode_key_prefix(page.prefix), name, identifier):
             name, identifier = stored, entry.findtext("{*}VersionId", "")
             with suppress(FormatError):  # not written by the storage service
-                if not page.add(entry, key_of(name), identifier):
+                if not page.add(entry, decode_object_key(name), identifier):
                     return
-            if listing.names.should_pause and page.last:
+            if listing.name_resolver.is_budget_low and page.last_key:
                 page.is_truncated = True
                 return
-        if page.last in page.prefixes[-1:]:
-            name, identifier = stored_prefix(page.last) + AFTER_ALL, ""
+        if page.last_key in page.prefixes[-1:]:
+            name, identifier = encode_key_prefix(page.last_key) + HIGHEST_CHARACTER, ""
 
 
-async def _fill_with_uploads(page: Page, listing: StoredListing) -> None:
+async def _fill_with_uploads(page: ListingPage, listing: StoredListing) -> None:
     """Read all uploads, and fill the client's page in the order of their keys."""
     found: list[tuple[str, str, Element]] = []
-    async for name, entry in listing.uploads(stored_prefix(page.prefix)):
+    async for name, entry in listing.list_uploads(encode_key_prefix(page.prefix)):
         with suppress(FormatError):  # not written by the storage service
-            found.append((key_of(name), entry.findtext("{*}UploadId", ""), entry))
-    for key, upload, entry in sorted(found, key=lambda one: one[:2]):
-        is_listed = key <= page.after if not page.after_id else (key, upload) <= (page.after, page.after_id)
+            found.append((decode_object_key(name), entry.findtext("{*}UploadId", ""), entry))
+    for key, upload, entry in sorted(found, key=lambda item: item[:2]):
+        is_listed = (
+            key <= page.start_after
+            if not page.start_after_id
+            else (key, upload) <= (page.start_after, page.start_after_id)
+        )
         if not is_listed and not page.add(entry, key, upload):
             return
 
 
-def page_size(asked: Mapping[str, str], name: str, most: int) -> int:
+def parse_page_size(parameters: Mapping[str, str], name: str, maximum: int) -> int:
     """Return the requested page size, capped at ``maximum``; raises ServiceError InvalidArgument."""
-    text = asked.get(name, str(most))
-    if not (text.isascii() and text.isdecimal() and len(text) <= _DIGITS):
+    text = parameters.get(name, str(maximum))
+    if not (text.isascii() and text.isdecimal() and len(text) <= _MAX_PAGE_SIZE_DIGITS):
         raise ServiceError("InvalidArgument", f"Provided {name} not an integer or within integer range")
-    return min(int(text), most)
+    return min(int(text), maximum)
 
 
-def encode_token(last: str) -> str:
+def encode_continuation_token(last: str) -> str:
     """Return the token with which a client continues a listing after this name."""
     return b64encode(last.encode(), altchars=b"-_").decode()
 
 
-def decode_token(asked: Mapping[str, str]) -> str:
+def decode_continuation_token(parameters: Mapping[str, str]) -> str:
     """Return the name in a request's continuation token, or an empty string if it has no token.
 
     Raises ServiceError InvalidArgument.
     """
     try:
-        return b64decode(asked.get("continuation-token", ""), altchars=b"-_", validate=True).decode()
+        return b64decode(parameters.get("continuation-token", ""), altchars=b"-_", validate=True).decode()
     except ValueError:
         raise ServiceError("InvalidArgument", "The continuation token provided is incorrect") from None
 
 
-def _page(kind: ListingKind, asked: Mapping[str, str]) -> Page:
+def _parse_page_request(kind: ListingKind, parameters: Mapping[str, str]) -> ListingPage:
     """Return an empty page with the parameters of a request; raises ServiceError InvalidArgument."""
-    most = page_size(asked, kind.most, MOST)
-    after = asked.get("marker" if kind is OBJECTS and "list-type" not in asked else kind.marker, "")
-    after = decode_token(asked) or after
-    return Page(asked.get("prefix", ""), asked.get("delimiter", ""), most, after, asked.get(kind.second, ""))
+    max_entries = parse_page_size(parameters, kind.page_size_parameter, MAX_PAGE_SIZE)
+    after = parameters.get(
+        "marker" if kind is OBJECT_LISTING and "list-type" not in parameters else kind.marker_parameter, ""
+    )
+    after = decode_continuation_token(parameters) or after
+    return ListingPage(
+        parameters.get("prefix", ""),
+        parameters.get("delimiter", ""),
+        max_entries,
+        after,
+        parameters.get(kind.id_marker_parameter, ""),
+    )
 
 
-def _shown(page: Page, kind: ListingKind, asked: Mapping[str, str], bucket: str) -> Iterator[tuple[str, Content]]:
+def _render_page(
+    page: ListingPage, kind: ListingKind, parameters: Mapping[str, str], bucket: str
+) -> Iterator[tuple[str, XmlContent]]:
     """Yield the XML elements of the response."""
-    is_url = asked.get("encoding-type") == "url"
-    text: Callable[[str], str] = (lambda value: quote(value, "/-_.~*")) if is_url else str
+    is_url = parameters.get("encoding-type") == "url"
+    encode: Callable[[str], str] = (lambda value: quote(value, "/-_.~*")) if is_url else str
 
-    yield ("Bucket" if kind is UPLOADS else "Name"), bucket
-    yield "Prefix", text(page.prefix)
-    yield kind.most.title().replace("-", ""), str(page.most)
+    yield ("Bucket" if kind is UPLOAD_LISTING else "Name"), bucket
+    yield "Prefix", encode(page.prefix)
+    yield kind.page_size_parameter.title().replace("-", ""), str(page.max_entries)
     yield "IsTruncated", "true" if page.is_truncated else "false"
     if page.delimiter:
-        yield "Delimiter", text(page.delimiter)
+        yield "Delimiter", encode(page.delimiter)
     if is_url:
         yield "EncodingType", "url"
-    if kind is not OBJECTS:
-        yield from _markers(page, _marker_name(kind), text)
-    elif "list-type" in asked:
-        yield from _tokens(page, asked, text)
+    if kind is not OBJECT_LISTING:
+        yield from _render_markers(page, _get_id_marker_name(kind), encode)
+    elif "list-type" in parameters:
+        yield from _render_continuation(page, parameters, encode)
     else:
-        yield "Marker", text(page.after)
+        yield "Marker", encode(page.start_after)
         if page.is_truncated:
-            yield "NextMarker", text(page.last)
+            yield "NextMarker", encode(page.last_key)
     for name, entry in page.entries:
-        yield name, entry | {"Key": text(str(entry["Key"]))}
+        yield name, entry | {"Key": encode(str(entry["Key"]))}
     for common in page.prefixes:
-        yield "CommonPrefixes", {"Prefix": text(common)}
+        yield "CommonPrefixes", {"Prefix": encode(common)}
 
 
-def _markers(page: Page, second: str, text: Callable[[str], str]) -> Iterator[tuple[str, Content]]:
+def _render_markers(
+    page: ListingPage, id_marker: str, encode: Callable[[str], str]
+) -> Iterator[tuple[str, XmlContent]]:
     """Yield the markers at which this page and the next page of versions or uploads begin."""
-    yield "KeyMarker", text(page.after)
-    yield second, page.after_id
+    yield "KeyMarker", encode(page.start_after)
+    yield id_marker, page.start_after_id
     if page.is_truncated:
-        yield "NextKeyMarker", text(page.last)
-        yield f"Next{second}", page.last_id
+        yield "NextKeyMarker", encode(page.last_key)
+        yield f"Next{id_marker}", page.last_id
 
 
-def _tokens(page: Page, asked: Mapping[str, str], text: Callable[[str], str]) -> Iterator[tuple[str, Content]]:
+def _render_continuation(
+    page: ListingPage, parameters: Mapping[str, str], encode: Callable[[str], str]
+) -> Iterator[tuple[str, XmlContent]]:
     """Yield the key count and the pagination elements of ListObjectsV2."""
     yield "KeyCount", len(page.entries) + len(page.prefixes)
-    if "continuation-token" in asked:
-        yield "ContinuationToken", asked["continuation-token"]
-    if "start-after" in asked:
-        yield "StartAfter", text(asked["start-after"])
+    if "continuation-token" in parameters:
+        yield "ContinuationToken", parameters["continuation-token"]
+    if "start-after" in parameters:
+        yield "StartAfter", encode(parameters["start-after"])
     if page.is_truncated:
-        yield "NextContinuationToken", encode_token(page.last)
+        yield "NextContinuationToken", encode_continuation_token(page.last_key)
 
 
 def _move_null_versions(entries: list[tuple[str, dict[str, str | int]]]) -> None:
@@ -221,16 +250,16 @@ def _move_null_versions(entries: list[tuple[str, dict[str, str | int]]]) -> None
             entries.insert(index, entries.pop(start))
 
 
-def _marker_name(kind: ListingKind) -> str:
-    return "VersionIdMarker" if kind is VERSIONS else "UploadIdMarker"
+def _get_id_marker_name(kind: ListingKind) -> str:
+    return "VersionIdMarker" if kind is VERSION_LISTING else "UploadIdMarker"
 
 
-def _members(entry: Element) -> dict[str, str | int]:
+def _convert_entry(entry: Element) -> dict[str, str | int]:
     """Return an entry's fields except key and owner, with the client's ETag and the plaintext size."""
-    members: dict[str, str | int] = {name_of(member): member.text or "" for member in entry if not len(member)}
+    members: dict[str, str | int] = {get_local_name(member): member.text or "" for member in entry if not len(member)}
     members.pop("Key", None)
     if "ETag" in members:
-        members["ETag"] = shown_etag(str(members["ETag"]))
+        members["ETag"] = to_client_etag(str(members["ETag"]))
     if "Size" in members:
         stored = int(str(members["Size"]))
         size = layout.plain_size(stored)

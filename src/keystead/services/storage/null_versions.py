@@ -22,10 +22,10 @@ from keystead.core.objects.requests import ObjectName
 from keystead.errors import ServiceError
 from keystead.services.storage.object_store import ObjectStore, require_success
 from keystead.services.storage.store_products import StoreProduct
-from keystead.services.storage.stored_objects import place, version_query
+from keystead.services.storage.stored_objects import build_version_query, object_path
 from keystead.services.storage.versions import (
     NULL_VERSION,
-    SEAWEEDFS_FOLDER_SUFFIX,
+    SEAWEEDFS_VERSIONS_SUFFIX,
     StoredVersion,
     list_versions,
     read_versioning,
@@ -38,7 +38,7 @@ _NULL_QUERY: Final = f"versionId={NULL_VERSION}"
 class VersionStack(msgspec.Struct, frozen=True, gc=False):
     """The versions of one object in SeaweedFS."""
 
-    folder: Sequence[StoredVersion] = ()
+    versions: Sequence[StoredVersion] = ()
     """The entries of the object's versions directory, newest first."""
     null_modified: datetime | None = None
     """When the version ``null`` was written, if there is one with content."""
@@ -46,45 +46,49 @@ class VersionStack(msgspec.Struct, frozen=True, gc=False):
     @property
     def has_null_marker(self) -> bool:
         """Whether there is a delete marker ``null``, which earlier releases let SeaweedFS create."""
-        return any(version.id == NULL_VERSION for version in self.folder)
+        return any(version.id == NULL_VERSION for version in self.versions)
 
     @property
     def is_null_current(self) -> bool:
         """Whether the version ``null`` has content and is the current one."""
-        return self.null_modified is not None and not any(version.is_latest for version in self.folder)
+        return self.null_modified is not None and not any(version.is_latest for version in self.versions)
 
     @property
     def needs_delete_marker(self) -> bool:
         """Whether the object would still be there if only its version ``null`` were removed."""
-        return not self.has_null_marker and any(not version.is_delete_marker for version in self.folder[:1])
+        return not self.has_null_marker and any(not version.is_delete_marker for version in self.versions[:1])
 
     def check_deletion(self, version_id: str, deleted_together: Collection[str]) -> None:
         """Raise ServiceError NotImplemented if the wrong version would be current after these are deleted."""
-        kept = [version for version in self.folder if version.id not in deleted_together]
-        if version_id == NULL_VERSION and self.has_null_marker and len({_sorts_oldest_first(v.id) for v in kept}) > 1:
-            raise _refuse(
+        remaining = [version for version in self.versions if version.id not in deleted_together]
+        if (
+            version_id == NULL_VERSION
+            and self.has_null_marker
+            and len({_sorts_oldest_first(v.id) for v in remaining}) > 1
+        ):
+            raise _unsupported_error(
                 "remove this delete marker while it hides versions that were written after it",
                 "Save those versions, delete them by their ids, and try again.",
             )
-        is_current = any(version.is_latest and version.id == version_id for version in self.folder)
+        is_current = any(version.is_latest and version.id == version_id for version in self.versions)
         null_modified = None if NULL_VERSION in deleted_together else self.null_modified
         # Equal times mean that the version null is the older one: see wait_after_suspending.
-        if is_current and kept and null_modified is not None and null_modified > kept[0].modified:
-            raise _refuse(
+        if is_current and remaining and null_modified is not None and null_modified > remaining[0].modified:
+            raise _unsupported_error(
                 "make the version null current again while there are older versions",
                 "Copy the version null onto its key to restore it, or first delete it or the older versions.",
             )
 
 
-def refuse_delete_marker() -> ServiceError:
+def null_marker_error() -> ServiceError:
     """Return the error for a deletion that needs a delete marker ``null``."""
-    return _refuse(
+    return _unsupported_error(
         "delete an object that has versions while versioning is suspended",
         "Enable versioning for the deletion, or delete the versions by their ids.",
     )
 
 
-def _refuse(action: str, remedy: str) -> ServiceError:
+def _unsupported_error(action: str, remedy: str) -> ServiceError:
     return ServiceError("NotImplemented", f"The object store (SeaweedFS) cannot {action}. {remedy}")
 
 
@@ -93,9 +97,9 @@ def _sorts_oldest_first(version_id: str) -> bool:
     return version_id < "4"
 
 
-async def read_stack(store: ObjectStore, name: ObjectName) -> VersionStack:
+async def read_version_stack(store: ObjectStore, name: ObjectName) -> VersionStack:
     """Return the versions of an object."""
-    response, body = await store.read("HEAD", place(name), _NULL_QUERY)
+    response, body = await store.read("HEAD", object_path(name), _NULL_QUERY)
     if response.status == HTTPStatus.NOT_FOUND:
         return VersionStack(await list_versions(store, name))
     require_success(response, body)
@@ -105,17 +109,17 @@ async def read_stack(store: ObjectStore, name: ObjectName) -> VersionStack:
 async def finish_null_deletion(store: ObjectStore, name: ObjectName, stack: VersionStack) -> None:
     """Complete a deletion of the version ``null``, which SeaweedFS leaves unfinished."""
     if stack.has_null_marker:
-        marker = f"{place(name)}{SEAWEEDFS_FOLDER_SUFFIX}/v_{NULL_VERSION}"
+        marker = f"{object_path(name)}{SEAWEEDFS_VERSIONS_SUFFIX}/v_{NULL_VERSION}"
         require_success(*await store.read("DELETE", marker, _NULL_QUERY))
-    if stack.folder:
-        await store.read("HEAD", place(name))  # until the object is read, listings show no version as the latest
+    if stack.versions:
+        await store.read("HEAD", object_path(name))  # until the object is read, listings show no version as the latest
 
 
 async def can_evaluate_conditions(store: ObjectStore, name: ObjectName) -> bool:
     """Whether SeaweedFS would compare the condition of a PutObject with the current version alone."""
     if await read_versioning(store, name.bucket) != "Suspended":
         return True
-    stack = await read_stack(store, name)
+    stack = await read_version_stack(store, name)
     return stack.is_null_current or (stack.null_modified is None and not stack.needs_delete_marker)
 
 
@@ -124,8 +128,10 @@ async def require_visible(store: ObjectStore, name: ObjectName, version_id: str)
     if store.product is not StoreProduct.SEAWEEDFS or not version_id or not _sorts_oldest_first(version_id):
         return
     if VersionStack(await list_versions(store, name)).has_null_marker:
-        await store.read("DELETE", place(name), version_query(ObjectName(name.bucket, name.key, version_id)))
-        raise _refuse(
+        await store.read(
+            "DELETE", object_path(name), build_version_query(ObjectName(name.bucket, name.key, version_id))
+        )
+        raise _unsupported_error(
             "write an object that was deleted while versioning was suspended",
             "Delete its delete marker with the version id null, and try again.",
         )

@@ -1,12 +1,12 @@
 """The base class of the handlers that read and write objects."""
 
 from keystead.core.ports import Randomness
-from keystead.services.storage.amendments import Amendments
-from keystead.services.storage.changes import Changes
-from keystead.services.storage.customers import Customers
+from keystead.services.storage.amendments import AmendmentStore
+from keystead.services.storage.changes import AmendmentHandler
+from keystead.services.storage.data_key_provider import DataKeyProvider
 from keystead.services.storage.object_store import ObjectStore
-from keystead.services.storage.stored_objects import StoredObjects
-from keystead.services.storage.transfers import Transfers
+from keystead.services.storage.stored_objects import ClientObjectReader
+from keystead.services.storage.transfers import TransferLimiter
 
 
 class ObjectHandlerBase:
@@ -15,16 +15,16 @@ class ObjectHandlerBase:
     def __init__(
         self,
         store: ObjectStore,
-        customers: Customers,
-        stored: StoredObjects,
-        changes: Changes,
-        amendments: Amendments,
-        transfers: Transfers,
+        key_provider: DataKeyProvider,
+        reader: ClientObjectReader,
+        changes: AmendmentHandler,
+        amendments: AmendmentStore,
+        transfers: TransferLimiter,
         randomness: Randomness,
     ) -> None:
         self._store = store
-        self._customers = customers
-        self._stored = stored
+        self._key_provider = key_provider
+        self._reader = reader
         self._changes = changes
         self._amendments = amendments
         self._transfers = transfers

@@ -7,47 +7,49 @@ from aiohttp.web import BaseRequest, Response
 from msgspec.structs import replace
 
 from keystead.core.objects.amendments import Amendment
-from keystead.core.objects.headers import BYPASS
+from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.errors import ServiceError
-from keystead.services.storage.answers import object_headers
-from keystead.services.storage.bodies import Body
-from keystead.services.storage.customers import ReceivedRequest
+from keystead.services.storage.bodies import RequestBody
+from keystead.services.storage.data_key_provider import ReceivedRequest
 from keystead.services.storage.object_handler import ObjectHandlerBase
 from keystead.services.storage.object_store import require_success
-from keystead.services.storage.objects import selected
+from keystead.services.storage.objects import select_headers
+from keystead.services.storage.responses import extract_object_headers
 from keystead.services.storage.store_products import StoreProduct
-from keystead.services.storage.stored_objects import Found, place, version_query
+from keystead.services.storage.stored_objects import StoredObject, build_version_query, object_path
 from keystead.services.storage.versions import NULL_VERSION, VERSION_HEADER
 
 _MAX_DOCUMENT_BYTES: Final = 65_536
 
 
-class ObjectLocks(ObjectHandlerBase):
+class ObjectLockHandler(ObjectHandlerBase):
     """Serves PutObjectRetention and PutObjectLegalHold. Owned by one event loop."""
 
     async def put(self, received: ReceivedRequest, http: BaseRequest) -> Response:
         """Change the retention period or the legal hold of a version."""
-        body = await Body(http, received.parsed.headers).read(_MAX_DOCUMENT_BYTES)
-        await self._customers.permit(received)
+        body = await RequestBody(http, received.parsed.headers).read(_MAX_DOCUMENT_BYTES)
+        await self._key_provider.permit(received)
         name = received.parsed.target
         # Stores would lock a delete marker, and so acknowledge a lock that protects nothing.
-        found = await self._stored.find(name, {})
-        found.response.close()
-        name = replace(name, version=found.response.headers.get(VERSION_HEADER, name.version))
+        stored_object = await self._reader.find(name, {})
+        stored_object.response.close()
+        name = replace(name, version=stored_object.response.headers.get(VERSION_HEADER, name.version))
         if self._store.product is StoreProduct.SEAWEEDFS:
-            await self._prepare_seaweedfs(replace(found, name=name))
+            await self._prepare_seaweedfs(replace(stored_object, name=name))
         subresource = "retention" if "retention" in received.parsed.parameters else "legal-hold"
-        headers = selected(received.parsed.headers, (BYPASS,))
-        response, content = await self._store.read("PUT", place(name), version_query(name, subresource), headers, body)
+        headers = select_headers(received.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
+        response, content = await self._store.read(
+            "PUT", object_path(name), build_version_query(name, subresource), headers, body
+        )
         require_success(response, content)
-        return Response(headers=object_headers(response))
+        return Response(headers=extract_object_headers(response))
 
-    async def _prepare_seaweedfs(self, found: Found) -> None:
+    async def _prepare_seaweedfs(self, stored_object: StoredObject) -> None:
         """Save the object's metadata in an amendment, because SeaweedFS drops the content type when it locks.
 
         Without the content type, the seal would not verify.
         """
-        name = found.name
+        name = stored_object.name
         if name.version in ("", NULL_VERSION):
             response, _ = await self._store.read("GET", name.bucket, "object-lock")
             if response.status == HTTPStatus.NOT_FOUND:
@@ -57,11 +59,11 @@ class ObjectLocks(ObjectHandlerBase):
                 "NotImplemented",
                 "The object store (SeaweedFS) cannot lock the version null. Copy it onto its key, and lock the copy.",
             )
-        if found.state.description is None and await self._amendments.are_permitted():
-            await self._changes.amend(name, lambda: self._stored.find(name, {}), _save_description)
+        if stored_object.state.description is None and await self._amendments.is_enabled():
+            await self._changes.amend(name, lambda: self._reader.find(name, {}), _save_description)
 
 
-async def _save_description(found: Found) -> Amendment:
-    if found.state.description is not None:
-        return found.state
-    return replace(found.state, description=found.description, seal=found.original.seal)
+async def _save_description(stored_object: StoredObject) -> Amendment:
+    if stored_object.state.description is not None:
+        return stored_object.state
+    return replace(stored_object.state, description=stored_object.description, seal=stored_object.envelope.seal)

@@ -10,25 +10,27 @@ from xml.sax.saxutils import unescape
 import aiohttp
 from yarl import URL
 
-from keystead.core.objects.documents import document, parse_document
+from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.ports import Clock
-from keystead.core.protocols.sigv4.any_request import UNSIGNED, Signer
+from keystead.core.protocols.sigv4.s3 import UNSIGNED_PAYLOAD, Signer
 from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
 from keystead.services.storage.store_products import StoreProduct, recognize_product
 
-_SILENCE: Final = 30.0
-_CONNECTIONS: Final = 512
+_READ_TIMEOUT_SECONDS: Final = 30.0
+_MAX_SHORT_CONNECTIONS: Final = 512
 """Limit on concurrent requests whose duration depends only on the object store."""
-_BUFFER: Final = 128 * 1024
+_READ_BUFFER_BYTES: Final = 128 * 1024
 """Above this size, a slow client causes backpressure on the object store. The buffer can reach twice the size."""
-_READING: Final = ("GET", "HEAD")
-_SAFE: Final = "/-_.~"
-_FIRST_REGION: Final = "us-east-1"
+_READ_METHODS: Final = ("GET", "HEAD")
+_URL_SAFE_CHARACTERS: Final = "/-_.~"
+_DEFAULT_REGION: Final = "us-east-1"
 """The region in which Amazon S3 creates a bucket if the request has no location constraint."""
-_OWN_BUCKET: Final = "BucketAlreadyOwnedByYou"
-_ELEMENT: Final = {name: re.compile(rb"<%b>([^<]{1,500})</" % name.encode()) for name in ("Code", "Message")}
-_CODES: Final[Mapping[int, str]] = {
+_ALREADY_OWNED_CODE: Final = "BucketAlreadyOwnedByYou"
+_ERROR_ELEMENT_PATTERNS: Final = {
+    name: re.compile(rb"<%b>([^<]{1,500})</" % name.encode()) for name in ("Code", "Message")
+}
+_ERROR_CODE_BY_STATUS: Final[Mapping[int, str]] = {
     HTTPStatus.NOT_MODIFIED: "NotModified",
     HTTPStatus.FORBIDDEN: "AccessDenied",
     HTTPStatus.NOT_FOUND: "NoSuchKey",
@@ -38,7 +40,7 @@ _CODES: Final[Mapping[int, str]] = {
     HTTPStatus.NOT_IMPLEMENTED: "NotImplemented",
 }
 """Fallback codes for errors that have no body, or a code that Amazon S3 does not use."""
-_LISTED: Final = """
+_S3_ERROR_CODES_TEXT: Final = """
 AccessDenied AccessForbidden BadDigest BadRequest BucketAlreadyExists BucketAlreadyOwnedByYou BucketNotEmpty
 ConditionalRequestConflict EntityTooLarge EntityTooSmall ExpiredToken IllegalVersioningConfigurationException
 IncompleteBody InvalidAccessKeyId InvalidArgument InvalidBucketName InvalidBucketState InvalidDigest
@@ -49,11 +51,13 @@ NoSuchObjectLockConfiguration NoSuchTagSet NoSuchUpload NoSuchVersion NotImpleme
 ObjectLockConfigurationNotFoundError OperationAborted PreconditionFailed QuotaExceeded RequestTimeTooSkewed
 RequestTimeout SignatureDoesNotMatch TooManyBuckets
 """
-_KNOWN: Final = frozenset(_LISTED.split())
+_S3_ERROR_CODES: Final = frozenset(_S3_ERROR_CODES_TEXT.split())
 """The codes that are passed on to clients. Each becomes a metric label, so the object store must not add others."""
-_OF_SERVICE: Final = frozenset(("ExpiredToken", "InvalidAccessKeyId", "RequestTimeTooSkewed", "SignatureDoesNotMatch"))
+_CREDENTIAL_ERROR_CODES: Final = frozenset(
+    ("ExpiredToken", "InvalidAccessKeyId", "RequestTimeTooSkewed", "SignatureDoesNotMatch")
+)
 """Errors caused by the storage service's own credentials or clock."""
-MAX_DOCUMENT: Final = 16 * 1024 * 1024
+MAX_RESPONSE_BYTES: Final = 16 * 1024 * 1024
 """Limit for a response that is read into memory. The largest ones are listings."""
 
 
@@ -63,45 +67,45 @@ class ObjectStore:
     product = StoreProduct.OTHER
     """Known after the first response, and so once any request is authorized, because that reads its bucket record."""
 
-    def __init__(self, url: str, signer: Signer, clock: Clock, room: Callable[[], int] | None = None) -> None:
+    def __init__(self, url: str, signer: Signer, clock: Clock, get_free_bytes: Callable[[], int] | None = None) -> None:
         """Call ``start`` in the event loop before the first request.
 
         ``get_free_bytes`` returns the store's remaining capacity, if that is known.
         """
-        self._room = room
+        self._get_free_bytes = get_free_bytes
         self._url = url.rstrip("/")
         self._host = URL(url).authority
         self._signer = signer
         self._clock = clock
-        self._brief: aiohttp.ClientSession | None = None
+        self._short_pool: aiohttp.ClientSession | None = None
         """For requests that never wait for a client."""
-        self._lasting: aiohttp.ClientSession | None = None
+        self._streaming_pool: aiohttp.ClientSession | None = None
         """For requests that run at the speed of a client; ``TransferLimiter`` limits their number."""
 
     async def start(self) -> None:
         """Open the connection pools."""
-        self._brief, self._lasting = self._open_pool(_CONNECTIONS), self._open_pool(0)
+        self._short_pool, self._streaming_pool = self._open_pool(_MAX_SHORT_CONNECTIONS), self._open_pool(0)
 
-    def _open_pool(self, most: int) -> aiohttp.ClientSession:
+    def _open_pool(self, max_connections: int) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=most),
-            timeout=aiohttp.ClientTimeout(total=None, sock_connect=5.0, sock_read=_SILENCE),
+            connector=aiohttp.TCPConnector(limit=max_connections),
+            timeout=aiohttp.ClientTimeout(total=None, sock_connect=5.0, sock_read=_READ_TIMEOUT_SECONDS),
             auto_decompress=False,
             skip_auto_headers=("User-Agent", "Accept", "Accept-Encoding", "Content-Type"),
-            read_bufsize=_BUFFER,
+            read_bufsize=_READ_BUFFER_BYTES,
             max_line_size=65_536,
             max_field_size=65_536,
         )
 
     async def close(self) -> None:
         """Close all connections."""
-        for pool in (self._brief, self._lasting):
+        for pool in (self._short_pool, self._streaming_pool):
             if pool is not None:
                 await pool.close()
 
-    def require_room(self, size: int) -> None:
+    def require_capacity(self, size: int) -> None:
         """Raise ServiceError QuotaExceeded unless the store has space for this many bytes."""
-        if self._room is not None and size > self._room():
+        if self._get_free_bytes is not None and size > self._get_free_bytes():
             raise ServiceError(
                 "QuotaExceeded", "The disk of the object store is full. Delete objects or enlarge the disk."
             )
@@ -120,7 +124,9 @@ class ObjectStore:
         content-length header. Raises ServiceError: ServiceUnavailable if the object store does not respond,
         InvalidArgument for headers that are not UTF-8.
         """
-        return await self._send(self._brief if method == "HEAD" else self._lasting, method, name, query, headers, body)
+        return await self._send(
+            self._short_pool if method == "HEAD" else self._streaming_pool, method, name, query, headers, body
+        )
 
     async def _send(
         self,
@@ -133,15 +139,19 @@ class ObjectStore:
     ) -> aiohttp.ClientResponse:
         if pool is None:
             raise ServiceError("ServiceUnavailable", "Please reduce your request rate.")
-        path = f"/{quoted(name)}"
-        is_whole = isinstance(body, bytes)
-        given = {"host": self._host, **(headers or {})}
-        if is_whole and (body or method in ("PUT", "POST")):
-            given["content-length"] = str(len(body))  # type: ignore[arg-type]
-        payload = sha256(body).hex() if isinstance(body, bytes) else UNSIGNED
-        if "if-match" in given and method not in _READING:
-            given["if-match"] = given["if-match"].replace('"', "")  # some versions of Ceph reject the quotes
-        signed = self._signer.signed(method, path.encode(), query.encode(), given, self._clock.now(), payload)
+        path = f"/{quote_name(name)}"
+        is_buffered = isinstance(body, bytes)
+        request_headers = {"host": self._host, **(headers or {})}
+        if is_buffered and (body or method in ("PUT", "POST")):
+            request_headers["content-length"] = str(len(body))  # type: ignore[arg-type]
+        payload = sha256(body).hex() if isinstance(body, bytes) else UNSIGNED_PAYLOAD
+        if "if-match" in request_headers and method not in _READ_METHODS:
+            request_headers["if-match"] = request_headers["if-match"].replace(
+                '"', ""
+            )  # some versions of Ceph reject the quotes
+        signed = self._signer.sign_headers(
+            method, path.encode(), query.encode(), request_headers, self._clock.now(), payload
+        )
         try:
             signed = {name: value.encode("latin-1").decode() for name, value in signed.items()}
         except UnicodeDecodeError:
@@ -152,7 +162,7 @@ class ObjectStore:
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             if isinstance(error.__cause__, ServiceError):  # raised while reading the client's body
                 raise error.__cause__ from None
-            raise unavailable() from None
+            raise store_unavailable_error() from None
         if self.product is StoreProduct.OTHER:
             self.product = recognize_product(response.headers)
         return response
@@ -166,9 +176,9 @@ class ObjectStore:
         body: bytes | AsyncIterable[bytes] = b"",
     ) -> tuple[aiohttp.ClientResponse, bytes]:
         """Return the response and its whole body, whatever the status; raises as ``send`` does."""
-        pool = self._brief if isinstance(body, bytes) else self._lasting
+        pool = self._short_pool if isinstance(body, bytes) else self._streaming_pool
         async with await self._send(pool, method, name, query, headers, body) as response:
-            return response, await read_whole(response)
+            return response, await read_body(response)
 
     async def get(self, name: str) -> tuple[bytes, str]:
         """Return the content and the ETag of an object, both empty if there is none; raises as ``send`` does."""
@@ -180,10 +190,10 @@ class ObjectStore:
 
     async def put(self, name: str, content: bytes, condition: Mapping[str, str] | None = None) -> bool:
         """Store an object; return False if the condition, ``if-match`` or ``if-none-match``, does not hold."""
-        response, answer = await self.read("PUT", name, headers=condition, body=content)
+        response, response_body = await self.read("PUT", name, headers=condition, body=content)
         if response.status in (HTTPStatus.CONFLICT, HTTPStatus.PRECONDITION_FAILED):
             return False
-        require_success(response, answer)
+        require_success(response, response_body)
         return True
 
     async def make_bucket(self, name: str, headers: Mapping[str, str] | None = None) -> bool:
@@ -192,64 +202,68 @@ class ObjectStore:
         Raises ServiceError BucketAlreadyExists if someone else owns it. In a store like Amazon S3, bucket names are
         global, and that owner could read or replace anything stored there.
         """
-        located = self._signer.region != _FIRST_REGION
-        where = document("CreateBucketConfiguration", {"LocationConstraint": self._signer.region}) if located else b""
-        response, answer = await self.read("PUT", name, "", headers, where)
+        needs_location = self._signer.region != _DEFAULT_REGION
+        configuration = (
+            encode_document("CreateBucketConfiguration", {"LocationConstraint": self._signer.region})
+            if needs_location
+            else b""
+        )
+        response, response_body = await self.read("PUT", name, "", headers, configuration)
         if response.status != HTTPStatus.CONFLICT:
-            require_success(response, answer)
+            require_success(response, response_body)
             return True
-        refused = StoreError(response.status, answer)
-        if refused.code == "OperationAborted":
-            raise refused
-        if refused.code != _OWN_BUCKET and not await self._owns(name):
+        error = StoreError(response.status, response_body)
+        if error.code == "OperationAborted":
+            raise error
+        if error.code != _ALREADY_OWNED_CODE and not await self._owns_bucket(name):
             raise ServiceError("BucketAlreadyExists", "The requested bucket name is not available.")
         return False
 
-    async def _owns(self, bucket: str) -> bool:
+    async def _owns_bucket(self, bucket: str) -> bool:
         """Whether the service's user owns a bucket. Not every store reveals that when it rejects the name."""
         token = ""
         while True:
-            response, answer = await self.read("GET", "", f"prefix={quoted(bucket)}{token}")
-            require_success(response, answer)
-            page = parse_document(answer)
+            response, response_body = await self.read("GET", "", f"prefix={quote_name(bucket)}{token}")
+            require_success(response, response_body)
+            page = parse_document(response_body)
             if bucket in [name.text for name in page.iterfind("{*}Buckets/{*}Bucket/{*}Name")]:
                 return True
-            following = page.findtext("{*}ContinuationToken")
-            if not following:
+            next_token = page.findtext("{*}ContinuationToken")
+            if not next_token:
                 return False
-            token = f"&continuation-token={quoted(following)}"
+            token = f"&continuation-token={quote_name(next_token)}"
 
     async def require_written(
-        self, name: str, condition: Mapping[str, str], response: aiohttp.ClientResponse, answer: bytes
+        self, name: str, condition: Mapping[str, str], response: aiohttp.ClientResponse, response_body: bytes
     ) -> None:
         """Raise as ``require_success`` does, but NoSuchKey if ``If-Match`` failed because the object is missing."""
         if response.status == HTTPStatus.PRECONDITION_FAILED and "if-match" in condition:
-            now = await self.send("HEAD", name)
-            now.close()
-            if now.status == HTTPStatus.NOT_FOUND:
+            current = await self.send("HEAD", name)
+            current.close()
+            if current.status == HTTPStatus.NOT_FOUND:
                 raise StoreError(HTTPStatus.NOT_FOUND, b"")
-        require_success(response, answer)
+        require_success(response, response_body)
 
 
-def quoted(name: str) -> str:
+def quote_name(name: str) -> str:
     """URL-encode a name, leaving slashes as they are."""
-    return quote(name, _SAFE)
+    return quote(name, _URL_SAFE_CHARACTERS)
 
 
-async def read_whole(response: aiohttp.ClientResponse) -> bytes:
+async def read_body(response: aiohttp.ClientResponse) -> bytes:
     """Return the body of a response; raises ServiceError ServiceUnavailable if it is too large or breaks off."""
     body = bytearray()
     try:
         async for chunk in response.content.iter_any():
             body += chunk
-            if len(body) > MAX_DOCUMENT:
-                raise unavailable()
+            if len(body) > MAX_RESPONSE_BYTES:
+                raise store_unavailable_error()
     except (aiohttp.ClientError, TimeoutError, OSError):
-        raise unavailable() from None
+        raise store_unavailable_error() from None
     return bytes(body)
 
 
-def unavailable() -> ServiceError:
+def store_unavailable_error() -> ServiceError:
     """Return the error for an object store that is unreachable, slow or broken. Clients retry it."""
     return ServiceError("ServiceUnavailable", "The object store is unavailable. Try again.")
 
@@ -258,10 +272,10 @@ class StoreError(ServiceError):
     """An error of the object store that the client's request caused, and that is passed on to the client."""
 
     def __init__(self, status: int, body: bytes, headers: Mapping[str, str] | None = None) -> None:
-        found, message = (_ELEMENT[name].search(body) for name in ("Code", "Message"))
+        found, message = (_ERROR_ELEMENT_PATTERNS[name].search(body) for name in ("Code", "Message"))
         code = "" if found is None else found[1].decode(errors="replace")
         super().__init__(
-            code if code in _KNOWN else _CODES.get(status, "InvalidRequest"),
+            code if code in _S3_ERROR_CODES else _ERROR_CODE_BY_STATUS.get(status, "InvalidRequest"),
             None if message is None else unescape(message[1].decode(errors="replace")),
         )
         self.status = status
@@ -272,7 +286,7 @@ def require_success(response: aiohttp.ClientResponse, body: bytes = b"") -> None
     """Raise StoreError, or ServiceError for a failure of the store itself, unless the request succeeded."""
     # NotImplemented is the only permanent server error, so clients must not be told to retry it.
     if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR and response.status != HTTPStatus.NOT_IMPLEMENTED:
-        raise unavailable()
+        raise store_unavailable_error()
     if response.status >= HTTPStatus.MULTIPLE_CHOICES:
         error = StoreError(response.status, body, response.headers)
-        raise unavailable() if error.code in _OF_SERVICE else error
+        raise store_unavailable_error() if error.code in _CREDENTIAL_ERROR_CODES else error

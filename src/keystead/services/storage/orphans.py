@@ -15,19 +15,19 @@ from contextlib import aclosing
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import amendment_name, amendments_of
-from keystead.core.objects.data_keys import METADATA
-from keystead.core.objects.documents import name_of
-from keystead.core.objects.names import key_of, stored_name
+from keystead.core.objects.amendments import amendment_path, amendment_path_prefix
+from keystead.core.objects.data_keys import ENVELOPE_HEADER
+from keystead.core.objects.documents import get_local_name
+from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import FormatError, ServiceError
 from keystead.services.storage.object_store import ObjectStore, StoreError
-from keystead.services.storage.stored_listings import OBJECTS, VERSIONS, ListingKind, StoredListing
-from keystead.services.storage.stored_objects import place, version_query
+from keystead.services.storage.stored_listings import OBJECT_LISTING, VERSION_LISTING, ListingKind, StoredListing
+from keystead.services.storage.stored_objects import build_version_query, object_path
 
-_LISTINGS: Final = (VERSIONS, OBJECTS, VERSIONS)
+_REQUIRED_LISTINGS: Final = (VERSION_LISTING, OBJECT_LISTING, VERSION_LISTING)
 """Two kinds, because stores implement them separately. Versions twice, because only that kind shows noncurrent ones."""
-_UNRELIABLE_NAME: Final = re.compile("[\x00-\x1f\ufffd-\uffff]")
+_UNLISTABLE_CHARACTERS: Final = re.compile("[\x00-\x1f\ufffd-\uffff]")
 """SeaweedFS cannot write these characters into a listing of versions, and may skip the entries that follow."""
 _MAX_VERSIONS_PER_REQUEST: Final = 32
 """Versions of one key that are inspected while a client waits. Beyond that, the sweep decides."""
@@ -44,7 +44,7 @@ async def find_orphans(store: ObjectStore, scope: ObjectName, amendments: Collec
     """
     candidates = set(amendments)
     try:
-        for kind in _LISTINGS:
+        for kind in _REQUIRED_LISTINGS:
             if candidates:
                 candidates -= await _find_owned(store, scope, kind, candidates)
     except (_Inconclusive, ServiceError, FormatError):
@@ -62,7 +62,7 @@ async def _find_owned(store: ObjectStore, scope: ObjectName, kind: ListingKind, 
     try:
         async with aclosing(_list_objects(store, scope, kind)) as objects:
             async for listed in objects:
-                undecided = by_key_prefix.get(amendments_of(listed), set()) - owned
+                undecided = by_key_prefix.get(amendment_path_prefix(listed), set()) - owned
                 if undecided:
                     inspected += 1
                     if scope.key and inspected > _MAX_VERSIONS_PER_REQUEST:
@@ -71,32 +71,32 @@ async def _find_owned(store: ObjectStore, scope: ObjectName, kind: ListingKind, 
                 if len(owned) == len(amendments):
                     break
     except StoreError as error:
-        if error.status == HTTPStatus.NOT_IMPLEMENTED and kind is VERSIONS:  # a store without versions
-            return await _find_owned(store, scope, OBJECTS, amendments)
+        if error.status == HTTPStatus.NOT_IMPLEMENTED and kind is VERSION_LISTING:  # a store without versions
+            return await _find_owned(store, scope, OBJECT_LISTING, amendments)
         raise
     return owned
 
 
 async def _select_owned(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
     """Return the amendment of a listed object, or all amendments of its key if the store does not identify it."""
-    response = await store.send("HEAD", place(listed), version_query(listed))
+    response = await store.send("HEAD", object_path(listed), build_version_query(listed))
     response.close()
-    metadata = response.headers.get(METADATA)
+    metadata = response.headers.get(ENVELOPE_HEADER)
     if response.status != HTTPStatus.OK or not metadata:
         return amendments
-    return amendments & {amendment_name(listed, metadata)}
+    return amendments & {amendment_path(listed, metadata)}
 
 
 async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingKind) -> AsyncGenerator[ObjectName, None]:
     """Yield the objects or versions of a key or a bucket, without delete markers."""
-    listing, prefix = StoredListing(store, scope.bucket, kind), stored_name(scope.key)
+    listing, prefix = StoredListing(store, scope.bucket, kind), encode_object_key(scope.key)
     name = version = ""
     while listing.has_more:
-        async for name, entry in listing.page(prefix, name, version):  # noqa: B020 - the next page follows this name
-            if _UNRELIABLE_NAME.search(name):
+        async for name, entry in listing.read_page(prefix, name, version):  # noqa: B020 - the next page follows this name
+            if _UNLISTABLE_CHARACTERS.search(name):
                 raise _Inconclusive
             if prefix and name > prefix:
                 return
             version = entry.findtext("{*}VersionId", "")
-            if name_of(entry) != "DeleteMarker":
-                yield ObjectName(scope.bucket, key_of(name), version)
+            if get_local_name(entry) != "DeleteMarker":
+                yield ObjectName(scope.bucket, decode_object_key(name), version)

@@ -8,13 +8,13 @@ from xml.etree.ElementTree import Element
 
 import msgspec
 
-from keystead.core.objects.documents import name_of, parse_document
-from keystead.services.storage.exact_names import ExactNames
-from keystead.services.storage.object_store import ObjectStore, quoted, require_success, unavailable
+from keystead.core.objects.documents import get_local_name, parse_document
+from keystead.services.storage.name_resolution import NameResolver
+from keystead.services.storage.object_store import ObjectStore, quote_name, require_success, store_unavailable_error
 from keystead.services.storage.store_products import StoreProduct
 
-MOST: Final = 1_000
-_FOLDER: Final = ".versions"
+MAX_PAGE_SIZE: Final = 1_000
+_VERSIONS_DIRECTORY_SUFFIX: Final = ".versions"
 """SeaweedFS stores an object's versions in a directory with this suffix, which no encoded name has.
 
 It selects the entries of a page by directory name, so that ``a.1txt`` comes before ``a``, and sorts them only
@@ -22,43 +22,50 @@ afterwards.
 """
 
 
-async def pages(store: ObjectStore, bucket: str, query: str) -> AsyncIterator[Element]:
+async def list_pages(store: ObjectStore, bucket: str, query: str) -> AsyncIterator[Element]:
     """Yield all pages of a listing of objects in the object store."""
     token = ""
     while True:
-        response, answer = await store.read("GET", bucket, f"{query}{token}")
-        require_success(response, answer)
-        page = parse_document(answer)
+        response, body = await store.read("GET", bucket, f"{query}{token}")
+        require_success(response, body)
+        page = parse_document(body)
         yield page
         if page.findtext("{*}IsTruncated") != "true":
             return
-        token = f"&continuation-token={quoted(page.findtext('{*}NextContinuationToken', ''))}"
+        token = f"&continuation-token={quote_name(page.findtext('{*}NextContinuationToken', ''))}"
 
 
 class ListingKind(msgspec.Struct, frozen=True, gc=False):
     """A kind of listing, with Amazon S3's names for its parameters and XML elements."""
 
-    root: str
+    root_element: str
     query: str
     """The query string that selects this listing in the object store."""
-    entries: tuple[str, ...]
-    most: str
-    marker: str
+    entry_elements: tuple[str, ...]
+    page_size_parameter: str
+    marker_parameter: str
     """Names the key after which the page begins."""
-    second: str = ""
+    id_marker_parameter: str = ""
     """Names the version or upload, within that key, after which the page begins."""
 
 
-_URL: Final = "encoding-type=url"
+_URL_ENCODING_QUERY: Final = "encoding-type=url"
 """Requests URL-encoded names, because XML cannot contain all characters.
 
 SeaweedFS ignores it for versions. For uploads it claims to have encoded the names, but has not.
 """
-OBJECTS: Final = ListingKind("ListBucketResult", f"list-type=2&{_URL}", ("Contents",), "max-keys", "start-after")
-VERSIONS: Final = ListingKind(
-    "ListVersionsResult", f"versions&{_URL}", ("Version", "DeleteMarker"), "max-keys", "key-marker", "version-id-marker"
+OBJECT_LISTING: Final = ListingKind(
+    "ListBucketResult", f"list-type=2&{_URL_ENCODING_QUERY}", ("Contents",), "max-keys", "start-after"
 )
-UPLOADS: Final = ListingKind(
+VERSION_LISTING: Final = ListingKind(
+    "ListVersionsResult",
+    f"versions&{_URL_ENCODING_QUERY}",
+    ("Version", "DeleteMarker"),
+    "max-keys",
+    "key-marker",
+    "version-id-marker",
+)
+UPLOAD_LISTING: Final = ListingKind(
     "ListMultipartUploadsResult", "uploads", ("Upload",), "max-uploads", "key-marker", "upload-id-marker"
 )
 
@@ -70,11 +77,11 @@ class StoredListing:
         self._store = store
         self._bucket = bucket
         self._kind = kind
-        self.names = ExactNames()
+        self.name_resolver = NameResolver()
         self.has_more = True
         """Whether entries follow the page that was read last."""
 
-    async def page(self, prefix: str, name: str, identifier: str) -> AsyncIterator[tuple[str, Element]]:
+    async def read_page(self, prefix: str, name: str, identifier: str) -> AsyncIterator[tuple[str, Element]]:
         """Yield the names and entries of the next objects or versions after a name and version ID, in order.
 
         Raises ServiceError, also if the object store reports more entries but makes no progress.
@@ -85,43 +92,47 @@ class StoredListing:
             for entry in await self._list_versions_after_null(name) if name.startswith(prefix) else ():
                 yield name, entry
             identifier = ""
-        async for listed, entry in self._completed(prefix, name, identifier):
+        async for listed, entry in self._read_complete_page(prefix, name, identifier):
             if listed > name or (listed == name and identifier):  # an entry can reappear with its directory
                 name, identifier = listed, entry.findtext("{*}VersionId", "")
                 yield name, entry
         if self.has_more and (name, identifier) == start:
-            raise unavailable()
+            raise store_unavailable_error()
 
-    async def uploads(self, prefix: str) -> AsyncIterator[tuple[str, Element]]:
+    async def list_uploads(self, prefix: str) -> AsyncIterator[tuple[str, Element]]:
         """Yield all uploads with their names. SeaweedFS orders them by ID, and accepts only its own markers."""
-        async for entry in self._uploads(prefix):
-            begins_with = partial(self._has_upload, entry.findtext("{*}UploadId", ""))
-            yield await self.names.find(_shown_name(entry), begins_with), entry
+        async for entry in self._list_upload_entries(prefix):
+            has_prefix = partial(self._has_upload, entry.findtext("{*}UploadId", ""))
+            yield await self.name_resolver.resolve(_get_listed_name(entry), has_prefix), entry
 
-    async def _completed(self, prefix: str, name: str, identifier: str) -> AsyncIterator[tuple[str, Element]]:
+    async def _read_complete_page(self, prefix: str, name: str, identifier: str) -> AsyncIterator[tuple[str, Element]]:
         """Yield the entries of a page, merged with those that SeaweedFS would wrongly defer to a later page."""
-        page = await self._read(prefix, name, identifier)
-        entries, is_encoded = self._entries(page), page.findtext("{*}EncodingType") == "url"
+        page = await self._fetch_page(prefix, name, identifier)
+        entries, is_encoded = self._select_entries(page), page.findtext("{*}EncodingType") == "url"
         if is_encoded:
-            entries.sort(key=_decoded_name)  # SeaweedFS sorts buckets with versions by the encoded names
+            entries.sort(key=_decode_listed_name)  # SeaweedFS sorts buckets with versions by the encoded names
         self.has_more = page.findtext("{*}IsTruncated") == "true"
 
-        async def name_in(entry: Element) -> str:
-            begins_with = partial(self._is_listed, entry, name, identifier)
-            return _decoded_name(entry) if is_encoded else await self.names.find(_shown_name(entry), begins_with)
+        async def resolve_name(entry: Element) -> str:
+            has_prefix = partial(self._is_listed, entry, name, identifier)
+            return (
+                _decode_listed_name(entry)
+                if is_encoded
+                else await self.name_resolver.resolve(_get_listed_name(entry), has_prefix)
+            )
 
-        last = await name_in(entries[-1]) if entries and self.has_more else ""
-        doubtful = [one for one in _overtaken(last) if one.startswith(prefix) and one >= name]
+        last = await resolve_name(entries[-1]) if entries and self.has_more else ""
+        deferred_names = [item for item in _find_deferred_names(last) if item.startswith(prefix) and item >= name]
         fetched: set[tuple[str | None, ...]] = set()
         for entry in entries:
-            listed = last if last and entry is entries[-1] else await name_in(entry)
-            while doubtful and listed.startswith(doubtful[0]):
-                shorter = doubtful.pop(0)
-                found = self._entries(await self._read(shorter + _FOLDER))
-                fetched.update(map(_identity, found))
-                for one in _behind(found, identifier) if shorter == name else found:
-                    yield shorter, one
-            if not fetched or _identity(entry) not in fetched:
+            listed = last if last and entry is entries[-1] else await resolve_name(entry)
+            while deferred_names and listed.startswith(deferred_names[0]):
+                shorter = deferred_names.pop(0)
+                found = self._select_entries(await self._fetch_page(shorter + _VERSIONS_DIRECTORY_SUFFIX))
+                fetched.update(map(_identify_entry, found))
+                for item in _select_versions_after(found, identifier) if shorter == name else found:
+                    yield shorter, item
+            if not fetched or _identify_entry(entry) not in fetched:
                 yield listed, entry
 
     async def _list_versions_after_null(self, name: str) -> list[Element]:
@@ -129,64 +140,64 @@ class StoredListing:
         versions: dict[str, Element] = {}
         marker = ""
         while True:
-            page = await self._read(name, name if marker else "", marker)
-            get_name = _decoded_name if page.findtext("{*}EncodingType") == "url" else _shown_name
-            entries = self._entries(page)
+            page = await self._fetch_page(name, name if marker else "", marker)
+            get_name = _decode_listed_name if page.findtext("{*}EncodingType") == "url" else _get_listed_name
+            entries = self._select_entries(page)
             versions |= {entry.findtext("{*}VersionId", ""): entry for entry in entries if get_name(entry) == name}
             if page.findtext("{*}IsTruncated") != "true" or any(get_name(entry) != name for entry in entries):
                 break
             next_marker = next((version for version in reversed(versions) if version != "null"), "")
             if next_marker == marker:
-                raise unavailable()
+                raise store_unavailable_error()
             marker = next_marker
         start = list(versions).index("null") + 1 if "null" in versions else 0
         return list(versions.values())[start:]
 
-    def _entries(self, page: Element) -> list[Element]:
-        return [element for element in page if name_of(element) in self._kind.entries]
+    def _select_entries(self, page: Element) -> list[Element]:
+        return [element for element in page if get_local_name(element) in self._kind.entry_elements]
 
     async def _is_listed(self, entry: Element, name: str, identifier: str, prefix: str) -> bool:
         """Whether an entry is listed under a prefix, after this name and version ID."""
-        return _identity(entry) in map(_identity, await self._read(prefix, name, identifier))
+        return _identify_entry(entry) in map(_identify_entry, await self._fetch_page(prefix, name, identifier))
 
     async def _has_upload(self, upload: str, prefix: str) -> bool:
-        return upload in [entry.findtext("{*}UploadId") async for entry in self._uploads(prefix)]
+        return upload in [entry.findtext("{*}UploadId") async for entry in self._list_upload_entries(prefix)]
 
-    async def _uploads(self, prefix: str) -> AsyncIterator[Element]:
+    async def _list_upload_entries(self, prefix: str) -> AsyncIterator[Element]:
         name, upload, is_truncated = "", "", True
         while is_truncated:
-            listed = await self._read(prefix, name, upload)
+            listed = await self._fetch_page(prefix, name, upload)
             for entry in listed.iterfind("{*}Upload"):
                 yield entry
             name, upload = (listed.findtext(f"{{*}}Next{part}", "") for part in ("KeyMarker", "UploadIdMarker"))
             is_truncated = listed.findtext("{*}IsTruncated") == "true"
 
-    async def _read(self, prefix: str, name: str = "", identifier: str = "") -> Element:
+    async def _fetch_page(self, prefix: str, name: str = "", identifier: str = "") -> Element:
         """Return the object store's page that begins after a name and a version ID or upload ID."""
         kind = self._kind
-        query = f"{kind.query}&{kind.most}={MOST}&prefix={quoted(prefix)}"
-        if kind is UPLOADS or name >= prefix:  # SeaweedFS finds no versions after a marker below the prefix
-            query += f"&{kind.marker}={quoted(name)}" if name else ""
-            query += f"&{kind.second}={quoted(identifier)}" if identifier else ""
-        response, answer = await self._store.read("GET", self._bucket, query)
-        require_success(response, answer)
-        return parse_document(answer)
+        query = f"{kind.query}&{kind.page_size_parameter}={MAX_PAGE_SIZE}&prefix={quote_name(prefix)}"
+        if kind is UPLOAD_LISTING or name >= prefix:  # SeaweedFS finds no versions after a marker below the prefix
+            query += f"&{kind.marker_parameter}={quote_name(name)}" if name else ""
+            query += f"&{kind.id_marker_parameter}={quote_name(identifier)}" if identifier else ""
+        response, body = await self._store.read("GET", self._bucket, query)
+        require_success(response, body)
+        return parse_document(body)
 
 
-def _shown_name(entry: Element) -> str:
+def _get_listed_name(entry: Element) -> str:
     return entry.findtext("{*}Key", "")
 
 
-def _decoded_name(entry: Element) -> str:
-    return unquote_plus(_shown_name(entry))
+def _decode_listed_name(entry: Element) -> str:
+    return unquote_plus(_get_listed_name(entry))
 
 
-def _overtaken(name: str) -> Iterator[str]:
+def _find_deferred_names(name: str) -> Iterator[str]:
     """Yield the names that sort before this one although their directories sort after its own, shortest first."""
-    return (name[:size] for size in range(1, len(name)) if name[size:] < _FOLDER)
+    return (name[:size] for size in range(1, len(name)) if name[size:] < _VERSIONS_DIRECTORY_SUFFIX)
 
 
-def _behind(versions: list[Element], identifier: str) -> list[Element]:
+def _select_versions_after(versions: list[Element], identifier: str) -> list[Element]:
     """Return the versions of one object that follow this version ID, or all of them if it has been deleted."""
     identifiers = [entry.findtext("{*}VersionId") for entry in versions]
     if identifier in identifiers:
@@ -194,6 +205,6 @@ def _behind(versions: list[Element], identifier: str) -> list[Element]:
     return [] if identifier == "null" else versions  # null is outside the directory, and listed last
 
 
-def _identity(entry: Element) -> tuple[str | None, ...]:
+def _identify_entry(entry: Element) -> tuple[str | None, ...]:
     """Return the fields that distinguish an entry from others with the same listed name."""
     return tuple(entry.findtext(f"{{*}}{member}") for member in ("Key", "VersionId", "ETag", "LastModified"))

@@ -11,40 +11,34 @@ import msgspec
 from keystead.core.objects import layout
 from keystead.core.objects.amendments import Amendment
 from keystead.core.objects.data_keys import (
-    METADATA,
-    TAG,
-    Original,
+    DATA_KEY_TAG,
+    ENVELOPE_HEADER,
+    EnvelopeMetadata,
     StoredDataKey,
     decode_data_key,
-    decode_original,
-    read_tagging,
+    decode_envelope,
+    parse_tagging_document,
 )
-from keystead.core.objects.descriptions import empty_metadata, own_description
-from keystead.core.objects.headers import COPY_SOURCE
-from keystead.core.objects.names import stored_name
+from keystead.core.objects.descriptions import list_empty_metadata, select_persistent_headers
+from keystead.core.objects.headers import COPY_SOURCE_HEADER
+from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import ObjectName
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage import streams
-from keystead.services.storage.amendments import Amendments, DamagedAmendment
-from keystead.services.storage.answers import damaged, object_headers
-from keystead.services.storage.customers import Customers, ReceivedRequest
-from keystead.services.storage.object_store import (
-    ObjectStore,
-    StoreError,
-    quoted,
-    read_whole,
-    require_success,
-)
+from keystead.services.storage.amendments import AmendmentStore, DamagedAmendment
+from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
+from keystead.services.storage.object_store import ObjectStore, StoreError, quote_name, read_body, require_success
+from keystead.services.storage.responses import damaged_object_error, extract_object_headers
 
 T = TypeVar("T")
-_TAGS: Final = "x-amz-tagging-count"
-_VERSION: Final = "x-amz-version-id"
-_NO_COPY: Final = "At least one of the pre-conditions you specified did not hold"
-_MANIFEST: Final = 65_536
+_TAG_COUNT_HEADER: Final = "x-amz-tagging-count"
+_VERSION_ID_HEADER: Final = "x-amz-version-id"
+_PRECONDITION_FAILED_MESSAGE: Final = "At least one of the pre-conditions you specified did not hold"
+_MANIFEST_READ_BYTES: Final = 65_536
 """Reading this much from the end of an object nearly always gets its whole manifest."""
-_ATTEMPTS: Final = 32
+_MAX_CONFLICT_ATTEMPTS: Final = 32
 
 
 class Replaced(ServiceError):
@@ -54,12 +48,12 @@ class Replaced(ServiceError):
         super().__init__("OperationAborted", "Another request has replaced the object. Try again.")
 
 
-class Found(msgspec.Struct, frozen=True, gc=False):
+class StoredObject(msgspec.Struct, frozen=True, gc=False):
     """An object in the object store, as its headers and its amendment describe it."""
 
     name: ObjectName
     response: aiohttp.ClientResponse
-    original: Original
+    envelope: EnvelopeMetadata
     """The envelope metadata that the object was stored with. It is unique to this stored object."""
     data_keys: tuple[StoredDataKey, ...]
     """The current encrypted data key, followed by earlier ones under other material of the same KMS key."""
@@ -67,7 +61,7 @@ class Found(msgspec.Struct, frozen=True, gc=False):
     """Size of the plaintext in bytes."""
     stored_size: int
     state: Amendment
-    revision: str
+    amendment_etag: str
     """Empty if the object has no amendment."""
 
     @property
@@ -80,17 +74,19 @@ class Found(msgspec.Struct, frozen=True, gc=False):
         """The object's current content headers and user metadata."""
         if self.state.description is not None:
             return self.state.description
-        stored = dict.fromkeys(self.original.empty, "") | own_description(object_headers(self.response))
+        stored = dict.fromkeys(self.envelope.empty_headers, "") | select_persistent_headers(
+            extract_object_headers(self.response)
+        )
         return {name: value.encode(errors="surrogateescape").decode(errors="replace") for name, value in stored.items()}
 
     def verify_description(self, key: Secret) -> None:
         """Raise ServiceError unless the content headers and user metadata match their seal."""
-        if self.original.seal:
-            sealed = self.original.seal if self.state.description is None else self.state.seal
+        if self.envelope.seal:
+            sealed = self.envelope.seal if self.state.description is None else self.state.seal
             try:
                 streams.verify_description(self.description, sealed, key.view)
             except SealError:
-                raise (damaged() if self.state.description is None else DamagedAmendment()) from None
+                raise (damaged_object_error() if self.state.description is None else DamagedAmendment()) from None
 
     @property
     def etag(self) -> str:
@@ -98,9 +94,9 @@ class Found(msgspec.Struct, frozen=True, gc=False):
         return self.response.headers.get("ETag", "")
 
 
-async def until_undisturbed(attempt: Callable[[], Awaitable[T]]) -> T:
+async def retry_on_conflict(attempt: Callable[[], Awaitable[T]]) -> T:
     """Retry ``attempt`` while concurrent writes replace the object; raise SlowDown after too many tries."""
-    for _ in range(_ATTEMPTS):
+    for _ in range(_MAX_CONFLICT_ATTEMPTS):
         with suppress(Replaced):
             return await attempt()
     raise ServiceError("SlowDown", "Please reduce your request rate.")
@@ -109,72 +105,79 @@ async def until_undisturbed(attempt: Callable[[], Awaitable[T]]) -> T:
 class ObjectReader:
     """Finds and reads the objects in the object store. Owned by one event loop."""
 
-    def __init__(self, store: ObjectStore, amendments: Amendments) -> None:
+    def __init__(self, store: ObjectStore, amendments: AmendmentStore) -> None:
         self._store = store
         self._amendments = amendments
 
-    async def find(self, name: ObjectName, given: Mapping[str, str], method: str = "HEAD") -> Found:
+    async def find(self, name: ObjectName, conditions: Mapping[str, str], method: str = "HEAD") -> StoredObject:
         """Return an object that meets the given HTTP conditions.
 
         Raises StoreError if there is none, and ServiceError if the storage service did not store it.
         """
-        return await until_undisturbed(lambda: self._find(name, given, method))
+        return await retry_on_conflict(lambda: self._find(name, conditions, method))
 
-    async def _find(self, name: ObjectName, given: Mapping[str, str], method: str) -> Found:
-        response = await self._store.send(method, place(name), version_query(name), given)
+    async def _find(self, name: ObjectName, conditions: Mapping[str, str], method: str) -> StoredObject:
+        response = await self._store.send(method, object_path(name), build_version_query(name), conditions)
         if response.status != HTTPStatus.OK:
-            require_success(response, await read_whole(response))
-            raise damaged()
+            require_success(response, await read_body(response))
+            raise damaged_object_error()
         try:
-            return await self._described(name, response)
+            return await self._build_stored_object(name, response)
         except FormatError:
             response.close()
-            raise damaged() from None
+            raise damaged_object_error() from None
         except BaseException:
             response.close()
             raise
 
-    async def _described(self, name: ObjectName, response: aiohttp.ClientResponse) -> Found:
+    async def _build_stored_object(self, name: ObjectName, response: aiohttp.ClientResponse) -> StoredObject:
         """Combine a response's headers with the amendment; raises FormatError if this service did not store it."""
-        stored_size, text = int(response.headers.get("Content-Length", "0")), response.headers.get(METADATA, "")
-        size, original = layout.plain_size(stored_size), decode_original(text)
-        first = original.data_key
+        stored_size, text = int(response.headers.get("Content-Length", "0")), response.headers.get(ENVELOPE_HEADER, "")
+        size, original = layout.plain_size(stored_size), decode_envelope(text)
+        original_key = original.data_key
         if size is None:
             raise FormatError("the stored size is not valid for an encrypted object")
         state, revision = await self._amendments.read(name, text)
         if state is None:
-            state = await self._unamended(name, response)
-        data_keys = state.data_keys or (first,)
-        if first.key_arn == data_keys[0].key_arn and first not in data_keys:
-            data_keys = (*data_keys, first)
-        return Found(name, response, original, data_keys, size, stored_size, state, revision)
+            state = await self._read_unamended_state(name, response)
+        data_keys = state.data_keys or (original_key,)
+        if original_key.key_arn == data_keys[0].key_arn and original_key not in data_keys:
+            data_keys = (*data_keys, original_key)
+        return StoredObject(name, response, original, data_keys, size, stored_size, state, revision)
 
-    async def _unamended(self, name: ObjectName, response: aiohttp.ClientResponse) -> Amendment:
+    async def _read_unamended_state(self, name: ObjectName, response: aiohttp.ClientResponse) -> Amendment:
         """Return the state of an object without an amendment: its original tags, and any rewrap by version 0.2.0."""
-        if response.headers.get(_TAGS, "0") == "0":
+        if response.headers.get(_TAG_COUNT_HEADER, "0") == "0":
             return Amendment(tags={})
-        tags = await self._first_tags(name, response)
-        newer = tags.pop(TAG, None)
+        tags = await self._read_original_tags(name, response)
+        newer = tags.pop(DATA_KEY_TAG, None)
         return Amendment(tags=tags, data_keys=() if newer is None else (decode_data_key(newer),))
 
-    async def _first_tags(self, name: ObjectName, response: aiohttp.ClientResponse) -> dict[str, str]:
+    async def _read_original_tags(self, name: ObjectName, response: aiohttp.ClientResponse) -> dict[str, str]:
         """Return the tags that the object store has for exactly this object; raises Replaced if it is gone."""
-        version = response.headers.get(_VERSION, "null")
+        version = response.headers.get(_VERSION_ID_HEADER, "null")
         if version != "null":  # a version with an ID is never replaced
             name = ObjectName(name.bucket, name.key, version)
-        answer, tagging = await self._store.read("GET", place(name), version_query(name, "tagging"))
-        if answer.status == HTTPStatus.NOT_FOUND:
+        tagging_response, tagging = await self._store.read(
+            "GET", object_path(name), build_version_query(name, "tagging")
+        )
+        if tagging_response.status == HTTPStatus.NOT_FOUND:
             raise Replaced
-        require_success(answer, tagging)
+        require_success(tagging_response, tagging)
         if version == "null":
-            now = await self._store.send("HEAD", place(name), version_query(name))
-            now.close()
-            if now.headers.get(METADATA) != response.headers[METADATA]:
+            current = await self._store.send("HEAD", object_path(name), build_version_query(name))
+            current.close()
+            if current.headers.get(ENVELOPE_HEADER) != response.headers[ENVELOPE_HEADER]:
                 raise Replaced
-        return read_tagging(tagging)
+        return parse_tagging_document(tagging)
 
-    async def content(
-        self, found: Found, key: Secret, start: int, end: int, whole: aiohttp.ClientResponse | None = None
+    async def read_plaintext(
+        self,
+        stored_object: StoredObject,
+        key: Secret,
+        start: int,
+        end: int,
+        full_response: aiohttp.ClientResponse | None = None,
     ) -> AsyncGenerator[bytes, None]:
         """Yield the plaintext from ``start`` up to ``end``, reusing ``full_response`` if the object is already open.
 
@@ -182,80 +185,96 @@ class ObjectReader:
         byte.
         """
         try:
-            parts = await self.parts(found, key) if found.data_key.has_parts else (layout.Part(0, found.size),)
-            plan, header = layout.plan(parts, start, end), b""
-            if plan.header_at is not None:
-                header = await self._read(found, plan.header_at, plan.header_at + layout.HEADER)
-            async with whole or await self._open(found, plan.start, plan.end) as response:
-                async for piece in streams.decrypted(response.content, plan, found.original.label, key.view, header):
+            parts = (
+                await self.read_parts(stored_object, key)
+                if stored_object.data_key.has_parts
+                else (layout.Part(0, stored_object.size),)
+            )
+            plan, header = layout.plan_read(parts, start, end), b""
+            if plan.header_offset is not None:
+                header = await self._read_range(
+                    stored_object, plan.header_offset, plan.header_offset + layout.STREAM_HEADER_BYTES
+                )
+            async with full_response or await self._open_range(stored_object, plan.start, plan.end) as response:
+                async for piece in streams.decrypt_stream(
+                    response.content, plan, stored_object.envelope.label, key.view, header
+                ):
                     yield piece
         except (SealError, FormatError):
-            raise damaged() from None
+            raise damaged_object_error() from None
 
-    async def parts(self, found: Found, key: Secret) -> tuple[layout.Part, ...]:
+    async def read_parts(self, stored_object: StoredObject, key: Secret) -> tuple[layout.Part, ...]:
         """Return the parts in the manifest at the end of an object; raises SealError, FormatError, Replaced."""
-        end = found.stored_size - layout.LENGTH.size
-        tail = await self._read(found, max(0, found.stored_size - _MANIFEST), found.stored_size)
-        (length,) = layout.LENGTH.unpack(tail[-layout.LENGTH.size :])
+        end = stored_object.stored_size - layout.MANIFEST_LENGTH_FIELD.size
+        tail = await self._read_range(
+            stored_object, max(0, stored_object.stored_size - _MANIFEST_READ_BYTES), stored_object.stored_size
+        )
+        (length,) = layout.MANIFEST_LENGTH_FIELD.unpack(tail[-layout.MANIFEST_LENGTH_FIELD.size :])
         if length > end:
             raise FormatError("the manifest is longer than the object")
-        sealed = tail[: -layout.LENGTH.size][-length:]
+        sealed = tail[: -layout.MANIFEST_LENGTH_FIELD.size][-length:]
         if len(sealed) < length:
-            sealed = await self._read(found, end - length, end)
-        return layout.decode_manifest(streams.open_manifest(sealed, key.view), found.size)
+            sealed = await self._read_range(stored_object, end - length, end)
+        return layout.decode_manifest(streams.open_manifest(sealed, key.view), stored_object.size)
 
-    async def open_ciphertext(self, found: Found) -> aiohttp.ClientResponse:
+    async def open_ciphertext(self, stored_object: StoredObject) -> aiohttp.ClientResponse:
         """Open the whole ciphertext of exactly this stored object; raises Replaced if it is gone."""
-        return await self._open(found, 0, found.stored_size)
+        return await self._open_range(stored_object, 0, stored_object.stored_size)
 
-    async def _open(self, found: Found, start: int, end: int) -> aiohttp.ClientResponse:
+    async def _open_range(self, stored_object: StoredObject, start: int, end: int) -> aiohttp.ClientResponse:
         """Open a ciphertext range of exactly this stored object; raises Replaced if it is gone."""
-        given = {"range": f"bytes={start}-{end - 1}"}
+        headers = {"range": f"bytes={start}-{end - 1}"}
         # A version with an ID is never replaced, and SeaweedFS 4.18 would test the condition on the current version.
-        if found.name.version in ("", "null"):
-            given["if-match"] = found.etag
-        response = await self._store.send("GET", place(found.name), version_query(found.name), given)
+        if stored_object.name.version in ("", "null"):
+            headers["if-match"] = stored_object.etag
+        response = await self._store.send(
+            "GET", object_path(stored_object.name), build_version_query(stored_object.name), headers
+        )
         if response.status != HTTPStatus.PARTIAL_CONTENT:
-            answer = await read_whole(response)
+            body = await read_body(response)
             if response.status in (HTTPStatus.NOT_FOUND, HTTPStatus.PRECONDITION_FAILED):
                 raise Replaced
-            require_success(response, answer)
-            raise damaged()
+            require_success(response, body)
+            raise damaged_object_error()
         return response
 
-    async def _read(self, found: Found, start: int, end: int) -> bytes:
-        async with await self._open(found, start, end) as response:
-            return await read_whole(response)
+    async def _read_range(self, stored_object: StoredObject, start: int, end: int) -> bytes:
+        async with await self._open_range(stored_object, start, end) as response:
+            return await read_body(response)
 
 
-class StoredObjects(ObjectReader):
+class ClientObjectReader(ObjectReader):
     """Finds objects on behalf of clients, and builds the envelopes of new ones. Owned by one event loop."""
 
     def __init__(
-        self, store: ObjectStore, customers: Customers, amendments: Amendments, randomness: Randomness
+        self, store: ObjectStore, key_provider: DataKeyProvider, amendments: AmendmentStore, randomness: Randomness
     ) -> None:
         super().__init__(store, amendments)
-        self._customers = customers
+        self._key_provider = key_provider
         self._randomness = randomness
 
-    async def original(self, new: StoredDataKey, key: Secret, described: Mapping[str, str]) -> Original:
+    async def build_envelope(
+        self, data_key: StoredDataKey, key: Secret, described: Mapping[str, str]
+    ) -> EnvelopeMetadata:
         """Return the envelope metadata to store with a new object."""
-        if not await self._amendments.are_permitted():
-            return Original(new)
+        if not await self._amendments.is_enabled():
+            return EnvelopeMetadata(data_key)
         seal = streams.seal_description(described, key.view, self._randomness)
-        return Original(new, seal, empty_metadata(described))
+        return EnvelopeMetadata(data_key, seal, list_empty_metadata(described))
 
-    async def find_permitted(
-        self, received: ReceivedRequest, name: ObjectName, given: Mapping[str, str], method: str = "HEAD"
-    ) -> Found:
+    async def find_for_request(
+        self, received: ReceivedRequest, name: ObjectName, conditions: Mapping[str, str], method: str = "HEAD"
+    ) -> StoredObject:
         """Return an object as ``find`` does, but hide from an unauthorized caller whether it exists."""
         try:
-            return await self.find(name, given, method)
+            return await self.find(name, conditions, method)
         except ServiceError:
-            await self._customers.permit(received)
+            await self._key_provider.permit(received)
             raise
 
-    async def find_source(self, received: ReceivedRequest, given: Mapping[str, str] | None = None) -> Found:
+    async def find_source(
+        self, received: ReceivedRequest, extra_conditions: Mapping[str, str] | None = None
+    ) -> StoredObject:
         """Return the source of a copy, if it meets the request's conditions and any extra ones.
 
         Raises as ``find_for_request`` does.
@@ -264,29 +283,29 @@ class StoredObjects(ObjectReader):
         if source is None:
             raise ServiceError("InvalidRequest", "The request does not name a copy source.")
         conditions = {
-            name.removeprefix(f"{COPY_SOURCE}-"): value
+            name.removeprefix(f"{COPY_SOURCE_HEADER}-"): value
             for name, value in headers.items()
-            if name.startswith(f"{COPY_SOURCE}-if-")
+            if name.startswith(f"{COPY_SOURCE_HEADER}-if-")
         }
-        also = given or {}
-        if any(conditions.get(name, value) != value for name, value in also.items()):
-            raise ServiceError("PreconditionFailed", _NO_COPY)
+        extra = extra_conditions or {}
+        if any(conditions.get(name, value) != value for name, value in extra.items()):
+            raise ServiceError("PreconditionFailed", _PRECONDITION_FAILED_MESSAGE)
         try:
-            found = await self.find_permitted(received, source, {**conditions, **also})
+            stored_object = await self.find_for_request(received, source, {**conditions, **extra})
         except StoreError as error:
             if error.status == HTTPStatus.NOT_MODIFIED:  # only GetObject and HeadObject may return 304
-                raise ServiceError("PreconditionFailed", _NO_COPY) from None
+                raise ServiceError("PreconditionFailed", _PRECONDITION_FAILED_MESSAGE) from None
             raise
-        found.response.close()
-        return found
+        stored_object.response.close()
+        return stored_object
 
 
-def place(name: ObjectName) -> str:
+def object_path(name: ObjectName) -> str:
     """Return an object's path in the object store: ``BUCKET/ENCODED_KEY``."""
-    return f"{name.bucket}/{stored_name(name.key)}"
+    return f"{name.bucket}/{encode_object_key(name.key)}"
 
 
-def version_query(name: ObjectName, subresource: str = "") -> str:
+def build_version_query(name: ObjectName, subresource: str = "") -> str:
     """Return the query for a subresource of an object or of a version."""
-    version = f"versionId={quoted(name.version)}" if name.version else ""
+    version = f"versionId={quote_name(name.version)}" if name.version else ""
     return "&".join(part for part in (subresource, version) if part)

@@ -6,34 +6,34 @@ from typing import Protocol
 
 import aiohttp
 
-from keystead.core.objects.descriptions import sealed_description
+from keystead.core.objects.descriptions import encode_sealed_description
 from keystead.core.objects.layout import (
-    FIRST_PLAIN,
-    HEADER,
-    PLAIN,
-    SEGMENT,
+    FIRST_SEGMENT_PLAINTEXT_BYTES,
+    SEGMENT_BYTES,
+    SEGMENT_PLAINTEXT_BYTES,
+    STREAM_HEADER_BYTES,
     Part,
     ReadPlan,
-    segments_of,
+    count_segments,
     stream_size,
 )
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.labels import Label
-from keystead.primitives.sealing import NONCE, seal, unseal
-from keystead.primitives.secret import Buffer, Source
+from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
+from keystead.primitives.secret import Buffer, RandomSource
 from keystead.primitives.segment_cipher import SegmentCipher, new_header
 
 
-class Reader(Protocol):
+class ByteReader(Protocol):
     """A stream of bytes, such as the body of a response."""
 
     async def readexactly(self, size: int, /) -> bytes:
         """Return this many bytes; raises IncompleteReadError."""
 
 
-async def encrypted(
-    body: AsyncIterable[bytes], part: Part, label: Label, key: Buffer, randomness: Source
+async def encrypt_stream(
+    body: AsyncIterable[bytes], part: Part, label: Label, key: Buffer, randomness: RandomSource
 ) -> AsyncIterator[bytes]:
     """Yield the encrypted stream of a part whose size is known.
 
@@ -41,42 +41,49 @@ async def encrypted(
     completely.
     """
     header = new_header(randomness)
-    cipher = SegmentCipher(key, header, _purpose(label, part))
+    cipher = SegmentCipher(key, header, _build_purpose(label, part))
     yield header
-    last, number, waiting, room = segments_of(part.size) - 1, 0, bytearray(), FIRST_PLAIN
+    last, number, buffer, segment_capacity = (
+        count_segments(part.size) - 1,
+        0,
+        bytearray(),
+        FIRST_SEGMENT_PLAINTEXT_BYTES,
+    )
     async for data in body:
-        waiting += data
-        while len(waiting) >= room and number < last:
-            yield cipher.encrypt(number, waiting[:room], last=False)
-            del waiting[:room]
-            number, room = number + 1, PLAIN
-    if number != last or len(waiting) > room:
+        buffer += data
+        while len(buffer) >= segment_capacity and number < last:
+            yield cipher.encrypt(number, buffer[:segment_capacity], last=False)
+            del buffer[:segment_capacity]
+            number, segment_capacity = number + 1, SEGMENT_PLAINTEXT_BYTES
+    if number != last or len(buffer) > segment_capacity:
         raise ServiceError("IncompleteBody", "The body does not have the size that was announced.")
-    yield cipher.encrypt(number, waiting, last=True)
+    yield cipher.encrypt(number, buffer, last=True)
 
 
-async def decrypted(content: Reader, plan: ReadPlan, label: Label, key: Buffer, header: bytes) -> AsyncIterator[bytes]:
+async def decrypt_stream(
+    content: ByteReader, plan: ReadPlan, label: Label, key: Buffer, header: bytes
+) -> AsyncIterator[bytes]:
     """Yield the requested plaintext from the ciphertext that a read plan covers.
 
     ``header`` is the stream header of the first piece, if the plan does not read it. Raises SealError or FormatError
     for modified content, before any byte of the affected segment is yielded.
     """
     for piece in plan.pieces:
-        size, last = stream_size(piece.part.size), segments_of(piece.part.size) - 1
+        size, last = stream_size(piece.part.size), count_segments(piece.part.size) - 1
         if piece.first == 0:
-            header = await _read(content, HEADER)
-        cipher = SegmentCipher(key, header, _purpose(label, piece.part))
-        skip, wanted = piece.skip, piece.size
+            header = await _read_exactly(content, STREAM_HEADER_BYTES)
+        cipher = SegmentCipher(key, header, _build_purpose(label, piece.part))
+        skip, remaining = piece.skip, piece.size
         for number in range(piece.first, piece.last + 1):
-            stored = min(SEGMENT, size - number * SEGMENT) - (0 if number else HEADER)
-            plain = cipher.decrypt(number, await _read(content, stored), last=number == last)
-            shown = plain if not skip and len(plain) <= wanted else plain[skip : skip + wanted]
-            skip, wanted = 0, wanted - len(shown)
-            if shown:
-                yield shown
+            stored = min(SEGMENT_BYTES, size - number * SEGMENT_BYTES) - (0 if number else STREAM_HEADER_BYTES)
+            plain = cipher.decrypt(number, await _read_exactly(content, stored), last=number == last)
+            output = plain if not skip and len(plain) <= remaining else plain[skip : skip + remaining]
+            skip, remaining = 0, remaining - len(output)
+            if output:
+                yield output
 
 
-async def _read(content: Reader, size: int) -> bytes:
+async def _read_exactly(content: ByteReader, size: int) -> bytes:
     try:
         return await content.readexactly(size)
     except IncompleteReadError:
@@ -85,11 +92,11 @@ async def _read(content: Reader, size: int) -> bytes:
         raise FormatError("the object store stopped sending") from None
 
 
-def _purpose(label: Label, part: Part) -> bytes:
+def _build_purpose(label: Label, part: Part) -> bytes:
     return label + part.number.to_bytes(2, "big")
 
 
-def seal_manifest(content: bytes, key: Buffer, randomness: Source) -> bytes:
+def seal_manifest(content: bytes, key: Buffer, randomness: RandomSource) -> bytes:
     """Return the sealed manifest of an object's parts."""
     header = new_header(randomness)
     return header + SegmentCipher(key, header, Label.OBJECT_MANIFEST).encrypt(0, content, last=True)
@@ -97,16 +104,18 @@ def seal_manifest(content: bytes, key: Buffer, randomness: Source) -> bytes:
 
 def open_manifest(sealed: bytes, key: Buffer) -> bytes:
     """Return the manifest; raises SealError or FormatError."""
-    return SegmentCipher(key, sealed[:HEADER], Label.OBJECT_MANIFEST).decrypt(0, sealed[HEADER:], last=True)
+    return SegmentCipher(key, sealed[:STREAM_HEADER_BYTES], Label.OBJECT_MANIFEST).decrypt(
+        0, sealed[STREAM_HEADER_BYTES:], last=True
+    )
 
 
 def seal_description(headers: Mapping[str, str], key: Buffer, randomness: Randomness) -> bytes:
     """Return the seal that authenticates an object's content headers and user metadata."""
-    nonce = randomness.token(NONCE)
-    return nonce + seal(key, Label.OBJECT_DESCRIPTION, nonce, b"", sealed_description(headers))
+    nonce = randomness.token(NONCE_BYTES)
+    return nonce + seal(key, Label.OBJECT_DESCRIPTION, nonce, b"", encode_sealed_description(headers))
 
 
 def verify_description(headers: Mapping[str, str], sealed: bytes, key: Buffer) -> None:
     """Raise SealError unless these content headers and user metadata match the seal."""
-    nonce, content = sealed[:NONCE], sealed[NONCE:]
-    unseal(key, Label.OBJECT_DESCRIPTION, nonce, content, sealed_description(headers))
+    nonce, content = sealed[:NONCE_BYTES], sealed[NONCE_BYTES:]
+    unseal(key, Label.OBJECT_DESCRIPTION, nonce, content, encode_sealed_description(headers))

@@ -15,10 +15,10 @@ from keystead.core.objects.amendments import AMENDMENTS_PREFIX
 from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.core.ports import Clock
 from keystead.errors import ServiceError
-from keystead.services.storage.object_store import ObjectStore, StoreError, quoted
+from keystead.services.storage.bucket_records import BUCKET_RECORDS_PREFIX
+from keystead.services.storage.object_store import ObjectStore, StoreError, quote_name
 from keystead.services.storage.orphans import find_orphans
-from keystead.services.storage.records import RECORDS
-from keystead.services.storage.stored_listings import pages
+from keystead.services.storage.stored_listings import list_pages
 from keystead.services.storage.upload_records import UPLOADS_PREFIX, list_upload_digests
 
 FIRST_DELAY_SECONDS: Final = 3_600
@@ -72,7 +72,11 @@ class Sweeper:
 
     async def _is_bucket_gone(self, bucket: str) -> bool:
         """Whether both the bucket and its record are missing, and the store refuses to list it for that reason."""
-        for method, name in (("HEAD", bucket), ("HEAD", f"{SYSTEM_BUCKET}/{RECORDS}{bucket}"), ("GET", bucket)):
+        for method, name in (
+            ("HEAD", bucket),
+            ("HEAD", f"{SYSTEM_BUCKET}/{BUCKET_RECORDS_PREFIX}{bucket}"),
+            ("GET", bucket),
+        ):
             response, _ = await self._store.read(method, name)
             if response.status != HTTPStatus.NOT_FOUND:
                 return False
@@ -80,11 +84,13 @@ class Sweeper:
 
     async def _list_unfinished_uploads(self) -> set[str]:
         digests: set[str] = set()
-        async for page in pages(self._store, SYSTEM_BUCKET, f"list-type=2&prefix={quoted(RECORDS)}"):
+        async for page in list_pages(
+            self._store, SYSTEM_BUCKET, f"list-type=2&prefix={quote_name(BUCKET_RECORDS_PREFIX)}"
+        ):
             for entry in page.iterfind("{*}Contents"):
                 try:
                     digests |= await list_upload_digests(
-                        self._store, entry.findtext("{*}Key", "").removeprefix(RECORDS)
+                        self._store, entry.findtext("{*}Key", "").removeprefix(BUCKET_RECORDS_PREFIX)
                     )
                 except StoreError as error:
                     if error.status != HTTPStatus.NOT_FOUND:  # a bucket that is being created or deleted
@@ -94,9 +100,11 @@ class Sweeper:
     async def _list_old_records(self, prefix: str) -> list[str]:
         """Return the next keys under a prefix of the system bucket that are old enough."""
         start_after, newest = self._start_after.pop(prefix, ""), self._clock.now() - MIN_AGE_MS
-        query = f"list-type=2&prefix={quoted(prefix)}" + (f"&start-after={quoted(start_after)}" if start_after else "")
+        query = f"list-type=2&prefix={quote_name(prefix)}" + (
+            f"&start-after={quote_name(start_after)}" if start_after else ""
+        )
         keys: list[str] = []
-        async for page in pages(self._store, SYSTEM_BUCKET, query):
+        async for page in list_pages(self._store, SYSTEM_BUCKET, query):
             keys += [
                 entry.findtext("{*}Key", "")
                 for entry in page.iterfind("{*}Contents")

@@ -12,59 +12,59 @@ from aiohttp.web import BaseRequest
 from keystead.core.ports import Clock
 from keystead.errors import ServiceError
 
-MOST: Final = 512
-_GRACE: Final = 5.0
+MAX_TRANSFERS: Final = 512
+_GRACE_PERIOD_SECONDS: Final = 5.0
 """A transfer does not count as slow during this time."""
-_SLOW: Final = 256 * 1024
+_MIN_BYTES_PER_SECOND: Final = 256 * 1024
 
 
 class Transfer:
     """Tracks the progress of one upload or download."""
 
-    def __init__(self, http: BaseRequest, began: float) -> None:
+    def __init__(self, http: BaseRequest, started_at: float) -> None:
         self._http = http
-        self._began = began
-        self._passed = 0
+        self._started_at = started_at
+        self._transferred_bytes = 0
 
-    def passed(self, size: int) -> None:
+    def add_bytes(self, size: int) -> None:
         """Record that the client has received or sent this many bytes."""
-        self._passed += size
+        self._transferred_bytes += size
 
-    async def sent(self, body: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
+    async def track_stream(self, body: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
         """Yield a body unchanged, and count its bytes."""
         async for piece in body:
-            self.passed(len(piece))
+            self.add_bytes(len(piece))
             yield piece
 
-    def rate(self, now: float) -> float:
+    def get_rate(self, now: float) -> float:
         """Return the average bytes per second, or infinity during the grace period."""
-        lasted = now - self._began
-        return self._passed / lasted if lasted > _GRACE else float("inf")
+        elapsed = now - self._started_at
+        return self._transferred_bytes / elapsed if elapsed > _GRACE_PERIOD_SECONDS else float("inf")
 
-    def break_off(self) -> None:
+    def abort(self) -> None:
         """Close the client's connection. Its handler then fails with a ConnectionError."""
         if self._http.transport is not None:
             self._http.transport.abort()
 
 
-class Transfers:
+class TransferLimiter:
     """Tracks and limits all transfers of the service. Owned by one event loop."""
 
-    def __init__(self, clock: Clock, most: int = MOST) -> None:
+    def __init__(self, clock: Clock, max_transfers: int = MAX_TRANSFERS) -> None:
         self._clock = clock
-        self._most = most
+        self._max_transfers = max_transfers
         self._running: set[Transfer] = set()
 
     @contextmanager
     def begin(self, http: BaseRequest) -> Iterator[Transfer]:
         """Track a transfer for the duration of the context; raises ServiceError SlowDown at the limit."""
         now = self._clock.monotonic()
-        if len(self._running) >= self._most:
-            slowest = min(self._running, key=lambda one: one.rate(now))
-            if slowest.rate(now) >= _SLOW:
+        if len(self._running) >= self._max_transfers:
+            slowest = min(self._running, key=lambda candidate: candidate.get_rate(now))
+            if slowest.get_rate(now) >= _MIN_BYTES_PER_SECOND:
                 raise ServiceError("SlowDown", "Please reduce your request rate.")
             self._running.remove(slowest)
-            slowest.break_off()
+            slowest.abort()
         transfer = Transfer(http, now)
         self._running.add(transfer)
         try:

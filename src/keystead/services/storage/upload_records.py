@@ -5,9 +5,9 @@ from typing import Final
 
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.primitives.digest import sha256
-from keystead.services.storage.object_store import ObjectStore, quoted, unavailable
-from keystead.services.storage.part_records import gathered
-from keystead.services.storage.stored_listings import UPLOADS, StoredListing, pages
+from keystead.services.storage.object_store import ObjectStore, quote_name, store_unavailable_error
+from keystead.services.storage.part_records import gather_in_batches
+from keystead.services.storage.stored_listings import UPLOAD_LISTING, StoredListing, list_pages
 
 UPLOADS_PREFIX: Final = "uploads/"
 """In the system bucket. It is followed by the upload's digest and, for records of parts, a hyphen and a suffix."""
@@ -23,12 +23,13 @@ def hash_upload(stored_path: str, upload_id: str) -> str:
 
 async def list_upload_digests(store: ObjectStore, bucket: str) -> set[str]:
     """Return the digests of all unfinished uploads in a bucket; raises ServiceError."""
-    listing = StoredListing(store, bucket, UPLOADS)
+    listing = StoredListing(store, bucket, UPLOAD_LISTING)
     digests = {
-        hash_upload(f"{bucket}/{name}", entry.findtext("{*}UploadId", "")) async for name, entry in listing.uploads("")
+        hash_upload(f"{bucket}/{name}", entry.findtext("{*}UploadId", ""))
+        async for name, entry in listing.list_uploads("")
     }
-    if listing.names.should_pause:  # some names with control characters may not have been resolved
-        raise unavailable()
+    if listing.name_resolver.is_budget_low:  # some names with control characters may not have been resolved
+        raise store_unavailable_error()
     return digests
 
 
@@ -36,7 +37,7 @@ async def delete_upload_records(store: ObjectStore, digest: str) -> None:
     """Delete all records of one upload; raises ServiceError."""
     deletions = [
         partial(store.read, "DELETE", f"{SYSTEM_BUCKET}/{entry.text}")
-        async for page in pages(store, SYSTEM_BUCKET, f"list-type=2&prefix={quoted(UPLOADS_PREFIX + digest)}")
+        async for page in list_pages(store, SYSTEM_BUCKET, f"list-type=2&prefix={quote_name(UPLOADS_PREFIX + digest)}")
         for entry in page.iterfind("{*}Contents/{*}Key")
     ]
-    await gathered(deletions)
+    await gather_in_batches(deletions)

@@ -7,16 +7,16 @@ from urllib.parse import unquote_plus
 
 import msgspec
 
-from keystead.core.objects.documents import name_of, parse_document
-from keystead.core.objects.names import stored_name
+from keystead.core.objects.documents import get_local_name, parse_document
+from keystead.core.objects.key_encoding import encode_object_key
 from keystead.core.objects.requests import ObjectName
-from keystead.services.storage.object_store import ObjectStore, StoreError, quoted, require_success
+from keystead.services.storage.object_store import ObjectStore, StoreError, quote_name, require_success
 from keystead.services.storage.store_products import StoreProduct
 
 NULL_VERSION: Final = "null"
 VERSION_HEADER: Final = "x-amz-version-id"
 DELETE_MARKER_HEADER: Final = "x-amz-delete-marker"
-SEAWEEDFS_FOLDER_SUFFIX: Final = ".versions"
+SEAWEEDFS_VERSIONS_SUFFIX: Final = ".versions"
 """SeaweedFS stores all versions of an object, except a ``null`` one with content, in a directory with this suffix."""
 MAX_LISTED_VERSIONS: Final = 1_000
 
@@ -39,25 +39,25 @@ async def read_versioning(store: ObjectStore, bucket: str) -> str:
 
 async def list_versions(store: ObjectStore, name: ObjectName, limit: int = MAX_LISTED_VERSIONS) -> list[StoredVersion]:
     """Return the newest versions of an object; for SeaweedFS, only those in its versions directory."""
-    key, is_folder = stored_name(name.key), store.product is StoreProduct.SEAWEEDFS
-    prefix = key + SEAWEEDFS_FOLDER_SUFFIX if is_folder else key
-    query = f"versions&encoding-type=url&max-keys={limit}&prefix={quoted(prefix)}"
+    key, has_versions_directory = encode_object_key(name.key), store.product is StoreProduct.SEAWEEDFS
+    prefix = key + SEAWEEDFS_VERSIONS_SUFFIX if has_versions_directory else key
+    query = f"versions&encoding-type=url&max-keys={limit}&prefix={quote_name(prefix)}"
     response, body = await store.read("GET", name.bucket, query)
     require_success(response, body)
     return [
         StoredVersion(
             id=entry.findtext("{*}VersionId", ""),
             is_latest=entry.findtext("{*}IsLatest") == "true",
-            is_delete_marker=name_of(entry) == "DeleteMarker",
+            is_delete_marker=get_local_name(entry) == "DeleteMarker",
             modified=datetime.fromisoformat(entry.findtext("{*}LastModified", "")),
         )
         for entry in parse_document(body)
-        if name_of(entry) in ("Version", "DeleteMarker")
-        and (is_folder or unquote_plus(entry.findtext("{*}Key", "")) == key)
+        if get_local_name(entry) in ("Version", "DeleteMarker")
+        and (has_versions_directory or unquote_plus(entry.findtext("{*}Key", "")) == key)
     ]
 
 
-async def explain_missing(store: ObjectStore, name: ObjectName, error: StoreError) -> StoreError:
+async def translate_missing_error(store: ObjectStore, name: ObjectName, error: StoreError) -> StoreError:
     """Return Amazon S3's error for a failed read. SeaweedFS and Ceph do not report that they hit a delete marker."""
     if error.code not in ("NoSuchKey", "NoSuchVersion") or store.product is StoreProduct.OTHER:
         return error

@@ -5,19 +5,19 @@ from typing import Final
 
 from msgspec import json
 
-from keystead.transport.http.messages import HttpResponse, response_head
+from keystead.transport.http.messages import HttpResponse, encode_response_head
 
-READY: Final = frozenset((b"/healthz", b"/readyz"))
+READINESS_PATHS: Final = frozenset((b"/healthz", b"/readyz"))
 """These report whether requests can be served now."""
-LIVE: Final = b"/livez"
+LIVENESS_PATH: Final = b"/livez"
 """Reports whether this process works, regardless of other services. A restart helps only if this check fails."""
-PATHS: Final = READY | {LIVE}
+PATHS: Final = READINESS_PATHS | {LIVENESS_PATH}
 METHODS: Final = frozenset((b"GET", b"HEAD"))
-MAX_AGE: Final = 0.1
+RESULT_CACHE_SECONDS: Final = 0.1
 """Results are cached because anyone can send health checks, and each check costs other processes time."""
 
 
-def response(found: object, *, works: bool) -> HttpResponse:
+def build_response(result: object, *, is_healthy: bool) -> HttpResponse:
     """Return the response to a health check, with ``result`` as its JSON body."""
-    status = HTTPStatus.OK if works else HTTPStatus.SERVICE_UNAVAILABLE
-    return HttpResponse(response_head(status, {"Content-Type": "application/json"}), json.encode(found))
+    status = HTTPStatus.OK if is_healthy else HTTPStatus.SERVICE_UNAVAILABLE
+    return HttpResponse(encode_response_head(status, {"Content-Type": "application/json"}), json.encode(result))

@@ -9,11 +9,11 @@ import msgspec
 
 from keystead.core.ports import Buffer
 
-_CACHED: Final = 64
+_HEADER_NAMES_CACHE_SIZE: Final = 64
 """Clients repeat the same list of header names. The cache is small because a list can be long."""
 
-_SINGLE: Final = (b"content-length", b"host", b"transfer-encoding")
-_UNUSUAL: Final = frozenset({b"connection", b"proxy-connection", b"transfer-encoding"})
+_UNREPEATABLE_HEADERS: Final = (b"content-length", b"host", b"transfer-encoding")
+_FRAMING_HEADERS: Final = frozenset({b"connection", b"proxy-connection", b"transfer-encoding"})
 """Headers that need extra framing checks. llhttp treats Proxy-Connection like Connection."""
 
 
@@ -55,9 +55,9 @@ class HttpRequest(msgspec.Struct, frozen=True, gc=False):
     size: int
     """Approximate memory use in bytes."""
 
-    def header(self, place: int | None) -> bytes:
+    def get_header(self, index: int | None) -> bytes:
         """Return the header value at an index from ``names``; empty if the index is None."""
-        return b"" if place is None else self.values[place]
+        return b"" if index is None else self.values[index]
 
 
 class HttpResponse(msgspec.Struct, frozen=True, gc=False):
@@ -66,42 +66,42 @@ class HttpResponse(msgspec.Struct, frozen=True, gc=False):
     head: bytes
     """Status line and headers, each with CRLF; the connection adds Content-Length, Date and Connection."""
     body: Buffer
-    closes: bool = False
+    closes_connection: bool = False
 
 
-class Client(Protocol):
+class Responder(Protocol):
     """Sends the response to the client that made a request."""
 
-    def answer(self, answer: HttpResponse) -> None:
+    def respond(self, response: HttpResponse) -> None:
         """Send the response; call this once per request. Does nothing if the client has disconnected."""
 
 
-HttpApplication: TypeAlias = Callable[[HttpRequest, Client], None]
+HttpApplication: TypeAlias = Callable[[HttpRequest, Responder], None]
 """Responds to a request, immediately or later. Never raises."""
 
 
-@lru_cache(_CACHED)
-def header_names(text: bytes) -> HeaderNames:
+@lru_cache(_HEADER_NAMES_CACHE_SIZE)
+def parse_header_names(text: bytes) -> HeaderNames:
     """Parse header names that are joined by semicolons, ignoring case."""
     text = text.lower()
     names = text.split(b";")
-    places = {name: place for place, name in enumerate(names)}
-    are_ambiguous = any(names.count(name) > 1 for name in _SINGLE)
+    indexes = {name: index for index, name in enumerate(names)}
+    are_ambiguous = any(names.count(name) > 1 for name in _UNREPEATABLE_HEADERS)
     return HeaderNames(
         text,
-        content_length=places.get(b"content-length"),
-        content_type=places.get(b"content-type"),
-        expect=places.get(b"expect"),
-        host=places.get(b"host"),
-        origin=places.get(b"origin"),
-        target=places.get(b"x-amz-target"),
-        transfer_encoding=places.get(b"transfer-encoding"),
+        content_length=indexes.get(b"content-length"),
+        content_type=indexes.get(b"content-type"),
+        expect=indexes.get(b"expect"),
+        host=indexes.get(b"host"),
+        origin=indexes.get(b"origin"),
+        target=indexes.get(b"x-amz-target"),
+        transfer_encoding=indexes.get(b"transfer-encoding"),
         are_ambiguous=are_ambiguous,
-        are_plain=b"host" in places and not are_ambiguous and _UNUSUAL.isdisjoint(places),
+        are_plain=b"host" in indexes and not are_ambiguous and _FRAMING_HEADERS.isdisjoint(indexes),
     )
 
 
-def response_head(status: int, headers: Mapping[str, str]) -> bytes:
+def encode_response_head(status: int, headers: Mapping[str, str]) -> bytes:
     """Return the status line and headers as bytes."""
     lines = [f"{name}: {value}" for name, value in headers.items()]
     return "\r\n".join([f"HTTP/1.1 {status} {HTTPStatus(status).phrase}", *lines, ""]).encode("ascii")

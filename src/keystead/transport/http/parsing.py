@@ -15,49 +15,49 @@ from typing import Final, cast
 import httptools
 import msgspec
 
-from keystead.core.protocols.aws_json.constraints import MOST_BODY_LIMIT
-from keystead.core.protocols.aws_json.rendering import CONTENT_TYPE, error_body
+from keystead.core.protocols.aws_json.constraints import MAX_BODY_LIMIT_BYTES
+from keystead.core.protocols.aws_json.rendering import CONTENT_TYPE, encode_error_body
 from keystead.transport.http import health
-from keystead.transport.http.messages import HeaderNames, HttpRequest, header_names, response_head
+from keystead.transport.http.messages import HeaderNames, HttpRequest, encode_response_head, parse_header_names
 
-_PUNCTUATION: Final = 4
+_HEADER_DELIMITER_BYTES: Final = 4
 """Colon, space and CRLF."""
-_OVERHEAD: Final = 64
+_HEADER_MEMORY_OVERHEAD_BYTES: Final = 64
 """Memory that a header uses besides its text. The request itself uses twice this much."""
-_UNCOUNTED: Final = 64
+_MAX_UNCOUNTED_HEAD_BYTES: Final = 64
 """The method, version and final line endings do not count toward the size limit of the head."""
 _LINE_ENDS: Final = b"\r\n"
-_BLANKS: Final = b" \t"
+_WHITESPACE: Final = b" \t"
 _EMPTY_LINES: Final = re.compile(rb"[\r\n]*")
-_END: Final = b"\r\n\r\n"
+_DOUBLE_CRLF: Final = b"\r\n\r\n"
 """Ends every head, and every chunked body."""
-_VERSIONS: Final = frozenset({"1.0", "1.1"})
+_HTTP_VERSIONS: Final = frozenset({"1.0", "1.1"})
 
 
-class Limits(msgspec.Struct, frozen=True, kw_only=True):
+class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Size limits and timeouts, per connection and for the whole server."""
 
-    connections: int = 8192
+    max_connections: int = 8192
     """Further connections are rejected with status 503."""
-    head_bytes: int = 16 * 1024
-    headers: int = 100
-    body_bytes: int = MOST_BODY_LIMIT
+    max_head_bytes: int = 16 * 1024
+    max_headers: int = 100
+    max_body_bytes: int = MAX_BODY_LIMIT_BYTES
     """Each operation has its own limit too."""
-    held_bytes: int = 64 * 1024 * 1024
+    max_buffered_bytes: int = 64 * 1024 * 1024
     """Memory for the unanswered requests of all connections."""
-    first_byte: float = 10.0
+    first_byte_timeout_seconds: float = 10.0
     """From accepting the connection to the first byte of its first request."""
-    head: float = 10.0
+    head_timeout_seconds: float = 10.0
     """From the first byte of a request to the end of its headers."""
-    body: float = 10.0
+    body_timeout_seconds: float = 10.0
     """From the end of the headers to the end of the body."""
-    idle: float = 100.0
+    idle_timeout_seconds: float = 100.0
     """From a response to the first byte of the next request.
 
     Longer than clients keep idle connections (the AWS SDKs for Go and Rust: 90 seconds), so that no request is lost to
     a closing connection.
     """
-    linger: float = 2.0
+    linger_seconds: float = 2.0
     """From rejecting or closing a connection until it is aborted, even if the client has not read everything."""
 
 
@@ -71,7 +71,7 @@ class Rejection(Enum):
     TOO_BUSY = auto()
 
 
-_REJECTED: Final = MappingProxyType(
+_REJECTION_ERRORS: Final = MappingProxyType(
     {
         Rejection.MALFORMED: (
             HTTPStatus.BAD_REQUEST,
@@ -99,33 +99,35 @@ _REJECTED: Final = MappingProxyType(
 """The HTTP status, error code and message of each rejection."""
 
 
-def rejection_responses(content_type: str, error: Callable[[str, str], bytes]) -> Mapping[Rejection, bytes]:
+def build_rejection_responses(
+    content_type: str, encode_error: Callable[[str, str], bytes]
+) -> Mapping[Rejection, bytes]:
     """Return the complete response for each rejection, after which the connection closes.
 
     ``encode_error`` returns the body for an error code and message.
     """
     responses = {}
-    for why, (status, code, message) in _REJECTED.items():
-        body = error(code, message)
+    for reason, (status, code, message) in _REJECTION_ERRORS.items():
+        body = encode_error(code, message)
         headers = {"Content-Type": content_type, "Content-Length": str(len(body)), "Connection": "close"}
-        responses[why] = response_head(status, headers) + b"\r\n" + body
+        responses[reason] = encode_response_head(status, headers) + b"\r\n" + body
     return MappingProxyType(responses)
 
 
-REJECTION_RESPONSES: Final = rejection_responses(CONTENT_TYPE, error_body)
+REJECTION_RESPONSES: Final = build_rejection_responses(CONTENT_TYPE, encode_error_body)
 """The rejection responses in the AWS JSON protocol."""
 
 
 class RequestRejected(Exception):
     """The request was rejected, and the connection reads no further requests."""
 
-    def __init__(self, why: Rejection) -> None:
+    def __init__(self, reason: Rejection) -> None:
         """Store the reason."""
-        super().__init__(why)
-        self.why = why
+        super().__init__(reason)
+        self.reason = reason
 
 
-class HeldBytes:
+class BufferedBytes:
     """Total memory used by the requests of all connections. Owned by one event loop."""
 
     __slots__ = ("size",)
@@ -142,7 +144,7 @@ class RequestReader:
     I/O and has no clock: the server sets a new deadline whenever ``steps`` changes.
     """
 
-    def __init__(self, limits: Limits, held: HeldBytes, source: str, *, secure: bool) -> None:
+    def __init__(self, limits: HttpLimits, buffered: BufferedBytes, source: str, *, secure: bool) -> None:
         """``source`` is the client's IP address."""
         self.requests: deque[HttpRequest] = deque()
         """Complete requests that the server has not taken yet."""
@@ -152,24 +154,24 @@ class RequestReader:
         """False while a body is being received."""
         self.awaits_continue = False
         """Whether the client waits for ``100 Continue`` before it sends the body."""
-        self.is_last = False
+        self.has_last_request = False
         """Whether the connection's final request has arrived. Any data after it is ignored."""
         self.steps = 0
         """Incremented whenever a head or body begins or ends, because each has its own deadline."""
         self._limits = limits
-        self._head_limit = limits.head_bytes + _UNCOUNTED
-        self._safe_size = limits.head_bytes // 2
-        self._started = 0
+        self._head_limit = limits.max_head_bytes + _MAX_UNCOUNTED_HEAD_BYTES
+        self._unchecked_chunk_bytes = limits.max_head_bytes // 2
+        self._started_count = 0
         """Number of requests that began in the most recent chunk of data."""
-        self._held_by_all = held
-        self._held = 0
+        self._total_buffered = buffered
+        self._buffered_bytes = 0
         self._source = source
         self._secure = secure
         self._parser = httptools.HttpRequestParser(self)
         self._rejection: Rejection | None = None
         self._is_http_1_0 = False
         """Whether the request is HTTP/1.0."""
-        self._closes = False
+        self._closes_connection = False
         """Whether the current request is the connection's last."""
         self._url = b""
         self._header_names: list[bytes] = []
@@ -179,46 +181,46 @@ class RequestReader:
         self._body = b""
         self._head_size = 0
         """Memory used by the parsed head, in bytes."""
-        self._received = 0
+        self._received_bytes = 0
         """Bytes received so far of the incomplete request."""
-        self._length: int | None = None
+        self._content_length: int | None = None
         self._is_at_line_end = False
         """Whether the last byte received belongs to a line end, so that the next one may end the head or body."""
 
     def feed(self, data: bytes) -> None:
         """Parse a chunk of data; raises RequestRejected, after which it must not be called again."""
-        if self.is_last or not data:
+        if self.has_last_request or not data:
             return
-        if self.is_in_request or len(data) > self._safe_size or data[0] in _LINE_ENDS:
-            self._read(data)
+        if self.is_in_request or len(data) > self._unchecked_chunk_bytes or data[0] in _LINE_ENDS:
+            self._parse_with_limits(data)
             return
         # A chunk this small cannot exceed a limit, so llhttp can parse it in one call.
-        self._received = len(data)
-        self._started = 0
+        self._received_bytes = len(data)
+        self._started_count = 0
         self._parse(data)
         if self.is_in_request:
             self._is_at_line_end = data[-1] in _LINE_ENDS
-            if self._started > 1:
-                self._received = self._counted(data)
+            if self._started_count > 1:
+                self._received_bytes = self._count_incomplete_bytes(data)
 
-    def _counted(self, data: bytes) -> int:
+    def _count_incomplete_bytes(self, data: bytes) -> int:
         """Return how many bytes at the end of a chunk belong to an incomplete request."""
-        again = RequestReader(self._limits, HeldBytes(), self._source, secure=self._secure)
-        again._read(data)
-        received = again._received
-        again.end()
+        reader = RequestReader(self._limits, BufferedBytes(), self._source, secure=self._secure)
+        reader._parse_with_limits(data)
+        received = reader._received_bytes
+        reader.close()
         return received
 
-    def _read(self, data: bytes) -> None:
+    def _parse_with_limits(self, data: bytes) -> None:
         """Parse one head or body at a time, counting its bytes against the limits."""
         start, size = 0, len(data)
-        while start < size and not self.is_last:
+        while start < size and not self.has_last_request:
             if not self.is_in_request and data[start] in _LINE_ENDS:
                 start = cast(re.Match[bytes], _EMPTY_LINES.match(data, start)).end()
                 continue
-            end = self._end(data, start)
-            self._received += end - start
-            if self._received > self._head_limit:
+            end = self._find_section_end(data, start)
+            self._received_bytes += end - start
+            if self._received_bytes > self._head_limit:
                 self._check_size(data, start, end)
             self._parse(data[start:end])
             if self.is_in_request:
@@ -227,37 +229,37 @@ class RequestReader:
 
     def _check_size(self, data: bytes, start: int, end: int) -> None:
         """Reject a request that exceeds its size limit between ``start`` and ``end``, or is malformed before that."""
-        room = self._head_limit + (0 if self.is_in_head else self._limits.body_bytes)
-        if self._received > room:
-            why = Rejection.HEAD_TOO_LARGE if self.is_in_head else Rejection.BODY_TOO_LARGE
-            self._parse(data[start : end - self._received + room])
-            raise RequestRejected(why)
+        max_bytes = self._head_limit + (0 if self.is_in_head else self._limits.max_body_bytes)
+        if self._received_bytes > max_bytes:
+            reason = Rejection.HEAD_TOO_LARGE if self.is_in_head else Rejection.BODY_TOO_LARGE
+            self._parse(data[start : end - self._received_bytes + max_bytes])
+            raise RequestRejected(reason)
 
-    def _end(self, data: bytes, start: int) -> int:
+    def _find_section_end(self, data: bytes, start: int) -> int:
         """Return the first offset after ``start`` where the current head or body may end, or the end of the data."""
-        if self._length is not None:
-            return min(start + self._length - len(self._body), len(data))
+        if self._content_length is not None:
+            return min(start + self._content_length - len(self._body), len(data))
         if self.is_in_request and self._is_at_line_end:
             return start + 1
-        end = data.find(_END, start)
-        return len(data) if end < 0 else end + len(_END)
+        end = data.find(_DOUBLE_CRLF, start)
+        return len(data) if end < 0 else end + len(_DOUBLE_CRLF)
 
-    def hold(self, size: int) -> None:
+    def add_buffered_bytes(self, size: int) -> None:
         """Account for a request's memory. Pass a negative size once the request is answered."""
-        self._held += size
-        self._held_by_all.size += size
+        self._buffered_bytes += size
+        self._total_buffered.size += size
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Release all requests."""
-        self.hold(-self._held)
+        self.add_buffered_bytes(-self._buffered_bytes)
         self.requests.clear()
         del self._parser  # it refers to this object: both would stay in memory until the garbage collector runs
 
     def on_message_begin(self) -> None:
         """Begin a request, unless the last one has arrived."""
-        if self.is_last:
+        if self.has_last_request:
             self._reject(Rejection.MALFORMED)
-        self._started += 1
+        self._started_count += 1
         self.steps += 1
         self._url = b""
         self._header_names = []
@@ -274,41 +276,45 @@ class RequestReader:
         if not self.is_in_head:
             self._reject(Rejection.MALFORMED)
         self._header_names.append(name)
-        self._values.append(value.rstrip(_BLANKS))  # llhttp strips only leading whitespace
+        self._values.append(value.rstrip(_WHITESPACE))  # llhttp strips only leading whitespace
 
     def on_headers_complete(self) -> None:
         """Check the head, then expect the body."""
         limits, values = self._limits, self._values
-        if len(values) > limits.headers or (self._received > self._safe_size and self._is_head_too_large()):
+        if len(values) > limits.max_headers or (
+            self._received_bytes > self._unchecked_chunk_bytes and self._is_head_too_large()
+        ):
             self._reject(Rejection.HEAD_TOO_LARGE)
         if self._parser.should_upgrade():
             if self._parser.get_method() == b"CONNECT":
                 self._reject(Rejection.MALFORMED)
             return  # ``_parse`` parses this head again
-        self._names = names = header_names(b";".join(self._header_names))
+        self._names = names = parse_header_names(b";".join(self._header_names))
         self._is_http_1_0 = False
         keeps_alive = self._parser.should_keep_alive()
         if not names.are_plain or not keeps_alive:
             self._check_framing(names)
         # Keeping an HTTP/1.0 connection open would take a ``Connection: keep-alive`` in the response.
-        self._closes = self._is_http_1_0 or not keeps_alive
+        self._closes_connection = self._is_http_1_0 or not keeps_alive
         if names.content_length is not None:
-            self._length = int(values[names.content_length])
-            if self._length > limits.body_bytes:
+            self._content_length = int(values[names.content_length])
+            if self._content_length > limits.max_body_bytes:
                 self._reject(Rejection.BODY_TOO_LARGE)
         if names.expect is not None and values[names.expect].lower() == b"100-continue":
             self.awaits_continue = not self._is_http_1_0
-        self._head_size = len(self._url) + len(names.text) + sum(map(len, values)) + (2 + len(values)) * _OVERHEAD
-        self._take(self._head_size)
+        self._head_size = (
+            len(self._url) + len(names.text) + sum(map(len, values)) + (2 + len(values)) * _HEADER_MEMORY_OVERHEAD_BYTES
+        )
+        self._reserve_memory(self._head_size)
         self.steps += 1
         self.is_in_head = False
 
     def on_body(self, body: bytes) -> None:
         """Append a fragment of the body."""
         self._body += body
-        if len(self._body) > self._limits.body_bytes:
+        if len(self._body) > self._limits.max_body_bytes:
             self._reject(Rejection.BODY_TOO_LARGE)
-        self._take(len(body))
+        self._reserve_memory(len(body))
 
     def on_message_complete(self) -> None:
         """Add the complete request to ``requests``."""
@@ -318,10 +324,10 @@ class RequestReader:
         self.steps += 1
         self.is_in_request = self.awaits_continue = False
         self.is_in_head = True
-        self._received = 0
-        self._length = None
-        self.is_last = self._closes
-        path, query = (url, b"") if url == b"/" else _parts(url)
+        self._received_bytes = 0
+        self._content_length = None
+        self.has_last_request = self._closes_connection
+        path, query = (url, b"") if url == b"/" else _split_target(url)
         self.requests.append(
             HttpRequest(
                 self._parser.get_method(),
@@ -336,11 +342,11 @@ class RequestReader:
             )
         )
 
-    def _take(self, size: int) -> None:
+    def _reserve_memory(self, size: int) -> None:
         """Account for memory, and reject the request if all connections together use too much."""
-        self._held += size
-        self._held_by_all.size += size
-        if self._held_by_all.size > self._limits.held_bytes:
+        self._buffered_bytes += size
+        self._total_buffered.size += size
+        if self._total_buffered.size > self._limits.max_buffered_bytes:
             self._reject(Rejection.TOO_BUSY)
 
     def _check_framing(self, names: HeaderNames) -> None:
@@ -350,7 +356,7 @@ class RequestReader:
         coding = names.transfer_encoding
         if (
             names.are_ambiguous
-            or version not in _VERSIONS
+            or version not in _HTTP_VERSIONS
             or (names.host is None and not self._is_http_1_0 and not self._is_health_check())
             or (coding is not None and (self._is_http_1_0 or self._values[coding].strip().lower() != b"chunked"))
         ):
@@ -372,16 +378,16 @@ class RequestReader:
                     self._parser.feed_data(data)
                 except httptools.HttpParserUpgrade as upgrade:
                     data = data[upgrade.args[0] :]
-                    head = self._head_without_upgrade()
+                    head = self._rebuild_head_without_upgrade()
                     self._parser = httptools.HttpRequestParser(self)
                     self._parser.feed_data(head)
                 else:
                     return
         except httptools.HttpParserError:
-            if not self.is_last:  # else it only complains about data after the last request
+            if not self.has_last_request:  # else it only complains about data after the last request
                 raise RequestRejected(self._rejection or Rejection.MALFORMED) from None
 
-    def _head_without_upgrade(self) -> bytes:
+    def _rebuild_head_without_upgrade(self) -> bytes:
         """Return the head that was just parsed, without ``Upgrade`` (RFC 9110, section 7.8)."""
         parser = self._parser
         first = b"%b %b HTTP/%b\r\n" % (parser.get_method(), self._url, parser.get_http_version().encode())
@@ -389,18 +395,18 @@ class RequestReader:
         lines = [b"%b: %b\r\n" % (name, value) for name, value in headers if name.lower() != b"upgrade"]
         return b"".join((first, *lines, b"\r\n"))
 
-    def _reject(self, why: Rejection) -> None:
+    def _reject(self, reason: Rejection) -> None:
         """Raise RequestRejected from an llhttp callback. The reason is stored first, because llhttp discards it."""
-        self._rejection = why
-        raise RequestRejected(why)
+        self._rejection = reason
+        raise RequestRejected(reason)
 
     def _is_head_too_large(self) -> bool:
         """Return whether the request target and headers together exceed the limit."""
         texts = (self._url, *self._header_names, *self._values)
-        return sum(map(len, texts)) + len(self._values) * _PUNCTUATION > self._limits.head_bytes
+        return sum(map(len, texts)) + len(self._values) * _HEADER_DELIMITER_BYTES > self._limits.max_head_bytes
 
 
-def _parts(url: bytes) -> tuple[bytes, bytes]:
+def _split_target(url: bytes) -> tuple[bytes, bytes]:
     """Return the path and query of a request target in any of its forms (RFC 9112, section 3.2)."""
     parsed = httptools.parse_url(url)
     return parsed.path or b"/", parsed.query or b""

@@ -18,20 +18,20 @@ from keystead.core import metrics
 from keystead.core.ports import Clock
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.http import parsing
-from keystead.transport.http.balance import Balance
 from keystead.transport.http.cross_origin import CORS_HEADERS
-from keystead.transport.http.messages import Client, HttpApplication, HttpRequest, HttpResponse
+from keystead.transport.http.messages import HttpApplication, HttpRequest, HttpResponse, Responder
+from keystead.transport.shared_memory.load_balancer import LoadBalancer
 
-_CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
+_CONTINUE_RESPONSE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
-_SHARE_TO_CLOSE: Final = 64
+_CONNECTIONS_PER_EVICTION: Final = 64
 """When file descriptors run short, one in this many connections is closed.
 
 Several are closed at once because finding the idlest requires a scan of all connections.
 """
-DRAIN: Final = 10
+DRAIN_TIMEOUT_SECONDS: Final = 10
 """Time for requests in flight to finish when the server stops."""
-_BACKLOG: Final = 2048
+_LISTEN_BACKLOG: Final = 2048
 
 
 class SharedState:
@@ -40,54 +40,54 @@ class SharedState:
     def __init__(
         self,
         application: HttpApplication,
-        limits: parsing.Limits,
+        limits: parsing.HttpLimits,
         clock: Clock,
         rejections: Mapping[parsing.Rejection, bytes] = parsing.REJECTION_RESPONSES,
-        balance: Balance | None = None,
+        balancer: LoadBalancer | None = None,
     ) -> None:
         """Start without connections."""
         self.rejection_responses: Final = rejections
-        self.balance: Final = balance
+        self.balancer: Final = balancer
         self.application = application
         self.limits = limits
-        self.held = parsing.HeldBytes()
+        self.buffered = parsing.BufferedBytes()
         self.connections: set[Connection] = set()
-        self.rejected = 0
+        self.rejected_count = 0
         """Connections that were rejected and are about to close."""
         self.rejections: Counter[parsing.Rejection] = Counter()
         self.all_closed = asyncio.Event()
         self._clock = clock
         self._date = b""
-        self._date_ends = 0.0
+        self._date_expires = 0.0
 
-    def closed(self, connection: "Connection", *, was_rejected: bool) -> None:
+    def remove_connection(self, connection: "Connection", *, was_rejected: bool) -> None:
         """Remove a closed connection."""
         self.connections.discard(connection)
-        if self.balance is not None:
-            self.balance.tell()
-        self.rejected -= was_rejected
+        if self.balancer is not None:
+            self.balancer.publish_connection_count()
+        self.rejected_count -= was_rejected
         if not self.connections:
             self.all_closed.set()
 
-    def make_room(self) -> bool:
+    def close_idle_connections(self) -> bool:
         """Close the idle connections that would time out first; return False if there is none."""
-        number = 1 + len(self.connections) // _SHARE_TO_CLOSE
+        number = 1 + len(self.connections) // _CONNECTIONS_PER_EVICTION
         first = nsmallest(number, self.connections, key=lambda connection: connection.idle_until)
         idle = [connection for connection in first if connection.idle_until < inf]
         for connection in idle:
             connection.abort()
         return bool(idle)
 
-    def date(self, now: float) -> bytes:
+    def get_date_header(self, now: float) -> bytes:
         """Return the Date header; ``now`` is the event loop's time."""
-        if now >= self._date_ends:
-            self._date_ends = now + 1.0
+        if now >= self._date_expires:
+            self._date_expires = now + 1.0
             # The names are English, because no service sets a locale.
             self._date = strftime("Date: %a, %d %b %Y %H:%M:%S GMT\r\n", gmtime(self._clock.now() // 1000)).encode()
         return self._date
 
 
-class Connection(asyncio.Protocol, Client):
+class Connection(asyncio.Protocol, Responder):
     """One client's connection. Pipelined requests reach the application one at a time.
 
     A request moves the deadline without rescheduling the timer. When the timer fires, it checks the deadline and
@@ -110,7 +110,7 @@ class Connection(asyncio.Protocol, Client):
         """Whether the connection closes after the next response."""
         self._is_paused = False
         """Whether reading is paused because pipelined requests wait."""
-        self._is_full = False
+        self._is_write_blocked = False
         """Whether the write buffer is full because the client is not reading its responses."""
         self._rejection: parsing.Rejection | None = None
         """The reason for rejecting the client. Once it is set, nothing more is read."""
@@ -129,19 +129,19 @@ class Connection(asyncio.Protocol, Client):
         peer = transport.get_extra_info("peername")
         source = peer[0] if isinstance(peer, tuple) else ""
         secure = transport.get_extra_info("sslcontext") is not None
-        self._reader = parsing.RequestReader(self._limits, self._shared.held, source, secure=secure)
+        self._reader = parsing.RequestReader(self._limits, self._shared.buffered, source, secure=secure)
         self._shared.connections.add(self)
         now = self._loop.time()
-        self._deadline = now + self._limits.first_byte
-        self._timer = self._loop.call_at(self._next_check(now), self._check_deadline)
-        if len(self._shared.connections) - self._shared.rejected > self._limits.connections:
+        self._deadline = now + self._limits.first_byte_timeout_seconds
+        self._timer = self._loop.call_at(self._compute_next_check_time(now), self._check_deadline)
+        if len(self._shared.connections) - self._shared.rejected_count > self._limits.max_connections:
             self._reject(parsing.Rejection.TOO_BUSY)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio names it
         """Cancel the timer, and release the connection's buffered requests."""
         self._timer.cancel()
-        self._reader.end()
-        self._shared.closed(self, was_rejected=self._is_rejected)
+        self._reader.close()
+        self._shared.remove_connection(self, was_rejected=self._is_rejected)
 
     def data_received(self, data: bytes) -> None:
         """Parse the data, and serve the first complete request."""
@@ -152,51 +152,51 @@ class Connection(asyncio.Protocol, Client):
         try:
             reader.feed(data)
         except parsing.RequestRejected as rejected:
-            self._reject(rejected.why)
+            self._reject(rejected.reason)
         else:
             if reader.steps != steps:
-                self._deadline = self._end_of_request() if reader.is_in_request else None
+                self._deadline = self._compute_read_deadline() if reader.is_in_request else None
             if reader.is_in_request:
-                self._acknowledge()
-            self._serve()
+                self._send_quick_ack()
+            self._serve_next()
         if reader.requests and not self._is_paused and not self._transport.is_closing():
             # Pause reading, and suspend the deadline unless it is running because the client is not reading.
             self._is_paused = True
             self._transport.pause_reading()
-            if not self._is_full:
+            if not self._is_write_blocked:
                 self._deadline = None
 
-    def answer(self, answer: HttpResponse) -> None:
+    def respond(self, response: HttpResponse) -> None:
         """Send the response to the current request, then serve or await the next one."""
         request, self._request = self._request, None
         reader, transport = self._reader, self._transport
         if request is None or transport.is_closing():
             return
-        reader.hold(-request.size)
+        reader.add_buffered_bytes(-request.size)
         now = self._loop.time()
-        closes = self._closes_next or answer.closes or (reader.is_last and not reader.requests)
-        if self._shared.balance is not None and not reader.is_in_request and not reader.requests:
-            closes = closes or self._shared.balance.ends_one()
+        closes = self._closes_next or response.closes_connection or (reader.has_last_request and not reader.requests)
+        if self._shared.balancer is not None and not reader.is_in_request and not reader.requests:
+            closes = closes or self._shared.balancer.shed_connection()
         transport.write(
             b"".join(
                 (
-                    answer.head,
-                    b"Content-Length: %d\r\n" % len(answer.body),
-                    self._shared.date(now),
+                    response.head,
+                    b"Content-Length: %d\r\n" % len(response.body),
+                    self._shared.get_date_header(now),
                     b"" if request.names.origin is None else CORS_HEADERS,
                     b"Connection: close\r\n\r\n" if closes else b"\r\n",
-                    b"" if request.method == b"HEAD" else answer.body,
+                    b"" if request.method == b"HEAD" else response.body,
                 )
             )
         )
         if closes:
             transport.close()
         elif reader.requests or reader.awaits_continue or self._rejection is not None:
-            self._loop.call_soon(self._serve)
+            self._loop.call_soon(self._serve_next)
         elif not reader.is_in_request:
-            self._deadline = now + self._limits.idle
+            self._deadline = now + self._limits.idle_timeout_seconds
 
-    def end(self) -> None:
+    def close_gracefully(self) -> None:
         """Close after the current request, or after one whose body is being received."""
         self._closes_next = True
         if self._request is None and self._reader.is_in_head:
@@ -208,17 +208,17 @@ class Connection(asyncio.Protocol, Client):
 
     def pause_writing(self) -> None:
         """Serve no further request until the client reads its responses, which it must do within the idle timeout."""
-        self._is_full = True
-        self._deadline = self._loop.time() + self._limits.idle
+        self._is_write_blocked = True
+        self._deadline = self._loop.time() + self._limits.idle_timeout_seconds
 
     def resume_writing(self) -> None:
         """Serve the next request."""
-        self._is_full = False
-        self._serve()
+        self._is_write_blocked = False
+        self._serve_next()
 
-    def _serve(self) -> None:
+    def _serve_next(self) -> None:
         """Pass the next request to the application, or send a pending rejection or ``100 Continue``."""
-        if self._request is not None or self._is_full or self._is_rejected or self._transport.is_closing():
+        if self._request is not None or self._is_write_blocked or self._is_rejected or self._transport.is_closing():
             return
         reader = self._reader
         if reader.requests:
@@ -226,27 +226,29 @@ class Connection(asyncio.Protocol, Client):
             if self._is_paused:
                 self._deadline = None
                 if not reader.requests:
-                    self._resume()
+                    self._resume_reading()
             self._shared.application(request, self)
         elif self._rejection is not None:
             self._send_rejection(self._rejection)
         elif reader.awaits_continue:
             reader.awaits_continue = False
-            self._transport.write(_CONTINUE)
+            self._transport.write(_CONTINUE_RESPONSE)
 
-    def _resume(self) -> None:
+    def _resume_reading(self) -> None:
         """Resume reading, with a new deadline for a request that has begun."""
         self._is_paused = False
         self._transport.resume_reading()
-        self._deadline = self._end_of_request()
+        self._deadline = self._compute_read_deadline()
 
-    def _end_of_request(self) -> float | None:
+    def _compute_read_deadline(self) -> float | None:
         """Return the deadline of the head or body that has just begun; None if there is none."""
         if self._rejection is not None or not self._reader.is_in_request:
             return None
-        return self._loop.time() + (self._limits.head if self._reader.is_in_head else self._limits.body)
+        return self._loop.time() + (
+            self._limits.head_timeout_seconds if self._reader.is_in_head else self._limits.body_timeout_seconds
+        )
 
-    def _acknowledge(self) -> None:
+    def _send_quick_ack(self) -> None:
         """Send a TCP acknowledgement for a partial request immediately.
 
         Many clients write the head and the body separately, and their hosts hold back the body until the head is
@@ -255,28 +257,28 @@ class Connection(asyncio.Protocol, Client):
         if not self._transport.is_closing():
             self._transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
-    def _reject(self, why: parsing.Rejection) -> None:
+    def _reject(self, reason: parsing.Rejection) -> None:
         """Stop reading, and send the rejection after the responses to earlier requests.
 
         If those requests use too much memory, close the connection immediately.
         """
-        self._rejection = why
-        self._shared.rejections[why] += 1
-        if why is parsing.Rejection.TOO_BUSY and (self._request is not None or self._reader.requests):
+        self._rejection = reason
+        self._shared.rejections[reason] += 1
+        if reason is parsing.Rejection.TOO_BUSY and (self._request is not None or self._reader.requests):
             self._transport.abort()
             return
-        if not self._is_full:
+        if not self._is_write_blocked:
             self._deadline = None
-        self._serve()
+        self._serve_next()
 
-    def _send_rejection(self, why: parsing.Rejection) -> None:
+    def _send_rejection(self, reason: parsing.Rejection) -> None:
         self._is_rejected = True
-        self._shared.rejected += 1
-        self._transport.write(self._shared.rejection_responses[why])
+        self._shared.rejected_count += 1
+        self._transport.write(self._shared.rejection_responses[reason])
         # Closing while the client still sends would reset the connection and could discard the response on its way.
         if self._transport.can_write_eof():
             self._transport.write_eof()
-        self._set_timer(self._loop.time() + self._limits.linger)
+        self._set_timer(self._loop.time() + self._limits.linger_seconds)
 
     def _set_timer(self, moment: float) -> None:
         self._timer.cancel()
@@ -287,25 +289,30 @@ class Connection(asyncio.Protocol, Client):
         if self._is_rejected or self._transport.is_closing():
             self._transport.abort()
             return
-        self._set_timer(self._next_check(now))
+        self._set_timer(self._compute_next_check_time(now))
         if self._deadline is None or self._deadline > now:
             return
-        if self._reader.is_in_request and not self._is_full:
+        if self._reader.is_in_request and not self._is_write_blocked:
             self._reject(parsing.Rejection.TOO_SLOW)
         else:
             self._transport.close()
-            self._set_timer(now + self._limits.linger)
+            self._set_timer(now + self._limits.linger_seconds)
 
-    def _next_check(self, now: float) -> float:
+    def _compute_next_check_time(self, now: float) -> float:
         """Return when the timer should fire: at the deadline, but no later than any new deadline could expire."""
         limits = self._limits
-        latest = now + min(limits.first_byte, limits.head, limits.body, limits.idle)
+        latest = now + min(
+            limits.first_byte_timeout_seconds,
+            limits.head_timeout_seconds,
+            limits.body_timeout_seconds,
+            limits.idle_timeout_seconds,
+        )
         if self._deadline is None or self._deadline <= now:
             return latest
         return min(self._deadline, latest)
 
 
-class Server:
+class HttpServer:
     """Serves until ``stop``, then finishes the requests in flight."""
 
     def __init__(
@@ -313,15 +320,15 @@ class Server:
         application: HttpApplication,
         clock: Clock,
         tls: SSLContext | None = None,
-        limits: parsing.Limits | None = None,
+        limits: parsing.HttpLimits | None = None,
         rejections: Mapping[parsing.Rejection, bytes] = parsing.REJECTION_RESPONSES,
-        balance: Balance | None = None,
+        balancer: LoadBalancer | None = None,
     ) -> None:
         """Serve ``application``, over TLS if ``tls`` is given. ``rejections`` maps each rejection to its response.
 
         ``balancer`` distributes clients among the processes that accept on the same socket.
         """
-        self._shared = SharedState(application, limits or parsing.Limits(), clock, rejections, balance)
+        self._shared = SharedState(application, limits or parsing.HttpLimits(), clock, rejections, balancer)
         self._tls = tls
         self._stopping = asyncio.Event()
 
@@ -332,25 +339,30 @@ class Server:
     def samples(self) -> Iterator[metrics.Sample]:
         """Return the metric samples about connections."""
         yield metrics.CONNECTIONS.sample(len(self._shared.connections))
-        for why, count in self._shared.rejections.items():
-            yield metrics.REJECTIONS.sample(count, why.name.lower())
+        for reason, count in self._shared.rejections.items():
+            yield metrics.HTTP_REJECTIONS.sample(count, reason.name.lower())
 
     async def serve(self, listener: socket.socket) -> None:
         """Serve clients that connect to a listening socket, which is closed at the end."""
         shared = self._shared
-        listener.listen(_BACKLOG)
-        patience = shared.limits.first_byte if self._tls else None
+        listener.listen(_LISTEN_BACKLOG)
+        handshake_timeout_seconds = shared.limits.first_byte_timeout_seconds if self._tls else None
         acceptor = Acceptor(
-            listener, lambda: Connection(shared), shared.make_room, self._tls, patience, rivals=shared.balance
+            listener,
+            lambda: Connection(shared),
+            shared.close_idle_connections,
+            self._tls,
+            handshake_timeout_seconds,
+            siblings=shared.balancer,
         )
-        if shared.balance is not None:
-            shared.balance.connections = lambda: len(shared.connections) + acceptor.opening
+        if shared.balancer is not None:
+            shared.balancer.count_connections = lambda: len(shared.connections) + acceptor.opening_count
         await self._stopping.wait()
         await acceptor.close()
         for connection in list(shared.connections):
-            connection.end()
+            connection.close_gracefully()
         try:
-            async with asyncio.timeout(DRAIN):
+            async with asyncio.timeout(DRAIN_TIMEOUT_SECONDS):
                 while shared.connections:
                     shared.all_closed.clear()
                     await shared.all_closed.wait()

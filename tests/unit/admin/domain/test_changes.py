@@ -6,16 +6,16 @@ import msgspec
 import pytest
 
 from keystead.admin.domain.changes import (
-    abandon_change,
-    discard_change,
-    domain_key,
-    drop_change,
-    recover_change,
-    removal_change,
+    build_abandonment,
+    build_damage_discard,
+    build_domain_key_drop,
+    build_member_removal,
+    build_recovery_change,
+    find_domain_key,
 )
 from keystead.admin.domain.peers import HostPeers
-from keystead.core.domain.change_request import Abandon, DamagedKey, DropDomainKey
-from keystead.core.domain.state import DEVICE_KEY, DomainState, Fate, Member, MemberRole, SlotKind
+from keystead.core.domain.change_request import AbandonToken, DamagedKey, DropDomainKey
+from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainState, HolderStatus, Member, MemberRole, SlotKind
 from keystead.errors import ForbiddenError, FormatError
 from tests.simulators.modules import ModuleDomain
 from tests.simulators.parties import member
@@ -29,25 +29,25 @@ class DomainPeers(HostPeers):
         self.domain = domain
         self.silent: set[bytes] = set()
 
-    def member(self, address: str, name: str) -> Member:
+    def fetch_member(self, address: str, name: str) -> Member:
         """Return a module that is not in the domain."""
         return msgspec.structs.replace(member(address), name=name)
 
-    def offers(self, dropping: bytes) -> dict[bytes, bytes]:
+    def collect_offers(self, dropping: bytes) -> dict[bytes, bytes]:
         """Return the offers of the modules that answer."""
         ids = sorted(one.id for one in self.domain.state.members)
         given = dict(zip(ids, self.domain.offers(dropping), strict=True))
         return {module: offer for module, offer in given.items() if module not in self.silent}
 
-    def offer(self, address: str) -> bytes:
+    def fetch_offer(self, address: str) -> bytes:
         """Return an offer."""
-        return self.offers(b"")[bytes.fromhex(address)]
+        return self.collect_offers(b"")[bytes.fromhex(address)]
 
-    def attestation(self, address: str) -> bytes:
+    def request_destruction(self, address: str) -> bytes:
         """Raise FormatError."""
         raise FormatError(address)
 
-    def damage(self, key: str) -> DamagedKey:
+    def find_damage(self, key: str) -> DamagedKey:
         """Return a damaged key, given by the last digits of its id."""
         return DamagedKey(f"arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-{key:0>12}", (1,))
 
@@ -55,7 +55,7 @@ class DomainPeers(HostPeers):
         """Return the id of the module that the token in flight adds, if it has this name."""
         return [b"\xab" * 16] if name == "newcomer" else []
 
-    def in_flight(self) -> bytes:
+    def fetch_pending_token_hash(self) -> bytes:
         """Return a hash."""
         return bytes(32)
 
@@ -70,10 +70,10 @@ def domain() -> ModuleDomain:
 def last_device(domain: ModuleDomain) -> tuple[DomainState, str]:
     """A domain of devices, and the name of the only member that was there before the domain key."""
     members = [
-        msgspec.structs.replace(one, sealing=one.sealing + bytes(DEVICE_KEY), slot=SlotKind.PKCS11)
+        msgspec.structs.replace(one, sealing=one.sealing + bytes(DEVICE_KEY_BYTES), slot=SlotKind.PKCS11)
         for one in domain.state.members
     ]
-    since = max(entry.since for entry in domain.state.domain_keys)
+    since = max(entry.added_version for entry in domain.state.domain_keys)
     holders = [
         msgspec.structs.replace(one, since=one.since if one.module == members[0].id else since + 1)
         for one in domain.state.holders
@@ -86,10 +86,10 @@ def test_the_loss_of_customers_keys_has_to_be_accepted(last_device: tuple[Domain
     """They are lost with the last hardware security module that has them."""
     state, last = last_device
     with pytest.raises(ForbiddenError, match="no other hardware security module has them"):
-        removal_change(state, last, lost=True)
-    assert removal_change(state, last, lost=True, loses_keys=True).lost
+        build_member_removal(state, last, lost=True)
+    assert build_member_removal(state, last, lost=True, loses_keys=True).lost
     other = next(one.name for one in state.members if one.name != last)
-    assert removal_change(state, other, lost=True).lost
+    assert build_member_removal(state, other, lost=True).lost
 
 
 def test_a_parked_member_may_have_the_last_customers_keys(
@@ -97,31 +97,31 @@ def test_a_parked_member_may_have_the_last_customers_keys(
 ) -> None:
     """A drop removes it from the domain."""
     state, last = last_device
-    peers, key = DomainPeers(domain), state.newest.hex()
+    peers, key = DomainPeers(domain), state.newest_key_id.hex()
     with pytest.raises(ForbiddenError, match="no other hardware security module has them"):
-        drop_change(state, peers, key, [last])
-    assert len(drop_change(state, peers, key, [last], loses_keys=True).parked) == 1
+        build_domain_key_drop(state, peers, key, [last])
+    assert len(build_domain_key_drop(state, peers, key, [last], loses_keys=True).parked) == 1
 
 
 def test_a_drop_brings_the_offers_of_all_who_stay(domain: ModuleDomain) -> None:
     """All members install the drop, and their sealing keys are renewed."""
     old = domain.with_retired_key()
-    domain.change(drop_change(domain.state, DomainPeers(domain), old.hex()[:12], []))
+    domain.change(build_domain_key_drop(domain.state, DomainPeers(domain), old.hex()[:12], []))
     assert [one.id for one in domain.state.dropped] == [old]
-    assert Fate.OUTSTANDING not in {holder.fate for holder in domain.state.holders}
+    assert HolderStatus.OUTSTANDING not in {holder.fate for holder in domain.state.holders}
 
 
 def test_a_domain_key_is_named_by_as_much_of_its_id_as_tells_it_apart(domain: ModuleDomain) -> None:
     """An empty prefix matches nothing."""
     (only,) = domain.state.domain_keys
-    assert domain_key(domain.state, only.id.hex()[:4].upper()) == only.id
+    assert find_domain_key(domain.state, only.id.hex()[:4].upper()) == only.id
     domain.with_retired_key()
     for digits in ("", "nothing"):
         with pytest.raises(FormatError, match="no domain key"):
-            domain_key(domain.state, digits)
+            find_domain_key(domain.state, digits)
     alike = [msgspec.structs.replace(entry, id=b"same" + entry.id[4:]) for entry in domain.state.domain_keys]
     with pytest.raises(FormatError, match="several domain keys"):
-        domain_key(msgspec.structs.replace(domain.state, domain_keys=tuple(alike)), b"same".hex())
+        find_domain_key(msgspec.structs.replace(domain.state, domain_keys=tuple(alike)), b"same".hex())
 
 
 def test_a_member_without_an_offer_must_be_parked_by_name(domain: ModuleDomain) -> None:
@@ -131,8 +131,8 @@ def test_a_member_without_an_offer_must_be_parked_by_name(domain: ModuleDomain) 
     silent = domain.state.members[1]
     peers.silent.add(silent.id)
     with pytest.raises(FormatError, match=f"--park {silent.name}"):
-        drop_change(domain.state, peers, old.hex(), [])
-    asked = drop_change(domain.state, peers, old.hex(), [silent.name])
+        build_domain_key_drop(domain.state, peers, old.hex(), [])
+    asked = build_domain_key_drop(domain.state, peers, old.hex(), [silent.name])
     assert isinstance(asked, DropDomainKey)
     assert (asked.parked, len(asked.offers)) == ((silent.id,), 2)
 
@@ -140,40 +140,40 @@ def test_a_member_without_an_offer_must_be_parked_by_name(domain: ModuleDomain) 
 def test_one_who_offers_can_be_parked_all_the_same(domain: ModuleDomain) -> None:
     """The offer is not in the request."""
     old = domain.with_retired_key()
-    asked = drop_change(domain.state, DomainPeers(domain), old.hex(), [domain.state.members[0].name])
+    asked = build_domain_key_drop(domain.state, DomainPeers(domain), old.hex(), [domain.state.members[0].name])
     assert len(asked.offers) == 2
 
 
 def test_what_is_abandoned_is_the_token_in_flight_or_the_named_one(domain: ModuleDomain) -> None:
     """Lost members are named, and listed once, in order."""
     peers, state = DomainPeers(domain), domain.state
-    assert abandon_change(state, peers, None, []) == Abandon(bytes(32), ())
+    assert build_abandonment(state, peers, None, []) == AbandonToken(bytes(32), ())
     first, second = state.members[:2]
-    asked = abandon_change(state, peers, "ab" * 32, [second.name, first.name, first.id.hex()])
-    assert asked == Abandon(b"\xab" * 32, (first.id, second.id))
-    assert abandon_change(state, peers, None, ["ab" * 16]) == Abandon(bytes(32), (b"\xab" * 16,)), "a newcomer"
-    assert abandon_change(state, peers, None, ["newcomer"]).lost == (b"\xab" * 16,)
+    asked = build_abandonment(state, peers, "ab" * 32, [second.name, first.name, first.id.hex()])
+    assert asked == AbandonToken(b"\xab" * 32, (first.id, second.id))
+    assert build_abandonment(state, peers, None, ["ab" * 16]) == AbandonToken(bytes(32), (b"\xab" * 16,)), "a newcomer"
+    assert build_abandonment(state, peers, None, ["newcomer"]).lost == (b"\xab" * 16,)
     with pytest.raises(FormatError, match="not a hash"):
-        abandon_change(state, peers, "a token", [])
+        build_abandonment(state, peers, "a token", [])
     with pytest.raises(FormatError, match="no module"):
-        abandon_change(state, peers, None, ["module-9"])
+        build_abandonment(state, peers, None, ["module-9"])
 
 
 def test_a_recovery_names_the_complete_list(domain: ModuleDomain) -> None:
     """Kept members become active, new ones are asked for their keys, and all are sorted by id."""
     peers, state = DomainPeers(domain), domain.state
     kept = msgspec.structs.replace(state.members[0], role=MemberRole.RECOVERY)
-    found = recover_change(
+    found = build_recovery_change(
         msgspec.structs.replace(state, members=(kept, *state.members[1:])), peers, [kept.name], ["fresh=module-7"]
     )
     assert [one.id for one in found.members] == sorted(one.id for one in found.members)
     assert {one.name for one in found.members} == {kept.name, "fresh"}
     assert {one.role for one in found.members} == {MemberRole.ACTIVE}
     with pytest.raises(FormatError, match="NAME=ADDRESS"):
-        recover_change(state, peers, [kept.name], ["fresh"])
+        build_recovery_change(state, peers, [kept.name], ["fresh"])
 
 
 def test_damaged_keys_are_named_once_and_in_order(domain: ModuleDomain) -> None:
     """The order on the command line does not matter."""
-    found = discard_change(DomainPeers(domain), ["2", "1", "2"])
+    found = build_damage_discard(DomainPeers(domain), ["2", "1", "2"])
     assert [one.key_id[-1] for one in found.keys] == ["1", "2"]

@@ -6,13 +6,13 @@ import pytest
 
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainSource, read_domain
-from keystead.core.domain.change_request import NAMESPACE, AddDomainKey
+from keystead.core.domain.change_request import SSHSIG_NAMESPACE, AddDomainKey
 from keystead.core.domain.quorum import Rules
 from keystead.errors import OperatorError
 from keystead.host.system import HostDisk
 from keystead.persistence.domain_directory import publish_genesis
 from tests.simulators.modules import publish
-from tests.simulators.parties import Parties, k_of, person
+from tests.simulators.parties import Parties, make_quorum_rule, person
 
 ADA = person("ada")
 
@@ -20,22 +20,22 @@ ADA = person("ada")
 @pytest.fixture
 def parties() -> Parties:
     """One operator, one module, no domain key yet."""
-    return Parties([ADA], ("module-1",), Rules(k_of(1, ADA)))
+    return Parties([ADA], ("module-1",), Rules(make_quorum_rule(1, ADA)))
 
 
 def test_a_request_is_its_very_bytes(parties: Parties, tmp_path: Path) -> None:
     """So ssh-keygen signs the same bytes that modules verify."""
     encoded = parties.request(AddDomainKey())
-    files.write_new(tmp_path / "one.request", encoded)
+    files.write_new_file(tmp_path / "one.request", encoded)
     assert files.read_request(tmp_path / "one.request")[0] == encoded
     with pytest.raises(OperatorError, match="already"):
-        files.write_new(tmp_path / "one.request", encoded)
+        files.write_new_file(tmp_path / "one.request", encoded)
 
 
 def test_only_commands_with_the_option_advise_another_output(tmp_path: Path) -> None:
     """``keystead host invite``, ``init`` and ``operator keygen`` take the file in another way."""
     (tmp_path / "taken").touch()
-    for write, has_option in ((files.write_new, False), (files.write_secret, False), (files.write_output, True)):
+    for write, has_option in ((files.write_new_file, False), (files.write_secret, False), (files.write_output, True)):
         with pytest.raises(OperatorError, match="already") as refused:
             write(tmp_path / "taken", b"")
         assert ("--output" in refused.value.next_step) == has_option
@@ -55,7 +55,7 @@ def test_what_is_no_request_is_refused(content: bytes, tmp_path: Path) -> None:
 def test_a_signature_says_whose_it_claims_to_be(parties: Parties, tmp_path: Path) -> None:
     """The operator's id is computed from the key in the signature."""
     encoded = parties.request(AddDomainKey())
-    files.write_signature(tmp_path / "one.sig", ADA.key.sign(NAMESPACE, encoded))
+    files.write_signature(tmp_path / "one.sig", ADA.key.sign(SSHSIG_NAMESPACE, encoded))
     (found,) = files.read_signatures([tmp_path / "one.sig"])
     assert found.operator == ADA.operator.id
     files.write_signature(tmp_path / "other.sig", ADA.key.sign("another", encoded))

@@ -8,13 +8,20 @@ from msgspec.structs import replace
 from keystead.admin.domain.host_removal import build_host_removal, require_format_level
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import preview_change
-from keystead.core.domain.change_request import AddHost, AddMember, AddOperator, ChangeRequest, DomainChange, Recover
+from keystead.core.domain.change_request import (
+    AddHost,
+    AddMember,
+    AddOperator,
+    ChangeRequest,
+    DomainChange,
+    RecoverDomain,
+)
 from keystead.core.domain.hosts import collect_history
-from keystead.core.domain.quorum import RequestKind, RoutineRule, Rules, operators_named
+from keystead.core.domain.quorum import RequestKind, RoutineRule, Rules, iter_operators
 from keystead.core.domain.state import MemberRole, Permission
-from keystead.core.domain.succession import apply
+from keystead.core.domain.succession import apply_request
 from keystead.errors import ForbiddenError, FormatError
-from tests.simulators.parties import Parties, k_of, member, person, signed
+from tests.simulators.parties import Parties, approve_request, make_quorum_rule, member, person
 
 ADA = person("ada")
 COORDINATOR = person("coordinator", Permission.GOVERN, Permission.CARRY)
@@ -34,7 +41,9 @@ class Domain:
         link = person("host-a", Permission.LINK)
         services = [person(name, may) for name, may in SERVICES.items() if name != "coordinator"]
         people = [ADA, COORDINATOR, *services, person("identity", Permission.IDENTIFY), *([link] if is_named else [])]
-        rules = Rules(k_of(1, ADA), (RoutineRule(RequestKind.ADD_DOMAIN_KEY, k_of(1, ADA, COORDINATOR)),))
+        rules = Rules(
+            make_quorum_rule(1, ADA), (RoutineRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(1, ADA, COORDINATOR)),)
+        )
         modules = [f"{'host-a-' if is_named else ''}module-{number}" for number in (1, 2)]
         self.genesis = self.state = Parties(people, modules, rules).state
         self.changes: list[DomainChange] = []
@@ -50,7 +59,7 @@ class Domain:
         return ChangeRequest(self.state.domain, self.state.domain, change, 0, bytes(16))
 
     def change(self, change: DomainChange) -> None:
-        self.state = apply(self.state, self.request(change), {})
+        self.state = apply_request(self.state, self.request(change), {})
         self.changes.append(change)
 
     def build(self, *hosts: str, also: tuple[str, ...] = (), lost: bool = False) -> change_request.RemoveHost:
@@ -77,7 +86,7 @@ def test_a_host_leaves_with_all_that_it_came_with(domain: Domain, host: str, exp
     """A routine rule that names its coordinator does without it."""
     assert domain.list_warnings(domain.build(host)) == []
     assert domain.remove(host) == expected
-    assert len(list(operators_named(domain.state.rules.routine[0].rule))) == (1 if host == "host-a" else 2)
+    assert len(list(iter_operators(domain.state.rules.routine[0].rule))) == (1 if host == "host-a" else 2)
 
 
 def test_a_first_host_that_got_its_name_later_can_leave() -> None:
@@ -136,7 +145,7 @@ def test_an_unknown_host_is_refused(domain: Domain) -> None:
 @pytest.mark.parametrize("host", ["host-a", "host-b"])
 def test_the_services_of_a_host_leave_after_its_modules(domain: Domain, host: str) -> None:
     """As after a recovery on another host."""
-    domain.change(Recover((member("host-c-module-1"),)))
+    domain.change(RecoverDomain((member("host-c-module-1"),)))
     removal = domain.build(host, lost=True)
     assert (removal.members, len(removal.operators), removal.lost) == ((), 5, False)
 
@@ -145,7 +154,7 @@ def test_two_lost_hosts_leave_with_one_request(domain: Domain) -> None:
     """Version 0.3.0 cannot read so many operators, so it needs format level 4; before, a recovery comes first."""
     removal = domain.build("host-a", "host-b", "host-a", lost=True)
     encoded = change_request.CODEC.encode(domain.request(removal))
-    assert change_request.format_level(signed(encoded, ADA)) == 4
+    assert change_request.get_required_format_level(approve_request(encoded, ADA)) == 4
     require_format_level(domain.state, removal, 4, Path("data"))
     require_format_level(domain.state, domain.build("host-a", lost=True), 3, Path("data"))
     with pytest.raises(ForbiddenError) as refused:

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from keystead.admin.domain.overview import print_status, status_report
-from keystead.core.protocols.coordination import ModuleStatus, Status
+from keystead.admin.domain.overview import build_status_report, print_status
+from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.identifiers import DomainId, ModuleId
 
 NOW = 1_700_000_000_000
@@ -20,7 +20,7 @@ SECOND = ModuleStatus(
     retry=NOW + 250,
 )
 STRANGER = ModuleStatus(ModuleId(bytes([2]) * 16), "", reachable=True, version=0)
-STATUS = Status(DomainId(bytes(32)), 3, bytes(32), 4, "accepted", (STRANGER, FIRST, SECOND), NOW - 90_000)
+STATUS = DomainStatus(DomainId(bytes(32)), 3, bytes(32), 4, "accepted", (STRANGER, FIRST, SECOND), NOW - 90_000)
 QUIET = msgspec.structs.replace(STATUS, in_flight=None, stage="", begun=None)
 
 
@@ -29,7 +29,7 @@ def test_an_installation_that_waits_says_for_whom_since_when_and_why(
 ) -> None:
     """Members that have promised are not missing."""
     monkeypatch.setenv("COLUMNS", "200")
-    report = status_report(STATUS, ("all is in memory",))
+    report = build_status_report(STATUS, ("all is in memory",))
     assert report.waiting_for == ["module-2"]
     print_status(report, NOW)
     printed = capsys.readouterr().out
@@ -43,7 +43,7 @@ def test_an_installation_that_waits_says_for_whom_since_when_and_why(
 
 def test_only_a_terminal_is_shown_colours(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Files and other programs get plain text."""
-    report = status_report(STATUS, ())
+    report = build_status_report(STATUS, ())
     print_status(report, NOW)
     assert "\x1b" not in capsys.readouterr().out
     monkeypatch.setenv("FORCE_COLOR", "1")  # a terminal, as the library that prints takes it
@@ -57,5 +57,5 @@ def test_a_member_that_lacks_the_version_is_missing_though_nothing_is_installed(
     behind = msgspec.structs.replace(SECOND, reachable=True, version=2, waited_for=False, trouble="")
     for missing in (behind, msgspec.structs.replace(SECOND, waited_for=False)):
         status = msgspec.structs.replace(QUIET, modules=(STRANGER, FIRST, missing))
-        assert status_report(status, ()).waiting_for == ["module-2"]
-    assert status_report(msgspec.structs.replace(QUIET, modules=(STRANGER, FIRST)), ()).waiting_for == []
+        assert build_status_report(status, ()).waiting_for == ["module-2"]
+    assert build_status_report(msgspec.structs.replace(QUIET, modules=(STRANGER, FIRST)), ()).waiting_for == []

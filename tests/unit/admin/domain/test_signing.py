@@ -11,16 +11,16 @@ import msgspec
 import pytest
 
 from keystead.admin.domain import files
-from keystead.cli.app import run
-from keystead.core.domain.change_request import CODEC, NAMESPACE
+from keystead.cli.app import run_cli
+from keystead.core.domain.change_request import CODEC, SSHSIG_NAMESPACE
 from keystead.core.domain.quorum import Rules
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.domain.succession import approve
+from keystead.core.domain.succession import verify_request
 from keystead.host.system import HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_genesis
 from keystead.primitives.openssh import OperatorKey
-from tests.simulators.parties import Parties, Person, k_of
+from tests.simulators.parties import Parties, Person, make_quorum_rule
 
 PASSPHRASE = "an example"
 NAMES = ("ada", "ben", "cy")
@@ -33,7 +33,7 @@ def ssh_keygen(*arguments: str, **environment: str) -> None:
 
 def keystead(*arguments: object) -> int:
     """Run a command."""
-    return run([str(one) for one in arguments])
+    return run_cli([str(one) for one in arguments])
 
 
 @pytest.fixture(scope="module")
@@ -51,8 +51,8 @@ def parties(keys: Path) -> Parties:
     people = []
     for name in NAMES:
         key = OperatorKey.load((keys / name).read_bytes(), name)
-        people.append(Person(key, Operator.of(name, key.public, frozenset({Permission.GOVERN}))))
-    return Parties(people, ("module-1",), Rules(k_of(2, *people)))
+        people.append(Person(key, Operator.from_public_key(name, key.public, frozenset({Permission.GOVERN}))))
+    return Parties(people, ("module-1",), Rules(make_quorum_rule(2, *people)))
 
 
 @pytest.fixture
@@ -94,11 +94,11 @@ def test_signatures_of_every_origin_make_one_quorum(
     by_file, by_agent, by_keygen = folder / "a.sig", folder / "b.sig", folder / "one.request.sig"
     assert keystead("operator", "sign", request_file, "--key", keys / "ada", "-o", by_file) == 0
     assert keystead("operator", "sign", request_file, "--agent", keys / "ben.pub", "-o", by_agent) == 0
-    ssh_keygen("-Y", "sign", "-n", NAMESPACE, "-f", str(keys / "cy"), str(request_file))
+    ssh_keygen("-Y", "sign", "-n", SSHSIG_NAMESPACE, "-f", str(keys / "cy"), str(request_file))
     for number, pair in enumerate(((by_file, by_agent), (by_agent, by_keygen), (by_file, by_keygen))):
         target = folder / f"{number}.approved"
         assert keystead("operator", "gather", request_file, *pair, *copied, "-o", target) == 0
-        approve(parties.state, parties.hash, files.read_approved(target), None)
+        verify_request(parties.state, parties.hash, files.read_approved(target), None)
 
 
 def test_one_signature_of_two_is_no_quorum_and_it_is_told_who_could_add_to_it(
@@ -107,7 +107,7 @@ def test_one_signature_of_two_is_no_quorum_and_it_is_told_who_could_add_to_it(
     """Two signatures of one operator count once."""
     signature = request_file.parent / "a.sig"
     assert keystead("operator", "sign", request_file, "--key", keys / "ada", "-o", signature) == 0
-    assert keystead("operator", "gather", request_file, signature, signature, *copied) == Exit.WAITING
+    assert keystead("operator", "gather", request_file, signature, signature, *copied) == ExitStatus.WAITING
     told = capsys.readouterr().err
     assert "signed by ada" in told
     assert "no quorum yet" in told
@@ -131,7 +131,9 @@ def test_programs_follow_a_request_by_json(
 
     monkeypatch.chdir(tmp_path)
     capsys.readouterr()
-    assert keystead("domain", "request", *copied, "--json", "--output", "one.request", "add-domain-key") == Exit.DONE
+    assert (
+        keystead("domain", "request", *copied, "--json", "--output", "one.request", "add-domain-key") == ExitStatus.DONE
+    )
     written = json.loads(capsys.readouterr().out)
     assert (written["request"], written["changes"]["kind"]) == ("one.request", "add-domain-key")
     signed = answered("operator", "sign", "one.request", "--key", keys / "ada", "-o", "a.sig")
@@ -150,7 +152,7 @@ def test_signatures_of_others_are_refused(request_file: Path, tmp_path: Path, co
     ssh_keygen("-t", "ed25519", "-N", "", "-f", str(tmp_path / "stranger"))
     signature = tmp_path / "s.sig"
     assert keystead("operator", "sign", request_file, "--key", tmp_path / "stranger", "-o", signature) == 0
-    assert keystead("operator", "gather", request_file, signature, *copied) == Exit.REFUSED
+    assert keystead("operator", "gather", request_file, signature, *copied) == ExitStatus.REFUSED
     assert not request_file.with_name("one.request.approved").exists()
 
 
@@ -169,11 +171,11 @@ def test_a_key_with_a_passphrase_signs_through_ssh_keygen(
     monkeypatch.setenv("SSH_ASKPASS", str(asking))
     monkeypatch.setenv("SSH_ASKPASS_REQUIRE", "force")
     monkeypatch.setenv("EXAMPLE_PASSPHRASE", "another")
-    assert keystead("operator", "sign", request_file, "--key", key) == Exit.UNREACHABLE
+    assert keystead("operator", "sign", request_file, "--key", key) == ExitStatus.UNREACHABLE
     monkeypatch.setenv("EXAMPLE_PASSPHRASE", PASSPHRASE)
     assert keystead("operator", "sign", request_file, "--key", key) == 0
     (signature,) = files.read_signatures([request_file.with_name("one.request.sig")])
-    signed = OperatorKey.load((keys / "ada").read_bytes()).sign(NAMESPACE, request_file.read_bytes())
+    signed = OperatorKey.load((keys / "ada").read_bytes()).sign(SSHSIG_NAMESPACE, request_file.read_bytes())
     assert signature.signature == signed
 
 
@@ -186,7 +188,7 @@ def test_what_is_shown_is_read_from_the_bytes_that_are_signed(
     assert (report["kind"], report["changes_version"]) == ("add-domain-key", 0)
     assert {one["title"] for one in report["sections"]} == {"domain keys"}
     request_file.write_bytes(request_file.read_bytes() + b"\x00")
-    assert keystead("operator", "show", request_file, *copied) == Exit.REFUSED
+    assert keystead("operator", "show", request_file, *copied) == ExitStatus.REFUSED
 
 
 @pytest.mark.parametrize(("field", "told"), [("domain", "another domain"), ("predecessor", "not for version 0")])
@@ -196,7 +198,7 @@ def test_a_request_is_shown_only_beside_the_state_that_it_changes(
     """A difference to any other version would mislead the signer."""
     _, asked = files.read_request(request_file)
     request_file.write_bytes(CODEC.encode(msgspec.structs.replace(asked, **{field: b"x" * 32})))
-    assert keystead("operator", "show", request_file, *copied) == Exit.REFUSED
+    assert keystead("operator", "show", request_file, *copied) == ExitStatus.REFUSED
     assert told in capsys.readouterr().err
 
 
@@ -205,7 +207,7 @@ def test_what_is_to_be_installed_at_once_needs_a_quorum_at_once(
 ) -> None:
     """The command says so before it contacts a module."""
     at_once = ["--sign-with", keys / "ada"]
-    assert keystead("domain", "request", *copied, *at_once, "add-domain-key") == Exit.REFUSED
+    assert keystead("domain", "request", *copied, *at_once, "add-domain-key") == ExitStatus.REFUSED
     assert "no quorum" in capsys.readouterr().err
 
 
@@ -224,14 +226,14 @@ def test_fewer_who_may_decide_is_called_weaker(
 
 def test_no_key_at_all_is_told(request_file: Path, keys: Path) -> None:
     """One key signs: a public key or a missing file is refused."""
-    assert keystead("operator", "sign", request_file) == Exit.USAGE
-    assert keystead("operator", "sign", request_file, "--key", keys / "ada.pub") == Exit.REFUSED
-    assert keystead("operator", "sign", request_file, "--key", keys / "nobody") == Exit.NOT_FOUND
+    assert keystead("operator", "sign", request_file) == ExitStatus.USAGE
+    assert keystead("operator", "sign", request_file, "--key", keys / "ada.pub") == ExitStatus.REFUSED
+    assert keystead("operator", "sign", request_file, "--key", keys / "nobody") == ExitStatus.NOT_FOUND
 
 
-@pytest.mark.parametrize(("file", "status"), [("ben.pub", Exit.UNREACHABLE), ("ben", Exit.REFUSED)])
+@pytest.mark.parametrize(("file", "status"), [("ben.pub", ExitStatus.UNREACHABLE), ("ben", ExitStatus.REFUSED)])
 def test_an_agent_signs_or_nobody_does(
-    request_file: Path, keys: Path, monkeypatch: pytest.MonkeyPatch, file: str, status: Exit
+    request_file: Path, keys: Path, monkeypatch: pytest.MonkeyPatch, file: str, status: ExitStatus
 ) -> None:
     """Without an agent, the private key beside the public one is not used. A private key file is refused."""
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)

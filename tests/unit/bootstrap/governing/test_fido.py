@@ -8,26 +8,26 @@ from pathlib import Path
 import pytest
 
 from keystead.admin.domain import files
-from keystead.cli.app import run
+from keystead.cli.app import run_cli
 from keystead.core.domain import change_request
-from keystead.core.domain.change_request import NAMESPACE, ApprovedRequest, OperatorSignature
+from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, OperatorSignature
 from keystead.core.domain.quorum import Rules
-from keystead.core.domain.state import operator_id
+from keystead.core.domain.state import derive_operator_id
 from keystead.errors import SignatureError
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import Exit
+from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain_directory import publish_genesis
-from keystead.primitives.openssh import sshsig, to_be_signed
+from keystead.primitives.openssh import build_signed_data, encode_sshsig
 from tests.simulators.modules import publish
-from tests.simulators.parties import Parties, k_of, person
-from tests.simulators.ssh_agents import FidoDevice, answering
+from tests.simulators.parties import Parties, make_quorum_rule, person
+from tests.simulators.ssh_agents import FidoDevice, run_agent
 
 ADA = person("ada")
 
 
 def keystead(*arguments: object) -> int:
     """Run a command."""
-    return run([str(one) for one in arguments])
+    return run_cli([str(one) for one in arguments])
 
 
 class RequestHandler:
@@ -37,12 +37,12 @@ class RequestHandler:
         """Found a domain with Ada alone, and add Fay by command."""
         self.folder = folder
         self.device = FidoDevice(1)
-        self.parties = Parties([ADA], ("module-1",), Rules(k_of(1, ADA)))
+        self.parties = Parties([ADA], ("module-1",), Rules(make_quorum_rule(1, ADA)))
         self.disk = HostDisk(folder / "domain", public=True)
         publish_genesis(self.disk, self.parties.genesis)
         self.copied = ("--domain-directory", folder / "domain", "--domain", self.parties.state.domain.hex())
         (folder / "ada").write_bytes(ADA.key.dump())
-        self.public.write_text(f"{self.device.public.line('fay')}\n")
+        self.public.write_text(f"{self.device.public.to_line('fay')}\n")
         self.request("add", "add-operator", "fay", self.public, "--permission", "govern")
         assert self.sign("add", "--key", self.folder / "ada", "-o", self.folder / "ada.sig") == 0
         self.install("add", "ada.sig")
@@ -85,7 +85,7 @@ def handler(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Request
     monkeypatch.setenv("SSH_AUTH_SOCK", str(tmp_path / "agent"))
     handler = RequestHandler(tmp_path)
     handler.request("rules", "change-rules", "--constitutional", "2 of (ada, fay)")
-    with answering(tmp_path / "agent", handler.device.answer):
+    with run_agent(tmp_path / "agent", handler.device.answer):
         yield handler
 
 
@@ -97,7 +97,8 @@ def test_a_module_installs_what_a_device_signed(handler: RequestHandler) -> None
     handler.request("key", "add-domain-key")
     assert handler.sign("key", "--key", handler.folder / "ada", "-o", handler.folder / "b.sig") == 0
     assert (
-        keystead("operator", "gather", handler.file("key"), handler.folder / "b.sig", *handler.copied) == Exit.WAITING
+        keystead("operator", "gather", handler.file("key"), handler.folder / "b.sig", *handler.copied)
+        == ExitStatus.WAITING
     )
     assert handler.sign_with_device("key") == 0
     handler.install("key", "b.sig", "key.request.sig")
@@ -107,7 +108,17 @@ def test_a_module_installs_what_a_device_signed(handler: RequestHandler) -> None
 
 def test_the_real_ssh_keygen_signs_with_the_same_device(handler: RequestHandler) -> None:
     """OpenSSH accepts the agent, and its signature from the device is accepted."""
-    command = ("ssh-keygen", "-q", "-Y", "sign", "-n", NAMESPACE, "-f", str(handler.public), str(handler.file("rules")))
+    command = (
+        "ssh-keygen",
+        "-q",
+        "-Y",
+        "sign",
+        "-n",
+        SSHSIG_NAMESPACE,
+        "-f",
+        str(handler.public),
+        str(handler.file("rules")),
+    )
     subprocess.run(command, check=True, env=os.environ)
     assert handler.sign("rules", "--key", handler.folder / "ada", "-o", handler.folder / "a.sig") == 0
     handler.install("rules", "a.sig", "rules.request.sig")
@@ -117,7 +128,7 @@ def test_the_real_ssh_keygen_signs_with_the_same_device(handler: RequestHandler)
 def test_without_a_touch_nothing_is_signed(handler: RequestHandler, capsys: pytest.CaptureFixture[str]) -> None:
     """The error says what to do, and no signature file is written."""
     handler.device.flags = 0
-    assert handler.sign_with_device("rules") == Exit.REFUSED
+    assert handler.sign_with_device("rules") == ExitStatus.REFUSED
     told = capsys.readouterr().err
     assert "the security key was not touched" in told
     assert "sign again and touch the device" in told
@@ -129,10 +140,10 @@ def test_a_device_that_signs_for_another_application_is_told(
 ) -> None:
     """A public key for another application is refused too."""
     handler.device.application = "web:"
-    assert handler.sign_with_device("rules") == Exit.REFUSED
+    assert handler.sign_with_device("rules") == ExitStatus.REFUSED
     assert "does not verify" in capsys.readouterr().err
-    handler.public.write_text(f"{FidoDevice(1, 'web:').public.line()}\n")
-    assert handler.sign_with_device("rules") == Exit.UNREACHABLE
+    handler.public.write_text(f"{FidoDevice(1, 'web:').public.to_line()}\n")
+    assert handler.sign_with_device("rules") == ExitStatus.UNREACHABLE
     assert "ssh-add -L" in capsys.readouterr().err
 
 
@@ -147,10 +158,12 @@ def test_a_module_refuses_what_the_command_line_would_not_have_signed(
         setattr(handler.device, name, value)
     encoded, _ = files.read_request(handler.file("rules"))
     public = handler.device.public
-    forged = sshsig(public, NAMESPACE, handler.device.signature(to_be_signed(NAMESPACE, encoded)))
+    forged = encode_sshsig(
+        public, SSHSIG_NAMESPACE, handler.device.signature(build_signed_data(SSHSIG_NAMESPACE, encoded))
+    )
     signatures = (
-        change_request.sign(encoded, ADA.operator.id, ADA.key),
-        OperatorSignature(operator_id(public), forged),
+        change_request.sign_request(encoded, ADA.operator.id, ADA.key),
+        OperatorSignature(derive_operator_id(public), forged),
     )
     with pytest.raises(SignatureError):
         handler.parties.issued(

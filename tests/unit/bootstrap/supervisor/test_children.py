@@ -16,12 +16,12 @@ from typing import Any
 import psutil
 import pytest
 
-from keystead.bootstrap import serving
+from keystead.bootstrap.runtime import process
 from keystead.bootstrap.supervisor import children, watchdog
-from keystead.bootstrap.supervisor.children import FIRST, Supervisor
+from keystead.bootstrap.supervisor.children import INITIAL_RESTART_DELAY_SECONDS, Supervisor
 from keystead.bootstrap.supervisor.watchdog import Watchdog
-from keystead.host.plan import Role
-from keystead.host.terminal import read_refusal
+from keystead.host.plan import ProcessSpec
+from keystead.host.terminal import read_startup_error
 from keystead.primitives.randomness import SystemRandomness
 from tests.simulators.loop import simulate
 
@@ -34,8 +34,8 @@ SLEEPER = "import os, sys, time; print(os.getpid(), flush=True); time.sleep(600)
 @pytest.fixture(autouse=True)
 def any_program(monkeypatch: pytest.MonkeyPatch) -> None:
     """Run small programs in place of Keystead's roles."""
-    monkeypatch.setattr(children, "COMMAND", (sys.executable, "-c"))
-    monkeypatch.setattr(watchdog, "COMMAND", (sys.executable, "-c"))
+    monkeypatch.setattr(children, "KEYSTEAD_COMMAND", (sys.executable, "-c"))
+    monkeypatch.setattr(watchdog, "KEYSTEAD_COMMAND", (sys.executable, "-c"))
 
 
 def _lines(log: Path) -> list[str]:
@@ -58,7 +58,7 @@ def test_a_role_that_is_killed_is_started_again(tmp_path: Path) -> None:
         told: list[str] = []
         kept = Supervisor(told.append, RANDOMNESS)
         log = tmp_path / "role.log"
-        kept.add(Role(name="sleeper", arguments=(SLEEPER,), log=log))
+        kept.add(ProcessSpec(name="sleeper", arguments=(SLEEPER,), log=log))
         (first,) = await pids(log, 1)
         psutil.Process(first).kill()
         _, second = await pids(log, 2)
@@ -86,7 +86,7 @@ def test_a_role_that_cannot_be_started_is_tried_again(tmp_path: Path, monkeypatc
         told: list[str] = []
         kept = Supervisor(told.append, RANDOMNESS)
         log = tmp_path / "role.log"
-        kept.add(Role(name="sleeper", arguments=(SLEEPER,), log=log))
+        kept.add(ProcessSpec(name="sleeper", arguments=(SLEEPER,), log=log))
         (process,) = await pids(log, 1)
         assert ["is tried again" in line for line in told] == [True, True]
         assert "Cannot allocate memory" in told[1]
@@ -124,13 +124,13 @@ def test_a_role_that_ends_at_once_is_started_less_and_less_often(
 
         monkeypatch.setattr(asyncio, "create_subprocess_exec", create)
         kept = Supervisor(lambda _line: None, Unjittered())
-        kept.add(Role(name="broken", arguments=(), log=tmp_path / "log"))
+        kept.add(ProcessSpec(name="broken", arguments=(), log=tmp_path / "log"))
         await enough.wait()
         await kept.stop()
 
     simulate(scenario)
     waits = [after - before for before, after in pairwise(starts)]
-    assert waits == pytest.approx([FIRST * 2**number for number in range(9)])
+    assert waits == pytest.approx([INITIAL_RESTART_DELAY_SECONDS * 2**number for number in range(9)])
 
 
 def test_a_program_that_is_not_keystead_gets_its_own_command_and_variables(tmp_path: Path) -> None:
@@ -138,7 +138,7 @@ def test_a_program_that_is_not_keystead_gets_its_own_command_and_variables(tmp_p
     told = "import os, sys; print(len(sys.argv), *os.environ, flush=True)"
 
     async def scenario() -> None:
-        role = Role(
+        role = ProcessSpec(
             name="other",
             arguments=(sys.executable, "-c", told, "argument"),
             log=tmp_path / "log",
@@ -171,8 +171,8 @@ def test_a_role_that_a_person_has_to_help_ends_the_start(tmp_path: Path) -> None
     async def scenario() -> None:
         told: list[str] = []
         kept = Supervisor(told.append, RANDOMNESS)
-        kept.add(Role(name="module", arguments=(refuses("no root slot"),), log=tmp_path / "log"))
-        refusal = await kept.refusal
+        kept.add(ProcessSpec(name="module", arguments=(refuses("no root slot"),), log=tmp_path / "log"))
+        refusal = await kept.startup_error
         assert (refusal.problem, refusal.next_step) == ("module cannot start: no root slot", "mend it")
         assert told == []
         await kept.stop()
@@ -188,10 +188,10 @@ def test_a_role_whose_trouble_may_pass_is_tried_again(tmp_path: Path) -> None:
         kept = Supervisor(told.append, RANDOMNESS)
         program = lives(tmp_path / "runs", *[refuses("in use", may_pass=True)] * 3, SLEEPER)
         log = tmp_path / "log"
-        kept.add(Role(name="module", arguments=(program,), log=log))
+        kept.add(ProcessSpec(name="module", arguments=(program,), log=log))
         await pids(log, 1)
         assert told == [f"module cannot start and is tried again: in use; mend it; its log is {log}"]
-        assert not kept.refusal.done()
+        assert not kept.startup_error.done()
         await kept.stop()
 
     asyncio.run(scenario())
@@ -205,11 +205,11 @@ def test_a_role_tells_its_supervisor_of_a_file_that_it_cannot_use(
     def serve(_config: Path) -> int:
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), "module-1/module.sealed")
 
-    monkeypatch.setattr(serving, "import_module", lambda _name: SimpleNamespace(serve=serve))
+    monkeypatch.setattr(process, "import_module", lambda _name: SimpleNamespace(serve=serve))
     read_end, write_end = os.pipe()
-    assert serving.serve_role("module", Path("module.toml"), write_end) == 1
+    assert process.run_service("module", Path("module.toml"), write_end) == 1
     os.close(write_end)
-    refusal = read_refusal(read_end)
+    refusal = read_startup_error(read_end)
     os.close(read_end)
     assert refusal is not None
     assert refusal.problem == "cannot use module-1/module.sealed: Permission denied"
@@ -223,12 +223,12 @@ def test_one_role_of_a_group_is_enough(tmp_path: Path) -> None:
         told: asyncio.Queue[str] = asyncio.Queue()
         kept = Supervisor(told.put_nowait, RANDOMNESS)
         log = tmp_path / "log"
-        kept.add(Role(name="one", arguments=(refuses("no slot"),), log=log, group="modules"))
-        kept.add(Role(name="other", arguments=(SLEEPER,), log=log, group="modules"))
+        kept.add(ProcessSpec(name="one", arguments=(refuses("no slot"),), log=log, group="modules"))
+        kept.add(ProcessSpec(name="other", arguments=(SLEEPER,), log=log, group="modules"))
         assert await told.get() == f"one cannot start and is tried again: no slot; mend it; its log is {log}"
-        assert not kept.refusal.done()
+        assert not kept.startup_error.done()
         await kept.remove("other")
-        assert "one cannot start" in str(await kept.refusal)
+        assert "one cannot start" in str(await kept.startup_error)
         await kept.stop()
 
     asyncio.run(scenario())
@@ -250,7 +250,7 @@ def test_roles_stop_in_reverse_order(tmp_path: Path) -> None:
         )
         kept = Supervisor(lambda _line: None, RANDOMNESS)
         for name in ("first", "second", "third"):
-            kept.add(Role(name=name, arguments=(program, name), log=tmp_path / name))
+            kept.add(ProcessSpec(name=name, arguments=(program, name), log=tmp_path / name))
             await pids(tmp_path / name, 1)
         await kept.stop()
         assert order.read_text().split() == ["third", "second", "first"]
@@ -266,7 +266,15 @@ def test_a_role_that_does_not_stop_is_killed(tmp_path: Path) -> None:
     async def scenario() -> None:
         stubborn = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); " + SLEEPER
         kept = Supervisor(lambda _line: None, RANDOMNESS)
-        kept.add(Role(name="stubborn", arguments=(stubborn,), log=tmp_path / "log", grace=0.05, remains=(remains,)))
+        kept.add(
+            ProcessSpec(
+                name="stubborn",
+                arguments=(stubborn,),
+                log=tmp_path / "log",
+                stop_timeout_seconds=0.05,
+                leftover_files=(remains,),
+            )
+        )
         (process,) = await pids(tmp_path / "log", 1)
         await kept.stop()
         assert not psutil.pid_exists(process)
@@ -310,7 +318,7 @@ def test_nothing_of_a_dead_supervisor_runs_when_the_next_one_starts(tmp_path: Pa
 def test_who_was_there_before_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Children from before the watchdog started are ignored."""
     with subprocess.Popen([sys.executable, "-c", SLEEPER]) as stranger:
-        monkeypatch.setattr(watchdog, "PATIENCE", 600.0)
+        monkeypatch.setattr(watchdog, "ORPHAN_EXIT_TIMEOUT_SECONDS", 600.0)
         told: list[str] = []
         assert Watchdog((lives(tmp_path / "runs", "os.kill(os.getpid(), 9)", "pass"),), (), told.append).run() == 0
         assert told == ["the supervisor ended (status -9) and is started again"]
@@ -331,7 +339,7 @@ def lives(runs: Path, *programs: str) -> str:
 def test_a_refused_supervisor_is_not_tried_again(tmp_path: Path) -> None:
     """The supervisor has reported the reason, and the watchdog returns its status."""
     told: list[str] = []
-    program = lives(tmp_path / "runs", f"say({watchdog.REFUSED!r}); raise SystemExit(3)")
+    program = lives(tmp_path / "runs", f"say({watchdog.STARTUP_FAILED!r}); raise SystemExit(3)")
     assert Watchdog((program,), (), told.append).run() == 3
     assert told == []
 
@@ -346,9 +354,9 @@ def test_a_crash_is_no_refusal(tmp_path: Path) -> None:
 def test_a_service_that_was_ready_comes_back_whatever_it_is_refused(tmp_path: Path) -> None:
     """After the service was ready, the supervisor is restarted even after a refusal, and knows that clients wait."""
     told: list[str] = []
-    refused = f"say({watchdog.REFUSED!r}); raise SystemExit(3)"
+    refused = f"say({watchdog.STARTUP_FAILED!r}); raise SystemExit(3)"
     ready = f"assert sys.argv[2:] == []; say({watchdog.READY!r}); raise SystemExit(4)"
-    back = f"assert sys.argv[2:] == [{watchdog.AGAIN!r}]"
+    back = f"assert sys.argv[2:] == [{watchdog.RESTART_ARGUMENT!r}]"
     program = lives(tmp_path / "runs", ready, refused, refused, back)
     assert Watchdog((program,), (), told.append).run() == 0
     assert told == [f"the supervisor ended (status {status}) and is started again" for status in (4, 3, 3)]
@@ -381,7 +389,7 @@ def test_a_watchdog_told_while_it_starts_its_child_stops_it(monkeypatch: pytest.
         signal.raise_signal(signal.SIGTERM)
         return child
 
-    monkeypatch.setattr(Watchdog, "_start", start)
+    monkeypatch.setattr(Watchdog, "_spawn_child", start)
     assert Watchdog((), (), lambda _line: None).run() == 0
     assert [child.returncode for child in started] == [-signal.SIGTERM]
 
@@ -389,7 +397,7 @@ def test_a_watchdog_told_while_it_starts_its_child_stops_it(monkeypatch: pytest.
 @pytest.mark.parametrize("elsewhere", [False, True])
 def test_a_watchdog_told_between_two_children_does_not_wait(monkeypatch: pytest.MonkeyPatch, elsewhere: bool) -> None:  # noqa: FBT001
     """The wait ends, and no further child is started."""
-    monkeypatch.setattr(children, "FIRST", 600.0)
+    monkeypatch.setattr(children, "INITIAL_RESTART_DELAY_SECONDS", 600.0)
     told: list[str] = []
     killers: list[subprocess.Popen[bytes]] = []
 
@@ -436,7 +444,7 @@ def test_a_watchdog_outlives_a_hang_up_under_nohup(tmp_path: Path) -> None:
 def test_nobody_is_left_behind_by_a_parent_that_died_early(too_late: bool, status: int) -> None:  # noqa: FBT001
     """The child exits if its parent died before the kernel was asked to signal that."""
     parent = 1 if too_late else os.getpid()
-    bound = partial(children.bound_to_parent, signal.SIGKILL, parent)
+    bound = partial(children.set_parent_death_signal, signal.SIGKILL, parent)
     assert subprocess.Popen([sys.executable, "-c", ""], preexec_fn=bound).wait() == status  # noqa: PLW1509
 
 
@@ -457,7 +465,7 @@ def test_a_role_that_is_removed_ends_and_is_not_started_again(tmp_path: Path) ->
         kept = Supervisor(told.append, RANDOMNESS)
         logs = {name: tmp_path / f"{name}.log" for name in ("stays", "goes")}
         for name, log in logs.items():
-            kept.add(Role(name=name, arguments=(SLEEPER,), log=log))
+            kept.add(ProcessSpec(name=name, arguments=(SLEEPER,), log=log))
         (staying,), (going,) = [await pids(log, 1) for log in logs.values()]
         await kept.remove("goes")
         assert not psutil.pid_exists(going)

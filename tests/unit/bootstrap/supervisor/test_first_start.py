@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import first_start
+from keystead.bootstrap.supervisor.first_start import run_first_start
 from keystead.core.domain import genesis
 from keystead.core.ports import Buffer
-from keystead.host.data_directory import DOMAIN, DataDirectory, places
-from keystead.host.plan import Plan, Role
-from keystead.host.roles import COORDINATOR, MODULES, address, pin_file
+from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, list_region_directories
+from keystead.host.plan import ProcessSpec, StartupPlan
+from keystead.host.service_names import COORDINATOR, DEFAULT_MODULES, format_socket_address, locate_domain_pin
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
-from keystead.persistence.domain_directory import GENESIS, Documents
+from keystead.persistence.domain_directory import GENESIS_FILE, DomainDocuments
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.services.coordinator.installation.installer import Installer
 from keystead.services.coordinator.installation.ledger import Ledger
@@ -41,7 +41,7 @@ class PinnedHandler(ModuleHandler):
 
     def received(self, message: Buffer) -> None:
         """Answer a request."""
-        pin = pin_file(self._host.name)
+        pin = locate_domain_pin(self._host.name)
         self._host.pinned = DomainId(bytes.fromhex(pin.read_text())) if pin.exists() else None
         super().received(message)
 
@@ -54,47 +54,52 @@ class BusyHost:
         assert isinstance(loop, SimLoop)
         self.loop = loop
         self.network = SimNetwork(loop, 1)
-        self.domain = ModuleDomain(len(MODULES))
+        self.domain = ModuleDomain(len(DEFAULT_MODULES))
         self.domain.clock.time = HostClock().now()
         self.held: set[str] = set()
 
-    def add(self, role: Role) -> None:
+    def add(self, service: ProcessSpec) -> None:
         """Start a role."""
-        process = SimProcess(role.name, self.loop)
+        process = SimProcess(service.name, self.loop)
         node = self.network.of(process)
-        if role.name == COORDINATOR:
-            process.start(self._held(role, self._coordinate(process)))
+        if service.name == COORDINATOR:
+            process.start(self._held(service, self._coordinate(process)))
             return
-        (host,) = [host for host in self.domain.hosts if host.name == role.name]
-        process.start(self._held(role, node.listen(address(role.name), partial(PinnedHandler, host))))
+        (host,) = [host for host in self.domain.hosts if host.name == service.name]
+        process.start(
+            self._held(service, node.listen(format_socket_address(service.name), partial(PinnedHandler, host)))
+        )
 
-    async def _held(self, role: Role, begin: Coroutine[object, object, object]) -> None:
+    async def _held(self, role: ProcessSpec, begin: Coroutine[object, object, object]) -> None:
         self.held.add(role.name)
         await asyncio.sleep(HELD)
         await begin
 
     async def _coordinate(self, process: SimProcess) -> None:
-        encoded = HostDisk(DOMAIN).read(GENESIS)
+        encoded = HostDisk(DOMAIN_DIRECTORY).read(GENESIS_FILE)
         assert encoded is not None
         ledger = Ledger(encoded, genesis.verify_genesis(encoded).domain_id)
-        documents, clock = Documents(HostDisk(DOMAIN, public=True)), self.domain.clock
+        documents, clock = DomainDocuments(HostDisk(DOMAIN_DIRECTORY, public=True)), self.domain.clock
         coordinator = Coordinator(
             ledger, MemoryTokenRepository(), MemoryKeyRepository(), documents, clock, lambda *_, **__: None
         )
         node, dice = self.network.of(process), SeededRandomness(1, "couriers")
         installers = [
-            Installer(coordinator, node, address(name), clock, dice, lambda *_, **__: None) for name in MODULES
+            Installer(coordinator, node, format_socket_address(name), clock, dice, lambda *_, **__: None)
+            for name in DEFAULT_MODULES
         ]
         for installer in installers:
             process.start(installer.run())
-        await node.listen(address(COORDINATOR), lambda: OperatorConnection(RequestHandler(coordinator, installers)))
+        await node.listen(
+            format_socket_address(COORDINATOR), lambda: OperatorConnection(RequestHandler(coordinator, installers))
+        )
 
 
 def test_a_first_start_waits_for_processes_that_are_held(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A delay of 20 seconds per process changes nothing about the domain."""
     monkeypatch.chdir(tmp_path)
-    (place,) = places(["us-east-1"])
-    plan = Plan(
+    (place,) = list_region_directories(["us-east-1"])
+    plan = StartupPlan(
         data=str(tmp_path),
         host="127.0.0.1",
         known_as="127.0.0.1",
@@ -106,16 +111,16 @@ def test_a_first_start_waits_for_processes_that_are_held(tmp_path: Path, monkeyp
         tls_key=None,
         most_keys=1,
     )
-    DataDirectory(tmp_path).begin()
+    DataDirectory(tmp_path).begin_first_start()
 
     async def story() -> None:
         host = BusyHost()
         supervisor = host.network.of(SimProcess("supervisor", host.loop))
-        founded = await first_start(plan, place, host, supervisor, SeededRandomness(1, "supervisor"))
-        assert host.held == {*MODULES, COORDINATOR}
+        founded = await run_first_start(plan, place, host, supervisor, SeededRandomness(1, "supervisor"))
+        assert host.held == {*DEFAULT_MODULES, COORDINATOR}
         for module in host.domain.hosts:
             assert module.module.in_service
-            assert module.module.membership.current.state.domain.hex() == founded.domain
+            assert module.module.membership.installed_domain.state.domain.hex() == founded.domain
 
     simulate(story)
-    assert DataDirectory(tmp_path).installation() is not None
+    assert DataDirectory(tmp_path).read_installation() is not None

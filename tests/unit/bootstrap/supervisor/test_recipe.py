@@ -4,13 +4,13 @@ import re
 
 import msgspec
 
-from keystead.bootstrap.supervisor import recipe
-from keystead.bootstrap.supervisor.recipe import banner
+from keystead.bootstrap.supervisor import main
+from keystead.bootstrap.supervisor.main import format_ready_banner
 from keystead.host.endpoint import RootCredentials
-from keystead.host.plan import Plan, Storage
+from keystead.host.plan import StartupPlan, StoragePlan
 from keystead.host.weed import WeedBuild
 
-PLAN = Plan(
+PLAN = StartupPlan(
     data="/data",
     host="127.0.0.1",
     known_as="127.0.0.1",
@@ -26,7 +26,7 @@ PLAN = Plan(
 
 def test_it_names_what_clients_need_and_how_far_roles_are_kept_apart() -> None:
     """It has endpoint, regions, account, credentials and isolation."""
-    told = banner(PLAN, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25)
+    told = format_ready_banner(PLAN, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25)
     assert dict(re.findall(r"^  ([a-z: ]+?)  +(.+)$", told, re.MULTILINE)) == {
         "endpoint": "http://127.0.0.1:7600",
         "region": "eu-west-1, us-east-1",
@@ -40,14 +40,16 @@ def test_it_names_what_clients_need_and_how_far_roles_are_kept_apart() -> None:
 
 def test_it_says_how_to_get_an_access_key_that_is_not_kept() -> None:
     """As after the restore of a host in production."""
-    assert "keystead principal key root --data /data" in banner(PLAN, None, 1.25)
+    assert "keystead principal key root --data /data" in format_ready_banner(PLAN, None, 1.25)
 
 
 def test_it_names_the_storage_service_if_there_is_one() -> None:
     plan = msgspec.structs.replace(
-        PLAN, storage=Storage(port=7680, listener=4, object_store_ports=(8333,), weed=WeedBuild("weed"))
+        PLAN, storage=StoragePlan(port=7680, listener=4, object_store_ports=(8333,), weed=WeedBuild("weed"))
     )
-    assert "  storage      http://127.0.0.1:7680\n" in banner(plan, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25)
+    assert "  storage      http://127.0.0.1:7680\n" in format_ready_banner(
+        plan, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25
+    )
 
 
 def test_a_start_that_times_out_says_so(monkeypatch, tmp_path) -> None:
@@ -57,8 +59,8 @@ def test_a_start_that_times_out_says_so(monkeypatch, tmp_path) -> None:
         raise TimeoutError
 
     told = []
-    monkeypatch.setattr(recipe, "_run", too_slow)
-    monkeypatch.setattr(recipe, "try_print_message", lambda *lines: told.extend(lines))
+    monkeypatch.setattr(main, "_run_plan", too_slow)
+    monkeypatch.setattr(main, "try_print_message", lambda *lines: told.extend(lines))
     with (tmp_path / "watchdog").open("wb") as watchdog:
-        assert recipe.supervise("", watchdog.fileno(), again=False) == 1
+        assert main.supervise("", watchdog.fileno(), is_restart=False) == 1
     assert told[0] == "a service did not respond in time"

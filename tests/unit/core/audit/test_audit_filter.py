@@ -5,27 +5,36 @@ from collections.abc import Mapping
 import pytest
 
 from keystead.core.audit.reading import AuditEntry, AuditFilter
-from keystead.core.protocols.proof import StandingClaims, standing_of
+from keystead.core.protocols.proof import SharedClaims, decode_shared_claims
 from keystead.identifiers import ModuleId
-from tests.simulators.audit_trails import ACCOUNT, KEY, OTHER, session, used, user
-from tests.simulators.parties import NOW
+from tests.simulators.audit_trails import (
+    ACCOUNT,
+    KEY_ARN,
+    OTHER_KEY_ARN,
+    make_audit_block,
+    make_session_claims,
+    make_user_claims,
+)
+from tests.simulators.parties import FIXED_NOW_MS
 
 
-def entry(number: int, standing: StandingClaims, *keys: str, code: str = "") -> AuditEntry:
+def entry(number: int, standing: SharedClaims, *keys: str, code: str = "") -> AuditEntry:
     """Return an entry as a reader does."""
-    block = used(number, standing=standing, keys=keys, code=code)
-    return AuditEntry(number, block.time, ModuleId(bytes(16)), standing_of(block.standings[0]), keys, block.uses[0])
+    block = make_audit_block(number, standing=standing, keys=keys, code=code)
+    return AuditEntry(
+        number, block.time, ModuleId(bytes(16)), decode_shared_claims(block.standings[0]), keys, block.uses[0]
+    )
 
 
 ENTRIES = (
-    entry(1, user("ada"), KEY),
-    entry(2, session("app", "one"), KEY, OTHER),
-    entry(3, user("ada"), code="AccessDeniedException"),
+    entry(1, make_user_claims("ada"), KEY_ARN),
+    entry(2, make_session_claims("app", "one"), KEY_ARN, OTHER_KEY_ARN),
+    entry(3, make_user_claims("ada"), code="AccessDeniedException"),
 )
 FOUND: Mapping[str, tuple[AuditFilter, list[int]]] = {
     "an empty filter matches everything": (AuditFilter(), [1, 2, 3]),
-    "a key by its ARN": (AuditFilter(key=KEY), [1, 2]),
-    "a key by its id, whichever of several it is": (AuditFilter(key=OTHER.rpartition("/")[2]), [2]),
+    "a key by its ARN": (AuditFilter(key=KEY_ARN), [1, 2]),
+    "a key by its id, whichever of several it is": (AuditFilter(key=OTHER_KEY_ARN.rpartition("/")[2]), [2]),
     "a user by its ARN": (AuditFilter(principal=f"arn:aws:iam::{ACCOUNT}:user/ada"), [1, 3]),
     "a user by its name": (AuditFilter(principal="user/ada"), [1, 3]),
     "a part of a name is no name": (AuditFilter(principal="ada"), []),
@@ -33,10 +42,10 @@ FOUND: Mapping[str, tuple[AuditFilter, list[int]]] = {
     "all sessions of a role by the role": (AuditFilter(principal="role/app"), [2]),
     "an operation": (AuditFilter(operation="Sign"), [2]),
     "a request by its id": (AuditFilter(request=bytes(15) + b"\3"), [3]),
-    "from a moment on": (AuditFilter(since=NOW + 2000), [2, 3]),
-    "until a moment": (AuditFilter(until=NOW + 2000), [1, 2]),
+    "from a moment on": (AuditFilter(since=FIXED_NOW_MS + 2000), [2, 3]),
+    "until a moment": (AuditFilter(until=FIXED_NOW_MS + 2000), [1, 2]),
     "what failed": (AuditFilter(failed=True), [3]),
-    "all that is asked for must be so": (AuditFilter(failed=True, key=KEY), []),
+    "all that is asked for must be so": (AuditFilter(failed=True, key=KEY_ARN), []),
 }
 
 

@@ -6,35 +6,48 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.core.audit.blocks import UseBlock
-from keystead.core.audit.events import event_of
-from keystead.core.audit.identity_events import REGISTER, Act, act_of_host, acts_block
+from keystead.core.audit.blocks import RecordBlock
+from keystead.core.audit.events import build_cloudtrail_event
+from keystead.core.audit.identity_events import (
+    IDENTITY_STORE_RESOURCE,
+    IdentityAuditEvent,
+    build_host_event,
+    build_identity_block,
+)
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.protocols.proof import StandingClaims
-from tests.simulators.audit_trails import ACCOUNT, KEY, OTHER, ROOT, session, used, user
+from keystead.core.protocols.proof import SharedClaims
+from tests.simulators.audit_trails import (
+    ACCOUNT,
+    KEY_ARN,
+    OTHER_KEY_ARN,
+    ROOT_CLAIMS,
+    make_audit_block,
+    make_session_claims,
+    make_user_claims,
+)
 from tests.simulators.parties import module
 from tests.simulators.simulated_host import MemoryLog
 
 SIGNING = module("module-1").signing
 
 
-def told(block: UseBlock) -> dict[str, Any]:
+def told(block: RecordBlock) -> dict[str, Any]:
     """Return the event of a block with one use, as it is printed."""
     log = MemoryLog()
     AuditTrail(log, SIGNING).record(block)
     (entry,) = TrailReader().read(log.read(1))
-    event: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(event_of(entry)))
+    event: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(build_cloudtrail_event(entry)))
     return event
 
 
 def test_events_have_the_members_of_cloudtrail() -> None:
     """And none that the trail does not record."""
-    event = told(used(7, contexts=({"app": "pay"},), code="DisabledException"))
+    event = told(make_audit_block(7, contexts=({"app": "pay"},), code="DisabledException"))
     assert event.pop("additionalEventData") == {"module": module("module-1").id.hex(), "number": 1}
     assert event == {
         "eventVersion": "1.11",
-        "userIdentity": {"type": "Root", "principalId": ACCOUNT, "arn": ROOT.principal, "accountId": ACCOUNT},
+        "userIdentity": {"type": "Root", "principalId": ACCOUNT, "arn": ROOT_CLAIMS.principal, "accountId": ACCOUNT},
         "eventTime": "2027-01-15T08:00:07Z",
         "eventSource": "kms.amazonaws.com",
         "eventName": "Encrypt",
@@ -45,7 +58,7 @@ def test_events_have_the_members_of_cloudtrail() -> None:
         "requestID": "00000000-0000-0000-0000-000000000007",
         "eventID": "b77b6766-7b16-53ea-9c95-e8cd818f332f",
         "readOnly": True,
-        "resources": [{"accountId": ACCOUNT, "ARN": KEY, "type": "AWS::KMS::Key"}],
+        "resources": [{"accountId": ACCOUNT, "ARN": KEY_ARN, "type": "AWS::KMS::Key"}],
         "eventType": "AwsApiCall",
         "managementEvent": True,
         "eventCategory": "Management",
@@ -55,7 +68,7 @@ def test_events_have_the_members_of_cloudtrail() -> None:
 
 def test_absent_members_are_omitted() -> None:
     """Such as the error of a successful request."""
-    event = told(used(1, keys=(), contexts=()))
+    event = told(make_audit_block(1, keys=(), contexts=()))
     assert event.keys().isdisjoint({"errorCode", "requestParameters", "resources"})
 
 
@@ -64,9 +77,9 @@ ROLE = f"arn:aws:iam::{ACCOUNT}:role/app"
 
 def test_changes_of_identities_are_events_of_their_service() -> None:
     """What became of them is where CloudTrail has no member for it."""
-    concerned = {REGISTER: {"generation": "3"}, ROLE: {"change": "created"}}
-    act = Act(bytes(16), msgspec.structs.replace(ROOT, action="iam:CreateRole"), concerned)
-    event = told(acts_block([act], 1))
+    concerned = {IDENTITY_STORE_RESOURCE: {"generation": "3"}, ROLE: {"change": "created"}}
+    act = IdentityAuditEvent(bytes(16), msgspec.structs.replace(ROOT_CLAIMS, action="iam:CreateRole"), concerned)
+    event = told(build_identity_block([act], 1))
     assert (event["eventSource"], event["eventName"], event["eventType"]) == (
         "iam.amazonaws.com",
         "CreateRole",
@@ -79,18 +92,18 @@ def test_changes_of_identities_are_events_of_their_service() -> None:
 
 def test_who_has_no_arn_is_named_as_well_as_possible() -> None:
     """Users of the host, and whoever showed a token of an identity provider."""
-    command = told(acts_block([act_of_host(bytes(16), "ada", "principal-put", ROOT.audience)], 1))
+    command = told(build_identity_block([build_host_event(bytes(16), "ada", "principal-put", ROOT_CLAIMS.audience)], 1))
     assert command["userIdentity"] == {"type": "Unknown", "principalId": "host:ada", "userName": "ada"}
     assert (command["eventSource"], command["eventType"]) == ("keystead", "AwsServiceEvent")
     subject = "https://login.example|pod:a"
-    standing = msgspec.structs.replace(ROOT, principal=subject, action="sts:AssumeRoleWithWebIdentity")
-    person = told(acts_block([Act(bytes(16), standing)], 1))["userIdentity"]
+    standing = msgspec.structs.replace(ROOT_CLAIMS, principal=subject, action="sts:AssumeRoleWithWebIdentity")
+    person = told(build_identity_block([IdentityAuditEvent(bytes(16), standing)], 1))["userIdentity"]
     assert person == {"type": "WebIdentityUser", "principalId": subject, "userName": "pod:a"}
 
 
-WHO: Mapping[str, tuple[StandingClaims, dict[str, Any]]] = {
+WHO: Mapping[str, tuple[SharedClaims, dict[str, Any]]] = {
     "a user has a name": (
-        user("path/ada"),
+        make_user_claims("path/ada"),
         {
             "type": "IAMUser",
             "principalId": "AIDAEXAMPLE",
@@ -100,7 +113,7 @@ WHO: Mapping[str, tuple[StandingClaims, dict[str, Any]]] = {
         },
     ),
     "a session names its role, and how it was opened": (
-        session("app", "one"),
+        make_session_claims("app", "one"),
         {
             "type": "AssumedRole",
             "principalId": "AROAEXAMPLE:one",
@@ -125,13 +138,13 @@ WHO: Mapping[str, tuple[StandingClaims, dict[str, Any]]] = {
 def test_events_identify_the_caller(sentence: str) -> None:
     """With CloudTrail's types of identities."""
     standing, expected = WHO[sentence]
-    assert told(used(1, standing=standing))["userIdentity"] == expected
+    assert told(make_audit_block(1, standing=standing))["userIdentity"] == expected
 
 
 def test_reencrypt_has_two_encryption_contexts() -> None:
     """Those of source and destination."""
-    event = told(used(1, keys=(KEY, OTHER), contexts=({"a": "1"}, {"b": "2"})))
-    assert [resource["ARN"] for resource in event["resources"]] == [KEY, OTHER]
+    event = told(make_audit_block(1, keys=(KEY_ARN, OTHER_KEY_ARN), contexts=({"a": "1"}, {"b": "2"})))
+    assert [resource["ARN"] for resource in event["resources"]] == [KEY_ARN, OTHER_KEY_ARN]
     assert event["requestParameters"] == {
         "sourceEncryptionContext": {"a": "1"},
         "destinationEncryptionContext": {"b": "2"},
@@ -140,13 +153,13 @@ def test_reencrypt_has_two_encryption_contexts() -> None:
 
 def test_unusual_entries_can_be_converted() -> None:
     """Whatever a forged trail contains, its reader can see it."""
-    strange = StandingClaims("nobody", "", "nowhere", "Nothing", ROOT.audience, {})
-    event = told(used(1, standing=strange, keys=("no key",)))
+    strange = SharedClaims("nobody", "", "nowhere", "Nothing", ROOT_CLAIMS.audience, {})
+    event = told(make_audit_block(1, standing=strange, keys=("no key",)))
     assert event["resources"] == [{"accountId": "", "ARN": "no key", "type": "AWS::KMS::Key"}]
     assert "readOnly" not in event
 
 
 def test_an_operation_of_an_unknown_service_is_told_whole() -> None:
     """One proof for it would otherwise end every reading of the trail."""
-    event = told(used(7, standing=msgspec.structs.replace(ROOT, action="other:Thing")))
+    event = told(make_audit_block(7, standing=msgspec.structs.replace(ROOT_CLAIMS, action="other:Thing")))
     assert (event["eventSource"], event["eventName"]) == ("kms.amazonaws.com", "other:Thing")

@@ -2,17 +2,17 @@
 
 import pytest
 
-from keystead.core.audit.blocks import FIRST_DIGEST, PartHeader, UseBlock, write_block
+from keystead.core.audit.blocks import FIRST_DIGEST, PartHeader, RecordBlock, encode_block
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
 from keystead.errors import FormatError, TrailBroken
 from keystead.primitives.labels import Label
-from tests.simulators.audit_trails import used
+from tests.simulators.audit_trails import make_audit_block
 from tests.simulators.parties import module
 from tests.simulators.simulated_host import MemoryLog
 
 SIGNING = module("module-1").signing
-OWN = SIGNING.mac(Label.AUDIT_TRAIL_TAG)
+OWN = SIGNING.derive_mac(Label.AUDIT_TRAIL_TAG)
 SECTOR = 512
 
 
@@ -28,7 +28,7 @@ def write(log: MemoryLog, *numbers: int) -> None:
     """Write a part with these uses."""
     trail = AuditTrail(log, SIGNING)
     for number in numbers:
-        trail.record(used(number))
+        trail.record(make_audit_block(number))
         trail.sign()
 
 
@@ -55,10 +55,10 @@ def test_reading_continues_when_a_part_grows(log: MemoryLog) -> None:
     whole = log.read(1)
     reader = TrailReader()
     assert [entry.number for entry in reader.read(whole[:-5000])] == [1]
-    assert reader.rest
+    assert reader.trailing_bytes
     assert reader.is_torn
-    assert [entry.number for entry in reader.read_on(whole)] == [2]
-    assert (reader.rest, reader.is_torn, reader.signed) == (0, False, 2)
+    assert [entry.number for entry in reader.read_appended(whole)] == [2]
+    assert (reader.trailing_bytes, reader.is_torn, reader.signed) == (0, False, 2)
 
 
 @pytest.mark.parametrize("is_length_lost", [False, True])
@@ -66,7 +66,7 @@ def test_a_torn_block_is_ignored(log: MemoryLog, *, is_length_lost: bool) -> Non
     """Whichever of its sectors a crash left."""
     end = len(log.files[1])
     trail = AuditTrail(log, SIGNING)
-    trail.record(used(3))
+    trail.record(make_audit_block(3))
     started = log.files.pop(2)
     log.files[1] += bytes(512) + started[512:1000] if is_length_lost else started[:1000]
     write(log, 3)
@@ -99,9 +99,9 @@ def long_block_after(place: int) -> tuple[MemoryLog, int]:
     log, start, filling = MemoryLog(), 0, SECTOR
     while start % SECTOR != place:
         log.files.clear()
-        AuditTrail(log, SIGNING).record(used(1, contexts=({"": "a" * filling},)))
+        AuditTrail(log, SIGNING).record(make_audit_block(1, contexts=({"": "a" * filling},)))
         start, filling = len(log.files[1]), filling + 1
-    log.files[1] += write_block(used(2, contexts=({"": "a" * SECTOR},)), read(log).digest, OWN)[0]
+    log.files[1] += encode_block(make_audit_block(2, contexts=({"": "a" * SECTOR},)), read(log).digest, OWN)[0]
     return log, start
 
 
@@ -111,7 +111,7 @@ def test_complete_blocks_after_the_last_digest_are_refused(log: MemoryLog) -> No
     log.files[1] += log.files[2]
     reader = TrailReader()
     assert [entry.number for entry in reader.read(log.read(1))] == [1, 2]
-    assert reader.rest
+    assert reader.trailing_bytes
     assert not reader.is_torn
     with pytest.raises(TrailBroken, match="part 1 ends with more than an unfinished block"):
         list(reader.read(log.read(2)))
@@ -125,27 +125,31 @@ def begun(part: int = 1, previous: bytes = FIRST_DIGEST, by: str = "module-1") -
 
 @pytest.mark.parametrize(
     ("block", "why"),
-    [(used(1, time=-1), "at no time"), (used(1, time=2**62), "at no time"), (begun(), "begins once")],
+    [
+        (make_audit_block(1, time=-1), "at no time"),
+        (make_audit_block(1, time=2**62), "at no time"),
+        (begun(), "begins once"),
+    ],
     ids=["before all time", "after all time", "a beginning"],
 )
-def test_invalid_blocks_are_refused(block: PartHeader | UseBlock, why: str) -> None:
+def test_invalid_blocks_are_refused(block: PartHeader | RecordBlock, why: str) -> None:
     """Even if they are linked and signed correctly."""
-    beginning, digest = write_block(begun(), FIRST_DIGEST, OWN)
+    beginning, digest = encode_block(begun(), FIRST_DIGEST, OWN)
     with pytest.raises(FormatError, match=why):
-        list(TrailReader().read(beginning + write_block(block, digest, OWN)[0]))
+        list(TrailReader().read(beginning + encode_block(block, digest, OWN)[0]))
 
 
 def test_a_part_must_begin_with_a_header() -> None:
     """It identifies the module."""
-    for part in (b"", write_block(used(1), FIRST_DIGEST, OWN)[0]):
+    for part in (b"", encode_block(make_audit_block(1), FIRST_DIGEST, OWN)[0]):
         with pytest.raises(FormatError, match="not a part"):
             list(TrailReader().read(part))
 
 
 def test_a_trail_belongs_to_one_module() -> None:
     """Parts of another module are refused, even if they continue the trail."""
-    first, digest = write_block(begun(), FIRST_DIGEST, OWN)
-    second, _ = write_block(begun(2, digest, "module-2"), FIRST_DIGEST, OWN)
+    first, digest = encode_block(begun(), FIRST_DIGEST, OWN)
+    second, _ = encode_block(begun(2, digest, "module-2"), FIRST_DIGEST, OWN)
     reader = TrailReader()
     list(reader.read(first))
     with pytest.raises(TrailBroken, match="another module"):

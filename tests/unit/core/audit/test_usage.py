@@ -2,45 +2,45 @@
 
 from msgspec.structs import replace
 
-from keystead.core.audit.blocks import Use
+from keystead.core.audit.blocks import AuditRecord
 from keystead.core.audit.reading import AuditEntry
-from keystead.core.audit.usage import HOUR, UsageGroup, counted
+from keystead.core.audit.usage import HOUR_MS, UsageGroup, count_usage
 from keystead.core.protocols.aws_json.extension import ENCRYPT_BATCH
 from keystead.core.protocols.proof import VIA_SERVICE
 from keystead.identifiers import ModuleId
-from tests.simulators.audit_trails import ACCOUNT, KEY, OTHER, ROOT
+from tests.simulators.audit_trails import ACCOUNT, KEY_ARN, OTHER_KEY_ARN, ROOT_CLAIMS
 
 SERVICE = "s3.eu-central-1.amazonaws.com"
-THROUGH_SERVICE = replace(ROOT, context={VIA_SERVICE: SERVICE}, action="Decrypt")
+THROUGH_SERVICE = replace(ROOT_CLAIMS, context={VIA_SERVICE: SERVICE}, action="Decrypt")
 
 
-def entry(time, standing=ROOT, keys=(KEY,), contexts=({},), code=""):
+def entry(time, standing=ROOT_CLAIMS, keys=(KEY_ARN,), contexts=({},), code=""):
     """Return a use at this time."""
-    return AuditEntry(1, time, ModuleId(bytes(16)), standing, keys, Use(bytes(16), 0, (0,), contexts, code))
+    return AuditEntry(1, time, ModuleId(bytes(16)), standing, keys, AuditRecord(bytes(16), 0, (0,), contexts, code))
 
 
 def test_changes_of_identities_are_no_uses_of_keys():
     """They are in trails, too."""
-    assert counted([entry(1, replace(ROOT, action="iam:CreateUser"), keys=("register",))]) == {}
+    assert count_usage([entry(1, replace(ROOT_CLAIMS, action="iam:CreateUser"), keys=("register",))]) == {}
 
 
 def test_uses_are_counted_by_what_they_have_in_common():
     """Those through a service apart from the caller's own, and each hour by itself."""
-    found = counted(
+    found = count_usage(
         [
             entry(5),
-            entry(HOUR - 1, code="DisabledException"),
-            entry(HOUR),
+            entry(HOUR_MS - 1, code="DisabledException"),
+            entry(HOUR_MS),
             entry(6, THROUGH_SERVICE),
-            entry(7, keys=(KEY, OTHER)),
+            entry(7, keys=(KEY_ARN, OTHER_KEY_ARN)),
             entry(8, keys=()),
         ]
     )
     assert {group: (counts.uses, counts.failed) for group, counts in found.items()} == {
-        UsageGroup(0, ACCOUNT, KEY, "", "Encrypt"): (3, 1),
-        UsageGroup(HOUR, ACCOUNT, KEY, "", "Encrypt"): (1, 0),
-        UsageGroup(0, ACCOUNT, KEY, SERVICE, "Decrypt"): (1, 0),
-        UsageGroup(0, ACCOUNT, OTHER, "", "Encrypt"): (1, 0),
+        UsageGroup(0, ACCOUNT, KEY_ARN, "", "Encrypt"): (3, 1),
+        UsageGroup(HOUR_MS, ACCOUNT, KEY_ARN, "", "Encrypt"): (1, 0),
+        UsageGroup(0, ACCOUNT, KEY_ARN, SERVICE, "Decrypt"): (1, 0),
+        UsageGroup(0, ACCOUNT, OTHER_KEY_ARN, "", "Encrypt"): (1, 0),
         UsageGroup(0, ACCOUNT, "", "", "Encrypt"): (1, 0),
     }
 
@@ -48,5 +48,5 @@ def test_uses_are_counted_by_what_they_have_in_common():
 def test_each_item_of_a_batch_is_a_use():
     """And fails by itself."""
     code = "AccessDeniedException (items 2, 3); InvalidCiphertextException (items 12)"
-    found = counted([entry(1, replace(ROOT, action=ENCRYPT_BATCH), contexts=({},) * 20, code=code)])
+    found = count_usage([entry(1, replace(ROOT_CLAIMS, action=ENCRYPT_BATCH), contexts=({},) * 20, code=code)])
     assert [(counts.uses, counts.failed) for counts in found.values()] == [(20, 3)]

@@ -3,20 +3,20 @@
 import pytest
 
 from keystead.core.domain import change_request
-from keystead.core.domain.approval import ApprovalProgress, approval_progress
+from keystead.core.domain.approval import ApprovalProgress, compute_approval_progress
 from keystead.core.domain.change_preview import (
-    SUMMARIES,
+    SUMMARY_FORMATTERS,
     ChangePreview,
     describe_operator,
     describe_state,
-    final_loss_warnings,
     format_duration,
+    list_lockout_warnings,
     preview_change,
 )
 from keystead.core.domain.change_request import (
     APPROVED_CODEC,
-    KINDS,
-    Abandon,
+    REQUEST_KINDS,
+    AbandonToken,
     AddDomainKey,
     AddHost,
     AddMember,
@@ -27,7 +27,7 @@ from keystead.core.domain.change_request import (
     ChangeRequest,
     ChangeRules,
     DamagedKey,
-    DiscardDamaged,
+    DiscardDamagedKeys,
     DomainChange,
     DropDomainKey,
     ReinstateDomainKey,
@@ -36,14 +36,23 @@ from keystead.core.domain.change_request import (
     RemoveOperator,
     RetireDomainKey,
 )
-from keystead.core.domain.placement import Party, Placement
+from keystead.core.domain.placement import PartyAttributes, Placement
 from keystead.core.domain.quorum import Rules
 from keystead.core.domain.state import Operator, Parameters, Permission
 from keystead.errors import RemovedOperator, RequestExpired, StateMismatch, UnknownOperator, WrongPredecessor
 from keystead.identifiers import ModuleId
 from keystead.primitives.openssh import OperatorKey
 from tests.simulators.modules import ModuleDomain
-from tests.simulators.parties import LATER, NOW, Parties, Person, k_of, member, person, signed
+from tests.simulators.parties import (
+    FIXED_NOW_MS,
+    ONE_HOUR_LATER_MS,
+    Parties,
+    Person,
+    approve_request,
+    make_quorum_rule,
+    member,
+    person,
+)
 from tests.simulators.simulated_host import SeededRandomness
 
 ADA, BEN, CY = PEOPLE = [person(name) for name in ("ada", "ben", "cy")]
@@ -53,7 +62,7 @@ NAMES = ("module-1", "module-2")
 @pytest.fixture(scope="module")
 def founded() -> Parties:
     """Create a domain with two modules, two domain keys and a quorum of two out of three operators, at version 2."""
-    parties = Parties(PEOPLE, NAMES, Rules(k_of(2, *PEOPLE)))
+    parties = Parties(PEOPLE, NAMES, Rules(make_quorum_rule(2, *PEOPLE)))
     for _ in range(2):
         parties.follow(parties.token(parties.request(AddDomainKey()), ADA, BEN))
     return parties
@@ -83,12 +92,12 @@ def titles(found: ChangePreview) -> list[str]:
 def operator(*permissions: Permission, of: OperatorKey | None = None) -> Operator:
     """Return a new operator, or one with this existing key."""
     key = of or OperatorKey.generate(SeededRandomness(3, "dee"), "dee")
-    return Operator.of(key.comment, key.public, frozenset(permissions))
+    return Operator.from_public_key(key.comment, key.public, frozenset(permissions))
 
 
 def test_changed_rules_are_shown_before_and_after(parties: Parties) -> None:
     """The preview shows the removed and added lines, and warns of a weaker quorum."""
-    found = shown(parties, ChangeRules(Rules(k_of(1, ADA, BEN))))
+    found = shown(parties, ChangeRules(Rules(make_quorum_rule(1, ADA, BEN))))
     (section,) = found.sections
     assert section.title == "rules"
     assert section.removed == ("constitutional: 2 of (ada, ben, cy)",)
@@ -141,20 +150,20 @@ SHOWN = {
         ["operators"],
         ["authenticate"],
     ),
-    "parameters": (lambda _: ChangeParameters(Parameters(retirement=1_000)), ["parameters"], ["less time"]),
+    "parameters": (lambda _: ChangeParameters(Parameters(retirement_ms=1_000)), ["parameters"], ["less time"]),
     "attributes": (
-        lambda parties: ChangePlacement(Placement(parties=(Party(first(parties), ("place=frankfurt",)),))),
+        lambda parties: ChangePlacement(Placement(parties=(PartyAttributes(first(parties), ("place=frankfurt",)),))),
         ["placement"],
         ["confirm these attributes"],
     ),
     "damaged keys": (
-        lambda _: DiscardDamaged((DamagedKey(f"{ARN}1", (1, 3)), DamagedKey(f"{ARN}2", ()))),
+        lambda _: DiscardDamagedKeys((DamagedKey(f"{ARN}1", (1, 3)), DamagedKey(f"{ARN}2", ()))),
         [],
         ["cannot be undone", f"versions 1, 3 of {ARN}1", f"all of {ARN}2"],
     ),
-    "an abandoned token": (lambda _: Abandon(bytes(32), ()), [], ["cannot be undone"]),
+    "an abandoned token": (lambda _: AbandonToken(bytes(32), ()), [], ["cannot be undone"]),
     "an abandoned token that a lost member may have": (
-        lambda parties: Abandon(bytes(32), (first(parties),)),
+        lambda parties: AbandonToken(bytes(32), (first(parties),)),
         [],
         ["cannot be undone", "will never run again: module-"],
     ),
@@ -168,18 +177,18 @@ def test_each_kind_of_change_shows_the_affected_sections_and_warnings(
     """A preview has only the sections that change, with all warnings."""
     found = shown(parties, change(parties))  # type: ignore[operator]
     assert titles(found) == expected
-    assert found.what
+    assert found.summary
     for words, warning in zip(warned, found.warnings, strict=True):
         assert words in warning
 
 
 def test_rules_that_forgive_no_lost_key_are_a_warning(parties: Parties) -> None:
     """Before they are signed, and for as long as they hold."""
-    assert final_loss_warnings(parties.state) == ()
-    strict = ChangeRules(Rules(k_of(2, ADA, BEN)))
+    assert list_lockout_warnings(parties.state) == ()
+    strict = ChangeRules(Rules(make_quorum_rule(2, ADA, BEN)))
     assert "if the key of ada or ben is lost" in shown(parties, strict).warnings[-1]
     parties.follow(parties.token(parties.request(strict), ADA, BEN))
-    assert "if the key of ada or ben is lost" in final_loss_warnings(parties.state)[0]
+    assert "if the key of ada or ben is lost" in list_lockout_warnings(parties.state)[0]
 
 
 def test_an_operator_is_described_with_its_permissions() -> None:
@@ -203,8 +212,8 @@ def test_a_drop_warns_about_recovery_members(recovery: list[str]) -> None:
 def test_demands_are_shown_with_what_they_mean(parties: Parties) -> None:
     """For keys that exist already when one is made, and for customers when it is given up."""
     here = ("place=frankfurt",)
-    everybody = tuple(Party(one.id, here) for one in parties.state.members)
-    demanding = ChangePlacement(Placement(of_modules=here, parties=everybody))
+    everybody = tuple(PartyAttributes(one.id, here) for one in parties.state.members)
+    demanding = ChangePlacement(Placement(required_of_modules=here, parties=everybody))
     found = shown(parties, demanding)
     assert found.sections[0].added[0] == "every module has place=frankfurt"
     assert "rotate these" in found.warnings[1]
@@ -220,7 +229,7 @@ def test_an_inapplicable_request_has_no_preview(parties: Parties) -> None:
 
 def test_every_kind_of_change_has_a_summary() -> None:
     """Operators never sign a change without a description."""
-    assert set(SUMMARIES) == set(KINDS)
+    assert set(SUMMARY_FORMATTERS) == set(REQUEST_KINDS)
 
 
 def test_different_states_have_different_descriptions(parties: Parties) -> None:
@@ -239,35 +248,35 @@ def test_durations_are_exact(milliseconds: int, words: str) -> None:
 
 
 def stands(
-    parties: Parties, change: DomainChange, *signers: Person, now: int = NOW, **changed: object
+    parties: Parties, change: DomainChange, *signers: Person, now: int = FIXED_NOW_MS, **changed: object
 ) -> ApprovalProgress:
     """Return the progress of a request with these signatures."""
     encoded = parties.request(change, **changed)
-    approved = ApprovedRequest(encoded, signed(encoded, *signers).signatures)
+    approved = ApprovedRequest(encoded, approve_request(encoded, *signers).signatures)
     request: ChangeRequest = change_request.CODEC.decode(encoded)
-    return approval_progress(parties.state, parties.hash, request, approved, now)
+    return compute_approval_progress(parties.state, parties.hash, request, approved, now)
 
 
 def test_progress_names_missing_operators_until_there_is_a_quorum(parties: Parties) -> None:
     """One signature of two is not enough, two are."""
     one = stands(parties, AddDomainKey(), BEN)
-    assert not one.is_quorum
+    assert not one.has_quorum
     assert one.signers == {BEN.operator.id}
-    assert one.able == {ADA.operator.id, CY.operator.id}
-    assert stands(parties, AddDomainKey(), BEN, CY).is_quorum
+    assert one.remaining_signers == {ADA.operator.id, CY.operator.id}
+    assert stands(parties, AddDomainKey(), BEN, CY).has_quorum
 
 
 def test_new_rules_need_their_own_quorum_as_well(parties: Parties) -> None:
     """Operators who govern after the change must sign, too."""
-    change = ChangeRules(Rules(k_of(3, *PEOPLE)))
-    assert not stands(parties, change, ADA, BEN).is_quorum
-    assert stands(parties, change, ADA, BEN, CY).is_quorum
+    change = ChangeRules(Rules(make_quorum_rule(3, *PEOPLE)))
+    assert not stands(parties, change, ADA, BEN).has_quorum
+    assert stands(parties, change, ADA, BEN, CY).has_quorum
 
 
 def test_an_abandonment_needs_only_the_current_rule(parties: Parties) -> None:
     """It does not change the state."""
-    assert stands(parties, Abandon(bytes(32), ()), ADA, BEN).is_quorum
-    assert not stands(parties, Abandon(bytes(32), ()), ADA).is_quorum
+    assert stands(parties, AbandonToken(bytes(32), ()), ADA, BEN).has_quorum
+    assert not stands(parties, AbandonToken(bytes(32), ()), ADA).has_quorum
 
 
 def test_progress_rejects_requests_that_modules_would_refuse(parties: Parties) -> None:
@@ -278,8 +287,8 @@ def test_progress_rejects_requests_that_modules_would_refuse(parties: Parties) -
     with pytest.raises(WrongPredecessor):
         stands(parties, AddDomainKey(), ADA, BEN, predecessor=bytes(32))
     with pytest.raises(RequestExpired):
-        stands(parties, AddDomainKey(), ADA, BEN, now=LATER + 1)
-    parties.follow(parties.token(parties.request(ChangeRules(Rules(k_of(2, ADA, BEN)))), ADA, BEN))
+        stands(parties, AddDomainKey(), ADA, BEN, now=ONE_HOUR_LATER_MS + 1)
+    parties.follow(parties.token(parties.request(ChangeRules(Rules(make_quorum_rule(2, ADA, BEN)))), ADA, BEN))
     parties.follow(parties.token(parties.request(RemoveOperator(CY.operator.id)), ADA, BEN))
     with pytest.raises(RemovedOperator):
         stands(parties, AddDomainKey(), ADA, CY)

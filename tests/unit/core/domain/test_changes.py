@@ -10,30 +10,39 @@ from keystead.core.domain import change_request, offer
 from keystead.core.domain import holders as destruction
 from keystead.core.domain.change_preview import preview_change
 from keystead.core.domain.change_request import (
-    Abandon,
+    AbandonToken,
     AddDomainKey,
     AddMember,
     ChangeParameters,
     DamagedKey,
-    DiscardDamaged,
+    DiscardDamagedKeys,
     DomainChange,
     DropDomainKey,
     RecordDestruction,
-    Recover,
+    RecoverDomain,
     ReinstateDomainKey,
     RemoveMember,
     RenewHolder,
     RetireDomainKey,
 )
-from keystead.core.domain.changes import apply_change, new_domain_key_id
-from keystead.core.domain.promise import required_promisers
+from keystead.core.domain.changes import apply_change, derive_domain_key_id
+from keystead.core.domain.promise import get_required_promisers
 from keystead.core.domain.quorum import Rules
-from keystead.core.domain.state import DEVICE_KEY, Fate, Holder, Member, MemberRole, Parameters, SlotKind, Standing
+from keystead.core.domain.state import (
+    DEVICE_KEY_BYTES,
+    DomainKeyStatus,
+    Holder,
+    HolderStatus,
+    Member,
+    MemberRole,
+    Parameters,
+    SlotKind,
+)
 from keystead.errors import SignatureError, StateMismatch
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
-from tests.simulators.parties import Parties, k_of, member, module, person
+from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
 from tests.simulators.simulated_host import SeededRandomness
 
 ADA = person("ada")
@@ -44,7 +53,7 @@ _numbers = count(1)
 @pytest.fixture(scope="module")
 def founded() -> Parties:
     """Create a domain with three modules and two domain keys, the older one retired, at version 3."""
-    parties = Parties([ADA], NAMES, Rules(k_of(1, ADA)))
+    parties = Parties([ADA], NAMES, Rules(make_quorum_rule(1, ADA)))
     change(parties, AddDomainKey())
     change(parties, AddDomainKey())
     change(parties, RetireDomainKey(old_key(parties)))
@@ -98,7 +107,7 @@ def entries(parties: Parties, name: str) -> list[Holder]:
     return [one for one in parties.state.holders if one.module == module(name).id]
 
 
-def fates(parties: Parties, name: str) -> list[Fate]:
+def fates(parties: Parties, name: str) -> list[HolderStatus]:
     """Return the fates of a module's sealing keys."""
     return [one.fate for one in entries(parties, name)]
 
@@ -121,12 +130,12 @@ def half_parked(parties: Parties) -> DropDomainKey:
 
 def test_a_domain_key_can_be_retired_and_reinstated(parties: Parties) -> None:
     """Except the newest one, which encrypts new data."""
-    assert [entry.standing for entry in parties.state.domain_keys] == [Standing.RETIRED, Standing.ACTIVE]
-    assert [entry.since for entry in parties.state.domain_keys] == [1, 2]
+    assert [entry.status for entry in parties.state.domain_keys] == [DomainKeyStatus.RETIRED, DomainKeyStatus.ACTIVE]
+    assert [entry.added_version for entry in parties.state.domain_keys] == [1, 2]
     with pytest.raises(StateMismatch, match="newest"):
-        change(parties, RetireDomainKey(parties.state.newest))
+        change(parties, RetireDomainKey(parties.state.newest_key_id))
     change(parties, ReinstateDomainKey(old_key(parties)))
-    assert [entry.standing for entry in parties.state.domain_keys] == [Standing.ACTIVE, Standing.ACTIVE]
+    assert [entry.status for entry in parties.state.domain_keys] == [DomainKeyStatus.ACTIVE, DomainKeyStatus.ACTIVE]
 
 
 def test_a_drop_renews_the_sealing_keys_of_remaining_members(parties: Parties) -> None:
@@ -134,23 +143,23 @@ def test_a_drop_renews_the_sealing_keys_of_remaining_members(parties: Parties) -
     dropped, version = old_key(parties), parties.state.version + 1
     offers = offers_of(parties, *NAMES)
     request = parties.request(DropDomainKey(dropped, offers, ()))
-    successor = parties.judged(parties.token(request, ADA))
+    successor = parties.verify_successor(parties.token(request, ADA))
     state = successor.state
-    assert [entry.id for entry in state.domain_keys] == [parties.state.newest]
-    assert [(one.id, one.since, one.dropped) for one in state.dropped] == [(dropped, 1, version)]
+    assert [entry.id for entry in state.domain_keys] == [parties.state.newest_key_id]
+    assert [(one.id, one.added_version, one.dropped_version) for one in state.dropped] == [(dropped, 1, version)]
     assert {one.sealing for one in state.members} == {offer.CODEC.decode(one).sealing for one in offers}
     assert {one.slot for one in state.members} == {SlotKind.PKCS11}
     former = [one for one in state.holders if one.until == version]
-    assert [one.fate for one in former] == [Fate.RENEWED] * 3
-    assert set(state.holders_of(dropped)) == set(former)
-    assert set(state.holders_of(parties.state.newest)) == set(state.holders)
+    assert [one.fate for one in former] == [HolderStatus.RENEWED] * 3
+    assert set(state.list_holders(dropped)) == set(former)
+    assert set(state.list_holders(parties.state.newest_key_id)) == set(state.holders)
 
 
 def test_a_former_member_does_not_hold_later_domain_keys(parties: Parties) -> None:
     """Shredding under a later domain key does not wait for it."""
     change(parties, RemoveMember(module("module-3").id))
     change(parties, AddDomainKey())
-    held = {one.module for one in parties.state.holders_of(parties.state.newest)}
+    held = {one.module for one in parties.state.list_holders(parties.state.newest_key_id)}
     assert held == {module(name).id for name in NAMES[:2]}
 
 
@@ -158,9 +167,9 @@ def test_a_parked_member_leaves_with_an_outstanding_key(parties: Parties) -> Non
     """Members without an offer cannot block a drop."""
     parked = module("module-2").id
     request = parties.request(DropDomainKey(old_key(parties), offers_of(parties, "module-1", "module-3"), (parked,)))
-    state = parties.judged(parties.token(request, ADA)).state
-    assert state.member(parked) is None
-    assert [one.fate for one in state.holders if one.module == parked] == [Fate.OUTSTANDING]
+    state = parties.verify_successor(parties.token(request, ADA)).state
+    assert state.find_member(parked) is None
+    assert [one.fate for one in state.holders if one.module == parked] == [HolderStatus.OUTSTANDING]
 
 
 def test_a_recovery_member_may_lack_an_offer(parties: Parties) -> None:
@@ -168,35 +177,35 @@ def test_a_recovery_member_may_lack_an_offer(parties: Parties) -> None:
     dropped = old_key(parties)
     change(parties, AddMember(recovery("module-4")))
     request = parties.request(DropDomainKey(dropped, offers_of(parties, *NAMES), ()))
-    state = parties.judged(parties.token(request, ADA)).state
-    held = [one for one in state.holders_of(dropped) if one.fate is not Fate.RENEWED]
-    assert [(one.module, one.fate) for one in held] == [(module("module-4").id, Fate.HOLDS)]
+    state = parties.verify_successor(parties.token(request, ADA)).state
+    held = [one for one in state.list_holders(dropped) if one.fate is not HolderStatus.RENEWED]
+    assert [(one.module, one.fate) for one in held] == [(module("module-4").id, HolderStatus.HOLDS)]
 
 
 def test_a_recovery_members_former_key_is_outstanding_until_it_attests(parties: Parties) -> None:
     """Its renewal does not prove the destruction of the old key."""
     change(parties, AddMember(recovery("module-4")))
     change(parties, RenewHolder(offer_of(parties, "module-4")))
-    assert fates(parties, "module-4") == [Fate.OUTSTANDING, Fate.HOLDS]
+    assert fates(parties, "module-4") == [HolderStatus.OUTSTANDING, HolderStatus.HOLDS]
     attested = destruction.sign_attestation(parties.state.domain, parties.state.version, module("module-4").signing)
     change(parties, RecordDestruction(destruction.CODEC.encode(attested)))
-    assert fates(parties, "module-4") == [Fate.DESTROYED, Fate.HOLDS]
+    assert fates(parties, "module-4") == [HolderStatus.DESTROYED, HolderStatus.HOLDS]
 
 
 def test_a_member_that_leaves_right_after_a_renewal_may_have_the_former_key(parties: Parties) -> None:
     """Only a promise of the next version would prove that it installed the renewal."""
     change(parties, RenewHolder(offer_of(parties, "module-2")))
-    assert fates(parties, "module-2") == [Fate.RENEWED, Fate.HOLDS]
+    assert fates(parties, "module-2") == [HolderStatus.RENEWED, HolderStatus.HOLDS]
     change(parties, RemoveMember(module("module-2").id))
-    assert fates(parties, "module-2") == [Fate.OUTSTANDING, Fate.OUTSTANDING]
+    assert fates(parties, "module-2") == [HolderStatus.OUTSTANDING, HolderStatus.OUTSTANDING]
     change(parties, RenewHolder(offer_of(parties, "module-3")))
     change(parties, AddDomainKey())
     change(parties, RemoveMember(module("module-3").id))
-    assert fates(parties, "module-3") == [Fate.RENEWED, Fate.OUTSTANDING]
+    assert fates(parties, "module-3") == [HolderStatus.RENEWED, HolderStatus.OUTSTANDING]
     change(parties, AddMember(recovery("module-4")))
     change(parties, RenewHolder(offer_of(parties, "module-4")))
     change(parties, RemoveMember(module("module-4").id))
-    assert fates(parties, "module-4") == [Fate.OUTSTANDING, Fate.OUTSTANDING]
+    assert fates(parties, "module-4") == [HolderStatus.OUTSTANDING, HolderStatus.OUTSTANDING]
 
 
 def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
@@ -207,7 +216,7 @@ def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
     change(parties, word)
     change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
     change(parties, RemoveMember(module("module-2").id))
-    assert fates(parties, "module-2") == [Fate.DESTROYED, Fate.OUTSTANDING]
+    assert fates(parties, "module-2") == [HolderStatus.DESTROYED, HolderStatus.OUTSTANDING]
     with pytest.raises(StateMismatch, match="outstanding"):
         change(parties, word)
 
@@ -217,7 +226,10 @@ def test_an_attestation_covers_only_the_modules_own_keys(parties: Parties) -> No
     for name in NAMES[1:]:
         change(parties, RemoveMember(module(name).id))
     change(parties, _attested(parties, "module-2", parties.state.version))
-    assert (fates(parties, "module-2"), fates(parties, "module-3")) == ([Fate.DESTROYED], [Fate.OUTSTANDING])
+    assert (fates(parties, "module-2"), fates(parties, "module-3")) == (
+        [HolderStatus.DESTROYED],
+        [HolderStatus.OUTSTANDING],
+    )
 
 
 def test_a_module_rejoins_only_with_a_new_sealing_key(parties: Parties) -> None:
@@ -233,22 +245,22 @@ def test_a_recovery_continues_with_the_named_members(parties: Parties) -> None:
     change(parties, AddMember(recovery("module-4")))
     before = parties.state
     new = msgspec.structs.replace(member("module-5"), name="new")
-    request = parties.request(Recover(in_order(member("module-4"), new)))
-    successor = parties.judged(parties.token(request, ADA, by="module-4"))
+    request = parties.request(RecoverDomain(in_order(member("module-4"), new)))
+    successor = parties.verify_successor(parties.token(request, ADA, by="module-4"))
     state = successor.state
-    assert required_promisers(before, successor) == {module("module-4").id}
+    assert get_required_promisers(before, successor) == {module("module-4").id}
     assert {one.name for one in state.members} == {"module-4", "new"}
     listed = {module("module-4").id, module("module-5").id}
-    assert {one.fate for one in state.holders if one.module not in listed} == {Fate.OUTSTANDING}
-    assert {one.fate for one in state.holders if one.module in listed} == {Fate.HOLDS}
+    assert {one.fate for one in state.holders if one.module not in listed} == {HolderStatus.OUTSTANDING}
+    assert {one.fate for one in state.holders if one.module in listed} == {HolderStatus.HOLDS}
 
 
 def test_recovery_members_need_not_promise(parties: Parties) -> None:
     """Nobody waits for a member that is offline."""
     change(parties, AddMember(recovery("module-4")))
     before = parties.state
-    successor = parties.judged(parties.token(parties.request(AddDomainKey()), ADA))
-    assert required_promisers(before, successor) == {module(name).id for name in NAMES}
+    successor = parties.verify_successor(parties.token(parties.request(AddDomainKey()), ADA))
+    assert get_required_promisers(before, successor) == {module(name).id for name in NAMES}
 
 
 def test_parameters_are_replaced(parties: Parties) -> None:
@@ -260,11 +272,14 @@ def test_parameters_are_replaced(parties: Parties) -> None:
 WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
     "retiring a key that is not there": ("no such", lambda _: RetireDomainKey(bytes(16))),
     "retiring a key again": ("already has this status", lambda one: RetireDomainKey(old_key(one))),
-    "reinstating a key that is active": ("already has this status", lambda one: ReinstateDomainKey(one.state.newest)),
+    "reinstating a key that is active": (
+        "already has this status",
+        lambda one: ReinstateDomainKey(one.state.newest_key_id),
+    ),
     "dropping a key that is not there": ("no such", lambda one: DropDomainKey(bytes(16), offers_of(one, *NAMES), ())),
     "dropping a key that is not retired": (
         "it is not retired",
-        lambda one: DropDomainKey(one.state.newest, offers_of(one, *NAMES), ()),
+        lambda one: DropDomainKey(one.state.newest_key_id, offers_of(one, *NAMES), ()),
     ),
     "a drop without a member's offer": (
         "has no offer",
@@ -324,30 +339,33 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
         "used before",
         lambda one: RenewHolder(offer_of(one, NAMES[0], sealing=member(NAMES[1]).sealing)),
     ),
-    "abandoning as a token": ("produces no token", lambda _: Abandon(bytes(32), ())),
+    "abandoning as a token": ("produces no token", lambda _: AbandonToken(bytes(32), ())),
     "discarding as a token": (
         "produces no token",
-        lambda _: DiscardDamaged(
+        lambda _: DiscardDamagedKeys(
             (DamagedKey("arn:aws:kms:eu-west-1:111122223333:key/11111111-1111-8111-8111-111111111111", ()),)
         ),
     ),
-    "a recovery with the members that are there": ("unchanged", lambda one: Recover(one.state.members)),
+    "a recovery with the members that are there": ("unchanged", lambda one: RecoverDomain(one.state.members)),
     "a recovery with members out of order": (
         "unsorted",
-        lambda _: Recover(in_order(member(NAMES[0]), member(NAMES[1]))[::-1]),
+        lambda _: RecoverDomain(in_order(member(NAMES[0]), member(NAMES[1]))[::-1]),
     ),
-    "a recovery without anybody who has the keys": ("would remain active", lambda _: Recover((member("module-4"),))),
+    "a recovery without anybody who has the keys": (
+        "would remain active",
+        lambda _: RecoverDomain((member("module-4"),)),
+    ),
     "a recovery after which only a newcomer is active": (
         "would remain active",
-        lambda _: Recover(in_order(recovery(NAMES[0]), member("module-4"))),
+        lambda _: RecoverDomain(in_order(recovery(NAMES[0]), member("module-4"))),
     ),
     "a recovery that changes a sealing key": (
         "cannot change the sealing key",
-        lambda _: Recover((msgspec.structs.replace(member(NAMES[0]), sealing=member("module-4").sealing),)),
+        lambda _: RecoverDomain((msgspec.structs.replace(member(NAMES[0]), sealing=member("module-4").sealing),)),
     ),
     "a recovery that changes a slot": (
         "cannot change the sealing key",
-        lambda _: Recover((msgspec.structs.replace(member(NAMES[0]), slot=SlotKind.MEMORY),)),
+        lambda _: RecoverDomain((msgspec.structs.replace(member(NAMES[0]), slot=SlotKind.MEMORY),)),
     ),
     "an attestation of nothing outstanding": ("outstanding", lambda one: _attested(one, "module-1")),
     "an attestation of a version to come": ("future version", lambda one: _attested(one, "module-1", 99)),
@@ -401,7 +419,7 @@ def test_holders_name_sealing_keys_by_digest(parties: Parties) -> None:
 def in_devices(parties: Parties) -> None:
     """Let all members have their domain keys in devices."""
     members = tuple(
-        msgspec.structs.replace(one, sealing=one.sealing + bytes(DEVICE_KEY), slot=SlotKind.PKCS11)
+        msgspec.structs.replace(one, sealing=one.sealing + bytes(DEVICE_KEY_BYTES), slot=SlotKind.PKCS11)
         for one in parties.state.members
     )
     parties.state = msgspec.structs.replace(parties.state, members=members)
@@ -410,14 +428,14 @@ def in_devices(parties: Parties) -> None:
 def applied(parties: Parties, asked: DomainChange) -> None:
     """Apply a change to the state alone."""
     request = change_request.CODEC.decode(parties.request(asked))
-    commitment = {new_domain_key_id(request): bytes(32)}
+    commitment = {derive_domain_key_id(request): bytes(32)}
     parties.state = apply_change(parties.state, request, commitment)
 
 
 def test_the_last_device_with_customers_keys_stays_until_a_rotation(parties: Parties) -> None:
     """A module that joined later may lack keys. It has all of them once the older domain keys are retired."""
     newcomer = msgspec.structs.replace(
-        member("module-4"), sealing=member("module-4").sealing + bytes(DEVICE_KEY), slot=SlotKind.PKCS11
+        member("module-4"), sealing=member("module-4").sealing + bytes(DEVICE_KEY_BYTES), slot=SlotKind.PKCS11
     )
     in_devices(parties)
     applied(parties, AddMember(newcomer))
@@ -426,7 +444,7 @@ def test_the_last_device_with_customers_keys_stays_until_a_rotation(parties: Par
     last = module(NAMES[2]).id
     with pytest.raises(StateMismatch, match="rotate the domain key first"):
         applied(parties, RemoveMember(last))
-    older = parties.state.newest
+    older = parties.state.newest_key_id
     applied(parties, AddDomainKey())
     with pytest.raises(StateMismatch, match="rotate the domain key first"):
         applied(parties, RemoveMember(last))
@@ -439,7 +457,7 @@ def test_a_lost_device_can_always_be_removed(parties: Parties) -> None:
     """Its keys are gone anyhow. Whoever signs is told if no other device has customers' keys."""
     in_devices(parties)
     inside = msgspec.structs.replace(
-        member("module-4"), sealing=member("module-4").sealing + bytes(DEVICE_KEY), slot=SlotKind.PKCS11
+        member("module-4"), sealing=member("module-4").sealing + bytes(DEVICE_KEY_BYTES), slot=SlotKind.PKCS11
     )
     applied(parties, AddMember(inside))
     warned = []
@@ -456,7 +474,7 @@ def test_a_member_that_renewed_its_sealing_key_joined_before(parties: Parties) -
     """And one that came back joined when it did."""
     first = module(NAMES[0]).id
     applied(parties, RenewHolder(offer_of(parties, NAMES[0])))
-    assert destruction.joined(parties.state.holders, first) == 0
+    assert destruction.get_join_version(parties.state.holders, first) == 0
     applied(parties, RemoveMember(first))
     applied(parties, AddMember(msgspec.structs.replace(member(NAMES[0]), sealing=fresh_key())))
-    assert destruction.joined(parties.state.holders, first) == parties.state.version
+    assert destruction.get_join_version(parties.state.holders, first) == parties.state.version

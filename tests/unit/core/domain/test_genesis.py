@@ -11,10 +11,10 @@ from keystead.core.domain.quorum import Rules
 from keystead.core.domain.state import MemberRole, Permission
 from keystead.errors import FormatError, Refusal, SignatureError, UnsatisfiableRule
 from keystead.primitives.digest import sha256
-from tests.simulators.parties import NOW, Parties, k_of, member, person
+from tests.simulators.parties import FIXED_NOW_MS, Parties, make_quorum_rule, member, person
 
 ADA, BEN, FRONT_END = person("ada"), person("ben"), person("front-end", Permission.SERVE)
-PARTIES = Parties([ADA, BEN, FRONT_END], ["module-1", "module-2"], Rules(k_of(2, ADA, BEN)))
+PARTIES = Parties([ADA, BEN, FRONT_END], ["module-1", "module-2"], Rules(make_quorum_rule(2, ADA, BEN)))
 DOCUMENT = genesis.CODEC.decode(PARTIES.genesis)
 
 
@@ -22,7 +22,7 @@ def test_the_hash_of_the_body_is_the_id_of_the_domain() -> None:
     """Version 0 has all signers, and no domain key."""
     state = genesis.verify_genesis(PARTIES.genesis)
     assert state.domain == sha256(DOCUMENT.body)
-    assert (state.version, state.domain_keys, state.former) == (0, (), ())
+    assert (state.version, state.domain_keys, state.removed_operators) == (0, (), ())
     assert {one.name for one in state.members} == {"module-1", "module-2"}
     assert {one.name for one in state.operators} == {"ada", "ben", "front-end"}
 
@@ -44,7 +44,7 @@ WRONG: dict[str, tuple[type[Refusal], Callable[[Genesis], Genesis]]] = {
         SignatureError,
         lambda one: REPLACE(one, members=(REPLACE(one.members[0], signature=one.members[1].signature), one.members[1])),
     ),
-    "another body": (SignatureError, lambda one: REPLACE(one, body=_changed(one.body, created=NOW + 1))),
+    "another body": (SignatureError, lambda one: REPLACE(one, body=_changed(one.body, created=FIXED_NOW_MS + 1))),
     "members out of order": (
         FormatError,
         lambda one: REPLACE(one, body=_changed(one.body, members=PARTIES.state.members[::-1])),
@@ -74,11 +74,11 @@ WRONG: dict[str, tuple[type[Refusal], Callable[[Genesis], Genesis]]] = {
     "no member": (FormatError, lambda one: REPLACE(one, body=_changed(one.body, members=()))),
     "rules that nobody can keep": (
         UnsatisfiableRule,
-        lambda one: REPLACE(one, body=_changed(one.body, rules=Rules(k_of(3, ADA, BEN)))),
+        lambda one: REPLACE(one, body=_changed(one.body, rules=Rules(make_quorum_rule(3, ADA, BEN)))),
     ),
     "rules that name who may not govern": (
         UnsatisfiableRule,
-        lambda one: REPLACE(one, body=_changed(one.body, rules=Rules(k_of(1, FRONT_END)))),
+        lambda one: REPLACE(one, body=_changed(one.body, rules=Rules(make_quorum_rule(1, FRONT_END)))),
     ),
     "no body": (FormatError, lambda one: REPLACE(one, body=b"")),
 }
@@ -101,8 +101,8 @@ def test_an_invalid_body_cannot_be_created() -> None:
     with pytest.raises(UnsatisfiableRule):
         genesis.encode_body(
             nonce=bytes(32),
-            created=NOW,
+            created=FIXED_NOW_MS,
             members=[member("module-1")],
             operators=[ADA.operator],
-            rules=Rules(k_of(1, BEN)),
+            rules=Rules(make_quorum_rule(1, BEN)),
         )

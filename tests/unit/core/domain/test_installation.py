@@ -6,13 +6,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.core.domain.change_request import AddDomainKey, AddMember
-from keystead.core.domain.installation import ChainPosition, Decision, InstallationEvent, InstallationStage, decide
+from keystead.core.domain.installation import (
+    ChainPosition,
+    InstallationEvent,
+    InstallationStage,
+    SubmissionDecision,
+    decide_submission,
+)
 from keystead.core.domain.quorum import Rules
 from keystead.core.protocols.module_session.messages import AdoptGenesis, Ingest, PromiseSuccessor
 from keystead.errors import NotPinned, PromiseMissing, WrongVersion
 from keystead.identifiers import DomainId, ModuleId
 from keystead.services.coordinator.installation.ledger import Ledger
-from tests.simulators.parties import Parties, k_of, member, module, person
+from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
 
 ADA = person("ada")
 MODULES = ["module-1", "module-2"]
@@ -29,25 +35,30 @@ def hashed(version: int, branch: int = 0) -> bytes:
 def test_only_newer_versions_are_accepted(requested: int) -> None:
     """The next version and greater ones are accepted, the installed version and lower ones are not."""
     installed = ChainPosition(INSTALLED, hashed(INSTALLED))
-    decision = decide(ChainPosition(requested, hashed(requested, 1)), hashed(INSTALLED), installed, None, (installed,))
-    assert decision is (Decision.ACCEPTED if requested > INSTALLED else Decision.NOT_GREATER)
+    decision = decide_submission(
+        ChainPosition(requested, hashed(requested, 1)), hashed(INSTALLED), installed, None, (installed,)
+    )
+    assert decision is (SubmissionDecision.ACCEPTED if requested > INSTALLED else SubmissionDecision.NOT_GREATER)
 
 
 def test_the_installed_token_is_not_installed_again() -> None:
     """If the submitter missed the answer and repeats the request, nothing needs to be done."""
     installed = ChainPosition(INSTALLED, hashed(INSTALLED))
-    assert decide(installed, hashed(INSTALLED - 1), installed, None, (installed,)) is Decision.ALREADY_ACCEPTED
+    assert (
+        decide_submission(installed, hashed(INSTALLED - 1), installed, None, (installed,))
+        is SubmissionDecision.ALREADY_ACCEPTED
+    )
 
 
 def test_a_module_creates_the_next_version() -> None:
     """The new token has the version after the module's own."""
-    parties = Parties([ADA], MODULES, Rules(k_of(1, ADA)))
+    parties = Parties([ADA], MODULES, Rules(make_quorum_rule(1, ADA)))
     parties.state = msgspec.structs.replace(parties.state, version=INSTALLED)
     token = parties.token(parties.request(AddDomainKey()), ADA)
-    assert parties.judged(token).state.version == INSTALLED + 1
+    assert parties.verify_successor(token).state.version == INSTALLED + 1
     parties.state = msgspec.structs.replace(parties.state, version=INSTALLED + 1)
     with pytest.raises(WrongVersion):
-        parties.judged(token)
+        parties.verify_successor(token)
 
 
 def test_no_other_token_is_accepted_during_an_installation() -> None:
@@ -56,17 +67,25 @@ def test_no_other_token_is_accepted_during_an_installation() -> None:
         ChainPosition(INSTALLED, hashed(INSTALLED)),
         ChainPosition(INSTALLED + 1, hashed(INSTALLED + 1)),
     )
-    assert decide(under_way, installed.hash, installed, under_way, (installed,)) is Decision.ALREADY_ACCEPTED
+    assert (
+        decide_submission(under_way, installed.hash, installed, under_way, (installed,))
+        is SubmissionDecision.ALREADY_ACCEPTED
+    )
     for version in (INSTALLED + 1, INSTALLED + 2):
         rival = ChainPosition(version, hashed(version, 1))
-        assert decide(rival, installed.hash, installed, under_way, (installed,)) is Decision.IN_FLIGHT
+        assert (
+            decide_submission(rival, installed.hash, installed, under_way, (installed,)) is SubmissionDecision.IN_FLIGHT
+        )
 
 
 def test_a_token_must_name_the_installed_one_as_its_predecessor() -> None:
     """A greater version is not enough."""
     installed = ChainPosition(INSTALLED, hashed(INSTALLED))
     requested = ChainPosition(INSTALLED + 1, hashed(INSTALLED + 1, 1))
-    assert decide(requested, hashed(INSTALLED, 1), installed, None, (installed,)) is Decision.NO_DESCENDANT
+    assert (
+        decide_submission(requested, hashed(INSTALLED, 1), installed, None, (installed,))
+        is SubmissionDecision.NO_DESCENDANT
+    )
 
 
 Requests = st.lists(
@@ -81,8 +100,8 @@ def test_versions_only_increase(requests: list[tuple[int, int, int, int, bool]])
     sent = {0: hashed(0)}
     for version, branch, predecessor, its_branch, completes in requests:
         requested = ChainPosition(version, hashed(version, branch))
-        decision = decide(requested, hashed(predecessor, its_branch), installed, under_way, (installed,))
-        if decision is Decision.ACCEPTED:
+        decision = decide_submission(requested, hashed(predecessor, its_branch), installed, under_way, (installed,))
+        if decision is SubmissionDecision.ACCEPTED:
             assert version > max(sent)
             assert hashed(predecessor, its_branch) == installed.hash
             sent[version] = requested.hash
@@ -95,22 +114,24 @@ def test_versions_only_increase(requests: list[tuple[int, int, int, int, bool]])
 @given(st.integers(0, 9), st.integers(0, 9), st.integers(0, 9))
 def test_a_version_that_a_module_reports_is_never_replaced(requested: int, installed: int, reported: int) -> None:
     """The coordinator's own memory does not matter."""
-    decision = decide(
+    decision = decide_submission(
         ChainPosition(requested, hashed(requested, 1)),
         hashed(installed),
         ChainPosition(installed, hashed(installed)),
         None,
         (ChainPosition(reported, hashed(reported)),),
     )
-    assert (decision is Decision.ACCEPTED) == (requested > max(installed, reported))
+    assert (decision is SubmissionDecision.ACCEPTED) == (requested > max(installed, reported))
 
 
 def test_a_restored_coordinator_accepts_a_token_that_a_module_reports() -> None:
     """It refuses any other token of that version."""
     installed, ahead = ChainPosition(INSTALLED, hashed(INSTALLED)), ChainPosition(INSTALLED + 1, hashed(INSTALLED + 1))
-    assert decide(ahead, installed.hash, installed, None, (installed, ahead)) is Decision.ACCEPTED
+    assert decide_submission(ahead, installed.hash, installed, None, (installed, ahead)) is SubmissionDecision.ACCEPTED
     rival = ChainPosition(INSTALLED + 1, hashed(INSTALLED + 1, 1))
-    assert decide(rival, installed.hash, installed, None, (installed, ahead)) is Decision.NOT_GREATER
+    assert (
+        decide_submission(rival, installed.hash, installed, None, (installed, ahead)) is SubmissionDecision.NOT_GREATER
+    )
 
 
 def at(version: int, token_hash: bytes) -> ChainPosition:
@@ -121,7 +142,7 @@ def at(version: int, token_hash: bytes) -> ChainPosition:
 @pytest.fixture
 def parties() -> Parties:
     """Return one operator and two modules."""
-    return Parties([ADA], MODULES, Rules(k_of(1, ADA)))
+    return Parties([ADA], MODULES, Rules(make_quorum_rule(1, ADA)))
 
 
 def ledger_of(parties: Parties) -> Ledger:
@@ -138,8 +159,8 @@ def test_a_ledger_accepts_only_the_pinned_genesis(parties: Parties) -> None:
 def test_a_new_module_gets_the_genesis(parties: Parties) -> None:
     """It need not be a member yet."""
     ledger = ledger_of(parties)
-    assert ledger.delivery_to(module("module-1").id, None) == AdoptGenesis(parties.genesis)
-    assert ledger.delivery_to(ModuleId(bytes(16)), None) == AdoptGenesis(parties.genesis)
+    assert ledger.plan_delivery(module("module-1").id, None) == AdoptGenesis(parties.genesis)
+    assert ledger.plan_delivery(ModuleId(bytes(16)), None) == AdoptGenesis(parties.genesis)
 
 
 def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties) -> None:
@@ -147,28 +168,28 @@ def test_a_member_gets_each_message_of_an_installation_in_turn(parties: Parties)
     ledger = ledger_of(parties)
     one, other = (module(name).id for name in MODULES)
     origin = at(0, parties.hash)
-    assert ledger.delivery_to(one, origin) is None
+    assert ledger.plan_delivery(one, origin) is None
     entry = ledger.verify(parties.token(parties.request(AddDomainKey()), ADA), None)
     ledger.append(entry)
     token = entry.successor.encoded
-    assert ledger.delivery_to(one, origin) == ledger.delivery_to(other, origin) == PromiseSuccessor(token)
+    assert ledger.plan_delivery(one, origin) == ledger.plan_delivery(other, origin) == PromiseSuccessor(token)
     entry.promises[one] = parties.promised("module-1", entry.position.hash)
-    assert ledger.delivery_to(one, origin) is None
-    assert entry.progress() is None
+    assert ledger.plan_delivery(one, origin) is None
+    assert entry.detect_stage_completion() is None
     entry.promises[other] = parties.promised("module-2", entry.position.hash)
-    assert entry.progress() is InstallationEvent.PROMISED_BY_ALL
-    assert ledger.delivery_to(one, origin) is None
+    assert entry.detect_stage_completion() is InstallationEvent.PROMISED_BY_ALL
+    assert ledger.plan_delivery(one, origin) is None
     entry.stage = InstallationStage.SPREADING
     promises = tuple(entry.promises[key] for key in sorted(entry.promises))
-    assert ledger.delivery_to(one, origin) == ledger.delivery_to(other, origin) == Ingest(token, promises)
-    assert ledger.delivery_to(one, entry.position) is None
+    assert ledger.plan_delivery(one, origin) == ledger.plan_delivery(other, origin) == Ingest(token, promises)
+    assert ledger.plan_delivery(one, entry.position) is None
     entry.installed.add(one)
-    assert (entry.progress(), ledger.installed[1]) == (None, origin)
+    assert (entry.detect_stage_completion(), ledger.installed[1]) == (None, origin)
     entry.installed.add(other)
-    assert entry.progress() is InstallationEvent.INSTALLED_BY_ALL
+    assert entry.detect_stage_completion() is InstallationEvent.INSTALLED_BY_ALL
     entry.stage = InstallationStage.INSTALLED
-    assert (ledger.in_flight, ledger.installed[1], entry.progress()) == (None, entry.position, None)
-    assert ledger.delivery_to(other, origin) == Ingest(token, promises)
+    assert (ledger.in_flight, ledger.installed[1], entry.detect_stage_completion()) == (None, entry.position, None)
+    assert ledger.plan_delivery(other, origin) == Ingest(token, promises)
 
 
 def test_a_non_member_gets_only_installed_tokens(parties: Parties) -> None:
@@ -179,10 +200,10 @@ def test_a_non_member_gets_only_installed_tokens(parties: Parties) -> None:
     entry.promises = {module(name).id: parties.promised(name, entry.position.hash) for name in MODULES}
     entry.stage = InstallationStage.SPREADING
     outside, origin = module("module-3").id, at(0, parties.hash)
-    assert ledger.delivery_to(outside, origin) is None
-    assert ledger.delivery_to(module("module-1").id, origin) is not None
+    assert ledger.plan_delivery(outside, origin) is None
+    assert ledger.plan_delivery(module("module-1").id, origin) is not None
     entry.stage = InstallationStage.INSTALLED
-    assert ledger.delivery_to(outside, origin) == ledger.delivery_to(module("module-1").id, origin)
+    assert ledger.plan_delivery(outside, origin) == ledger.plan_delivery(module("module-1").id, origin)
 
 
 def test_a_module_outside_the_chain_gets_nothing(parties: Parties) -> None:
@@ -190,7 +211,7 @@ def test_a_module_outside_the_chain_gets_nothing(parties: Parties) -> None:
     ledger = ledger_of(parties)
     ledger.append(ledger.verify(parties.token(parties.request(AddDomainKey()), ADA), None))
     for position in (at(0, bytes(32)), at(1, bytes(32)), at(7, bytes(32))):
-        assert ledger.delivery_to(module("module-1").id, position) is None
+        assert ledger.plan_delivery(module("module-1").id, position) is None
 
 
 def test_a_new_member_need_not_promise(parties: Parties) -> None:
@@ -198,8 +219,8 @@ def test_a_new_member_need_not_promise(parties: Parties) -> None:
     ledger = ledger_of(parties)
     entry = ledger.verify(parties.token(parties.request(AddMember(member("module-3"))), ADA), None)
     ledger.append(entry)
-    assert ledger.delivery_to(module("module-3").id, at(0, parties.hash)) is None
-    assert list(ledger.modules()) == sorted(module(name).id for name in (*MODULES, "module-3"))
+    assert ledger.plan_delivery(module("module-3").id, at(0, parties.hash)) is None
+    assert list(ledger.list_members()) == sorted(module(name).id for name in (*MODULES, "module-3"))
     assert entry.added_keys == ()
 
 

@@ -13,13 +13,13 @@ from keystead.core.domain.change_request import (
     ApprovedRequest,
     ChangePlacement,
     DomainChange,
-    format_level,
+    get_required_format_level,
 )
-from keystead.core.domain.placement import Party, Placement
+from keystead.core.domain.placement import PartyAttributes, Placement
 from keystead.core.domain.quorum import Rules
 from keystead.core.domain.state import Permission
 from keystead.errors import FormatError, StateMismatch
-from tests.simulators.parties import Parties, k_of, member, module, person
+from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
 
 ADA, BEN = person("ada"), person("ben")
 FRONT_END = person("front-end", Permission.SERVE)
@@ -29,17 +29,17 @@ STATE = 5
 MODULES = ("module-1", "module-2", "module-3")
 
 
-def parties_with(**attributes: tuple[str, ...]) -> tuple[Party, ...]:
+def parties_with(**attributes: tuple[str, ...]) -> tuple[PartyAttributes, ...]:
     """Return the attributes of modules and people by name, as documents have them."""
     ids = {name.replace("-", "_"): module(name).id for name in MODULES}
     ids |= {"ada": ADA.operator.id, "ben": BEN.operator.id}
-    return tuple(sorted((Party(ids[name], its) for name, its in attributes.items()), key=lambda one: one.id))
+    return tuple(sorted((PartyAttributes(ids[name], its) for name, its in attributes.items()), key=lambda one: one.id))
 
 
 @pytest.fixture
 def parties() -> Parties:
     """Create a domain with two modules, one person and a front end."""
-    return Parties([ADA, FRONT_END], MODULES[:2], Rules(k_of(1, ADA)))
+    return Parties([ADA, FRONT_END], MODULES[:2], Rules(make_quorum_rule(1, ADA)))
 
 
 def change(parties: Parties, asked: DomainChange) -> None:
@@ -49,7 +49,7 @@ def change(parties: Parties, asked: DomainChange) -> None:
 
 def demand(parties: Parties, **attributes: tuple[str, ...]) -> None:
     """Give these attributes, and demand one of every module."""
-    change(parties, ChangePlacement(Placement(of_modules=HERE, parties=parties_with(**attributes))))
+    change(parties, ChangePlacement(Placement(required_of_modules=HERE, parties=parties_with(**attributes))))
 
 
 def test_a_demand_needs_the_attributes_of_all(parties: Parties) -> None:
@@ -57,7 +57,7 @@ def test_a_demand_needs_the_attributes_of_all(parties: Parties) -> None:
     with pytest.raises(StateMismatch, match=r"module-2 lacks place=frankfurt.*" + module("module-2").id.hex()):
         demand(parties, module_1=HERE)
     demand(parties, module_1=HERE, module_2=(*HERE, "vendor=example"))
-    assert parties.state.placement.of_modules == HERE
+    assert parties.state.placement.required_of_modules == HERE
 
 
 def test_a_module_may_have_its_attributes_before_it_is_added(parties: Parties) -> None:
@@ -72,7 +72,7 @@ def test_a_module_may_have_its_attributes_before_it_is_added(parties: Parties) -
 def test_operators_that_may_govern_need_a_clearance_and_services_do_not(parties: Parties) -> None:
     """Also if an operator gets the permission later."""
     cleared = ("clearance=secret",)
-    change(parties, ChangePlacement(Placement(of_operators=cleared, parties=parties_with(ada=cleared))))
+    change(parties, ChangePlacement(Placement(required_of_operators=cleared, parties=parties_with(ada=cleared))))
     with pytest.raises(StateMismatch, match="ben lacks clearance=secret"):
         change(parties, AddOperator(BEN.operator))
     harmless = msgspec.structs.replace(BEN.operator, permissions=())
@@ -105,11 +105,11 @@ def test_documents_lack_the_field_until_it_says_something(parties: Parties) -> N
 @pytest.mark.parametrize(
     "wrong",
     [
-        lambda: Placement(of_modules=("b=1", "a=1")),
-        lambda: Placement(of_operators=("a=1", "a=1")),
-        lambda: Placement(parties=(Party(bytes(16), HERE), Party(bytes(16), HERE))),
-        lambda: Party(bytes(16), ()),
-        lambda: Party(bytes(16), ("b=1", "a=1")),
+        lambda: Placement(required_of_modules=("b=1", "a=1")),
+        lambda: Placement(required_of_operators=("a=1", "a=1")),
+        lambda: Placement(parties=(PartyAttributes(bytes(16), HERE), PartyAttributes(bytes(16), HERE))),
+        lambda: PartyAttributes(bytes(16), ()),
+        lambda: PartyAttributes(bytes(16), ("b=1", "a=1")),
     ],
     ids=["unsorted", "twice", "a party twice", "a party without any", "unsorted of a party"],
 )
@@ -124,7 +124,7 @@ def test_a_placement_has_one_form(wrong: Callable[[], object]) -> None:
 )
 def test_other_texts_are_no_attributes(parties: Parties, text: str) -> None:
     """They cannot contain anything that confuses a line of output."""
-    encoded = parties.request(ChangePlacement(Placement(of_modules=(text,))))
+    encoded = parties.request(ChangePlacement(Placement(required_of_modules=(text,))))
     with pytest.raises(FormatError):
         change_request.CODEC.decode(encoded)
 
@@ -132,4 +132,4 @@ def test_other_texts_are_no_attributes(parties: Parties, text: str) -> None:
 def test_older_versions_cannot_read_it(parties: Parties) -> None:
     """So the coordinator refuses such a request until the upgrade is finished."""
     request = parties.request(ChangePlacement(Placement(parties=parties_with(module_1=HERE))))
-    assert format_level(ApprovedRequest(request, ())) == 2
+    assert get_required_format_level(ApprovedRequest(request, ())) == 2

@@ -9,12 +9,12 @@ from keystead.core.domain.promise import require_promises
 from keystead.core.domain.quorum import Rules
 from keystead.core.domain.succession import Successor
 from keystead.errors import FormatError, PromiseMissing, SignatureError
-from tests.simulators.parties import Parties, k_of, member, module, person
+from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
 
 ADA = person("ada")
 NAMES = ["module-1", "module-2", "module-3"]
-PARTIES = Parties([ADA], NAMES, Rules(k_of(1, ADA)))
-SUCCESSOR = PARTIES.judged(PARTIES.token(PARTIES.request(AddDomainKey()), ADA))
+PARTIES = Parties([ADA], NAMES, Rules(make_quorum_rule(1, ADA)))
+SUCCESSOR = PARTIES.verify_successor(PARTIES.token(PARTIES.request(AddDomainKey()), ADA))
 
 
 def promised(name: str, successor: Successor = SUCCESSOR) -> bytes:
@@ -42,9 +42,9 @@ def test_every_promise_is_required(missing: str) -> None:
 
 def test_only_remaining_members_must_promise() -> None:
     """New and removed members need not, though a removed one may have done so."""
-    going = PARTIES.judged(PARTIES.token(PARTIES.request(RemoveMember(module("module-3").id)), ADA))
+    going = PARTIES.verify_successor(PARTIES.token(PARTIES.request(RemoveMember(module("module-3").id)), ADA))
     judge(promised("module-1", going), promised("module-2", going), successor=going)
-    coming = PARTIES.judged(PARTIES.token(PARTIES.request(AddMember(member("module-4"))), ADA))
+    coming = PARTIES.verify_successor(PARTIES.token(PARTIES.request(AddMember(member("module-4"))), ADA))
     judge(*(promised(name, coming) for name in NAMES), successor=coming)
     with pytest.raises(PromiseMissing):
         judge(*(promised(name, coming) for name in (*NAMES, "module-4")), successor=coming)
@@ -52,7 +52,7 @@ def test_only_remaining_members_must_promise() -> None:
 
 def test_a_promise_of_another_successor_does_not_count() -> None:
     """It belongs to a competing token."""
-    rival = PARTIES.judged(PARTIES.token(PARTIES.request(AddDomainKey()), ADA))
+    rival = PARTIES.verify_successor(PARTIES.token(PARTIES.request(AddDomainKey()), ADA))
     with pytest.raises(PromiseMissing):
         judge(promised("module-1"), promised("module-2"), promised("module-3", rival))
 

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.core.domain import quorum
 from keystead.core.domain.quorum import (
-    ROUTINE,
+    ROUTINE_KINDS,
     KOfOperators,
     KOfRules,
     RequestKind,
@@ -15,7 +15,7 @@ from keystead.core.domain.quorum import (
     Rule,
     Rules,
     check_rules,
-    require,
+    require_quorum,
 )
 from keystead.errors import QuorumNotMet, UnsatisfiableRule
 from keystead.identifiers import OperatorId
@@ -34,7 +34,7 @@ def sets_of(everyone: list[OperatorId]) -> list[frozenset[OperatorId]]:
 def met(rule: Rule, signers: frozenset[OperatorId]) -> bool:
     """Whether the signers satisfy the rule."""
     try:
-        require(rule, signers)
+        require_quorum(rule, signers)
     except QuorumNotMet:
         return False
     return True
@@ -67,7 +67,7 @@ def test_two_officers_and_an_auditor() -> None:
 )
 def test_an_operator_in_every_quorum_is_indispensable(rule: Rule, needed: set[OperatorId]) -> None:
     """The loss of such an operator's key is final."""
-    assert quorum.indispensable(rule) == needed
+    assert quorum.find_indispensable_operators(rule) == needed
 
 
 REFUSED: dict[str, tuple[Rule, str]] = {
@@ -102,9 +102,9 @@ def test_routine_kinds_can_have_their_own_rule() -> None:
     """The constitutional rule governs all others."""
     rules = routine(RequestKind.ADD_DOMAIN_KEY, KOfOperators(1, (A, B)))
     check_rules(rules, frozenset(EVERYONE))
-    assert rules.for_kind(RequestKind.ADD_DOMAIN_KEY) == KOfOperators(1, (A, B))
+    assert rules.get_rule(RequestKind.ADD_DOMAIN_KEY) == KOfOperators(1, (A, B))
     for kind in set(RequestKind) - {RequestKind.ADD_DOMAIN_KEY}:
-        assert rules.for_kind(kind) is OFFICERS_AND_AUDITOR
+        assert rules.get_rule(kind) is OFFICERS_AND_AUDITOR
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_the_constitutional_rule_is_never_the_weaker_one(rule: Rule) -> None:
         check_rules(routine(RequestKind.ADD_DOMAIN_KEY, rule), frozenset(EVERYONE))
 
 
-@pytest.mark.parametrize("kind", sorted(set(RequestKind) - ROUTINE))
+@pytest.mark.parametrize("kind", sorted(set(RequestKind) - ROUTINE_KINDS))
 def test_constitutional_kinds_cannot_have_their_own_rule(kind: RequestKind) -> None:
     """These are changes of members, operators and rules, drops, abandonment and recovery."""
     with pytest.raises(UnsatisfiableRule, match="routine"):
@@ -141,7 +141,7 @@ def test_a_rule_with_too_many_quorums_is_refused() -> None:
 def test_redundant_nesting_is_unwrapped_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a request of 1 KB could keep its reader busy for many seconds."""
     looked: list[Rule] = []
-    judge = quorum._met  # noqa: SLF001 - how often it is asked is what this is about
+    judge = quorum._is_satisfied  # noqa: SLF001 - how often it is asked is what this is about
 
     def counted(rule: Rule, signers: frozenset[bytes]) -> bool:
         looked.append(rule)
@@ -151,11 +151,11 @@ def test_redundant_nesting_is_unwrapped_once(monkeypatch: pytest.MonkeyPatch) ->
         looked.append(rule)
         return combinations(operators, size)
 
-    monkeypatch.setattr(quorum, "_met", counted)
+    monkeypatch.setattr(quorum, "_is_satisfied", counted)
     monkeypatch.setattr(quorum, "combinations", listed)
     rule: Rule = KOfOperators(5, tuple(EVERYONE))
     for _ in range(150):
         rule = KOfRules(1, (rule,))
-    kinds = tuple(RoutineRule(kind, rule) for kind in sorted(ROUTINE))
+    kinds = tuple(RoutineRule(kind, rule) for kind in sorted(ROUTINE_KINDS))
     check_rules(Rules(rule, kinds), frozenset(EVERYONE))
     assert len(looked) == 1 + len(kinds)

@@ -6,11 +6,11 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from keystead.core.domain.quorum import KOfOperators, KOfRules, Rule, Rules
-from keystead.core.domain.rule_text import find_operator, format_rule, operator_label, parse_rule
+from keystead.core.domain.rule_syntax import find_operator, format_operator_name, format_rule, parse_rule
 from keystead.core.domain.state import DomainState, Operator, Permission
 from keystead.errors import FormatError
 from keystead.primitives.openssh import OperatorKey
-from tests.simulators.parties import k_of, person
+from tests.simulators.parties import make_quorum_rule, person
 from tests.simulators.simulated_host import SeededRandomness
 
 ADA, BEN, CY, DEE, EVE = EVERYONE = [person(name) for name in ("ada", "ben", "cy", "dee", "2")]
@@ -19,12 +19,12 @@ ADA, BEN, CY, DEE, EVE = EVERYONE = [person(name) for name in ("ada", "ben", "cy
 def state(*more: Operator) -> DomainState:
     """Return a state with all operators and these additional ones."""
     operators = sorted((*(one.operator for one in EVERYONE), *more), key=lambda one: one.id)
-    return DomainState(bytes(32), 0, (), tuple(operators), Rules(k_of(1, ADA)), ())
+    return DomainState(bytes(32), 0, (), tuple(operators), Rules(make_quorum_rule(1, ADA)), ())
 
 
 def namesake() -> Operator:
     """Return another operator named ada."""
-    return Operator.of(
+    return Operator.from_public_key(
         "ada", OperatorKey.generate(SeededRandomness(7, "namesake"), "").public, frozenset({Permission.GOVERN})
     )
 
@@ -41,20 +41,29 @@ def rules() -> st.SearchStrategy[Rule]:
 
 
 @given(rules())
-@example(KOfRules(2, (KOfRules(2, (k_of(1, ADA), k_of(1, BEN))), k_of(1, CY))))
+@example(KOfRules(2, (KOfRules(2, (make_quorum_rule(1, ADA), make_quorum_rule(1, BEN))), make_quorum_rule(1, CY))))
 def test_a_formatted_rule_can_be_parsed(rule: Rule) -> None:
     """Nothing is lost."""
     assert parse_rule(format_rule(rule, state()), state()) == rule
 
 
 SAID = {
-    "two of three": ("2 of (ada, ben, cy)", k_of(2, ADA, BEN, CY)),
-    "spaces do not matter": (" 2 of(ada,ben ,cy ) ", k_of(2, ADA, BEN, CY)),
-    "two groups": ("2 of (ada, ben, cy) and 1 of (dee)", KOfRules(2, (k_of(2, ADA, BEN, CY), k_of(1, DEE)))),
-    "one of two groups": ("1 of (2 of (ada, ben); 1 of (dee))", KOfRules(1, (k_of(2, ADA, BEN), k_of(1, DEE)))),
-    "brackets around a rule": ("1 of ((2 of (ada, ben)); 1 of (dee))", KOfRules(1, (k_of(2, ADA, BEN), k_of(1, DEE)))),
-    "a name that is a number": ("1 of (2, ada)", k_of(1, EVE, ADA)),
-    "an operator by its id": (f"1 of ({ADA.operator.id.hex()[:8]})", k_of(1, ADA)),
+    "two of three": ("2 of (ada, ben, cy)", make_quorum_rule(2, ADA, BEN, CY)),
+    "spaces do not matter": (" 2 of(ada,ben ,cy ) ", make_quorum_rule(2, ADA, BEN, CY)),
+    "two groups": (
+        "2 of (ada, ben, cy) and 1 of (dee)",
+        KOfRules(2, (make_quorum_rule(2, ADA, BEN, CY), make_quorum_rule(1, DEE))),
+    ),
+    "one of two groups": (
+        "1 of (2 of (ada, ben); 1 of (dee))",
+        KOfRules(1, (make_quorum_rule(2, ADA, BEN), make_quorum_rule(1, DEE))),
+    ),
+    "brackets around a rule": (
+        "1 of ((2 of (ada, ben)); 1 of (dee))",
+        KOfRules(1, (make_quorum_rule(2, ADA, BEN), make_quorum_rule(1, DEE))),
+    ),
+    "a name that is a number": ("1 of (2, ada)", make_quorum_rule(1, EVE, ADA)),
+    "an operator by its id": (f"1 of ({ADA.operator.id.hex()[:8]})", make_quorum_rule(1, ADA)),
 }
 
 
@@ -99,8 +108,8 @@ def test_any_text_is_a_rule_or_raises_format_error(words: str) -> None:
 def test_a_shared_name_identifies_nobody() -> None:
     """Operators with the same name are shown by id."""
     both = state(namesake())
-    assert operator_label(ADA.operator.id, both) == ADA.operator.id.hex()[:8]
-    assert operator_label(namesake().id, state()) == namesake().id.hex()[:8]  # who is not listed has none
+    assert format_operator_name(ADA.operator.id, both) == ADA.operator.id.hex()[:8]
+    assert format_operator_name(namesake().id, state()) == namesake().id.hex()[:8]  # who is not listed has none
     with pytest.raises(FormatError, match="several operators"):
         find_operator("ada", both.operators)
 

@@ -8,13 +8,13 @@ import pytest
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddMember, AddOperator, DomainChange
 from keystead.core.domain.quorum import Rules
-from keystead.core.domain.state import DEVICE_KEY, Operator, Permission, SlotKind
-from keystead.core.domain.succession import apply
+from keystead.core.domain.state import DEVICE_KEY_BYTES, Operator, Permission, SlotKind
+from keystead.core.domain.succession import apply_request
 from keystead.errors import FormatError, NoDomain
-from tests.simulators.parties import Parties, k_of, member, module, person
+from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
 
 ADA = person("ada")
-PARTIES = Parties([ADA], ["module-1"], Rules(k_of(1, ADA)))
+PARTIES = Parties([ADA], ["module-1"], Rules(make_quorum_rule(1, ADA)))
 MEMBER = member("module-2")
 
 
@@ -28,17 +28,17 @@ def test_a_module_keeps_its_id_when_its_sealing_key_changes() -> None:
 def test_version_0_has_no_newest_domain_key() -> None:
     """Nothing can be encrypted yet."""
     with pytest.raises(NoDomain):
-        _ = PARTIES.state.newest
+        _ = PARTIES.state.newest_key_id
 
 
 def test_members_and_operators_are_found_by_id() -> None:
     """Unknown ids return None."""
     state = PARTIES.state
-    assert state.member(module("module-1").id) == member("module-1")
-    assert state.member(MEMBER.id) is None
-    assert state.operator(ADA.operator.id) == ADA.operator
-    assert state.operators_with(Permission.GOVERN).keys() == {ADA.operator.id}
-    assert not state.operators_with(Permission.SERVE)
+    assert state.find_member(module("module-1").id) == member("module-1")
+    assert state.find_member(MEMBER.id) is None
+    assert state.find_operator(ADA.operator.id) == ADA.operator
+    assert state.get_operators_with(Permission.GOVERN).keys() == {ADA.operator.id}
+    assert not state.get_operators_with(Permission.SERVE)
 
 
 WRONG: dict[str, Callable[[], DomainChange]] = {
@@ -49,8 +49,8 @@ WRONG: dict[str, Callable[[], DomainChange]] = {
     "a name in two lines": lambda: AddMember(msgspec.structs.replace(MEMBER, name="module-2\n")),
     "no name": lambda: AddMember(msgspec.structs.replace(MEMBER, name="")),
     "a short sealing key": lambda: _member(MEMBER.sealing[:-1], SlotKind.FILE),
-    "a device key without a device": lambda: _member(MEMBER.sealing + bytes(DEVICE_KEY), SlotKind.FILE),
-    "a short device key": lambda: _member(MEMBER.sealing + bytes(DEVICE_KEY - 1), SlotKind.PKCS11),
+    "a device key without a device": lambda: _member(MEMBER.sealing + bytes(DEVICE_KEY_BYTES), SlotKind.FILE),
+    "a short device key": lambda: _member(MEMBER.sealing + bytes(DEVICE_KEY_BYTES - 1), SlotKind.PKCS11),
     "a short identity key": lambda: AddMember(msgspec.structs.replace(MEMBER, mldsa65=MEMBER.mldsa65[:-1])),
 }
 
@@ -63,7 +63,7 @@ def _member(sealing: bytes, slot: SlotKind) -> DomainChange:
 
 
 def _operator(permissions: list[int]) -> DomainChange:
-    operator = Operator.of("ben", ADA.key.public, frozenset())
+    operator = Operator.from_public_key("ben", ADA.key.public, frozenset())
     msgspec.structs.force_setattr(operator, "permissions", tuple(permissions))
     return AddOperator(operator)
 
@@ -79,4 +79,4 @@ def test_an_operator_needs_an_ed25519_key() -> None:
     """Other kinds of OpenSSH keys are refused."""
     request = change_request.CODEC.decode(PARTIES.request(AddOperator(Operator("ben", b"ssh-rsa", ()))))
     with pytest.raises(FormatError):
-        apply(PARTIES.state, request, {})
+        apply_request(PARTIES.state, request, {})

@@ -15,15 +15,15 @@ from keystead.core.domain.change_request import (
     ApprovedRequest,
     ChangeRules,
     DomainChange,
-    Recover,
+    RecoverDomain,
     RemoveHost,
     RemoveMember,
     RemoveOperator,
-    format_level,
+    get_required_format_level,
 )
 from keystead.core.domain.domain_token import DomainToken, TokenBody
 from keystead.core.domain.quorum import RequestKind, RoutineRule, Rules
-from keystead.core.domain.state import DEVICE_KEY, DomainKeyEntry, Operator, Permission, SlotKind
+from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainKeyEntry, Operator, Permission, SlotKind
 from keystead.errors import (
     FormatError,
     NotAMember,
@@ -41,14 +41,23 @@ from keystead.errors import (
     WrongVersion,
 )
 from keystead.primitives.labels import Label
-from tests.simulators.parties import LATER, NOW, Parties, k_of, member, module, person, signed
+from tests.simulators.parties import (
+    FIXED_NOW_MS,
+    ONE_HOUR_LATER_MS,
+    Parties,
+    approve_request,
+    make_quorum_rule,
+    member,
+    module,
+    person,
+)
 
 PEOPLE = [person(name) for name in ("ada", "ben", "cleo", "dan", "eve")]
 FRONT_END = person("front-end", Permission.SERVE)
 STRANGER = person("stranger")
 LINK = person("host-b", Permission.LINK)
-CONSTITUTION = k_of(3, *PEOPLE)
-RULES = Rules(CONSTITUTION, (RoutineRule(RequestKind.ADD_DOMAIN_KEY, k_of(2, *PEOPLE)),))
+CONSTITUTION = make_quorum_rule(3, *PEOPLE)
+RULES = Rules(CONSTITUTION, (RoutineRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),))
 SUBSETS = list(chain.from_iterable(combinations(PEOPLE, size) for size in range(len(PEOPLE) + 1)))
 
 COMMANDS: dict[str, tuple[DomainChange, int]] = {
@@ -60,8 +69,8 @@ COMMANDS: dict[str, tuple[DomainChange, int]] = {
     "remove a host": (RemoveHost((module("module-2").id,), (FRONT_END.operator.id,)), 3),
     "add an operator": (AddOperator(STRANGER.operator), 3),
     "remove an operator": (RemoveOperator(FRONT_END.operator.id), 3),
-    "change the rules to those that ask for less": (ChangeRules(Rules(k_of(2, *PEOPLE))), 3),
-    "change the rules to those that ask for more": (ChangeRules(Rules(k_of(4, *PEOPLE))), 4),
+    "change the rules to those that ask for less": (ChangeRules(Rules(make_quorum_rule(2, *PEOPLE))), 3),
+    "change the rules to those that ask for more": (ChangeRules(Rules(make_quorum_rule(4, *PEOPLE))), 4),
 }
 
 
@@ -84,7 +93,7 @@ def test_every_quorum_can_change_the_domain(parties: Parties, name: str) -> None
             with pytest.raises(QuorumNotMet):
                 parties.token(request, *signers)
         else:
-            assert parties.judged(parties.token(request, *signers)).state.version == 1
+            assert parties.verify_successor(parties.token(request, *signers)).state.version == 1
 
 
 def test_a_duplicate_signature_counts_once(parties: Parties) -> None:
@@ -97,33 +106,36 @@ def test_a_duplicate_signature_counts_once(parties: Parties) -> None:
 WRONG_REQUESTS: dict[str, tuple[type[Refusal], Callable[[Parties], ApprovedRequest]]] = {
     "signed by a stranger": (
         UnknownOperator,
-        lambda parties: signed(parties.request(AddDomainKey()), *PEOPLE, STRANGER),
+        lambda parties: approve_request(parties.request(AddDomainKey()), *PEOPLE, STRANGER),
     ),
     "signed by an operator that may not govern": (
         NotPermitted,
-        lambda parties: signed(parties.request(AddDomainKey()), *PEOPLE, FRONT_END),
+        lambda parties: approve_request(parties.request(AddDomainKey()), *PEOPLE, FRONT_END),
     ),
-    "expired": (RequestExpired, lambda parties: signed(parties.request(AddDomainKey(), expires=NOW - 1), *PEOPLE)),
+    "expired": (
+        RequestExpired,
+        lambda parties: approve_request(parties.request(AddDomainKey(), expires=FIXED_NOW_MS - 1), *PEOPLE),
+    ),
     "of another domain": (
         WrongDomain,
-        lambda parties: signed(parties.request(AddDomainKey(), domain=bytes(32)), *PEOPLE),
+        lambda parties: approve_request(parties.request(AddDomainKey(), domain=bytes(32)), *PEOPLE),
     ),
     "of another predecessor": (
         WrongPredecessor,
-        lambda parties: signed(parties.request(AddDomainKey(), predecessor=bytes(32)), *PEOPLE),
+        lambda parties: approve_request(parties.request(AddDomainKey(), predecessor=bytes(32)), *PEOPLE),
     ),
     "with signatures of another request": (
         SignatureError,
         lambda parties: ApprovedRequest(
-            parties.request(AddDomainKey()), signed(parties.request(AddDomainKey()), *PEOPLE).signatures
+            parties.request(AddDomainKey()), approve_request(parties.request(AddDomainKey()), *PEOPLE).signatures
         ),
     ),
     "with another's signature": (
         SignatureError,
-        lambda parties: _with_swapped_signers(signed(parties.request(AddDomainKey()), *PEOPLE)),
+        lambda parties: _with_swapped_signers(approve_request(parties.request(AddDomainKey()), *PEOPLE)),
     ),
-    "without signatures": (QuorumNotMet, lambda parties: signed(parties.request(AddDomainKey()))),
-    "no request": (FormatError, lambda _: signed(b"no request", *PEOPLE)),
+    "without signatures": (QuorumNotMet, lambda parties: approve_request(parties.request(AddDomainKey()))),
+    "no request": (FormatError, lambda _: approve_request(b"no request", *PEOPLE)),
 }
 
 
@@ -141,7 +153,7 @@ def test_invalid_requests_are_refused(parties: Parties, name: str) -> None:
     """Each defect raises its own error."""
     error, make = WRONG_REQUESTS[name]
     with pytest.raises(error) as refused:
-        succession.approve(parties.state, parties.hash, make(parties), NOW)
+        succession.verify_request(parties.state, parties.hash, make(parties), FIXED_NOW_MS)
     assert type(refused.value) is error
 
 
@@ -149,10 +161,10 @@ def test_a_request_is_valid_until_it_expires(parties: Parties) -> None:
     """The expiry itself is still valid. It is not checked once all members promised in time."""
     request = parties.request(AddDomainKey())
     token = parties.token(request, *PEOPLE)
-    parties.judged(token, now=LATER)
+    parties.verify_successor(token, now=ONE_HOUR_LATER_MS)
     with pytest.raises(RequestExpired):
-        parties.judged(token, now=LATER + 1)
-    parties.judged(token, now=None)
+        parties.verify_successor(token, now=ONE_HOUR_LATER_MS + 1)
+    parties.verify_successor(token, now=None)
 
 
 def test_a_replayed_request_is_refused(parties: Parties) -> None:
@@ -163,13 +175,13 @@ def test_a_replayed_request_is_refused(parties: Parties) -> None:
     with pytest.raises(WrongPredecessor):
         parties.token(request, *PEOPLE)
     with pytest.raises(WrongVersion):
-        parties.judged(token)
+        parties.verify_successor(token)
 
 
 def test_a_removed_operator_cannot_sign_or_return(parties: Parties) -> None:
     """Its signature raises a different error than a stranger's."""
     everyone = PEOPLE[:4]
-    parties.follow(parties.token(parties.request(ChangeRules(Rules(k_of(3, *everyone)))), *everyone))
+    parties.follow(parties.token(parties.request(ChangeRules(Rules(make_quorum_rule(3, *everyone)))), *everyone))
     parties.follow(parties.token(parties.request(RemoveOperator(PEOPLE[4].operator.id)), *everyone))
     with pytest.raises(RemovedOperator):
         parties.token(parties.request(AddDomainKey()), *PEOPLE)
@@ -190,13 +202,17 @@ WRONG_CHANGES: dict[str, tuple[type[Refusal], DomainChange]] = {
     "removing an operator that a rule names": (UnsatisfiableRule, RemoveOperator(PEOPLE[0].operator.id)),
     "taking from an operator the permission that a rule needs": (
         UnsatisfiableRule,
-        AddOperator(Operator.of("ada", PEOPLE[0].key.public, frozenset({Permission.SERVE}))),
+        AddOperator(Operator.from_public_key("ada", PEOPLE[0].key.public, frozenset({Permission.SERVE}))),
     ),
     "the rules that are there": (StateMismatch, ChangeRules(RULES)),
-    "rules that name a stranger": (UnsatisfiableRule, ChangeRules(Rules(k_of(1, STRANGER)))),
+    "rules that name a stranger": (UnsatisfiableRule, ChangeRules(Rules(make_quorum_rule(1, STRANGER)))),
     "a constitution weaker than another rule": (
         UnsatisfiableRule,
-        ChangeRules(Rules(k_of(1, *PEOPLE), (RoutineRule(RequestKind.ADD_DOMAIN_KEY, k_of(2, *PEOPLE)),))),
+        ChangeRules(
+            Rules(
+                make_quorum_rule(1, *PEOPLE), (RoutineRule(RequestKind.ADD_DOMAIN_KEY, make_quorum_rule(2, *PEOPLE)),)
+            )
+        ),
     ),
 }
 
@@ -211,7 +227,7 @@ def test_changes_that_do_not_apply_are_refused(parties: Parties, name: str) -> N
 
 def test_the_last_member_cannot_be_removed() -> None:
     """Otherwise the domain could never be changed again."""
-    parties = Parties([PEOPLE[0]], ["module-1"], Rules(k_of(1, PEOPLE[0])))
+    parties = Parties([PEOPLE[0]], ["module-1"], Rules(make_quorum_rule(1, PEOPLE[0])))
     with pytest.raises(StateMismatch, match="no active member"):
         parties.token(parties.request(RemoveMember(module("module-1").id)), PEOPLE[0])
 
@@ -219,8 +235,8 @@ def test_the_last_member_cannot_be_removed() -> None:
 def test_new_rules_need_the_signatures_of_the_new_quorum() -> None:
     """The old quorum must sign as well."""
     ada, ben = PEOPLE[:2]
-    parties = Parties([ada, ben], ["module-1"], Rules(k_of(1, ada)))
-    handover = ChangeRules(Rules(k_of(1, ben)))
+    parties = Parties([ada, ben], ["module-1"], Rules(make_quorum_rule(1, ada)))
+    handover = ChangeRules(Rules(make_quorum_rule(1, ben)))
     with pytest.raises(QuorumNotMet):
         parties.token(parties.request(handover), ada)
     with pytest.raises(QuorumNotMet):
@@ -233,7 +249,7 @@ def test_new_rules_need_the_signatures_of_the_new_quorum() -> None:
 @pytest.mark.parametrize("issuer", ["module-1", "module-2"])
 def test_any_member_can_create_tokens(parties: Parties, issuer: str) -> None:
     """The token names its version, its signers and its issuer."""
-    successor = parties.judged(parties.token(parties.request(AddDomainKey()), *PEOPLE[:2], by=issuer))
+    successor = parties.verify_successor(parties.token(parties.request(AddDomainKey()), *PEOPLE[:2], by=issuer))
     assert successor.state.version == parties.state.version + 1
     assert successor.body.issuer == module(issuer).id
     assert [one.operator for one in successor.body.approved.signatures] == [one.operator.id for one in PEOPLE[:2]]
@@ -249,7 +265,7 @@ def test_a_token_has_the_complete_state(parties: Parties) -> None:
     """This includes members, operators, rules and all domain keys."""
     parties.follow(parties.token(parties.request(AddDomainKey()), *PEOPLE))
     kept = parties.state.domain_keys
-    successor = parties.judged(parties.token(parties.request(AddDomainKey()), *PEOPLE))
+    successor = parties.verify_successor(parties.token(parties.request(AddDomainKey()), *PEOPLE))
     assert successor.state.members == parties.state.members
     assert successor.state.operators == parties.state.operators
     assert successor.state.rules == RULES
@@ -267,7 +283,7 @@ def _tampered(parties: Parties, token: bytes, **changed: object) -> bytes:
 
 def _signed_by(name: str, body: bytes) -> bytes:
     mac = bytes(32)
-    signature = module(name).signing.sign(Label.DOMAIN_TOKEN, domain_token.signed_part(body, mac))
+    signature = module(name).signing.sign(Label.DOMAIN_TOKEN, domain_token.build_signed_content(body, mac))
     return domain_token.CODEC.encode(DomainToken(body, mac, signature))
 
 
@@ -275,8 +291,8 @@ def _lies(parties: Parties, body: TokenBody) -> Iterator[tuple[str, type[Refusal
     """Yield every manipulation that a malicious issuer could try."""
     state = body.state
     replace = msgspec.structs.replace
-    approved = signed(parties.request(AddDomainKey(), domain=bytes(32)), *PEOPLE)
-    kept = DomainKeyEntry(state.domain_keys[0].id, bytes(32), state.domain_keys[0].since)
+    approved = approve_request(parties.request(AddDomainKey(), domain=bytes(32)), *PEOPLE)
+    kept = DomainKeyEntry(state.domain_keys[0].id, bytes(32), state.domain_keys[0].added_version)
     yield "another domain", WrongDomain, {"state": replace(state, domain=bytes(32))}
     yield "a later version", WrongVersion, {"state": replace(state, version=state.version + 1)}
     yield "the same version", WrongVersion, {"state": replace(state, version=state.version - 1)}
@@ -286,7 +302,7 @@ def _lies(parties: Parties, body: TokenBody) -> Iterator[tuple[str, type[Refusal
     yield "a request for another domain", WrongDomain, {"approved": approved}
     yield "an operator more", StateMismatch, {"state": replace(state, operators=(*state.operators, STRANGER.operator))}
     yield "a member less", StateMismatch, {"state": replace(state, members=state.members[:1])}
-    yield "other rules", StateMismatch, {"state": replace(state, rules=Rules(k_of(1, *PEOPLE)))}
+    yield "other rules", StateMismatch, {"state": replace(state, rules=Rules(make_quorum_rule(1, *PEOPLE)))}
     yield (
         "another commitment of a kept key",
         StateMismatch,
@@ -295,7 +311,7 @@ def _lies(parties: Parties, body: TokenBody) -> Iterator[tuple[str, type[Refusal
     yield "not the key that was asked for", StateMismatch, {"state": replace(state, domain_keys=state.domain_keys[:-1])}
     yield "a key less", StateMismatch, {"state": replace(state, domain_keys=state.domain_keys[1:])}
     yield "a key more", StateMismatch, {"state": replace(state, domain_keys=(*state.domain_keys, kept))}
-    yield "a removed operator more", StateMismatch, {"state": replace(state, former=(bytes(16),))}
+    yield "a removed operator more", StateMismatch, {"state": replace(state, removed_operators=(bytes(16),))}
     yield "a package less", StateMismatch, {"packages": body.packages[:1]}
     yield "a sealed key less", StateMismatch, {"sealed_keys": body.sealed_keys[:1]}
 
@@ -307,7 +323,7 @@ def test_a_malicious_issuer_cannot_change_the_state(parties: Parties) -> None:
     body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(token).body)
     for name, error, changed in _lies(parties, body):
         with pytest.raises(Refusal) as refused:
-            parties.judged(_tampered(parties, token, **changed))
+            parties.verify_successor(_tampered(parties, token, **changed))
         assert type(refused.value) is error, name
 
 
@@ -318,21 +334,27 @@ def test_every_flipped_bit_is_refused(parties: Parties) -> None:
         changed = bytearray(token)
         changed[position] ^= 1 << position % 8
         with pytest.raises(Refusal):
-            parties.judged(bytes(changed))
+            parties.verify_successor(bytes(changed))
 
 
 def test_older_processes_are_asked_before_a_host_is_added(parties: Parties) -> None:
     """They cannot read the request, which every token after it builds on."""
     joining = member("module-3")
     host = AddHost(joining, (LINK.operator,))
-    larger = msgspec.structs.replace(host, further=(member("module-4"),))
+    larger = msgspec.structs.replace(host, other_members=(member("module-4"),))
     changes = (AddDomainKey(), AddOperator(LINK.operator), host, larger, AddMember(joining))
-    assert [format_level(signed(parties.request(change), *PEOPLE)) for change in changes] == [1, 2, 2, 3, 1]
+    assert [get_required_format_level(approve_request(parties.request(change), *PEOPLE)) for change in changes] == [
+        1,
+        2,
+        2,
+        3,
+        1,
+    ]
 
 
 def test_older_processes_are_asked_before_domain_keys_are_in_a_device(parties: Parties) -> None:
     """They refuse the longer sealing key, in whatever request."""
     joining = member("module-3")
-    inside = msgspec.structs.replace(joining, sealing=joining.sealing + bytes(DEVICE_KEY), slot=SlotKind.PKCS11)
-    for change in (AddMember(inside), Recover((inside,))):
-        assert format_level(signed(parties.request(change), *PEOPLE)) == 2
+    inside = msgspec.structs.replace(joining, sealing=joining.sealing + bytes(DEVICE_KEY_BYTES), slot=SlotKind.PKCS11)
+    for change in (AddMember(inside), RecoverDomain((inside,))):
+        assert get_required_format_level(approve_request(parties.request(change), *PEOPLE)) == 2

@@ -4,10 +4,10 @@ import pytest
 
 from keystead.core.protocols.module_session.rewrapping import MAX_RECORDS
 from keystead.services.coordinator.domain_key_rotation.rewrapping import (
-    IDLE_AFTER,
+    IDLE_THRESHOLD_SECONDS,
     KEYS_WHILE_BUSY,
     KEYS_WHILE_IDLE,
-    keys_of_frame,
+    choose_frame_size,
 )
 
 
@@ -15,14 +15,14 @@ from keystead.services.coordinator.domain_key_rotation.rewrapping import (
     ("calm", "keys"),
     [
         (0.0, KEYS_WHILE_BUSY),
-        (IDLE_AFTER - 0.001, KEYS_WHILE_BUSY),
-        (IDLE_AFTER, KEYS_WHILE_IDLE),
-        (1000 * IDLE_AFTER, KEYS_WHILE_IDLE),
+        (IDLE_THRESHOLD_SECONDS - 0.001, KEYS_WHILE_BUSY),
+        (IDLE_THRESHOLD_SECONDS, KEYS_WHILE_IDLE),
+        (1000 * IDLE_THRESHOLD_SECONDS, KEYS_WHILE_IDLE),
     ],
 )
 def test_frames_are_large_only_while_modules_are_idle(calm: float, keys: int) -> None:
     """A single customer's request makes them small again for a while."""
-    assert keys_of_frame(calm) == keys
+    assert choose_frame_size(calm) == keys
 
 
 def test_no_frame_exceeds_the_protocols_limit() -> None:

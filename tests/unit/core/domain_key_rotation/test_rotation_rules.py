@@ -8,17 +8,17 @@ from msgspec.structs import replace
 from keystead.core.domain.change_request import AddDomainKey, RetireDomainKey
 from keystead.core.domain.state import DomainState
 from keystead.core.domain_key_rotation.rotation import (
-    ENDED,
+    FINAL_STAGES,
     TRANSITIONS,
-    Cause,
     Rotation,
+    RotationCause,
     RotationEvent,
     RotationLimits,
     RotationStage,
-    dropped_domain_keys,
-    event_from_state,
-    newly_retired_domain_keys,
-    obstacles,
+    detect_rotation_event,
+    find_dropped_domain_keys,
+    find_newly_retired_domain_keys,
+    list_drop_blockers,
 )
 from keystead.errors import RotationDenied
 from keystead.identifiers import DomainKeyId
@@ -35,14 +35,14 @@ def states() -> dict[str, DomainState]:
     before = domain.state
     domain.install(domain.propose(AddDomainKey()))
     added = domain.state
-    domain.install(domain.propose(RetireDomainKey(before.newest)))
+    domain.install(domain.propose(RetireDomainKey(before.newest_key_id)))
     dropped = replace(domain.state, domain_keys=domain.state.domain_keys[1:])
     return {"before": before, "added": added, "retired": domain.state, "dropped": dropped}
 
 
 def rotation(state: DomainState, stage: RotationStage) -> Rotation:
     """Return a rotation at a stage, which replaces all domain keys of a state."""
-    return Rotation(number=1, cause=Cause.ORDER, begun=1, old=(state.newest,), stage=stage)
+    return Rotation(number=1, cause=RotationCause.ORDER, begun=1, old=(state.newest_key_id,), stage=stage)
 
 
 @pytest.mark.parametrize(("stage", "event"), list(product(RotationStage, RotationEvent)))
@@ -52,18 +52,18 @@ def test_only_transitions_in_the_table_are_allowed(
     """Other events are refused, and finished rotations never change."""
     before = rotation(states["before"], stage)
     if (stage, event) in TRANSITIONS:
-        assert before.advanced(event) == replace(before, stage=TRANSITIONS[stage, event])
-        assert stage not in ENDED
+        assert before.apply_event(event) == replace(before, stage=TRANSITIONS[stage, event])
+        assert stage not in FINAL_STAGES
     else:
         with pytest.raises(RotationDenied):
-            before.advanced(event)
+            before.apply_event(event)
 
 
 def test_every_stage_is_reachable_and_can_finish() -> None:
     """The state machine has no dead ends."""
     reached = set(TRANSITIONS.values()) | {RotationStage.PLANNED}
     assert reached == set(RotationStage)
-    for stage in set(RotationStage) - ENDED:
+    for stage in set(RotationStage) - FINAL_STAGES:
         assert _ends(stage)
 
 
@@ -72,7 +72,7 @@ def _ends(stage: RotationStage) -> bool:
     while following - seen:
         seen |= following
         following = {after for (before, _), after in TRANSITIONS.items() if before in seen}
-    return not seen.isdisjoint(ENDED)
+    return not seen.isdisjoint(FINAL_STAGES)
 
 
 MATRIX = {
@@ -93,7 +93,7 @@ def test_the_installed_state_advances_a_rotation(
     states: dict[str, DomainState], stage: RotationStage, name: str
 ) -> None:
     """The key counts as added, retired or dropped once all members have that state."""
-    assert event_from_state(rotation(states["before"], stage), states[name]) is MATRIX[stage, name]
+    assert detect_rotation_event(rotation(states["before"], stage), states[name]) is MATRIX[stage, name]
 
 
 @pytest.mark.parametrize(
@@ -101,28 +101,28 @@ def test_the_installed_state_advances_a_rotation(
     [
         (RotationLimits(), 10**12, 10**12, None),
         (RotationLimits(age=100), 99, 10**12, None),
-        (RotationLimits(age=100), 100, 0, Cause.AGE),
+        (RotationLimits(age=100), 100, 0, RotationCause.AGE),
         (RotationLimits(operations=7), 10**12, 6, None),
-        (RotationLimits(operations=7), 0, 7, Cause.OPERATIONS),
-        (RotationLimits(age=100, operations=7), 100, 7, Cause.AGE),
+        (RotationLimits(operations=7), 0, 7, RotationCause.OPERATIONS),
+        (RotationLimits(age=100, operations=7), 100, 7, RotationCause.AGE),
     ],
 )
 def test_age_and_operations_trigger_a_rotation(
-    limits: RotationLimits, age: int, operations: int, cause: Cause | None
+    limits: RotationLimits, age: int, operations: int, cause: RotationCause | None
 ) -> None:
     """They do at the limit, not below it, and never without a limit."""
-    assert limits.cause(age, operations) is cause
+    assert limits.get_due_cause(age, operations) is cause
 
 
 def test_no_domain_key_is_dropped_that_a_replica_may_need(states: dict[str, DomainState]) -> None:
     """The replica may take over the database, with records from before their rewrap."""
-    (reason,) = obstacles(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW, ["standby-2"])
+    (reason,) = list_drop_blockers(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW, ["standby-2"])
     assert "standby-2" in reason
 
 
 def test_a_drop_without_obstacles(states: dict[str, DomainState]) -> None:
     """All keys are rewrapped, the retirement period is over, and a newer backup exists."""
-    assert obstacles(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW) == ()
+    assert list_drop_blockers(_ready(states), states["retired"], 0, [NEEDS_NONE], NOW) == ()
 
 
 @pytest.mark.parametrize(
@@ -143,35 +143,37 @@ def test_each_missing_condition_is_an_obstacle(
     words: str,
 ) -> None:
     """Each one is reported in words."""
-    (told,) = obstacles(replace(_ready(states), **changed), states["retired"], live, backups, now)
+    (told,) = list_drop_blockers(replace(_ready(states), **changed), states["retired"], live, backups, now)
     assert words in told
 
 
 def test_a_backup_that_needs_an_old_domain_key_does_not_count(states: dict[str, DomainState]) -> None:
     """It started after the last rewrap by the clock, but contains earlier records."""
-    old, new = states["before"].newest, states["added"].newest
-    (told,) = obstacles(_ready(states), states["retired"], 0, [frozenset({old, new})], NOW)
+    old, new = states["before"].newest_key_id, states["added"].newest_key_id
+    (told,) = list_drop_blockers(_ready(states), states["retired"], 0, [frozenset({old, new})], NOW)
     assert "does not need the old domain keys" in told
-    assert obstacles(_ready(states), states["retired"], 0, [frozenset({old, new}), frozenset({new})], NOW) == ()
+    assert (
+        list_drop_blockers(_ready(states), states["retired"], 0, [frozenset({old, new}), frozenset({new})], NOW) == ()
+    )
 
 
 def test_only_the_backup_can_be_waived(states: dict[str, DomainState]) -> None:
     """Records that still need the old key remain an obstacle."""
     waived = replace(_ready(states), waived=True)
-    assert obstacles(waived, states["retired"], 0, [], NOW) == ()
-    assert len(obstacles(waived, states["retired"], 1, [], NOW)) == 1
+    assert list_drop_blockers(waived, states["retired"], 0, [], NOW) == ()
+    assert len(list_drop_blockers(waived, states["retired"], 1, [], NOW)) == 1
 
 
 def test_retired_and_dropped_domain_keys_are_found(states: dict[str, DomainState]) -> None:
     """They are the difference between two states."""
-    old = states["before"].newest
-    assert newly_retired_domain_keys(states["added"], states["retired"]) == {old}
-    assert newly_retired_domain_keys(states["retired"], states["dropped"]) == set()
-    assert dropped_domain_keys(states["retired"], states["dropped"]) == {old}
-    assert dropped_domain_keys(states["before"], states["added"]) == set()
+    old = states["before"].newest_key_id
+    assert find_newly_retired_domain_keys(states["added"], states["retired"]) == {old}
+    assert find_newly_retired_domain_keys(states["retired"], states["dropped"]) == set()
+    assert find_dropped_domain_keys(states["retired"], states["dropped"]) == {old}
+    assert find_dropped_domain_keys(states["before"], states["added"]) == set()
 
 
 def _ready(states: dict[str, DomainState]) -> Rotation:
-    retirement = states["retired"].parameters.retirement
+    retirement = states["retired"].parameters.retirement_ms
     moved = rotation(states["before"], RotationStage.RETIRED)
     return replace(moved, retired=NOW - retirement, rewrapped=5, last_rewrap=NOW - 50_000)

@@ -2,15 +2,15 @@
 
 from msgspec.structs import replace
 
-from keystead.core.identities.differences import MEMBERS, differences
+from keystead.core.identities.differences import AUDITED_FIELDS, describe_differences
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
-from keystead.core.identities.register import Identity, LongTermKey
-from keystead.core.identities.sealing_keys import Holders, StoredRegister
+from keystead.core.identities.principals import Identity, LongTermKey
+from keystead.core.identities.store import IdentityStore, KeyHolders
 
 IAM = "arn:aws:iam::111122223333:"
 ADA = Identity(f"{IAM}user/ada", "AIDAADA", ("{}",), policy_names=("read",), keys=(LongTermKey("AKIA1", b""),))
 POLICY = ManagedPolicy(f"{IAM}policy/sign", "ANPASIGN", (PolicyVersion(1, "{}", 1),), 1, 1)
-BEFORE = StoredRegister((ADA,), policies=(POLICY,))
+BEFORE = IdentityStore((ADA,), policies=(POLICY,))
 NOT_COMPARED = {
     # compared part by part
     *("identities", "issuers", "policies", "keys", "policy_names", "managed"),
@@ -21,29 +21,29 @@ NOT_COMPARED = {
 
 def test_no_member_is_forgotten() -> None:
     """A new member of the register has to be named in the trail."""
-    fields = {field for kind in MEMBERS for field in kind.__struct_fields__}
-    assert fields - NOT_COMPARED == {member for names in MEMBERS.values() for member in names}
+    fields = {field for kind in AUDITED_FIELDS for field in kind.__struct_fields__}
+    assert fields - NOT_COMPARED == {member for names in AUDITED_FIELDS.values() for member in names}
 
 
 def test_parts_are_named_with_what_became_of_them() -> None:
     """Access keys by their ids, inline policies by name, managed ones by ARN."""
     keys = (LongTermKey("AKIA1", b"", active=False), LongTermKey("AKIA2", b""))
     after = replace(ADA, policies=('{"a":1}', "{}"), policy_names=("read", "own"), keys=keys, managed=(POLICY.arn,))
-    assert differences(BEFORE, replace(BEFORE, identities=(after,))) == {
+    assert describe_differences(BEFORE, replace(BEFORE, identities=(after,))) == {
         ADA.arn: {
             "accessKeys": "AKIA1 deactivated, AKIA2 created",
             "policies": "read changed, own created",
             "managedPolicies": f"{POLICY.arn} created",
         }
     }
-    assert differences(BEFORE, replace(BEFORE, identities=())) == {ADA.arn: {"change": "deleted"}}
+    assert describe_differences(BEFORE, replace(BEFORE, identities=())) == {ADA.arn: {"change": "deleted"}}
 
 
 def test_others_are_named_by_their_members() -> None:
     """Former names are there too."""
-    after = replace(BEFORE, policies=(replace(POLICY, tags={"team": "red"}),), holders=Holders(2))
+    after = replace(BEFORE, policies=(replace(POLICY, tags={"team": "red"}),), holders=KeyHolders(2))
     moved = replace(ADA, arn=f"{IAM}user/eve", boundary="{}")
-    assert differences(BEFORE, replace(after, identities=(moved,))) == {
+    assert describe_differences(BEFORE, replace(after, identities=(moved,))) == {
         "register": {"change": "holders"},
         moved.arn: {"change": "ARN, permissions boundary", "formerArn": ADA.arn},
         POLICY.arn: {"change": "tags"},

@@ -9,10 +9,10 @@ from keystead.core.identities.entry_fields import record_version
 from keystead.core.identities.issuers import Issuer, IssuerKey
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
 from keystead.core.identities.merging import merge_stores
-from keystead.core.identities.register import Identity, LongTermKey
-from keystead.core.identities.sealing_keys import SealingKey, StoredRegister
-from keystead.core.identities.session_ends import EndedSessions
-from keystead.core.policy.document import PolicyKind, parse
+from keystead.core.identities.principals import Identity, LongTermKey
+from keystead.core.identities.revocations import Revocation
+from keystead.core.identities.store import IdentityStore, SealingKey
+from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.identifiers import OperatorId
 
 IAM = "arn:aws:iam::111122223333:"
@@ -27,7 +27,7 @@ def write_policy(*effects_and_actions):
 
 
 def read_policy(text):
-    parse(text, PolicyKind.IDENTITY)
+    parse_policy(text, PolicyKind.IDENTITY)
     return {f"{statement['Effect']} {statement['Action']}" for statement in json.loads(text)["Statement"]}
 
 
@@ -42,7 +42,7 @@ ADA = Identity(f"{IAM}user/ada", "AIDAADA", (BROAD,), policy_names=("use",), key
 ISSUER_KEYS = tuple(IssuerKey(name, "RS256", name.encode()) for name in "123")
 ISSUER = Issuer(name="login", url="https://login", audiences=("keys",), keys=ISSUER_KEYS)
 SEALING_KEYS = (SealingKey(1, bytes(32)),)
-EMPTY = StoredRegister((), SEALING_KEYS, SEALING_KEYS)
+EMPTY = IdentityStore((), SEALING_KEYS, SEALING_KEYS)
 BASE = record_version(
     EMPTY, replace(EMPTY, identities=(ROOT, ADA), policies=(POLICY,), issuers=(ISSUER,)), OperatorId(bytes(16)), 1
 )
@@ -65,7 +65,7 @@ def merge(first, second):
 def test_every_field_of_the_store_is_merged():
     """A new field has to be handled in ``merge_stores``, which would otherwise reset it."""
     merged = {"identities", "policies", "issuers", "ended", "holders", "storage", "trail", "history"}
-    assert set(StoredRegister.__struct_fields__) == merged | {"session_keys", "bucket_keys", "key_store_keys"}
+    assert set(IdentityStore.__struct_fields__) == merged | {"session_keys", "bucket_keys", "key_store_keys"}
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,7 @@ def test_a_deletion_wins_over_a_change():
 
 def test_a_policy_that_both_sides_changed_has_their_shared_allows_and_all_denials():
     stored, conflicts = merge(change_ada(policies=(NARROWED,)), change_ada(policies=(GUARDED,)))
-    assert (read_policy(stored.identities[1].inline["use"]), conflicts) == (INTERSECTION, (ADA.arn,))
+    assert (read_policy(stored.identities[1].inline_policies["use"]), conflicts) == (INTERSECTION, (ADA.arn,))
     stored, _ = merge(change_ada(boundary=NARROWED), change_ada(boundary=POLICY.arn))
     assert read_policy(stored.identities[1].boundary) == INTERSECTION
     stored, _ = merge(*[{"identities": (replace(ROOT, policies=(text,)), ADA)} for text in (NARROWED, GUARDED)])
@@ -115,7 +115,7 @@ def test_managed_policies_without_a_shared_statement_become_a_valid_one_without_
     (policy,) = merge(
         *[{"policies": (replace(POLICY, versions=(PolicyVersion(1, text, 2),)),)} for text in texts]
     ).stored.policies
-    parse(policy.text, PolicyKind.IDENTITY)
+    parse_policy(policy.text, PolicyKind.IDENTITY)
     assert "Allow" not in policy.text
 
 
@@ -123,13 +123,13 @@ def test_a_policy_that_one_side_deleted_and_the_other_attached_leaves_its_denial
     bob = Identity(f"{IAM}user/bob", "AIDABOB", managed=(POLICY.arn,))
     stored, _ = merge(change_ada(managed=()) | {"policies": ()}, {"identities": (ROOT, ADA, bob)})
     assert stored.identities[2].managed == ()
-    assert read_policy(stored.identities[2].inline["merged-use"]) == {"Deny kms:CreateGrant"}
+    assert read_policy(stored.identities[2].inline_policies["merged-use"]) == {"Deny kms:CreateGrant"}
 
 
 def test_without_a_history_a_one_sided_attachment_leaves_its_denials():
     sides = [replace(BASE, history=None, **change) for change in ({}, change_ada(managed=()))]
     ada = merge_stores(*sides).stored.identities[1]
-    assert (ada.managed, read_policy(ada.inline["merged-use"])) == ((), {"Deny kms:CreateGrant"})
+    assert (ada.managed, read_policy(ada.inline_policies["merged-use"])) == ((), {"Deny kms:CreateGrant"})
 
 
 def test_of_two_users_with_one_name_the_younger_stays():
@@ -139,7 +139,7 @@ def test_of_two_users_with_one_name_the_younger_stays():
 
 
 def test_withdrawn_keys_of_an_issuer_and_ended_sessions_stay_so():
-    first = {"issuers": (replace(ISSUER, keys=ISSUER_KEYS[1:]),), "ended": (EndedSessions("AIDAADA", 9),)}
-    second = {"issuers": (replace(ISSUER, keys=ISSUER_KEYS[:2]),), "ended": (EndedSessions("AIDAADA", 7),)}
+    first = {"issuers": (replace(ISSUER, keys=ISSUER_KEYS[1:]),), "ended": (Revocation("AIDAADA", 9),)}
+    second = {"issuers": (replace(ISSUER, keys=ISSUER_KEYS[:2]),), "ended": (Revocation("AIDAADA", 7),)}
     stored, _ = merge(first, second)
-    assert (stored.issuers[0].keys, stored.ended) == (ISSUER_KEYS[1:2], (EndedSessions("AIDAADA", 9),))
+    assert (stored.issuers[0].keys, stored.ended) == (ISSUER_KEYS[1:2], (Revocation("AIDAADA", 9),))

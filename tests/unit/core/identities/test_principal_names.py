@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.core.identities.register import Identity, PrincipalNames
+from keystead.core.identities.principals import Identity, PrincipalNames
 
 ACCOUNT = "123456789012"
 IAM, STS = f"arn:aws:iam::{ACCOUNT}", f"arn:aws:sts::{ACCOUNT}"
@@ -41,11 +41,13 @@ MISSING = [
 def test_registered_principals_exist_by_arn_and_unique_id(arn: str, unique_id: str) -> None:
     """So do all sessions of a role and all federated users of an account. Accounts have one name."""
     assert (
-        PrincipalNames(REGISTER).existing([arn]) == PrincipalNames(REGISTER).existing([unique_id]) == {arn: unique_id}
+        PrincipalNames(REGISTER).find_existing([arn])
+        == PrincipalNames(REGISTER).find_existing([unique_id])
+        == {arn: unique_id}
     )
 
 
 @pytest.mark.parametrize("name", MISSING)
 def test_other_principals_do_not_exist(name: str) -> None:
     """Such as a user with another path, or a session of an unknown role."""
-    assert PrincipalNames(REGISTER).existing([name]) == {}
+    assert PrincipalNames(REGISTER).find_existing([name]) == {}

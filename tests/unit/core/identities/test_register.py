@@ -3,31 +3,31 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.register import (
-    MOST_KEYS,
-    MOST_TAGS,
-    POLICIES_SIZE,
-    TAG_KEY,
-    TAG_VALUE,
+from keystead.core.identities.principals import (
+    MAX_ACCESS_KEYS,
+    MAX_TAG_KEY_CHARACTERS,
+    MAX_TAG_VALUE_CHARACTERS,
+    MAX_TAGS,
+    MAX_TOTAL_POLICY_BYTES,
     AccessKey,
+    Identities,
     Identity,
     LongTermKey,
-    Register,
-    account_policies,
     add_access_key,
-    arn_of,
+    expand_to_arn,
     find_identity,
+    get_unique_id_prefix,
+    index_account_policies,
     put_identity,
     remove_access_key,
     remove_identity,
-    unique_id_prefix,
 )
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 
 ROOT = Identity("arn:aws:iam::123456789012:root", "123456789012")
 ALICE = Identity("arn:aws:iam::123456789012:user/alice", "AIDAALICE", ("{}",), "", {"team": "red"})
 APP = Identity("arn:aws:iam::123456789012:role/app", "AROAAPP")
-REGISTER: Register = (ROOT, ALICE, APP)
+REGISTER: Identities = (ROOT, ALICE, APP)
 KEY = AccessKey("AKIAONE", b"secret")
 
 
@@ -49,7 +49,7 @@ def test_a_default_key_has_the_form_of_one(key: str) -> None:
 )
 def test_root_users_users_and_roles_are_identities(name: str, prefix: str) -> None:
     """Each kind has its prefix of unique ids."""
-    assert unique_id_prefix(name) == prefix
+    assert get_unique_id_prefix(name) == prefix
 
 
 @pytest.mark.parametrize(
@@ -67,12 +67,12 @@ def test_root_users_users_and_roles_are_identities(name: str, prefix: str) -> No
 def test_other_arns_are_not_identities(name: str) -> None:
     """In particular sessions."""
     with pytest.raises(UsageError, match="is not a root user"):
-        unique_id_prefix(name)
+        get_unique_id_prefix(name)
 
 
 def test_a_name_without_arn_belongs_to_the_first_account() -> None:
     """That of the installation's own root user."""
-    assert arn_of(REGISTER, "user/alice") == ALICE.arn
+    assert expand_to_arn(REGISTER, "user/alice") == ALICE.arn
     assert find_identity(REGISTER, "role/app") is find_identity(REGISTER, APP.arn) is APP
     for register, name in ((REGISTER, "user/bob"), ((), "root")):
         with pytest.raises(NotFoundError):
@@ -94,7 +94,7 @@ def test_replacing_an_identity_keeps_unique_id_and_access_keys() -> None:
 def test_access_keys_can_be_rotated() -> None:
     """There can be two at a time."""
     register = REGISTER
-    for number in range(MOST_KEYS):
+    for number in range(MAX_ACCESS_KEYS):
         register = add_access_key(register, ALICE.arn, AccessKey(f"AKIA{number}", b"secret"))
     with pytest.raises(ForbiddenError, match="already"):
         add_access_key(register, ALICE.arn, KEY)
@@ -117,7 +117,7 @@ def test_a_root_user_with_policies_cannot_be_removed_before_the_others() -> None
     other = Identity("arn:aws:iam::210987654321:root", "210987654321", ("{}",))
     bob = Identity("arn:aws:iam::210987654321:user/bob", "AIDABOB")
     register = put_identity(put_identity(REGISTER, other), bob)
-    assert account_policies(register) == {ROOT.account: (), other.account: ("{}",)}
+    assert index_account_policies(register) == {ROOT.account: (), other.account: ("{}",)}
     with pytest.raises(ForbiddenError, match="apply to other principals"):
         remove_identity(register, other.arn)
     assert remove_identity(remove_identity(register, bob.arn), other.arn) == REGISTER
@@ -127,20 +127,20 @@ def test_a_root_user_with_policies_cannot_be_removed_before_the_others() -> None
 WRONG: dict[str, Identity] = {
     "a boundary of a root user": Identity(ROOT.arn, ROOT.unique_id, (), "{}"),
     "tags of a root user": Identity(ROOT.arn, ROOT.unique_id, tags={"team": "red"}),
-    "long policies": Identity(ALICE.arn, "AIDAALICE", ("x" * POLICIES_SIZE,), "x"),
+    "long policies": Identity(ALICE.arn, "AIDAALICE", ("x" * MAX_TOTAL_POLICY_BYTES,), "x"),
     "a name that another path has": Identity("arn:aws:iam::123456789012:role/team/app", "AROAOTHER"),
-    "many tags": Identity(ALICE.arn, "AIDAALICE", tags={str(number): "" for number in range(MOST_TAGS + 1)}),
+    "many tags": Identity(ALICE.arn, "AIDAALICE", tags={str(number): "" for number in range(MAX_TAGS + 1)}),
     "tags that differ in case": Identity(ALICE.arn, "AIDAALICE", tags={"Team": "red", "team": "blue"}),
     "a reserved tag": Identity(ALICE.arn, "AIDAALICE", tags={"AWS:x": ""}),
     "a tag without a key": Identity(ALICE.arn, "AIDAALICE", tags={"": "red"}),
-    "a long tag": Identity(ALICE.arn, "AIDAALICE", tags={"team": "x" * (TAG_VALUE + 1)}),
+    "a long tag": Identity(ALICE.arn, "AIDAALICE", tags={"team": "x" * (MAX_TAG_VALUE_CHARACTERS + 1)}),
 }
 
 
 def test_attachments_up_to_the_limits_are_accepted() -> None:
     """Tags as in AWS IAM, and policies that fit in each request."""
-    tags = {f"{number:0{TAG_KEY}}": "x" * TAG_VALUE for number in range(MOST_TAGS)}
-    full = Identity(ALICE.arn, ALICE.unique_id, ("x" * (POLICIES_SIZE - 1),), "x", tags)
+    tags = {f"{number:0{MAX_TAG_KEY_CHARACTERS}}": "x" * MAX_TAG_VALUE_CHARACTERS for number in range(MAX_TAGS)}
+    full = Identity(ALICE.arn, ALICE.unique_id, ("x" * (MAX_TOTAL_POLICY_BYTES - 1),), "x", tags)
     assert find_identity(put_identity(REGISTER, full), ALICE.arn) == full
 
 

@@ -4,11 +4,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from keystead.core.identities.legacy_format import encode_legacy_store
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
-from keystead.core.identities.register import AccessKey, Identity, LongTermKey, add_access_key
-from keystead.core.identities.released_form import released_form
-from keystead.core.identities.sealing_keys import StoredRegister
-from keystead.core.identities.session_ends import EndedSessions
+from keystead.core.identities.principals import AccessKey, Identity, LongTermKey, add_access_key
+from keystead.core.identities.revocations import Revocation
+from keystead.core.identities.store import IdentityStore
 from keystead.errors import NeedsHigherLevel
 
 ARN = "arn:aws:iam::123456789012:role/app"
@@ -21,7 +21,7 @@ POLICY = ManagedPolicy("arn:aws:iam::123456789012:policy/read", "ANPAREAD", (Pol
 def test_identities_are_written_as_before() -> None:
     """Byte for byte, without the times at which they and their keys were made."""
     timed = replace(APP, created=7, keys=(LongTermKey("AKIAONE", b"secret", 7),))
-    assert released_form(StoredRegister((timed,))) == msgspec.msgpack.encode([OLD])
+    assert encode_legacy_store(IdentityStore((timed,))) == msgspec.msgpack.encode([OLD])
 
 
 def test_what_was_written_before_is_read() -> None:
@@ -46,19 +46,19 @@ def test_what_was_written_before_is_read() -> None:
 def test_what_those_versions_would_ignore_is_refused(fields: dict[str, object]) -> None:
     """An inactive key would be active for them, a boundary no policy, and an empty secret a secret."""
     with pytest.raises(NeedsHigherLevel):
-        released_form(StoredRegister((replace(APP, **fields),)))
+        encode_legacy_store(IdentityStore((replace(APP, **fields),)))
 
 
 def test_managed_policies_are_refused() -> None:
     """Even unattached ones, which would be lost."""
     with pytest.raises(NeedsHigherLevel):
-        released_form(StoredRegister((APP,), policies=(POLICY,)))
+        encode_legacy_store(IdentityStore((APP,), policies=(POLICY,)))
 
 
 def test_ended_sessions_are_refused() -> None:
     """They would go on."""
     with pytest.raises(NeedsHigherLevel):
-        released_form(StoredRegister((APP,), ended=(EndedSessions("AROAAPP", 7),)))
+        encode_legacy_store(IdentityStore((APP,), ended=(Revocation("AROAAPP", 7),)))
 
 
 def test_an_access_key_of_an_identity_has_its_time() -> None:

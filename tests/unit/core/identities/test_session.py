@@ -7,15 +7,15 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.register import AccessKey, Identity
+from keystead.core.identities.principals import AccessKey, Identity
 from keystead.core.identities.session import (
-    SESSION,
-    SIZE,
+    MAX_PACKED_BYTES,
+    SESSION_CODEC,
     StsSession,
+    build_credential_conditions,
     check_session,
+    format_principal_arn,
     is_usable,
-    request_context,
-    session_principal,
 )
 from keystead.errors import UsageError
 
@@ -62,11 +62,11 @@ def test_only_role_sessions_have_names_policies_and_tags(members: dict[str, Any]
 
 
 @pytest.mark.parametrize(
-    "members", [{"name": ""}, {"name": "a b"}, {"policies": ("x" * (SIZE + 1),)}, {"tags": {"aws:a": ""}}]
+    "members", [{"name": ""}, {"name": "a b"}, {"policies": ("x" * (MAX_PACKED_BYTES + 1),)}, {"tags": {"aws:a": ""}}]
 )
 def test_role_sessions_have_valid_names_and_limits(members: dict[str, Any]) -> None:
     """Values at the limits are accepted."""
-    check_session(*session_of("role", policies=("x" * SIZE,)))
+    check_session(*session_of("role", policies=("x" * MAX_PACKED_BYTES,)))
     with pytest.raises(UsageError):
         check_session(*session_of("role", **members))
 
@@ -82,18 +82,18 @@ def test_role_sessions_have_valid_names_and_limits(members: dict[str, Any]) -> N
 def test_only_role_sessions_have_their_own_arn(kind: str, arn: str, user_id: str | None) -> None:
     """With temporary credentials, other identities keep theirs."""
     session, identity = session_of(kind)
-    assert session_principal(identity, session) == arn
-    assert request_context(identity, session).get("aws:userid") == user_id
+    assert format_principal_arn(identity, session) == arn
+    assert build_credential_conditions(identity, session).get("aws:userid") == user_id
 
 
 def test_sessions_without_a_chain_are_written_as_in_version_0_2() -> None:
     """Its services read them while an upgrade lasts, and their own sessions stay valid."""
     session, _ = session_of("role", policies=(STATEMENT,), tags={"team": "red"})
-    written = SESSION.encode(session)
+    written = SESSION_CODEC.encode(session)
     assert len(msgspec.msgpack.decode(written)) == 9
-    assert SESSION.decode(written) == session
+    assert SESSION_CODEC.decode(written) == session
     chained, _ = session_of("role", origin="AKIA", first=3, source_identity="alice")
-    assert SESSION.decode(SESSION.encode(chained)) == chained
+    assert SESSION_CODEC.decode(SESSION_CODEC.encode(chained)) == chained
 
 
 @pytest.mark.parametrize(

@@ -2,9 +2,9 @@
 
 import pytest
 
-from keystead.core.identities.register import AccessKey, Identity
+from keystead.core.identities.principals import AccessKey, Identity
+from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS, Revocation, RevocationChecker, add_revocation
 from keystead.core.identities.session import StsSession
-from keystead.core.identities.session_ends import LASTING, EndedSessions, SessionEnds, with_ended
 
 NOW = 1_700_000_000_000
 REGISTER = (
@@ -29,7 +29,7 @@ CHAINED = {
 def has_ended(ended=(), register=REGISTER, **members):
     """Whether the session has ended, given what the register says."""
     keys = [key.id for identity in register for key in identity.keys]
-    return SessionEnds({*keys, *[identity.unique_id for identity in register]}, ended).has_ended(
+    return RevocationChecker({*keys, *[identity.unique_id for identity in register]}, ended).is_revoked(
         StsSession(**(CHAINED | members))
     )
 
@@ -38,9 +38,9 @@ def has_ended(ended=(), register=REGISTER, **members):
 def test_each_name_in_its_past_ends_a_session_that_began_before(name):
     """The first login counts: whoever takes the same role again within a chain does not escape."""
     assert not has_ended()
-    assert has_ended((EndedSessions(name, NOW - 999),))
-    assert not has_ended((EndedSessions(name, NOW - 1_000),))
-    assert not has_ended((EndedSessions("AROAOTHER", NOW),))
+    assert has_ended((Revocation(name, NOW - 999),))
+    assert not has_ended((Revocation(name, NOW - 1_000),))
+    assert not has_ended((Revocation("AROAOTHER", NOW),))
 
 
 @pytest.mark.parametrize("gone", [0, 1])
@@ -54,7 +54,10 @@ def test_a_session_that_an_operator_opened_needs_no_access_key():
 
 
 def test_the_latest_end_counts_and_is_forgotten_when_no_session_is_left():
-    ended = with_ended(with_ended((), "AKIAALICE", NOW, NOW), "AKIAALICE", NOW - 5, NOW)
-    assert ended == (EndedSessions("AKIAALICE", NOW),)
-    assert with_ended(ended, "AROAAPP", NOW, NOW + LASTING - 1) == (*ended, EndedSessions("AROAAPP", NOW))
-    assert with_ended(ended, "AROAAPP", NOW, NOW + LASTING) == (EndedSessions("AROAAPP", NOW),)
+    ended = add_revocation(add_revocation((), "AKIAALICE", NOW, NOW), "AKIAALICE", NOW - 5, NOW)
+    assert ended == (Revocation("AKIAALICE", NOW),)
+    assert add_revocation(ended, "AROAAPP", NOW, NOW + MAX_SESSION_DURATION_MS - 1) == (
+        *ended,
+        Revocation("AROAAPP", NOW),
+    )
+    assert add_revocation(ended, "AROAAPP", NOW, NOW + MAX_SESSION_DURATION_MS) == (Revocation("AROAAPP", NOW),)

@@ -5,8 +5,8 @@ from hypothesis import strategies as st
 from msgspec.structs import astuple
 
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
-from keystead.core.identities.register import Identity, LongTermKey
-from keystead.core.identities.sealing_keys import SealingKey, StoredRegister
+from keystead.core.identities.principals import Identity, LongTermKey
+from keystead.core.identities.store import IdentityStore, SealingKey
 from keystead.core.identities.store_index import StoreIndex
 from keystead.services.authentication.store_codec import StoreCodec, encode_store
 
@@ -23,7 +23,7 @@ POLICIES = [
     for text in ("{}", "{ }")
 ]
 STORES = st.builds(
-    lambda identities, policies: StoredRegister(tuple(identities), KEYS, KEYS, policies=tuple(policies)),
+    lambda identities, policies: IdentityStore(tuple(identities), KEYS, KEYS, policies=tuple(policies)),
     st.lists(st.sampled_from(IDENTITIES), max_size=20)
     | st.lists(st.sampled_from(IDENTITIES), unique_by=lambda identity: identity.arn),
     st.lists(st.sampled_from(POLICIES), max_size=3),
@@ -37,10 +37,10 @@ def list_tables(index):
 
 @given(st.lists(STORES, min_size=2, max_size=4))
 def test_an_updated_index_equals_a_new_one(versions):
-    index, before = StoreIndex(), StoredRegister()
+    index, before = StoreIndex(), IdentityStore()
     for stored in versions:
         index, before = index.apply_change(before, stored), stored
-        assert list_tables(index) == list_tables(StoreIndex().apply_change(StoredRegister(), stored))
+        assert list_tables(index) == list_tables(StoreIndex().apply_change(IdentityStore(), stored))
 
 
 @given(st.lists(STORES, min_size=2, max_size=4))

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from keystead.core.identities.register import Identity, PrincipalNames
-from keystead.core.identities.trust import compiled_trust, shown_trust_policy, trust_policy
-from keystead.core.policy.decision import Allowed
+from keystead.core.identities.principals import Identity, PrincipalNames
+from keystead.core.identities.trust import compile_trust_policy, prepare_trust_policy, render_trust_policy
+from keystead.core.policy.decision import Allow
 from keystead.core.policy.evaluation import evaluate
-from keystead.core.policy.principals import principal
+from keystead.core.policy.principals import build_principal
 from keystead.core.policy.request import EvaluationRequest
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId
@@ -37,20 +37,20 @@ def for_token(subject, operator="StringLike", **audience):
 def admits(stored, unique_id, arn=ALICE):
     """Whether a user with this id, who has no other policies, may take the role."""
     asked = EvaluationRequest(
-        principal=principal(arn, unique_id=unique_id),
+        principal=build_principal(arn, unique_id=unique_id),
         action="sts:AssumeRole",
         resource=APP,
         resource_account=AccountId(ACCOUNT),
     )
-    return isinstance(evaluate(asked, compiled_trust(stored), ()), Allowed)
+    return isinstance(evaluate(asked, compile_trust_policy(stored), ()), Allow)
 
 
 def test_whoever_gets_the_name_of_a_former_user_cannot_take_his_roles():
-    stored = trust_policy(written(), NAMES)
+    stored = prepare_trust_policy(written(), NAMES)
     assert admits(stored, "AIDAALICEALICEALICE")
     assert not admits(stored, "AIDAANOTHERANOTHER")
-    assert shown_trust_policy(stored, NAMES) == written()
-    assert "AIDAALICEALICEALICE" in shown_trust_policy(stored, PrincipalNames(()))
+    assert render_trust_policy(stored, NAMES) == written()
+    assert "AIDAALICEALICEALICE" in render_trust_policy(stored, PrincipalNames(()))
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_whoever_gets_the_name_of_a_former_user_cannot_take_his_roles():
     ],
 )
 def test_valid_policies_are_accepted(members):
-    assert trust_policy(written(**members), NAMES)
+    assert prepare_trust_policy(written(**members), NAMES)
 
 
 @pytest.mark.parametrize(
@@ -83,14 +83,14 @@ def test_valid_policies_are_accepted(members):
 )
 def test_a_policy_that_would_not_do_what_it_says_is_refused(members):
     with pytest.raises(ServiceError, match="MalformedPolicyDocument"):
-        trust_policy(written(**members), NAMES)
+        prepare_trust_policy(written(**members), NAMES)
 
 
 def test_excepting_principals_is_refused():
     """Everybody else in the world would be admitted."""
     statement = {"Effect": "Allow", "NotPrincipal": {"AWS": ALICE}, "Action": "sts:AssumeRole"}
     with pytest.raises(ServiceError, match="MalformedPolicyDocument"):
-        trust_policy(json.dumps({"Statement": [statement]}), NAMES)
+        prepare_trust_policy(json.dumps({"Statement": [statement]}), NAMES)
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_excepting_principals_is_refused():
     ],
 )
 def test_a_subject_may_have_wildcards_after_its_organization(subject):
-    assert trust_policy(written(**for_token(subject)), NAMES)
+    assert prepare_trust_policy(written(**for_token(subject)), NAMES)
 
 
 @pytest.mark.parametrize(
@@ -134,8 +134,8 @@ def test_a_subject_may_have_wildcards_after_its_organization(subject):
 def test_a_policy_that_admits_tokens_of_strangers_is_refused(members):
     """Everybody can have a token of a public provider, and an organization whose name begins like another one."""
     with pytest.raises(ServiceError, match="MalformedPolicyDocument"):
-        trust_policy(written(**members), NAMES)
+        prepare_trust_policy(written(**members), NAMES)
 
 
 def test_a_statement_may_deny_tokens_as_it_likes():
-    assert trust_policy(written(**for_token("*") | {"Effect": "Deny"}), NAMES)
+    assert prepare_trust_policy(written(**for_token("*") | {"Effect": "Deny"}), NAMES)

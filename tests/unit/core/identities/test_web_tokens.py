@@ -5,13 +5,13 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.issuers import Issuer, IssuerKey, check_issuer, put_issuer, read_key_set, remove_issuer
-from keystead.core.identities.web_tokens import read_token
+from keystead.core.identities.issuers import Issuer, IssuerKey, check_issuer, parse_key_set, put_issuer, remove_issuer
+from keystead.core.identities.web_tokens import verify_token
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, ServiceError, UsageError
-from tests.simulators.simulated_host import START
-from tests.simulators.web_tokens import HEADER, confused_token, key_set, signed_token, unsigned_token
+from tests.simulators.simulated_host import DEFAULT_TIME_MS
+from tests.simulators.web_tokens import HEADER, forge_hmac_token, key_set, signed_token, unsigned_token
 
-NOW = START // 1000
+NOW = DEFAULT_TIME_MS // 1000
 CLUSTER = "https://kubernetes.default.svc.cluster.local"
 SUBJECT = "system:serviceaccount:shop:payments"
 CLAIMS = {"iss": CLUSTER, "aud": ["keystead", "other"], "sub": SUBJECT, "iat": NOW, "nbf": NOW, "exp": NOW + 600}
@@ -19,24 +19,24 @@ CLAIMS = {"iss": CLUSTER, "aud": ["keystead", "other"], "sub": SUBJECT, "iat": N
 
 def issuer(name, number=1, **members):
     """Return a cluster with a key of its own."""
-    keys = read_key_set(json.dumps(key_set(number)).encode())
+    keys = parse_key_set(json.dumps(key_set(number)).encode())
     return Issuer(name=name, url=CLUSTER, audiences=("keystead",), keys=keys, **members)
 
 
 SHOP = issuer("shop.example")
 
 
-def refused(token, issuers=(SHOP,), now=START):
+def refused(token, issuers=(SHOP,), now=DEFAULT_TIME_MS):
     """Return the error that a token is refused with."""
     with pytest.raises(ServiceError) as error:
-        read_token(token, issuers, now)
+        verify_token(token, issuers, now)
     return error.value.code, error.value.message
 
 
 def test_a_token_says_who_asks():
     """Its claims are condition keys, but for what has more than one level."""
     more = {"ref": "main", "admin": True, "run": 7, "groups": ["a", "b"], "kubernetes.io": {"namespace": "shop"}}
-    shown = read_token(signed_token({**CLAIMS, **more}), [SHOP], START)
+    shown = verify_token(signed_token({**CLAIMS, **more}), [SHOP], DEFAULT_TIME_MS)
     assert (shown.issuer.name, shown.subject, shown.audience) == ("shop.example", SUBJECT, "keystead")
     found = {name.partition(":")[2]: value for name, value in shown.conditions.items()}
     expected = {"sub": SUBJECT, "aud": "keystead", "ref": "main", "admin": "true", "run": "7", "groups": ("a", "b")}
@@ -47,22 +47,22 @@ def test_a_token_says_who_asks():
 def test_the_keys_tell_two_clusters_apart():
     """All of them call themselves alike."""
     both = (issuer("billing.example", 2), SHOP)
-    assert read_token(signed_token(CLAIMS), both, START).issuer.name == "shop.example"
-    assert read_token(signed_token(CLAIMS, number=2), both, START).issuer.name == "billing.example"
+    assert verify_token(signed_token(CLAIMS), both, DEFAULT_TIME_MS).issuer.name == "shop.example"
+    assert verify_token(signed_token(CLAIMS, number=2), both, DEFAULT_TIME_MS).issuer.name == "billing.example"
     assert refused(signed_token(CLAIMS, number=3), both)[0] == "InvalidIdentityToken"
 
 
 def test_the_fetcher_takes_no_token_from_an_issuer_whose_keys_an_operator_gave():
     """By saying that its key is that of another issuer with the same URL."""
     both = (issuer("billing.example", is_fetched=True), SHOP)
-    assert read_token(signed_token(CLAIMS), both, START).issuer.name == "shop.example"
+    assert verify_token(signed_token(CLAIMS), both, DEFAULT_TIME_MS).issuer.name == "shop.example"
 
 
 def test_another_claim_may_say_whom_a_token_is_about():
     """Then ``sub`` means that one in policies, whatever the token has as ``sub`` or ``SUB``."""
     by_mail = issuer("shop.example", subject="email")
     token = signed_token({**CLAIMS, "email": "ada@example.com", "SUB": "eve", "AUD": "eve"})
-    shown = read_token(token, [by_mail], START)
+    shown = verify_token(token, [by_mail], DEFAULT_TIME_MS)
     assert shown.subject == shown.conditions["shop.example:sub"] == "ada@example.com"
     assert shown.conditions["shop.example:aud"] == "keystead"
     assert refused(signed_token(CLAIMS), [by_mail])[0] == "IDPRejectedClaim"
@@ -99,7 +99,7 @@ def test_a_token_must_be_for_here_and_now(changed, code, message):
         (unsigned_token(CLAIMS, "None"), "signature algorithm"),
         (unsigned_token(CLAIMS, "RS256"), "does not match any key"),
         (unsigned_token(CLAIMS, "PS256"), "the id and the algorithm"),
-        (confused_token(CLAIMS), "signature algorithm"),
+        (forge_hmac_token(CLAIMS), "signature algorithm"),
         (signed_token(CLAIMS, {**HEADER, "kid": "2"}), "the id and the algorithm"),
         (signed_token(CLAIMS, {**HEADER, "crit": ["b64"], "b64": False}), "extensions"),
         (signed_token(CLAIMS, {**HEADER, "typ": "logout+jwt"}), "another type"),
@@ -127,10 +127,10 @@ def test_a_key_set_may_have_other_keys():
     nameless = {name: value for name, value in key.items() if name not in {"kid", "use", "alg"}}
     unusable = {**key, "alg": "RS1"}, {**key, "kid": 1}
     content = json.dumps({"keys": [{**key, "use": "enc"}, {"kty": "new"}, *unusable, nameless]})
-    assert read_key_set(content.encode()) == (IssuerKey("", "RS256", SHOP.keys[0].public),)
-    assert read_token(signed_token(CLAIMS, {"alg": "RS256"}), [SHOP], START).subject == SUBJECT
-    without_id = replace(SHOP, keys=read_key_set(content.encode()))
-    assert read_token(signed_token(CLAIMS), [without_id], START).subject == SUBJECT
+    assert parse_key_set(content.encode()) == (IssuerKey("", "RS256", SHOP.keys[0].public),)
+    assert verify_token(signed_token(CLAIMS, {"alg": "RS256"}), [SHOP], DEFAULT_TIME_MS).subject == SUBJECT
+    without_id = replace(SHOP, keys=parse_key_set(content.encode()))
+    assert verify_token(signed_token(CLAIMS), [without_id], DEFAULT_TIME_MS).subject == SUBJECT
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def test_a_key_set_may_have_other_keys():
 )
 def test_a_file_that_is_no_key_set_is_refused(content, message):
     with pytest.raises(FormatError, match=message):
-        read_key_set(content.encode())
+        parse_key_set(content.encode())
 
 
 def test_issuers_are_known_by_name():

@@ -6,11 +6,16 @@ from typing import Any
 
 import pytest
 
-from keystead.core.key_stores.administration import MOST
-from keystead.core.key_stores.store import Failure
+from keystead.core.key_stores.administration import MAX_KEY_STORES
+from keystead.core.key_stores.store import KeyStoreFailure
 from keystead.core.protocols.aws_json.shapes import CustomKeyStoresListEntry, XksProxyAuthenticationCredentialType
-from tests.simulators.key_stores import HSM, XKS, SimulatedKeyStores, simulated_key_stores
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, START, SimulatedService, refused
+from tests.simulators.key_stores import (
+    HSM_STORE_PARAMETERS,
+    XKS_STORE_PARAMETERS,
+    SimulatedKeyStores,
+    simulated_key_stores,
+)
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, START_TIME_MS, SimulatedService, refused
 
 OTHER_CREDENTIAL = XksProxyAuthenticationCredentialType(access_key_id="B" * 20, raw_secret_access_key="s" * 43)
 OTHER_HSM = {"custom_key_store_name": "b", "cloud_hsm_cluster_id": "cluster-z2b3c4d5e6f"}
@@ -26,8 +31,8 @@ def service() -> SimulatedService:
 def stores(service: SimulatedService) -> Iterator[SimulatedKeyStores]:
     """Its key stores: a connected one of each type."""
     with simulated_key_stores(service) as stores:
-        stores.create(**HSM)
-        stores.create(**XKS)
+        stores.create(**HSM_STORE_PARAMETERS)
+        stores.create(**XKS_STORE_PARAMETERS)
         yield stores
 
 
@@ -49,30 +54,33 @@ def test_requests_to_key_stores_are_measured(service: SimulatedService, stores: 
 
 
 NOT_CREATED: dict[str, tuple[dict[str, Any], str]] = {
-    "a name in use": (XKS | {"custom_key_store_name": "hsm"}, "CustomKeyStoreNameInUseException"),
+    "a name in use": (XKS_STORE_PARAMETERS | {"custom_key_store_name": "hsm"}, "CustomKeyStoreNameInUseException"),
     "only a name": ({"custom_key_store_name": "a"}, "ValidationException"),
-    "an external one with a password": (XKS | {"key_store_password": "sesame-9"}, "ValidationException"),
-    "HSMs with a path": (HSM | {"xks_proxy_uri_path": "/kms/xks/v1"}, "ValidationException"),
+    "an external one with a password": (
+        XKS_STORE_PARAMETERS | {"key_store_password": "sesame-9"},
+        "ValidationException",
+    ),
+    "HSMs with a path": (HSM_STORE_PARAMETERS | {"xks_proxy_uri_path": "/kms/xks/v1"}, "ValidationException"),
     "an unknown cluster": (
-        HSM | {"custom_key_store_name": "b", "cloud_hsm_cluster_id": "cluster-2222222222a"},
+        HSM_STORE_PARAMETERS | {"custom_key_store_name": "b", "cloud_hsm_cluster_id": "cluster-2222222222a"},
         "CloudHsmClusterNotFoundException",
     ),
-    "another trust anchor": (HSM | OTHER_HSM, "IncorrectTrustAnchorException"),
+    "another trust anchor": (HSM_STORE_PARAMETERS | OTHER_HSM, "IncorrectTrustAnchorException"),
     "a cluster with the keys of one in use": (
-        HSM | {"custom_key_store_name": "b", "cloud_hsm_cluster_id": "cluster-f2b3c4d5e6f"},
+        HSM_STORE_PARAMETERS | {"custom_key_store_name": "b", "cloud_hsm_cluster_id": "cluster-f2b3c4d5e6f"},
         "CloudHsmClusterInUseException",
     ),
-    "a URI in use": (XKS | {"custom_key_store_name": "b"}, "XksProxyUriInUseException"),
+    "a URI in use": (XKS_STORE_PARAMETERS | {"custom_key_store_name": "b"}, "XksProxyUriInUseException"),
     "another version of the API": (
-        XKS | {"custom_key_store_name": "b", "xks_proxy_uri_path": "/kms/xks/v2"},
+        XKS_STORE_PARAMETERS | {"custom_key_store_name": "b", "xks_proxy_uri_path": "/kms/xks/v2"},
         "XksProxyInvalidConfigurationException",
     ),
     "a VPC endpoint service": (
-        XKS | {"custom_key_store_name": "b", "xks_proxy_connectivity": "VPC_ENDPOINT_SERVICE"},
+        XKS_STORE_PARAMETERS | {"custom_key_store_name": "b", "xks_proxy_connectivity": "VPC_ENDPOINT_SERVICE"},
         "XksProxyVpcEndpointServiceNotFoundException",
     ),
     "a VPC endpoint service by its owner alone": (
-        XKS | {"custom_key_store_name": "b", "xks_proxy_vpc_endpoint_service_owner": OTHER_ACCOUNT},
+        XKS_STORE_PARAMETERS | {"custom_key_store_name": "b", "xks_proxy_vpc_endpoint_service_owner": OTHER_ACCOUNT},
         "XksProxyVpcEndpointServiceNotFoundException",
     ),
 }
@@ -90,16 +98,18 @@ def test_an_invalid_key_store_is_not_created(
 
 def test_an_account_has_at_most_ten_key_stores(service: SimulatedService, stores: SimulatedKeyStores) -> None:
     """Each account has its own quota."""
-    for number in range(MOST - 2):
-        service.call("CreateCustomKeyStore", **XKS | _at(number))
+    for number in range(MAX_KEY_STORES - 2):
+        service.call("CreateCustomKeyStore", **XKS_STORE_PARAMETERS | _at(number))
     with refused("LimitExceededException"):
-        service.call("CreateCustomKeyStore", **XKS | _at(MOST))
-    service.call("CreateCustomKeyStore", OTHER_ACCOUNT, **XKS | _at(MOST))
+        service.call("CreateCustomKeyStore", **XKS_STORE_PARAMETERS | _at(MAX_KEY_STORES))
+    service.call("CreateCustomKeyStore", OTHER_ACCOUNT, **XKS_STORE_PARAMETERS | _at(MAX_KEY_STORES))
 
 
 def test_names_are_unique_within_an_account(service: SimulatedService, stores: SimulatedKeyStores) -> None:
     """Other accounts may use the same names."""
-    service.call("CreateCustomKeyStore", OTHER_ACCOUNT, **XKS | _at(1) | {"custom_key_store_name": "hsm"})
+    service.call(
+        "CreateCustomKeyStore", OTHER_ACCOUNT, **XKS_STORE_PARAMETERS | _at(1) | {"custom_key_store_name": "hsm"}
+    )
     store = find_store(service, "hsm").custom_key_store_id
     service.call("UpdateCustomKeyStore", custom_key_store_id=store, new_custom_key_store_name="hsm")
 
@@ -112,7 +122,7 @@ def test_a_description_has_all_settings_but_secrets(service: SimulatedService, s
     """With the members of the key store's type."""
     entry = find_store(service, "hsm")
     assert (entry.custom_key_store_type, entry.cloud_hsm_cluster_id) == ("AWS_CLOUDHSM", "cluster-a2b3c4d5e6f")
-    assert (entry.trust_anchor_certificate, entry.creation_date) == ("one\nanchor\n", START / 1000)
+    assert (entry.trust_anchor_certificate, entry.creation_date) == ("one\nanchor\n", START_TIME_MS / 1000)
     proxy = find_store(service, "external").xks_proxy_configuration
     assert proxy is not None
     assert (proxy.uri_endpoint, proxy.uri_path, proxy.access_key_id) == (
@@ -245,7 +255,7 @@ def test_a_key_store_can_be_deleted_during_a_connection_attempt(
 def test_a_failed_connection_has_an_error_code(service: SimulatedService, stores: SimulatedKeyStores) -> None:
     """It must be disconnected before the next attempt, once."""
     store = find_store(service, "hsm").custom_key_store_id
-    stores.backing.failure = Failure.WRONG_PASSWORD
+    stores.backing.failure = KeyStoreFailure.WRONG_PASSWORD
     service.call("ConnectCustomKeyStore", custom_key_store_id=store)
     stores.settle()
     entry = find_store(service, "hsm")
@@ -263,16 +273,16 @@ def test_a_failed_connection_has_an_error_code(service: SimulatedService, stores
 
 
 @pytest.mark.parametrize(
-    "failure", [one for one in Failure if one.value.managing != "XksProxyInvalidResponseException"]
+    "failure", [one for one in KeyStoreFailure if one.value.management_code != "XksProxyInvalidResponseException"]
 )
 def test_a_proxy_is_checked_before_its_settings_are_stored(
-    service: SimulatedService, stores: SimulatedKeyStores, failure: Failure
+    service: SimulatedService, stores: SimulatedKeyStores, failure: KeyStoreFailure
 ) -> None:
     """By CreateCustomKeyStore, and by updates of the connection settings."""
     store = find_store(service, "external").custom_key_store_id
     stores.backing.failure = failure
-    with refused(failure.value.managing, failure.value.words):
-        service.call("CreateCustomKeyStore", **XKS | _at(1))
-    with refused(failure.value.managing, failure.value.words):
+    with refused(failure.value.management_code, failure.value.message):
+        service.call("CreateCustomKeyStore", **XKS_STORE_PARAMETERS | _at(1))
+    with refused(failure.value.management_code, failure.value.message):
         service.call("UpdateCustomKeyStore", custom_key_store_id=store, xks_proxy_uri_path="/new/kms/xks/v1")
     service.call("UpdateCustomKeyStore", custom_key_store_id=store, new_custom_key_store_name="new")

@@ -3,23 +3,36 @@
 import pytest
 from msgspec import structs
 
-from keystead.core.key_stores.store import CLUSTER, GRACE, BoundKey, KeyStore, apply_statuses
+from keystead.core.key_stores.store import (
+    BINDING_GRACE_PERIOD_MS,
+    CLOUDHSM_STORE_TYPE,
+    BoundKey,
+    KeyStore,
+    apply_statuses,
+)
 from keystead.core.protocols.key_store_requests import BindingStatus, KeyBinding
 
 HELD = BoundKey(resource="arn", made=0)
-STORE = KeyStore(id="cks-1", account="111122223333", name="hsm", type=CLUSTER, created=0, keys={"key": HELD})
+STORE = KeyStore(
+    id="cks-1", account="111122223333", name="hsm", type=CLOUDHSM_STORE_TYPE, created=0, keys={"key": HELD}
+)
 TIE = KeyBinding("arn", STORE.id, "key")
 
 
 @pytest.mark.parametrize("member", ["resource", "store", "key"])
 def test_the_status_of_another_binding_changes_nothing(member: str) -> None:
     """Key names may repeat between key stores, and a key may be bound to another customer's key by now."""
-    assert apply_statuses(STORE, [BindingStatus(TIE, "ended")], GRACE) != STORE
-    assert apply_statuses(STORE, [BindingStatus(structs.replace(TIE, **{member: "other"}), "ended")], GRACE) is STORE
+    assert apply_statuses(STORE, [BindingStatus(TIE, "ended")], BINDING_GRACE_PERIOD_MS) != STORE
+    assert (
+        apply_statuses(
+            STORE, [BindingStatus(structs.replace(TIE, **{member: "other"}), "ended")], BINDING_GRACE_PERIOD_MS
+        )
+        is STORE
+    )
 
 
 def test_a_key_to_be_destroyed_is_not_forgotten() -> None:
     """Even if an old report that its customer's key is missing is replayed."""
     ending = structs.replace(STORE, keys={"key": structs.replace(HELD, ended=True)})
-    assert apply_statuses(STORE, [BindingStatus(TIE, "missing")], GRACE).keys == {}
-    assert apply_statuses(ending, [BindingStatus(TIE, "missing")], GRACE) is ending
+    assert apply_statuses(STORE, [BindingStatus(TIE, "missing")], BINDING_GRACE_PERIOD_MS).keys == {}
+    assert apply_statuses(ending, [BindingStatus(TIE, "missing")], BINDING_GRACE_PERIOD_MS) is ending

@@ -7,21 +7,21 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.keys.metadata import (
-    DAY,
-    GRAIN,
+    DAY_MS,
+    LAST_USED_RESOLUTION_MS,
+    BackingKey,
     KeyMetadata,
     KeyVersion,
     MultiRegion,
     RecentProof,
     ShreddingRule,
-    StoreKey,
-    decode,
-    encode,
-    end_date,
-    format_level,
+    decode_metadata,
+    encode_metadata,
+    get_end_date,
+    get_required_format_level,
 )
-from keystead.core.keys.record import PUBLIC_KEY
-from keystead.core.keys.states import is_gone
+from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT
+from keystead.core.keys.states import has_ended
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, KeyId, Region
 from tests.simulators.operations import REGION, SimulatedService
@@ -52,7 +52,7 @@ CONTRADICTIONS = {
     "a use without its request": {"used": 7, "used_for": "Encrypt"},
     "a request without its use": {"used_by": bytes(16)},
     "a rule without a condition": {"rule": ShreddingRule(since=7)},
-    "a key store that its origin does not name": {"store": StoreKey(store="cks-1", key="1")},
+    "a key store that its origin does not name": {"store": BackingKey(store="cks-1", key="1")},
     "an origin without its key store": {"origin": "AWS_CLOUDHSM"},
     "no version": {"versions": ()},
     "pending material of a key of one region": {"pending": replace(VERSION, number=0)},
@@ -76,57 +76,57 @@ OUTSIDE_OF_FIELDS = {
 
 def test_metadata_survives_encoding() -> None:
     """Decoding returns what was encoded."""
-    assert decode(encode(METADATA)) == METADATA
+    assert decode_metadata(encode_metadata(METADATA)) == METADATA
 
 
 @pytest.mark.parametrize("fields", CONTRADICTIONS.values(), ids=CONTRADICTIONS)
 def test_contradictory_metadata_is_refused(fields: dict[str, object]) -> None:
     """Even under a valid seal."""
     with pytest.raises(FormatError, match="contradict"):
-        decode(encode(replace(METADATA, **fields)))
+        decode_metadata(encode_metadata(replace(METADATA, **fields)))
 
 
 @pytest.mark.parametrize("fields", OUTSIDE_OF_FIELDS.values(), ids=OUTSIDE_OF_FIELDS)
 def test_an_invalid_field_value_is_refused(fields: dict[str, object]) -> None:
     """Each field has its own limits."""
     with pytest.raises(FormatError, match="not key metadata"):
-        decode(encode(replace(METADATA, **fields)))
+        decode_metadata(encode_metadata(replace(METADATA, **fields)))
 
 
 def test_a_non_canonical_encoding_is_refused() -> None:
     """Truncated, extended, and longer encodings of the same values."""
-    written = encode(METADATA)
+    written = encode_metadata(METADATA)
     fields = msgspec.msgpack.decode(written)
     for other in (b"", written[:-1], written + b"\x00", msgspec.msgpack.encode([*fields, 0]), b"\x81" + written[1:]):
         with pytest.raises(FormatError):
-            decode(other)
+            decode_metadata(other)
 
 
 def test_versions_count_from_one_to_the_newest() -> None:
     """Other version numbers return None."""
     metadata = replace(METADATA, versions=(VERSION, replace(VERSION, number=2)))
-    assert [metadata.version(number) is None for number in (-1, 0, 1, 2, 3)] == [True, True, False, False, True]
-    assert metadata.newest.number == 2
+    assert [metadata.get_version(number) is None for number in (-1, 0, 1, 2, 3)] == [True, True, False, False, True]
+    assert metadata.newest_version.number == 2
 
 
 def test_signers_need_the_newest_format_level() -> None:
     """Earlier versions would not ask for a signature."""
     signed = replace(METADATA, format=4, signers=(bytes(32),))
-    assert [format_level(one) for one in (METADATA, signed)] == [1, 3]
-    assert decode(encode(signed)) == signed
+    assert [get_required_format_level(one) for one in (METADATA, signed)] == [1, 3]
+    assert decode_metadata(encode_metadata(signed)) == signed
 
 
 def test_a_key_ends_once() -> None:
     """Only the change that sets the mark ends it."""
     marked = replace(METADATA, shredded=7)
     changes = [(METADATA, METADATA), (METADATA, marked), (marked, marked)]
-    assert [after.ends_after(before) for before, after in changes] == [False, True, False]
+    assert [after.is_newly_shredded(before) for before, after in changes] == [False, True, False]
 
 
 def test_only_a_key_pair_with_material_has_a_public_key() -> None:
     """Whatever a repository returns for other keys is refused."""
     pair = replace(METADATA, spec="ECC_NIST_P256", usage="SIGN_VERIFY", origin="EXTERNAL")
-    digests = [one.digest_of(PUBLIC_KEY) for one in (METADATA, replace(pair, versions=()), pair)]
+    digests = [one.get_attachment_digest(PUBLIC_KEY_ATTACHMENT) for one in (METADATA, replace(pair, versions=()), pair)]
     assert digests == [b"", b"", VERSION.material_id]
 
 
@@ -134,13 +134,13 @@ def test_pending_material_decrypts_what_other_regions_encrypted() -> None:
     """Another region may use the next version already."""
     waiting, related = replace(VERSION, number=0), MultiRegion(primary=METADATA.region)
     metadata = replace(METADATA, pending=waiting, multi_region=related)
-    assert [metadata.held_as(number) for number in (1, 2, 3)] == [1, 0, 3]
+    assert [metadata.get_local_version_number(number) for number in (1, 2, 3)] == [1, 0, 3]
     for other in ({"multi_region": None}, {"pending": None}, {"pending": replace(waiting, removed_from=bytes(16))}):
-        assert replace(metadata, **other).held_as(2) == 2
+        assert replace(metadata, **other).get_local_version_number(2) == 2
 
 
-CREATED = 1_000 * DAY
-PUT = 1_100 * DAY
+CREATED = 1_000 * DAY_MS
+PUT = 1_100 * DAY_MS
 FAR = Region("us-west-2")
 
 
@@ -155,25 +155,34 @@ def metadata() -> KeyMetadata:
     ("fields", "expected"),
     [
         ({}, 0),
-        ({"state": "PendingDeletion", "deletion": 7 * DAY}, 7 * DAY),
-        ({"deletion": 7 * DAY, "multi_region": MultiRegion(primary=REGION, replicas=(FAR,))}, 0),
-        ({"deletion": 7 * DAY, "multi_region": MultiRegion(primary=FAR, replicas=(REGION,))}, 7 * DAY),
-        ({"rule": ShreddingRule(age=200, since=PUT)}, CREATED + 200 * DAY),
-        ({"rule": ShreddingRule(age=50, since=PUT)}, PUT + 7 * DAY),
-        ({"rule": ShreddingRule(unused=30, since=PUT)}, PUT + 30 * DAY + GRAIN),
-        ({"rule": ShreddingRule(unused=30, since=PUT), "used": PUT - DAY}, PUT + 30 * DAY + GRAIN),
-        ({"rule": ShreddingRule(unused=30, since=PUT), "used": PUT + DAY}, PUT + 31 * DAY + GRAIN),
-        ({"rule": ShreddingRule(age=120, unused=30, since=PUT), "used": PUT + DAY}, CREATED + 120 * DAY),
-        ({"rule": ShreddingRule(age=200, unused=30, since=PUT), "used": PUT + DAY}, PUT + 31 * DAY + GRAIN),
-        ({"rule": ShreddingRule(age=200, since=PUT), "deletion": PUT + DAY}, PUT + DAY),
-        ({"rule": ShreddingRule(age=200, since=PUT), "deletion": PUT + 900 * DAY}, CREATED + 200 * DAY),
+        ({"state": "PendingDeletion", "deletion": 7 * DAY_MS}, 7 * DAY_MS),
+        ({"deletion": 7 * DAY_MS, "multi_region": MultiRegion(primary=REGION, replicas=(FAR,))}, 0),
+        ({"deletion": 7 * DAY_MS, "multi_region": MultiRegion(primary=FAR, replicas=(REGION,))}, 7 * DAY_MS),
+        ({"rule": ShreddingRule(age=200, since=PUT)}, CREATED + 200 * DAY_MS),
+        ({"rule": ShreddingRule(age=50, since=PUT)}, PUT + 7 * DAY_MS),
+        ({"rule": ShreddingRule(unused=30, since=PUT)}, PUT + 30 * DAY_MS + LAST_USED_RESOLUTION_MS),
+        (
+            {"rule": ShreddingRule(unused=30, since=PUT), "used": PUT - DAY_MS},
+            PUT + 30 * DAY_MS + LAST_USED_RESOLUTION_MS,
+        ),
+        (
+            {"rule": ShreddingRule(unused=30, since=PUT), "used": PUT + DAY_MS},
+            PUT + 31 * DAY_MS + LAST_USED_RESOLUTION_MS,
+        ),
+        ({"rule": ShreddingRule(age=120, unused=30, since=PUT), "used": PUT + DAY_MS}, CREATED + 120 * DAY_MS),
+        (
+            {"rule": ShreddingRule(age=200, unused=30, since=PUT), "used": PUT + DAY_MS},
+            PUT + 31 * DAY_MS + LAST_USED_RESOLUTION_MS,
+        ),
+        ({"rule": ShreddingRule(age=200, since=PUT), "deletion": PUT + DAY_MS}, PUT + DAY_MS),
+        ({"rule": ShreddingRule(age=200, since=PUT), "deletion": PUT + 900 * DAY_MS}, CREATED + 200 * DAY_MS),
     ],
 )
 def test_a_key_ends_at_the_earliest_of_its_dates(metadata: KeyMetadata, fields: dict[str, Any], expected: int) -> None:
     """Time without use counts from the last use, or from the rule's creation if that is later."""
     ruled = replace(metadata, **fields)
-    assert end_date(ruled) == expected
+    assert get_end_date(ruled) == expected
     if expected:
-        assert [is_gone(ruled, moment) for moment in (expected - 1, expected)] == [False, True]
+        assert [has_ended(ruled, moment) for moment in (expected - 1, expected)] == [False, True]
     else:
-        assert not is_gone(ruled, 2**52)
+        assert not has_ended(ruled, 2**52)

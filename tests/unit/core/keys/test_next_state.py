@@ -36,6 +36,6 @@ def test_no_pending_replication_is_missed(fields: dict[str, object], *, replicat
     service = SimulatedService()
     metadata = replace(service.key_metadata(service.create()), **fields)
     assert may_have_pending_replication(metadata) is replication_pending
-    assert may_have_pending_replication(replace(metadata, pending=metadata.newest)) is (
+    assert may_have_pending_replication(replace(metadata, pending=metadata.newest_version)) is (
         metadata.multi_region is not None
     )

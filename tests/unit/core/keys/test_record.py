@@ -4,8 +4,15 @@ from collections.abc import Callable
 
 import pytest
 
-from keystead.core.keys.attachments import KeyAlias, KeyTag, read_aliases, read_tags, write_aliases, write_tags
-from keystead.core.keys.record import ALIASES, GRANTS, POLICY, TAGS, KeyRecord, open_record
+from keystead.core.keys.attachments import KeyAlias, KeyTag, decode_aliases, decode_tags, encode_aliases, encode_tags
+from keystead.core.keys.record import (
+    ALIASES_ATTACHMENT,
+    GRANTS_ATTACHMENT,
+    POLICY_ATTACHMENT,
+    TAGS_ATTACHMENT,
+    KeyRecord,
+    open_record,
+)
 from keystead.core.protocols.aws_json.shapes import Tag
 from keystead.errors import RecordError
 from keystead.identifiers import AliasName
@@ -35,16 +42,16 @@ FORGERIES: dict[str, Rows] = {
         own.head, own.tokens | {3: own.tokens[2]}, own.attachments
     ),
     "an empty key token": lambda own, other: KeyRecord(own.head, own.tokens | {2: b""}, own.attachments),
-    "the policy of another key": _swapped(POLICY),
-    "an edited policy": _with(POLICY, b"{}"),
-    "a deleted policy": _with(POLICY, b""),
-    "the tags of another key": _swapped(TAGS),
-    "edited tags": _with(TAGS, write_tags((KeyTag("purpose", "another"),))),
-    "deleted tags": _with(TAGS, b""),
-    "the aliases of another key": _swapped(ALIASES),
-    "an added alias": _with(ALIASES, write_aliases((KeyAlias(AliasName("alias/forged"), 1, 1),))),
-    "deleted aliases": _with(ALIASES, b""),
-    "grants of a key without any": _with(GRANTS, b"anything"),
+    "the policy of another key": _swapped(POLICY_ATTACHMENT),
+    "an edited policy": _with(POLICY_ATTACHMENT, b"{}"),
+    "a deleted policy": _with(POLICY_ATTACHMENT, b""),
+    "the tags of another key": _swapped(TAGS_ATTACHMENT),
+    "edited tags": _with(TAGS_ATTACHMENT, encode_tags((KeyTag("purpose", "another"),))),
+    "deleted tags": _with(TAGS_ATTACHMENT, b""),
+    "the aliases of another key": _swapped(ALIASES_ATTACHMENT),
+    "an added alias": _with(ALIASES_ATTACHMENT, encode_aliases((KeyAlias(AliasName("alias/forged"), 1, 1),))),
+    "deleted aliases": _with(ALIASES_ATTACHMENT, b""),
+    "grants of a key without any": _with(GRANTS_ATTACHMENT, b"anything"),
     "an attachment of an unknown kind": _with("anything", b"anything"),
     "the head of another key": lambda own, other: KeyRecord(other.head, own.tokens, own.attachments),
 }
@@ -68,8 +75,8 @@ def test_a_valid_record_opens(two_keys: tuple[SimulatedService, KeyRecord, KeyRe
     """With its tokens and attachments."""
     service, own, _ = two_keys
     key = service.open(own)
-    assert key.token(2) == own.tokens[2]
-    assert key.attachment(POLICY) == b'{"Id": "one"}'
+    assert key.get_token(2) == own.tokens[2]
+    assert key.get_attachment(POLICY_ATTACHMENT) == b'{"Id": "one"}'
 
 
 @pytest.mark.parametrize("forge", FORGERIES.values(), ids=FORGERIES)
@@ -97,11 +104,11 @@ def test_a_missing_token_or_attachment_is_reported_when_needed(
     service, own, _ = two_keys
     key = service.open(KeyRecord(own.head, {}, {}))
     with pytest.raises(RecordError, match="key token"):
-        key.token(1)
-    for kind in (POLICY, TAGS, ALIASES):
+        key.get_token(1)
+    for kind in (POLICY_ATTACHMENT, TAGS_ATTACHMENT, ALIASES_ATTACHMENT):
         with pytest.raises(RecordError, match="attachment"):
-            key.attachment(kind)
-    assert key.attachment(GRANTS) == b""
+            key.get_attachment(kind)
+    assert key.get_attachment(GRANTS_ATTACHMENT) == b""
 
 
 def test_malformed_metadata_is_refused() -> None:
@@ -129,17 +136,17 @@ NOT_ALIASES = {
 def test_a_non_canonical_encoding_of_tags_is_refused(written: bytes) -> None:
     """Everything that ``write_tags`` would not return."""
     with pytest.raises(RecordError):
-        read_tags(written)
+        decode_tags(written)
 
 
 @pytest.mark.parametrize("written", NOT_ALIASES.values(), ids=NOT_ALIASES)
 def test_a_non_canonical_encoding_of_aliases_is_refused(written: bytes) -> None:
     """Everything that ``write_aliases`` would not return."""
     with pytest.raises(RecordError):
-        read_aliases(written)
+        decode_aliases(written)
 
 
 def test_decoded_aliases_are_cached() -> None:
     """A page looks up each of its aliases among all of the key's."""
-    written = write_aliases((KeyAlias(AliasName("alias/one"), 1, 1),))
-    assert read_aliases(written) is read_aliases(written)
+    written = encode_aliases((KeyAlias(AliasName("alias/one"), 1, 1),))
+    assert decode_aliases(written) is decode_aliases(written)

@@ -5,21 +5,21 @@ from typing import Any, get_args
 import msgspec
 import pytest
 
-from keystead.core.keys.metadata import KeyMetadata, ShreddingRule, StoreKey
+from keystead.core.keys.metadata import BackingKey, KeyMetadata, ShreddingRule
 from keystead.core.keys.states import (
-    CANCEL_DELETION,
-    SCHEDULE_DELETION,
-    STATES,
-    USE,
-    admit,
-    effective_state,
-    is_steady,
-    only,
+    CANCEL_DELETION_RULE,
+    KEY_STATES,
+    KEY_USE_RULE,
+    SCHEDULE_DELETION_RULE,
+    allow_only,
+    check_key_state,
+    get_effective_state,
+    has_static_state,
 )
 from keystead.core.protocols.aws_json.shapes import KeyState
 from keystead.errors import ServiceError
 from tests.simulators.fixed_rsa_keys import SUSPENSION
-from tests.simulators.operations import START, SimulatedService, refused
+from tests.simulators.operations import START_TIME_MS, SimulatedService, refused
 
 REFUSED = {
     "Enabled": ("KMSInvalidStateException", "not pending deletion"),
@@ -43,61 +43,61 @@ def enabled() -> KeyMetadata:
 
 def test_every_key_state_can_refuse() -> None:
     """One that is missing would allow every operation."""
-    assert set(STATES) == set(get_args(KeyState)) == set(REFUSED)
+    assert set(KEY_STATES) == set(get_args(KeyState)) == set(REFUSED)
 
 
-@pytest.mark.parametrize("state", STATES)
+@pytest.mark.parametrize("state", KEY_STATES)
 def test_only_the_named_states_allow_an_operation(enabled: KeyMetadata, state: KeyState) -> None:
     """All others refuse it."""
     metadata = msgspec.structs.replace(enabled, state=state)
-    admit(metadata, only(state), START)
+    check_key_state(metadata, allow_only(state), START_TIME_MS)
     code, words = REFUSED[state]
     with refused(code, f"{metadata.arn} is {words}."):
-        admit(metadata, only(*(other for other in STATES if other != state)), START)
+        check_key_state(metadata, allow_only(*(other for other in KEY_STATES if other != state)), START_TIME_MS)
 
 
 def test_a_replica_that_is_scheduled_again_is_pending_deletion(enabled: KeyMetadata) -> None:
     """Terraform's provider looks for these words."""
     metadata = msgspec.structs.replace(enabled, state="PendingReplicaDeletion")
     with refused("KMSInvalidStateException", f"{metadata.arn} is pending deletion."):
-        admit(metadata, SCHEDULE_DELETION, START)
+        check_key_state(metadata, SCHEDULE_DELETION_RULE, START_TIME_MS)
 
 
-@pytest.mark.parametrize("state", [state for state in STATES if "Deletion" not in state])
+@pytest.mark.parametrize("state", [state for state in KEY_STATES if "Deletion" not in state])
 def test_only_a_scheduled_deletion_can_be_cancelled(enabled: KeyMetadata, state: KeyState) -> None:
     """The error says so whatever the state is, and never that the key is disabled."""
     metadata = msgspec.structs.replace(enabled, state=state)
     with refused("KMSInvalidStateException", f"{metadata.arn} is not pending deletion."):
-        admit(metadata, CANCEL_DELETION, START)
+        check_key_state(metadata, CANCEL_DELETION_RULE, START_TIME_MS)
 
 
 @pytest.mark.parametrize(
     "fields",
     [
-        {"state": "PendingDeletion", "deletion": START + 1},
-        {"rule": ShreddingRule(age=200, since=START)},
-        {"store": StoreKey(store="cks-1", key="label")},
+        {"state": "PendingDeletion", "deletion": START_TIME_MS + 1},
+        {"rule": ShreddingRule(age=200, since=START_TIME_MS)},
+        {"store": BackingKey(store="cks-1", key="label")},
     ],
 )
 def test_a_state_that_depends_on_time_or_a_key_store_is_not_steady(
     enabled: KeyMetadata, fields: dict[str, Any]
 ) -> None:
     """A key with an end date, or in a key store that may be disconnected."""
-    assert is_steady(enabled)
-    assert not is_steady(msgspec.structs.replace(enabled, **fields))
+    assert has_static_state(enabled)
+    assert not has_static_state(msgspec.structs.replace(enabled, **fields))
 
 
 def test_a_key_whose_material_expires_is_not_steady(enabled: KeyMetadata) -> None:
     """It becomes PendingImport then."""
-    expiring = msgspec.structs.replace(enabled.newest, expires=START + 1)
-    assert not is_steady(msgspec.structs.replace(enabled, versions=(expiring,)))
+    expiring = msgspec.structs.replace(enabled.newest_version, expires=START_TIME_MS + 1)
+    assert not has_static_state(msgspec.structs.replace(enabled, versions=(expiring,)))
 
 
 def test_a_suspended_key_counts_as_disabled(enabled: KeyMetadata) -> None:
     """Unless it is pending deletion."""
     metadata = msgspec.structs.replace(enabled, suspended=SUSPENSION)
-    assert effective_state(metadata, START) == "Disabled"
+    assert get_effective_state(metadata, START_TIME_MS) == "Disabled"
     with pytest.raises(ServiceError, match="is disabled"):
-        admit(metadata, USE, START)
+        check_key_state(metadata, KEY_USE_RULE, START_TIME_MS)
     pending = msgspec.structs.replace(metadata, state="PendingDeletion", deletion=1)
-    assert effective_state(pending, START) == "PendingDeletion"
+    assert get_effective_state(pending, START_TIME_MS) == "PendingDeletion"

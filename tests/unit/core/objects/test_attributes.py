@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.core.objects.attributes import attributes
+from keystead.core.objects.attributes import render_attributes
 from keystead.core.objects.documents import parse_document
 from keystead.core.objects.layout import Part
 from keystead.errors import ServiceError
@@ -13,7 +13,7 @@ PARTS = (Part(1, 10), Part(4, 20), Part(5, 3))
 def told(**headers):
     """Return the document's elements."""
     headers = {f"x-amz-{name.replace('_', '-')}": value for name, value in headers.items()}
-    return parse_document(attributes(headers, '"abc-3"', "STANDARD", 33, PARTS))
+    return parse_document(render_attributes(headers, '"abc-3"', "STANDARD", 33, PARTS))
 
 
 def test_a_client_learns_what_it_asks_for():

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from keystead.core.identities.sealing_keys import SealingKey
-from keystead.core.objects.buckets import Bucket, open_bucket, renewed, seal_bucket
+from keystead.core.identities.store import SealingKey
+from keystead.core.objects.buckets import Bucket, open_bucket, reseal_bucket, seal_bucket
 from keystead.errors import FormatError, SealError
 from tests.simulators.simulated_host import SeededRandomness
 
@@ -39,7 +39,7 @@ def test_a_backup_opens_the_last_record_of_its_time(generations):
         changed = replace(BUCKET, created=number)
         record = seal_bucket(changed, keys(*range(1, generation + 1)), DICE, record)
         last[generation] = changed
-    assert renewed(record, "documents", keys(generations[-1]), DICE) == b""
+    assert reseal_bucket(record, "documents", keys(generations[-1]), DICE) == b""
     for generation, changed in last.items():
         assert open_bucket(record, "documents", keys(generation)) == changed
         assert open_bucket(record, "documents", keys(*last)) == last[generations[-1]]

@@ -5,8 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.objects.conditions import SOURCES, ValueSource, refusing_unknown, require_known_keys, unknown_keys
-from keystead.core.policy.document import PolicyKind, parse
+from keystead.core.objects.conditions import (
+    CONDITION_KEY_SOURCES,
+    ValueSource,
+    find_unknown_keys,
+    require_known_keys,
+    restrict_unknown_keys,
+)
+from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.errors import ServiceError
 
 REFERENCE = Path(__file__).parents[4] / "docs" / "reference" / "object-storage.md"
@@ -15,13 +21,13 @@ REFERENCE = Path(__file__).parents[4] / "docs" / "reference" / "object-storage.m
 def policy(**elements):
     """Return a policy of one statement."""
     statement = {"Effect": "Deny", "Action": "*", "Resource": "*"} | elements
-    return parse(json.dumps({"Version": "2012-10-17", "Statement": statement}), PolicyKind.IDENTITY)
+    return parse_policy(json.dumps({"Version": "2012-10-17", "Statement": statement}), PolicyKind.IDENTITY)
 
 
 def test_all_condition_keys_are_documented():
     """Those that a request can have."""
     documented = REFERENCE.read_text().lower()
-    for key, source in SOURCES.items():
+    for key, source in CONDITION_KEY_SOURCES.items():
         assert source is ValueSource.NOBODY or f"`{key}" in documented, key
 
 
@@ -38,12 +44,12 @@ def test_a_bucket_policy_with_a_key_that_no_request_has_is_refused(key):
 def test_keys_of_other_services_are_their_own_matter():
     """In policies of principals, which are for all services."""
     other = policy(Condition={"StringEquals": {"kms:KeySpec": "1", "s3-outposts:authType": "1"}})
-    assert refusing_unknown(other) == other
+    assert restrict_unknown_keys(other) == other
 
 
 def test_variables_depend_on_condition_keys_too():
     """In resources and in values, but not in old policies, which have no variables."""
     limits = {"Resource": "arn:aws:s3:::b/${s3:ExistingObjectTag/a}"}
-    assert unknown_keys(policy(**limits)) == ("s3:existingobjecttag/a",)
+    assert find_unknown_keys(policy(**limits)) == ("s3:existingobjecttag/a",)
     old = json.dumps({"Statement": {"Effect": "Deny", "Action": "*", **limits}})
-    assert unknown_keys(parse(old, PolicyKind.IDENTITY)) == ()
+    assert find_unknown_keys(parse_policy(old, PolicyKind.IDENTITY)) == ()

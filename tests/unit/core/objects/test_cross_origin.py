@@ -2,11 +2,11 @@
 
 import pytest
 
-from keystead.core.objects.cross_origin import shared
-from keystead.core.objects.documents import document
+from keystead.core.objects.cors import build_cors_headers
+from keystead.core.objects.documents import encode_document
 
 PAGE = "https://app.example"
-RULES = document(
+RULES = encode_document(
     "CORSConfiguration",
     [
         ("CORSRule", [("AllowedOrigin", "https://*.example"), ("AllowedMethod", "PUT"), ("AllowedHeader", "X-Amz-*")]),
@@ -30,11 +30,11 @@ RULES = document(
 )
 def test_a_page_reads_what_one_rule_allows(origin, method, headers, allowed):
     """Origin, method and headers together."""
-    assert shared(RULES, origin, method, headers).get("Access-Control-Allow-Origin") == allowed
+    assert build_cors_headers(RULES, origin, method, headers).get("Access-Control-Allow-Origin") == allowed
 
 
 def test_a_page_sees_the_headers_that_the_rule_exposes():
     """Such as the ETag, which it needs to complete an upload. Caches keep answers for several origins apart."""
-    found = shared(RULES, PAGE, "GET")
+    found = build_cors_headers(RULES, PAGE, "GET")
     assert found["Access-Control-Expose-Headers"] == "ETag"
     assert "Origin" in found["Vary"]

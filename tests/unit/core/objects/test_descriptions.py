@@ -3,7 +3,12 @@
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from keystead.core.objects.descriptions import description, empty_metadata, own_description, sealed_description
+from keystead.core.objects.descriptions import (
+    encode_sealed_description,
+    list_empty_metadata,
+    parse_description,
+    select_persistent_headers,
+)
 
 NAMES = st.sampled_from(["content-type", "content-disposition", "content-language", "x-amz-meta-a", "x-amz-meta-b"])
 VALUES = st.text(st.characters(exclude_categories=["Cc", "Cs"]), max_size=20)
@@ -16,9 +21,9 @@ def test_a_description_comes_back_as_it_was_sealed(headers):
 
     Outer spaces may be lost, and empty headers, which are remembered. Some object stores choose a missing content type.
     """
-    sent = description({name: value.encode().decode("latin-1") for name, value in headers.items()})
+    sent = parse_description({name: value.encode().decode("latin-1") for name, value in headers.items()})
     returned = {name.title(): value.encode("latin-1").decode().strip(" \t") for name, value in sent.items()}
     returned = {name: value for name, value in returned.items() if value} | {"Cache-Control": "private"}
     returned.setdefault("Content-Type", "text/plain")
-    returned |= dict.fromkeys(empty_metadata(sent), "")
-    assert sealed_description(own_description(sent)) == sealed_description(returned)
+    returned |= dict.fromkeys(list_empty_metadata(sent), "")
+    assert encode_sealed_description(select_persistent_headers(sent)) == encode_sealed_description(returned)

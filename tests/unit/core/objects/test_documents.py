@@ -2,13 +2,13 @@
 
 import pytest
 
-from keystead.core.objects.documents import document, parse_document
+from keystead.core.objects.documents import encode_document, parse_document
 from keystead.errors import ServiceError
 
 
 def test_any_name_survives_a_document_except_for_what_xml_does_not_have() -> None:
     """Names of objects come from customers."""
-    written = document("Key", "</Key>&amp;\r\n\t\x01", "")
+    written = encode_document("Key", "</Key>&amp;\r\n\t\x01", "")
     assert parse_document(written).text == "</Key>&amp;\r\n\t?"
 
 

@@ -3,7 +3,7 @@
 import pytest
 from botocore.session import get_session
 
-from keystead.core.objects.headers import check_headers, with_those_in_url
+from keystead.core.objects.headers import check_headers, merge_query_headers
 from keystead.core.objects.operations import OPERATIONS
 from keystead.errors import ServiceError
 
@@ -86,13 +86,13 @@ def test_a_header_that_would_be_ignored_is_refused(operation, header, code):
 def test_headers_may_be_in_the_url():
     """Where clients sign them for others."""
     in_url = [("X-Amz-Checksum-Sha256", "47DE"), ("x-amz-meta-name", "à")]
-    found = with_those_in_url({"host": "a", "x-amz-meta-name": "Ã\xa0"}, in_url)
+    found = merge_query_headers({"host": "a", "x-amz-meta-name": "Ã\xa0"}, in_url)
     assert found == {"host": "a", "x-amz-meta-name": "Ã\xa0", "x-amz-checksum-sha256": "47DE"}
 
 
 def test_the_checksum_of_a_content_that_nobody_had_is_no_limit():
     """The SDK for JavaScript signs it into the URL of every upload."""
-    assert not with_those_in_url({}, [("x-amz-checksum-crc32", "AAAAAA==")])
+    assert not merge_query_headers({}, [("x-amz-checksum-crc32", "AAAAAA==")])
 
 
 @pytest.mark.parametrize(
@@ -107,4 +107,4 @@ def test_the_checksum_of_a_content_that_nobody_had_is_no_limit():
 def test_a_url_adds_no_second_meaning(in_url):
     """Neither another value nor another header."""
     with pytest.raises(ServiceError, match="InvalidArgument"):
-        with_those_in_url({"x-amz-acl": "public-read"}, in_url)
+        merge_query_headers({"x-amz-acl": "public-read"}, in_url)

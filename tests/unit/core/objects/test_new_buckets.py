@@ -2,8 +2,12 @@
 
 import pytest
 
-from keystead.core.objects.documents import document
-from keystead.core.objects.new_buckets import check_new_name, location, parse_new_bucket
+from keystead.core.objects.bucket_creation import (
+    check_new_bucket_name,
+    choose_bucket_region,
+    parse_bucket_configuration,
+)
+from keystead.core.objects.documents import encode_document
 from keystead.errors import ServiceError
 
 SERVED = ("eu-west-1", "us-east-1")
@@ -11,21 +15,25 @@ SERVED = ("eu-west-1", "us-east-1")
 
 def test_a_bucket_is_where_its_request_wants_it():
     """Clients of us-east-1 can make one anywhere, as in Amazon S3."""
-    assert location("", "eu-west-1", SERVED) == location("eu-west-1", "us-east-1", SERVED) == "eu-west-1"
+    assert (
+        choose_bucket_region("", "eu-west-1", SERVED)
+        == choose_bucket_region("eu-west-1", "us-east-1", SERVED)
+        == "eu-west-1"
+    )
     with pytest.raises(ServiceError, match="IllegalLocationConstraintException"):
-        location("us-east-1", "eu-west-1", SERVED)
+        choose_bucket_region("us-east-1", "eu-west-1", SERVED)
     with pytest.raises(ServiceError, match="InvalidLocationConstraint"):
-        location("mars-1", "us-east-1", SERVED)
+        choose_bucket_region("mars-1", "us-east-1", SERVED)
 
 
 @pytest.mark.parametrize("asked", [{"Bucket": {"Type": "Directory"}}, {"Location": {"Name": "use1-az4"}}])
 def test_what_a_bucket_cannot_be_is_refused(asked):
     """Nobody gets another kind of bucket than he asked for."""
     with pytest.raises(ServiceError, match="NotImplemented"):
-        parse_new_bucket(document("CreateBucketConfiguration", asked))
+        parse_bucket_configuration(encode_document("CreateBucketConfiguration", asked))
 
 
 @pytest.mark.parametrize("name", ["a..b", "xn--bucket", "bucket-s3alias"])
 def test_names_that_amazon_s3_reserves_are_refused(name):
     with pytest.raises(ServiceError, match="InvalidBucketName"):
-        check_new_name(name)
+        check_new_bucket_name(name)

@@ -2,12 +2,12 @@
 
 import pytest
 
-from keystead.core.objects.ranges import copied_range
+from keystead.core.objects.ranges import parse_copy_range
 from keystead.errors import ServiceError
 
 
 def test_a_part_has_all_bytes_that_it_is_copied_from():
-    assert copied_range("bytes=2-9", 10) == (2, 10)
+    assert parse_copy_range("bytes=2-9", 10) == (2, 10)
 
 
 @pytest.mark.parametrize(
@@ -16,4 +16,4 @@ def test_a_part_has_all_bytes_that_it_is_copied_from():
 def test_no_part_is_shorter_than_its_range(text):
     """The copy would lack what nobody misses."""
     with pytest.raises(ServiceError, match="InvalidArgument"):
-        copied_range(text, 10)
+        parse_copy_range(text, 10)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.core.objects.requests import ObjectName, parse
+from keystead.core.objects.requests import ObjectName, parse_s3_request
 from keystead.errors import ServiceError
 
 HOST = {"host": "storage.example:7680"}
@@ -11,7 +11,7 @@ HOST = {"host": "storage.example:7680"}
 def parsed(method, target, headers=None, domain="storage.example"):
     """Return a parsed request for this path and query."""
     path, _, query = target.partition("?")
-    return parse(method, path.encode(), query.encode(), HOST | (headers or {}), domain)
+    return parse_s3_request(method, path.encode(), query.encode(), HOST | (headers or {}), domain)
 
 
 @pytest.mark.parametrize(

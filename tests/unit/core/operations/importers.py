@@ -3,15 +3,15 @@
 from typing import Any
 
 from keystead.identifiers import KeyId
-from tests.simulators.importing import OAEP_256, wrap
+from tests.simulators.key_import import OAEP_256, wrap_key_material
 from tests.simulators.operations import SimulatedService
 
-FIRST = b"the first material of the key..."
-SECOND = b"the second material of the key.."
-THIRD = b"the third material of the key..."
-DAY = 86_400_000
-FOREVER: dict[str, Any] = {"expiration_model": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
-MEMBERS: dict[str, dict[str, str]] = {
+FIRST_MATERIAL = b"the first material of the key..."
+SECOND_MATERIAL = b"the second material of the key.."
+THIRD_MATERIAL = b"the third material of the key..."
+ONE_DAY_MS = 86_400_000
+NO_EXPIRATION: dict[str, Any] = {"expiration_model": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
+KEY_PARAMETERS: dict[str, dict[str, str]] = {
     "symmetric": {},
     "mac": {"key_spec": "HMAC_256", "key_usage": "GENERATE_VERIFY_MAC"},
     "curve": {"key_spec": "ECC_NIST_P256", "key_usage": "SIGN_VERIFY"},
@@ -26,14 +26,14 @@ class Importer:
         self.service = service or SimulatedService()
         self.call = self.service.call
 
-    def awaiting(self, **members: Any) -> KeyId:
+    def create_pending_key(self, **members: Any) -> KeyId:
         """Return a new key without material."""
         return self.service.create(origin="EXTERNAL", **members)
 
-    def imported(self, material: bytes = FIRST, **members: Any) -> KeyId:
+    def imported(self, material: bytes = FIRST_MATERIAL, **members: Any) -> KeyId:
         """Return a new key with this material, which does not expire."""
-        key_id = self.awaiting(**members)
-        self.put(key_id, material, **FOREVER)
+        key_id = self.create_pending_key(**members)
+        self.put(key_id, material, **NO_EXPIRATION)
         return key_id
 
     def parameters(self, key_id: str, algorithm: str = OAEP_256, spec: str = "RSA_2048") -> Any:
@@ -45,7 +45,9 @@ class Importer:
     ) -> Any:
         """Wrap and import material."""
         given = self.parameters(key_id, algorithm, spec)
-        return self.send(key_id, given.import_token, wrap(given.public_key, algorithm, material), **members)
+        return self.send(
+            key_id, given.import_token, wrap_key_material(given.public_key, algorithm, material), **members
+        )
 
     def send(self, key_id: str, token: bytes, wrapped: bytes, **members: Any) -> Any:
         """Import wrapped material."""
@@ -55,19 +57,19 @@ class Importer:
 
     def add(self, key_id: str, material: bytes, **members: Any) -> Any:
         """Import material that becomes current with the next rotation."""
-        return self.put(key_id, material, import_type="NEW_KEY_MATERIAL", **(FOREVER | members))
+        return self.put(key_id, material, import_type="NEW_KEY_MATERIAL", **(NO_EXPIRATION | members))
 
     def remove(self, key_id: str, **members: Any) -> Any:
         """Delete material."""
         return self.call("DeleteImportedKeyMaterial", key_id=key_id, **members)
 
-    def told(self, key_id: str) -> Any:
+    def describe(self, key_id: str) -> Any:
         """Return the key's description."""
         return self.call("DescribeKey", key_id=key_id).key_metadata
 
     def state(self, key_id: str) -> str:
         """Return the key state."""
-        return str(self.told(key_id).key_state)
+        return str(self.describe(key_id).key_state)
 
     def materials(self, key_id: str) -> list[Any]:
         """List all materials of a key."""

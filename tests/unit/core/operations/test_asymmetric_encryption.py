@@ -7,7 +7,7 @@ from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from cryptography.hazmat.primitives.serialization import load_der_public_key
 
 from keystead.identifiers import KeyId
-from keystead.primitives.customer_algorithms import oaep
+from keystead.primitives.customer_algorithms import get_oaep_padding
 from tests.simulators.operations import SimulatedService, refused
 
 LIMITS = {
@@ -43,12 +43,12 @@ def test_the_longest_plaintext_is_encrypted_and_one_byte_more_is_refused(
     """The limits are those of RFC 8017. Responses contain key and algorithm, but no material id."""
     key_id, most = key(service, spec), LIMITS[spec, algorithm]
     answer = service.call("Encrypt", key_id=key_id, plaintext=bytes(most), encryption_algorithm=algorithm)
-    assert answer.present() == ("ciphertext_blob", "key_id", "encryption_algorithm")
+    assert answer.list_present_members() == ("ciphertext_blob", "key_id", "encryption_algorithm")
     assert (len(answer.ciphertext_blob), answer.encryption_algorithm) == (int(spec[4:]) // 8, algorithm)
     opened = service.call(
         "Decrypt", key_id=key_id, ciphertext_blob=answer.ciphertext_blob, encryption_algorithm=algorithm
     )
-    assert opened.present() == ("key_id", "plaintext", "encryption_algorithm")
+    assert opened.list_present_members() == ("key_id", "plaintext", "encryption_algorithm")
     assert (opened.plaintext, opened.encryption_algorithm) == (bytes(most), algorithm)
     assert service.result is not None
     assert service.result.secrets == (opened.plaintext,), "the plaintext is wiped when the answer is written"
@@ -64,7 +64,7 @@ def test_ciphertexts_made_with_the_public_key_decrypt(service: SimulatedService,
     assert answer.encryption_algorithms == ["RSAES_OAEP_SHA_1", "RSAES_OAEP_SHA_256"]
     public = load_der_public_key(answer.public_key)
     assert isinstance(public, RSAPublicKey)
-    ciphertext = public.encrypt(b"attack", oaep(algorithm))
+    ciphertext = public.encrypt(b"attack", get_oaep_padding(algorithm))
     assert service.decrypt(ciphertext, key_id=key(service), encryption_algorithm=algorithm) == b"attack"
 
 
@@ -129,7 +129,7 @@ def test_reencrypt_works_between_symmetric_and_rsa_keys(service: SimulatedServic
         "SYMMETRIC_DEFAULT",
         "RSAES_OAEP_SHA_1",
     )
-    assert out.source_key_material_id == service.key_metadata(symmetric).newest.material_id.hex()
+    assert out.source_key_material_id == service.key_metadata(symmetric).newest_version.material_id.hex()
     assert out.destination_key_material_id is None
     back = service.call(
         "ReEncrypt",

@@ -7,12 +7,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.core.keys.metadata import DAY, encode
-from keystead.core.keys.record import POLICY, KeyRecord, attachment_digest
+from keystead.core.keys.metadata import DAY_MS, encode_metadata
+from keystead.core.keys.record import POLICY_ATTACHMENT, KeyRecord, compute_attachment_digest
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.context import OperationContext, ResourceAccess
-from keystead.core.policy.document import PolicyDocument, parse
-from keystead.core.policy.request import RequestContext, of_time
+from keystead.core.policy.document import PolicyDocument, parse_policy
+from keystead.core.policy.request import RequestContext, get_time_conditions
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.aws_json.shapes import (
     CreateKeyRequest,
@@ -22,7 +22,7 @@ from keystead.core.protocols.aws_json.shapes import (
     RecipientInfo,
     Tag,
 )
-from keystead.core.protocols.proof import FROM_CONNECTION, FROM_CREDENTIALS, AttachedClaims
+from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_CONDITION_KEYS, AttachedClaims
 from keystead.errors import FormatError, RecordError, ServiceError
 from keystead.identifiers import KeyId, PrincipalArn
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, refused
@@ -330,9 +330,9 @@ def test_a_malformed_stored_policy_allows_nothing(service: SimulatedService) -> 
     """Even if the key metadata has its digest."""
     key_id: KeyId = service.create()
     record, text = service.records[key_id], b"no policy"
-    metadata = msgspec.structs.replace(service.key_metadata(key_id), policy=attachment_digest(text))
-    sealed = service.vault.seal_head(encode(metadata)).head
-    service.records[key_id] = KeyRecord(sealed, record.tokens, {POLICY: text})
+    metadata = msgspec.structs.replace(service.key_metadata(key_id), policy=compute_attachment_digest(text))
+    sealed = service.vault.seal_head(encode_metadata(metadata)).head
+    service.records[key_id] = KeyRecord(sealed, record.tokens, {POLICY_ATTACHMENT: text})
     with pytest.raises(RecordError, match="policy"):
         service.encrypt(key_id)
 
@@ -362,11 +362,11 @@ def test_policies_are_cached_by_digest(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def noted(text: str | bytes, *how: Any, **more: Any) -> PolicyDocument:
         read.append(text)
-        return parse(text, *how, **more)
+        return parse_policy(text, *how, **more)
 
     service = SimulatedService(policies=PolicyAuthorizer())
     keys = [service.create(policy=_deny("kms:DisableKey")) for _ in range(2)]
-    monkeypatch.setattr("keystead.core.operations.authorizer.parse", noted)
+    monkeypatch.setattr("keystead.core.operations.authorizer.parse_policy", noted)
     for key_id in keys:
         service.encrypt(key_id)
         with refused("AccessDeniedException"):
@@ -486,7 +486,7 @@ def test_each_permission_has_its_own_request_context(service: SimulatedService) 
 
 def test_cached_authorizations_respect_dates_in_policies(service: SimulatedService) -> None:
     """A permission ends at its date."""
-    end = of_time(service.clock + 2_000)["aws:currenttime"]
+    end = get_time_conditions(service.clock + 2_000)["aws:currenttime"]
     key_id = service.create(policy=_deny("kms:Encrypt", DateGreaterThanEquals={"aws:CurrentTime": end}))
     for _ in range(2):
         service.encrypt(key_id)
@@ -561,7 +561,7 @@ def test_deletion_dates_are_checked_despite_the_cache(service: SimulatedService)
     service.call("ScheduleKeyDeletion", key_id=key_id, pending_window_in_days=7)
     for _ in range(2):
         service.call("DescribeKey", key_id=key_id)
-    service.clock += 7 * DAY
+    service.clock += 7 * DAY_MS
     with refused("NotFoundException"):
         service.call("DescribeKey", key_id=key_id)
 
@@ -766,7 +766,7 @@ def test_proofs_cannot_claim_what_modules_know(service: SimulatedService, key: s
     _described_with(service, key)
 
 
-@pytest.mark.parametrize("key", sorted(FROM_CREDENTIALS | FROM_CONNECTION))
+@pytest.mark.parametrize("key", sorted(CREDENTIAL_CONDITION_KEYS | CONNECTION_CONDITION_KEYS))
 def test_proofs_state_what_modules_cannot_know(service: SimulatedService, key: str) -> None:
     """For ``aws:principaltag/`` with any name behind it."""
     with refused("AccessDeniedException"):

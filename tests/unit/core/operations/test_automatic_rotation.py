@@ -5,14 +5,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.core.keys.metadata import DAY, MultiRegion, encode
+from keystead.core.keys.metadata import DAY_MS, MultiRegion, encode_metadata
 from keystead.core.keys.record import KeyRecord
 from keystead.core.keys.versions import rotate_due_key
-from keystead.core.operations.lifecycle.rotation import AHEAD_OF_SCHEDULE
+from keystead.core.operations.lifecycle.rotation import ROTATION_CONFLICT_WINDOW_MS
 from keystead.errors import RotationNotDue
 from keystead.identifiers import KeyId, Region
 from tests.simulators.fixed_rsa_keys import SUSPENSION
-from tests.simulators.operations import OTHER_ACCOUNT, REGION, START, SimulatedService, refused
+from tests.simulators.operations import OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
 
 PERIOD = 90
 OPERATIONS = ("EnableKeyRotation", "DisableKeyRotation")
@@ -45,7 +45,7 @@ def rewrite(service: SimulatedService, key_id: KeyId, **fields: Any) -> None:
     """Change the metadata as no operation does."""
     record, metadata = service.records[key_id], msgspec.structs.replace(service.key_metadata(key_id), **fields)
     service.records[key_id] = KeyRecord(
-        service.vault.seal_head(encode(metadata)).head, record.tokens, record.attachments
+        service.vault.seal_head(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
 
 
@@ -54,19 +54,22 @@ def test_the_rotation_period_is_365_days_by_default(service: SimulatedService) -
     key_id = service.create()
     service.clock += 7
     for asked, days in ((None, 365), (90, 90), (2560, 2560), (None, 365)):
-        service.clock += DAY
+        service.clock += DAY_MS
         assert service.call("EnableKeyRotation", key_id=key_id, rotation_period_in_days=asked) is None
         told = service.call("GetKeyRotationStatus", key_id=key_id)
         assert (told.key_rotation_enabled, told.rotation_period_in_days) == (True, days)
-        assert told.next_rotation_date == (service.clock + days * DAY) / 1000
+        assert told.next_rotation_date == (service.clock + days * DAY_MS) / 1000
         assert told.on_demand_rotation_start_date is None
 
 
 def test_automatic_rotation_can_be_disabled(service: SimulatedService, key_id: KeyId) -> None:
     """The status has neither period nor date, and the key does not rotate."""
     assert service.call("DisableKeyRotation", key_id=key_id) is None
-    assert service.call("GetKeyRotationStatus", key_id=key_id).present() == ("key_rotation_enabled", "key_id")
-    service.clock += PERIOD * DAY
+    assert service.call("GetKeyRotationStatus", key_id=key_id).list_present_members() == (
+        "key_rotation_enabled",
+        "key_id",
+    )
+    service.clock += PERIOD * DAY_MS
     assert not rotate(service, key_id)
     service.call("DisableKeyRotation", key_id=key_id)
 
@@ -74,14 +77,18 @@ def test_automatic_rotation_can_be_disabled(service: SimulatedService, key_id: K
 def test_a_key_rotates_on_its_date(service: SimulatedService, key_id: KeyId) -> None:
     """Not a millisecond earlier. The new version encrypts, the old one still decrypts."""
     old = service.encrypt(key_id)
-    service.clock += PERIOD * DAY - 1
+    service.clock += PERIOD * DAY_MS - 1
     assert not rotate(service, key_id)
     before = service.key_metadata(key_id)
     service.clock += 1
     assert rotate(service, key_id)
     after = service.key_metadata(key_id)
     assert after.versions[0] == before.versions[0]
-    assert (after.newest.number, after.newest.kind, after.newest.created) == (2, "AUTOMATIC", service.clock)
+    assert (after.newest_version.number, after.newest_version.kind, after.newest_version.created) == (
+        2,
+        "AUTOMATIC",
+        service.clock,
+    )
     assert after.generation == before.generation + 1
     kept = msgspec.structs.replace(
         after, versions=before.versions, generation=before.generation, rotation_due=before.rotation_due
@@ -89,7 +96,7 @@ def test_a_key_rotates_on_its_date(service: SimulatedService, key_id: KeyId) -> 
     assert kept == before
     assert service.decrypt(old) == b"attack at dawn"
     new = service.call("Decrypt", ciphertext_blob=service.encrypt(key_id))
-    assert new.key_material_id == after.newest.material_id.hex()
+    assert new.key_material_id == after.newest_version.material_id.hex()
     (told,) = service.call("ListKeyRotations", key_id=key_id).rotations
     assert (told.rotation_type, told.rotation_date, told.key_material_state) == (
         "AUTOMATIC",
@@ -103,13 +110,13 @@ def test_a_pending_automatic_rotation_is_not_reported_as_on_demand(service: Simu
     key_id = service.create(multi_region=True)
     service.call("EnableKeyRotation", key_id=key_id, rotation_period_in_days=PERIOD)
     rewrite(service, key_id, multi_region=MultiRegion(primary=REGION, replicas=(Region("eu-west-1"),)))
-    service.clock += PERIOD * DAY
+    service.clock += PERIOD * DAY_MS
     assert rotate(service, key_id)
     pending = service.key_metadata(key_id).pending
     assert pending is not None
     assert pending.kind == "AUTOMATIC"
     assert service.call("GetKeyRotationStatus", key_id=key_id).on_demand_rotation_start_date is None
-    service.clock += PERIOD * DAY
+    service.clock += PERIOD * DAY_MS
     assert not rotate(service, key_id)  # one after the other
 
 
@@ -118,18 +125,18 @@ def test_a_replica_rotates_only_with_its_primary(service: SimulatedService) -> N
     key_id = service.create(multi_region=True)
     service.call("EnableKeyRotation", key_id=key_id, rotation_period_in_days=PERIOD)
     rewrite(service, key_id, multi_region=MultiRegion(primary=Region("eu-west-1"), replicas=(REGION,)))
-    service.clock += PERIOD * DAY
+    service.clock += PERIOD * DAY_MS
     assert not rotate(service, key_id)
 
 
 def test_a_key_rotates_once_per_date(service: SimulatedService, key_id: KeyId) -> None:
     """Even with repeated requests and clock changes. Changes of an outdated record are refused."""
-    service.clock += PERIOD * DAY
+    service.clock += PERIOD * DAY_MS
     again = rotate_due_key(service.vault, service.open(service.records[key_id]), service.clock)
     assert rotate(service, key_id)
     with pytest.raises(Exception, match=key_id):
         service.apply(again)
-    for jump in (0, -PERIOD * DAY, PERIOD * DAY, PERIOD * DAY - 1):
+    for jump in (0, -PERIOD * DAY_MS, PERIOD * DAY_MS, PERIOD * DAY_MS - 1):
         service.clock += jump
         assert not rotate(service, key_id)
     service.clock += 1
@@ -142,32 +149,35 @@ def test_a_key_rotates_once_per_date(service: SimulatedService, key_id: KeyId) -
 )
 def test_a_late_rotation_keeps_the_schedule(service: SimulatedService, key_id: KeyId, late: int, next_day: int) -> None:
     """If the next date has passed as well, the period starts now, so that there is only one rotation."""
-    service.clock += (PERIOD + late) * DAY
+    service.clock += (PERIOD + late) * DAY_MS
     assert rotate(service, key_id)
-    assert service.key_metadata(key_id).rotation_due == START + next_day * DAY
+    assert service.key_metadata(key_id).rotation_due == START_TIME_MS + next_day * DAY_MS
     assert not rotate(service, key_id)
 
 
 def test_a_disabled_key_rotates_after_it_is_enabled(service: SimulatedService, key_id: KeyId) -> None:
     """An overdue rotation happens at once."""
     service.call("DisableKey", key_id=key_id)
-    service.clock += 2 * PERIOD * DAY
+    service.clock += 2 * PERIOD * DAY_MS
     assert not rotate(service, key_id)
     assert service.call("GetKeyRotationStatus", key_id=key_id).key_rotation_enabled is True
     service.call("EnableKey", key_id=key_id)
     assert rotate(service, key_id)
-    assert service.key_metadata(key_id).rotation_due == service.clock + PERIOD * DAY
+    assert service.key_metadata(key_id).rotation_due == service.clock + PERIOD * DAY_MS
 
 
 def test_a_key_pending_deletion_does_not_rotate_until_that_is_cancelled(
     service: SimulatedService, key_id: KeyId
 ) -> None:
     """Meanwhile the status is false without a date."""
-    service.clock += (PERIOD - 1) * DAY
+    service.clock += (PERIOD - 1) * DAY_MS
     service.call("ScheduleKeyDeletion", key_id=key_id, pending_window_in_days=7)
-    service.clock += DAY
+    service.clock += DAY_MS
     assert not rotate(service, key_id)
-    assert service.call("GetKeyRotationStatus", key_id=key_id).present() == ("key_rotation_enabled", "key_id")
+    assert service.call("GetKeyRotationStatus", key_id=key_id).list_present_members() == (
+        "key_rotation_enabled",
+        "key_id",
+    )
     service.call("CancelKeyDeletion", key_id=key_id)
     assert service.call("GetKeyRotationStatus", key_id=key_id).key_rotation_enabled is True
     assert not rotate(service, key_id)
@@ -175,12 +185,12 @@ def test_a_key_pending_deletion_does_not_rotate_until_that_is_cancelled(
     assert rotate(service, key_id)
 
 
-@pytest.mark.parametrize("mark", [{"suspended": SUSPENSION}, {"shredded": START}])
+@pytest.mark.parametrize("mark", [{"suspended": SUSPENSION}, {"shredded": START_TIME_MS}])
 def test_shredded_and_suspended_keys_do_not_rotate(
     service: SimulatedService, key_id: KeyId, mark: dict[str, Any]
 ) -> None:
     """Even if rotation is due."""
-    service.clock += PERIOD * DAY
+    service.clock += PERIOD * DAY_MS
     rewrite(service, key_id, **mark)
     assert not rotate(service, key_id)
 
@@ -241,7 +251,7 @@ def test_policies_can_test_the_rotation_period(service: SimulatedService, key_id
 
 def test_a_rotation_on_demand_does_not_change_the_schedule(service: SimulatedService, key_id: KeyId) -> None:
     """Automatic rotations do not count towards the limit of 25."""
-    service.clock += PERIOD * DAY
+    service.clock += PERIOD * DAY_MS
     assert rotate(service, key_id)
     due = service.key_metadata(key_id).rotation_due
     for _ in range(25):
@@ -254,7 +264,8 @@ def test_a_rotation_on_demand_does_not_change_the_schedule(service: SimulatedSer
 
 
 @pytest.mark.parametrize(
-    ("before", "conflict"), [(AHEAD_OF_SCHEDULE + 1, False), (AHEAD_OF_SCHEDULE, True), (-DAY, True)]
+    ("before", "conflict"),
+    [(ROTATION_CONFLICT_WINDOW_MS + 1, False), (ROTATION_CONFLICT_WINDOW_MS, True), (-DAY_MS, True)],
 )
 def test_on_demand_rotation_is_refused_shortly_before_an_automatic_one(
     service: SimulatedService,
@@ -263,7 +274,7 @@ def test_on_demand_rotation_is_refused_shortly_before_an_automatic_one(
     conflict: bool,  # noqa: FBT001, a column
 ) -> None:
     """From 20 minutes before until it has happened."""
-    service.clock += PERIOD * DAY - before
+    service.clock += PERIOD * DAY_MS - before
     if not conflict:
         service.call("RotateKeyOnDemand", key_id=key_id)
         return

@@ -5,11 +5,11 @@ from typing import get_args
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_der_private_key
 
-from keystead.core.keys.specs import UNAVAILABLE
+from keystead.core.keys.specs import UNSUPPORTED_KEY_SPECS
 from keystead.core.protocols.aws_json.shapes import DataKeyPairSpec
 from tests.simulators.operations import SimulatedService, refused
 
-SPECS = [spec for spec in get_args(DataKeyPairSpec) if spec not in UNAVAILABLE]
+SPECS = [spec for spec in get_args(DataKeyPairSpec) if spec not in UNSUPPORTED_KEY_SPECS]
 BOTH = ("GenerateDataKeyPair", "GenerateDataKeyPairWithoutPlaintext")
 CONTEXT = {"a": "1"}
 
@@ -35,7 +35,7 @@ def test_a_data_key_pair_has_plaintext_and_ciphertext(service: SimulatedService,
     """The private key is PKCS #8; its ciphertext is bound to the encryption context."""
     key_id = service.create()
     answer = service.call("GenerateDataKeyPair", key_id=key_id, key_pair_spec=spec, encryption_context=CONTEXT)
-    assert answer.present() == (
+    assert answer.list_present_members() == (
         "private_key_ciphertext_blob",
         "private_key_plaintext",
         "public_key",
@@ -50,14 +50,14 @@ def test_a_data_key_pair_has_plaintext_and_ciphertext(service: SimulatedService,
     with refused("InvalidCiphertextException"):
         service.decrypt(answer.private_key_ciphertext_blob)
     assert (answer.key_id, answer.key_pair_spec) == (service.key_metadata(key_id).arn, spec)
-    assert answer.key_material_id == service.key_metadata(key_id).newest.material_id.hex()
+    assert answer.key_material_id == service.key_metadata(key_id).newest_version.material_id.hex()
     assert isinstance(answer.private_key_plaintext, bytearray)
 
 
 def test_the_plaintext_can_be_omitted(service: SimulatedService) -> None:
     """The response then has only the ciphertext."""
     answer = service.call(BOTH[1], key_id=service.create(), key_pair_spec="ECC_NIST_P256")
-    assert answer.present() == (
+    assert answer.list_present_members() == (
         "private_key_ciphertext_blob",
         "public_key",
         "key_id",

@@ -7,16 +7,21 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from keystead.core.key_stores.store import CLUSTER, GRACE, Failure, KeyStore
-from keystead.core.keys.metadata import DAY, OWN_HSMS, StoreKey
+from keystead.core.key_stores.store import BINDING_GRACE_PERIOD_MS, CLOUDHSM_STORE_TYPE, KeyStore, KeyStoreFailure
+from keystead.core.keys.metadata import DAY_MS, DOMAIN_HSM_STORE_ID, BackingKey
 from keystead.core.keys.record import KeyRecord
 from keystead.core.operations.key_store_port import NoKeyStores
-from keystead.core.protocols.key_store_requests import KeyStoreRequest, KeyStoreResponse, signed_response
-from keystead.core.tokens.ciphertext_blob import CiphertextBlob, OuterBlob, decode_any
+from keystead.core.protocols.key_store_requests import KeyStoreRequest, KeyStoreResponse, sign_response
+from keystead.core.tokens.ciphertext_blob import CiphertextBlob, OuterBlob, decode_any_blob
 from keystead.errors import FormatError, NotAMember, ProofReplayed, Refusal, SignatureError
 from keystead.identifiers import KeyId
 from keystead.services.key_stores import reconciliation
-from tests.simulators.key_stores import HSM, XKS, SimulatedKeyStores, simulated_key_stores
+from tests.simulators.key_stores import (
+    HSM_STORE_PARAMETERS,
+    XKS_STORE_PARAMETERS,
+    SimulatedKeyStores,
+    simulated_key_stores,
+)
 from tests.simulators.operations import OTHER_ACCOUNT, SimulatedService, refused
 from tests.simulators.parties import person
 
@@ -50,7 +55,11 @@ def key(service: SimulatedService, store: str) -> KeyId:
 
 def external(stores: SimulatedKeyStores) -> dict[str, Any]:
     """Return the members of CreateKey for a key in a new external key store."""
-    return {"origin": "EXTERNAL_KEY_STORE", "custom_key_store_id": stores.create(**XKS), "xks_key_id": "payments"}
+    return {
+        "origin": "EXTERNAL_KEY_STORE",
+        "custom_key_store_id": stores.create(**XKS_STORE_PARAMETERS),
+        "xks_key_id": "payments",
+    }
 
 
 def disconnect(service: SimulatedService, store: str) -> None:
@@ -67,8 +76,8 @@ def test_a_key_in_a_key_store_encrypts_twice(service: SimulatedService, stores: 
     assert service.decrypt(data_key.ciphertext_blob) == plaintext
     assert not any(secret in request.content for request in stores.carried for secret in (SECRET, plaintext))
     (inner,) = [request.content for request in stores.carried if request.operation == "Encrypt"]
-    assert isinstance(decode_any(ciphertext), OuterBlob)
-    assert isinstance(decode_any(inner), CiphertextBlob)
+    assert isinstance(decode_any_blob(ciphertext), OuterBlob)
+    assert isinstance(decode_any_blob(inner), CiphertextBlob)
     with refused("InvalidCiphertextException", None):
         service.decrypt(inner, encryption_context={"a": "b"})
 
@@ -129,10 +138,10 @@ def test_the_key_is_in_the_key_store_that_the_owner_named(
 ) -> None:
     """A key store service that was taken over could name the domain's own HSMs, which the owner cannot disconnect."""
 
-    def in_own_hsms(**members: Any) -> StoreKey:
-        return StoreKey(**members | {"store": OWN_HSMS})
+    def in_own_hsms(**members: Any) -> BackingKey:
+        return BackingKey(**members | {"store": DOMAIN_HSM_STORE_ID})
 
-    monkeypatch.setattr("keystead.services.key_stores.server.StoreKey", in_own_hsms)
+    monkeypatch.setattr("keystead.services.key_stores.server.BackingKey", in_own_hsms)
     with pytest.raises(FormatError, match="different key store"):
         service.create(origin="AWS_CLOUDHSM", custom_key_store_id=store)
 
@@ -185,8 +194,8 @@ def test_keys_are_unavailable_without_configured_hsms(
     service: SimulatedService, stores: SimulatedKeyStores, key: KeyId
 ) -> None:
     """The error tells the owner what is missing."""
-    del stores.backings[CLUSTER]
-    with refused("KMSInvalidStateException", Failure.NO_TOKEN.value.words):
+    del stores.backings[CLOUDHSM_STORE_TYPE]
+    with refused("KMSInvalidStateException", KeyStoreFailure.NO_TOKEN.value.message):
         service.encrypt(key)
 
 
@@ -280,7 +289,7 @@ def test_a_key_store_with_keys_cannot_be_deleted(
     disconnect(service, store)
     service.call("ScheduleKeyDeletion", key_id=key, pending_window_in_days=7)
     service.call("CancelKeyDeletion", key_id=key)
-    service.clock += 8 * DAY
+    service.clock += 8 * DAY_MS
     stores.reconcile()
     with refused("CustomKeyStoreHasCMKsException"):
         service.call("DeleteCustomKeyStore", custom_key_store_id=store)
@@ -294,7 +303,7 @@ def test_an_external_key_can_be_reused_after_deletion(service: SimulatedService,
     """A late use of the deleted key has no effect."""
     members = external(stores)
     first = service.create(**members)
-    service.clock += DAY
+    service.clock += DAY_MS
     stores.reconcile()
     with refused("XksKeyAlreadyInUseException"):
         service.create(**members)
@@ -316,7 +325,7 @@ def test_deleted_keys_are_released_with_one_write(
     for name in ("one", "two"):
         service.call("Keystead.ShredKey", key_id=service.create(**members | {"xks_key_id": name}))
     disconnect(service, store)
-    stores.disk.room = 1
+    stores.disk.writes_until_full = 1
     stores.reconcile()
     held = [one.ended for each in stores.register.stores.values() for one in each.keys.values()]
     assert held == [True]
@@ -327,7 +336,7 @@ def test_a_failed_creation_releases_its_external_key(
 ) -> None:
     """Only after the request must have ended. The key in the HSM is not deleted."""
     service.records.clear()
-    service.clock += GRACE - 1
+    service.clock += BINDING_GRACE_PERIOD_MS - 1
     stores.reconcile()
     assert stores.register.stores[store].keys
     service.clock += 1
@@ -345,7 +354,7 @@ def test_the_hsm_key_is_destroyed_with_the_kms_key(
     stores.reconcile()
     assert stores.backing.keys.keys() == {key, other}
     service.call("Keystead.ShredKey", key_id=key)
-    stores.backing.failure = Failure.HSM_FAILED
+    stores.backing.failure = KeyStoreFailure.HSM_FAILED
     stores.reconcile()
     assert stores.unfinished == [(key, "The HSM failed to perform the operation.")]
     stores.backing.failure = None
@@ -363,8 +372,8 @@ def test_the_hsm_key_is_destroyed_with_the_kms_key(
 @pytest.mark.parametrize(
     ("failure", "codes"),
     [
-        (Failure.HSM_UNAVAILABLE, ("DependencyTimeoutException", "DependencyTimeoutException")),
-        (Failure.WRONG_PASSWORD, ("KMSInvalidStateException", "CustomKeyStoreInvalidStateException")),
+        (KeyStoreFailure.HSM_UNAVAILABLE, ("DependencyTimeoutException", "DependencyTimeoutException")),
+        (KeyStoreFailure.WRONG_PASSWORD, ("KMSInvalidStateException", "CustomKeyStoreInvalidStateException")),
     ],
 )
 def test_errors_tell_clients_whether_to_retry(
@@ -372,14 +381,14 @@ def test_errors_tell_clients_whether_to_retry(
     stores: SimulatedKeyStores,
     store: str,
     key: KeyId,
-    failure: Failure,
+    failure: KeyStoreFailure,
     codes: tuple[str, str],
 ) -> None:
     """SDKs retry timeouts, and no other error of a key store."""
     stores.backing.failure = failure
-    with refused(codes[0], failure.value.words):
+    with refused(codes[0], failure.value.message):
         service.encrypt(key)
-    with refused(codes[1], failure.value.words):
+    with refused(codes[1], failure.value.message):
         service.create(origin="AWS_CLOUDHSM", custom_key_store_id=store)
 
 
@@ -387,7 +396,7 @@ def test_all_keys_are_reconciled_in_turn(
     service: SimulatedService, stores: SimulatedKeyStores, store: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Even if each request covers only a few."""
-    monkeypatch.setattr(reconciliation, "PAGE", 1)
+    monkeypatch.setattr(reconciliation, "PAGE_SIZE", 1)
     living, *ending = (service.create(origin="AWS_CLOUDHSM", custom_key_store_id=store) for _ in range(3))
     for key in ending:
         service.call("Keystead.ShredKey", key_id=key)
@@ -416,7 +425,7 @@ def test_a_key_created_late_is_registered_on_first_use(
     """Reconciliation had reported that it does not exist."""
     written = dict(service.records)
     service.records.clear()
-    service.clock += GRACE
+    service.clock += BINDING_GRACE_PERIOD_MS
     stores.reconcile()
     service.records |= written
     service.encrypt(key)
@@ -454,7 +463,7 @@ def test_no_key_store_request_is_sent_for_unauthorized_callers(
     with refused("AccessDeniedException"):
         service.encrypt(key)
     with refused("AccessDeniedException"):
-        service.call("CreateCustomKeyStore", **HSM)
+        service.call("CreateCustomKeyStore", **HSM_STORE_PARAMETERS)
     assert stores.carried == []
 
 
@@ -463,7 +472,7 @@ def _forged(answer: bytes) -> bytes:
 
 
 def _another_service(answer: bytes) -> bytes:
-    return signed_response(KeyStoreResponse(request=answer[2:-64]), person("stranger").key.sign_ed25519)
+    return sign_response(KeyStoreResponse(request=answer[2:-64]), person("stranger").key.sign_ed25519)
 
 
 HOSTILE = {"a changed signature": (_forged, SignatureError), "another service": (_another_service, SignatureError)}
@@ -552,7 +561,7 @@ def test_the_key_stores_survive_a_restart(service: SimulatedService, stores: Sim
     """With their state and keys. An interrupted connection attempt has failed."""
     ciphertext = service.encrypt(key)
     stores.backing.gate = asyncio.Event()
-    other = stores.create(**(HSM | OTHER_HSM))
+    other = stores.create(**(HSM_STORE_PARAMETERS | OTHER_HSM))
     stores.start()
     assert service.decrypt(ciphertext) == SECRET
     (told,) = service.call("DescribeCustomKeyStores", custom_key_store_id=other).custom_key_stores

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.operations.paging import SIZES, read_marker, write_marker
+from keystead.core.operations.paging import PAGE_SIZES, decode_marker, encode_marker
 from keystead.core.protocols.aws_json.shapes import Tag
 from keystead.identifiers import KeyId
 from tests.simulators.key_stores import simulated_key_stores
@@ -144,10 +144,10 @@ def _members(service: SimulatedService, operation: str) -> dict[str, Any]:
     return {"key_id": service.call("ListKeys").keys[1].key_id}
 
 
-@pytest.mark.parametrize("operation", SIZES)
+@pytest.mark.parametrize("operation", PAGE_SIZES)
 def test_page_sizes_have_a_maximum(service: SimulatedService, operation: str) -> None:
     """The message is that of a violated constraint."""
-    members, most = _members(service, operation), SIZES[operation].most
+    members, most = _members(service, operation), PAGE_SIZES[operation].maximum
     service.call(operation, limit=most, **members)
     message = (
         f"1 validation error detected: Value '{most + 1}' at 'limit' "
@@ -157,7 +157,7 @@ def test_page_sizes_have_a_maximum(service: SimulatedService, operation: str) ->
         service.call(operation, limit=most + 1, **members)
 
 
-@pytest.mark.parametrize("operation", SIZES)
+@pytest.mark.parametrize("operation", PAGE_SIZES)
 def test_markers_of_other_lists_are_refused(service: SimulatedService, operation: str) -> None:
     """Malformed markers, and those of other operations, encodings, positions and keys."""
     other = "ListKeys" if operation == "ListAliases" else "ListAliases"
@@ -165,14 +165,14 @@ def test_markers_of_other_lists_are_refused(service: SimulatedService, operation
         "garbage",
         "é",
         "====",
-        write_marker(other, "1"),
-        write_marker(operation, "1") + "=",
-        write_marker(operation, "nowhere"),
-        write_marker(operation, "²"),
-        write_marker(operation, "٣"),
-        write_marker(operation, "-1"),
-        write_marker(operation, "alias/a b"),
-        write_marker(operation, f"{ANOTHER_KEY}/1"),
+        encode_marker(other, "1"),
+        encode_marker(operation, "1") + "=",
+        encode_marker(operation, "nowhere"),
+        encode_marker(operation, "²"),
+        encode_marker(operation, "٣"),
+        encode_marker(operation, "-1"),
+        encode_marker(operation, "alias/a b"),
+        encode_marker(operation, f"{ANOTHER_KEY}/1"),
         urlsafe_b64encode(f"1/{operation}/1".encode()).decode().rstrip("="),
     )
     for marker in wrong:
@@ -215,7 +215,7 @@ def test_the_longest_marker_fits() -> None:
     """The longest alias and tag stay below 1,024 characters."""
     for operation, name in (("ListAliases", "alias/" + "x" * 250), ("ListResourceTags", "\U00020000" * 128)):
         place = f"{ANOTHER_KEY}/{name}"
-        marker = write_marker(operation, place)
-        assert read_marker(operation, marker) == place
+        marker = encode_marker(operation, place)
+        assert decode_marker(operation, marker) == place
         assert len(marker) <= 1024
-    assert read_marker("ListAliases", None) == ""
+    assert decode_marker("ListAliases", None) == ""

@@ -32,11 +32,11 @@ def test_macs_follow_fips_198(service: SimulatedService, bits: int) -> None:
     answer = service.call("GenerateMac", **members)
     material = service.vault.materials[-1]
     assert len(material) == bits // 8
-    assert answer.present() == ("mac", "mac_algorithm", "key_id")
+    assert answer.list_present_members() == ("mac", "mac_algorithm", "key_id")
     assert answer.mac == hmac.digest(material, MESSAGE, hashlib.new(f"sha{bits}").name)
     assert answer.key_id == service.key_metadata(key_id).arn
     verified = service.call("VerifyMac", mac=answer.mac, **members)
-    assert verified.present() == ("key_id", "mac_valid", "mac_algorithm")
+    assert verified.list_present_members() == ("key_id", "mac_valid", "mac_algorithm")
     assert verified.mac_valid is True
 
 

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from keystead.core.keys.record import POLICY
+from keystead.core.keys.record import POLICY_ATTACHMENT
 from keystead.core.operations.access.policies import rename_principals
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.table import OPERATIONS
-from keystead.core.policy.document import MAX_SIZE
-from keystead.core.protocols.aws_json.decoding import decode
+from keystead.core.policy.document import MAX_POLICY_BYTES
+from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.errors import ServiceError
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, refused
 from tests.unit.services.security_module.test_signers import REQUESTS, UNNAMED
@@ -64,7 +64,7 @@ class TwoAccounts:
         aliases = {alias: key_id for alias, key_id in self.service.aliases.items() if key_id not in gone}
         service = dataclasses.replace(self.service, records=records, aliases=aliases, proofs=1000)
         try:
-            return service.answer(action, decode(action, json.dumps(members).encode()), service.claims(action))
+            return service.answer(action, decode_request(action, json.dumps(members).encode()), service.claims(action))
         except ServiceError as error:
             return error.code, error.message
 
@@ -107,7 +107,7 @@ CAROL_ID = "AIDAEXAMPLEEXAMPLE222"
 def create_service_with_user(arn: str) -> SimulatedService:
     """Return a service in which this user exists."""
     service = SimulatedService(policies=PolicyAuthorizer())
-    service._existing = lambda _: {arn: CAROL_ID}  # noqa: SLF001, as the authentication service finds both names
+    service._resolve_principals = lambda _: {arn: CAROL_ID}  # noqa: SLF001, as the authentication service finds both names
     return service
 
 
@@ -117,7 +117,7 @@ def test_a_key_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(account
     service = create_service_with_user(arn)
     for written, expected in ((arn, arn), (CAROL_ID, arn if shows_name else CAROL_ID)):
         key_id = service.create(policy=build_policy(written, "kms:*"), bypass_policy_lockout_safety_check=True)
-        stored = service.records[key_id].attachments[POLICY].decode()
+        stored = service.records[key_id].attachments[POLICY_ATTACHMENT].decode()
         shown = rename_principals({"Policy": stored}, lambda name: {CAROL_ID: arn}.get(name, name))["Policy"]
         assert json.loads(stored) == json.loads(build_policy(CAROL_ID, "kms:*"))
         assert json.loads(shown) == json.loads(build_policy(expected, "kms:*"))
@@ -126,4 +126,6 @@ def test_a_key_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(account
 def test_a_policy_that_would_be_too_long_as_it_is_stored_is_refused() -> None:
     service = create_service_with_user(f"arn:aws:iam::{OTHER_ACCOUNT}:user/carol")
     with refused("LimitExceededException"):
-        service.create(policy=build_policy(CAROL_ID, "kms:*").ljust(MAX_SIZE), bypass_policy_lockout_safety_check=True)
+        service.create(
+            policy=build_policy(CAROL_ID, "kms:*").ljust(MAX_POLICY_BYTES), bypass_policy_lockout_safety_check=True
+        )

@@ -6,11 +6,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.core.keys.attachments import KeyAlias, write_aliases
-from keystead.core.keys.metadata import encode
-from keystead.core.keys.record import ALIASES, KeyRecord, attachment_digest
-from keystead.core.operations.context import MOST_RECENT, OperationContext
-from keystead.core.operations.operation import perform
+from keystead.core.keys.attachments import KeyAlias, encode_aliases
+from keystead.core.keys.metadata import encode_metadata
+from keystead.core.keys.record import ALIASES_ATTACHMENT, KeyRecord, compute_attachment_digest
+from keystead.core.operations.context import MAX_RECENT_CHANGES, OperationContext
+from keystead.core.operations.operation import perform_operation
 from keystead.core.operations.table import find_operation
 from keystead.core.protocols.aws_json.shapes import (
     DescribeKeyRequest,
@@ -18,7 +18,7 @@ from keystead.core.protocols.aws_json.shapes import (
     EncryptRequest,
     UpdateKeyDescriptionRequest,
 )
-from keystead.core.protocols.proof import LIFETIME
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS
 from keystead.errors import ProofReplayed, RecordError
 from keystead.identifiers import AliasName, KeyId, Region, root_arn
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, refused
@@ -101,7 +101,9 @@ def test_a_key_of_another_region_or_account_is_refused(stage: Stage, elsewhere: 
     """Even with the same key id."""
     record = stage.service.records[stage.one]
     metadata = msgspec.structs.replace(stage.service.key_metadata(stage.one), **elsewhere)
-    foreign = KeyRecord(stage.service.vault.seal_head(encode(metadata)).head, record.tokens, record.attachments)
+    foreign = KeyRecord(
+        stage.service.vault.seal_head(encode_metadata(metadata)).head, record.tokens, record.attachments
+    )
     stage.service.tamper = lambda _: (foreign,)
     for operation, members in (
         ("DescribeKey", {"key_id": stage.one}),
@@ -174,7 +176,7 @@ def test_a_page_of_aliases_needs_one_name_per_record(stage: Stage) -> None:
     )
     request = find_operation("ListAliases").request()
     with pytest.raises(RecordError):
-        perform(find_operation("ListAliases"), context, request, (key,))
+        perform_operation(find_operation("ListAliases"), context, request, (key,))
 
 
 def test_unauthorized_callers_do_not_learn_the_key_state(stage: Stage) -> None:
@@ -217,20 +219,20 @@ def test_key_metadata_contains_unexpired_proofs_only(stage: Stage) -> None:
     for number in range(3):
         service.call("UpdateKeyDescription", key_id=stage.two, description=str(number))
     assert len(service.key_metadata(stage.two).recent) == 5
-    service.clock += LIFETIME
+    service.clock += PROOF_LIFETIME_MS
     service.call("UpdateKeyDescription", key_id=stage.two, description="later")
     (recent,) = service.key_metadata(stage.two).recent
-    assert recent.expires == service.clock + LIFETIME
+    assert recent.expires == service.clock + PROOF_LIFETIME_MS
 
 
 def test_too_many_changes_of_a_key_are_throttled(stage: Stage) -> None:
     """Until the recorded proofs expire."""
     service = stage.service
-    for number in range(MOST_RECENT - 2):
+    for number in range(MAX_RECENT_CHANGES - 2):
         service.call("UpdateKeyDescription", key_id=stage.one, description=str(number))
     with refused("ThrottlingException"):
         service.call("UpdateKeyDescription", key_id=stage.one, description="one more")
-    service.clock += LIFETIME
+    service.clock += PROOF_LIFETIME_MS
     service.call("UpdateKeyDescription", key_id=stage.one, description="one more")
 
 
@@ -239,7 +241,7 @@ def test_frequent_changes_cannot_block_restricting_a_key(stage: Stage) -> None:
     service = stage.service
     grant = {"key_id": stage.one, "grantee_principal": root_arn(ACCOUNT), "operations": ["Decrypt"]}
     made = service.call("CreateGrant", **grant).grant_id
-    while len(service.key_metadata(stage.one).recent) < MOST_RECENT:
+    while len(service.key_metadata(stage.one).recent) < MAX_RECENT_CHANGES:
         service.call("UpdateKeyDescription", key_id=stage.one, description="flood")
     with refused("ThrottlingException"):
         service.call("CreateGrant", **grant)
@@ -257,7 +259,7 @@ def test_a_change_has_the_digest_of_the_record_it_replaces(stage: Stage) -> None
     assert service.result is not None
     assert service.result.change is not None
     (change,) = service.result.change.keys
-    assert change.replaces == attachment_digest(before.head)
+    assert change.replaces == compute_attachment_digest(before.head)
     assert (change.key_id, change.account, change.region) == (stage.one, ACCOUNT, REGION)
     assert change.head_domain_key == service.vault.domain_key_id
     assert (change.tokens, change.attachments) == ((), {})
@@ -266,8 +268,10 @@ def test_a_change_has_the_digest_of_the_record_it_replaces(stage: Stage) -> None
 def test_a_key_with_an_alias_list_of_another_key_is_refused(stage: Stage) -> None:
     """The key metadata has the digest of its own list."""
     record = stage.service.records[stage.two]
-    forged = write_aliases((KeyAlias(AliasName("alias/one"), 1, 1),))
-    stage.service.records[stage.two] = KeyRecord(record.head, record.tokens, record.attachments | {ALIASES: forged})
+    forged = encode_aliases((KeyAlias(AliasName("alias/one"), 1, 1),))
+    stage.service.records[stage.two] = KeyRecord(
+        record.head, record.tokens, record.attachments | {ALIASES_ATTACHMENT: forged}
+    )
     stage.sends(stage.two)
     with pytest.raises(RecordError):
         stage.service.encrypt("alias/one")

@@ -13,8 +13,8 @@ from keystead.identifiers import KeyId
 from keystead.primitives.certificates import read_roots
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.attestation import AttestationVerifier
-from tests.simulators.attestation import IMAGE, Platform, der
-from tests.simulators.operations import ACCOUNT, START, SimulatedService, refused
+from tests.simulators.attestation import IMAGE_DIGEST, Platform, encode_public_key
+from tests.simulators.operations import ACCOUNT, START_TIME_MS, SimulatedService, refused
 
 PLATFORM = Platform()
 ALGORITHM: Literal["RSAES_OAEP_SHA_256"] = "RSAES_OAEP_SHA_256"
@@ -30,7 +30,9 @@ def service() -> SimulatedService:
 
 def recipient(**members: Any) -> RecipientInfo:
     """Return a newly attested recipient."""
-    return RecipientInfo(key_encryption_algorithm=ALGORITHM, attestation_document=PLATFORM.document(START, **members))
+    return RecipientInfo(
+        key_encryption_algorithm=ALGORITHM, attestation_document=PLATFORM.document(START_TIME_MS, **members)
+    )
 
 
 def _decrypt(service: SimulatedService, key: KeyId, **more: Any) -> Any:
@@ -51,7 +53,7 @@ def _random(service: SimulatedService, _key: KeyId, **more: Any) -> Any:
 
 def _agree(service: SimulatedService, _key: KeyId, **more: Any) -> Any:
     agreeing = service.create(key_spec="ECC_NIST_P256", key_usage="KEY_AGREEMENT")
-    members: dict[str, Any] = {"key_agreement_algorithm": "ECDH", "public_key": der(PEER.public_key())}
+    members: dict[str, Any] = {"key_agreement_algorithm": "ECDH", "public_key": encode_public_key(PEER.public_key())}
     return service.call("DeriveSharedSecret", key_id=agreeing, **members, **more)
 
 
@@ -110,10 +112,10 @@ def test_invalid_attestation_documents_are_refused(
     service: SimulatedService, call: Callable[..., Any], reason: str
 ) -> None:
     """Before anything is decrypted or generated."""
-    document = PLATFORM.document(START)
+    document = PLATFORM.document(START_TIME_MS)
     wrong = {
         "older than five minutes": RecipientInfo(
-            key_encryption_algorithm=ALGORITHM, attestation_document=PLATFORM.document(START - 300_001)
+            key_encryption_algorithm=ALGORITHM, attestation_document=PLATFORM.document(START_TIME_MS - 300_001)
         ),
         "no document": RecipientInfo(key_encryption_algorithm=ALGORITHM),
         "no algorithm": RecipientInfo(attestation_document=document),
@@ -141,8 +143,8 @@ def _policy(condition: dict[str, Any]) -> str:
 
 
 CONDITIONS: dict[str, tuple[dict[str, str], dict[str, Any], bool]] = {
-    "the image": ({"kms:RecipientAttestation:ImageSha384": IMAGE.hex()}, {}, True),
-    "the image in capitals": ({"kms:RecipientAttestation:ImageSha384": IMAGE.hex().upper()}, {}, True),
+    "the image": ({"kms:RecipientAttestation:ImageSha384": IMAGE_DIGEST.hex()}, {}, True),
+    "the image in capitals": ({"kms:RecipientAttestation:ImageSha384": IMAGE_DIGEST.hex().upper()}, {}, True),
     "another image": ({"kms:RecipientAttestation:ImageSha384": "00" * 48}, {}, False),
     "a register": ({"kms:RecipientAttestation:PCR4": "04" * 48}, {}, True),
     "a register that is not there": ({"kms:RecipientAttestation:PCR8": "04" * 48}, {}, False),

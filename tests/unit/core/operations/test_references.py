@@ -5,15 +5,15 @@ from typing import Any
 
 import pytest
 
-from keystead.core.keys.metadata import DAY
+from keystead.core.keys.metadata import DAY_MS
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.references import (
-    AliasNamed,
-    KeyNamed,
-    alias_of,
-    any_reference,
-    existing_alias,
-    key_reference,
+    AliasReference,
+    KeyIdReference,
+    find_alias,
+    parse_key_id_reference,
+    parse_key_reference,
+    require_alias,
 )
 from keystead.core.protocols.aws_json.shapes import RecipientInfo
 from keystead.errors import RecordError
@@ -41,23 +41,23 @@ INVALID = {
 def test_keys_are_named_by_id_and_arn(key_id: KeyId) -> None:
     """A key id refers to the caller's account, an ARN to its own."""
     for text, account in ((key_id, ACCOUNT), (f"{ARN}:{OTHER_ACCOUNT}:key/{key_id}", OTHER_ACCOUNT)):
-        for reference in (key_reference, any_reference):
-            assert reference(text, ACCOUNT, REGION) == KeyNamed(account, REGION, key_id)
+        for reference in (parse_key_id_reference, parse_key_reference):
+            assert reference(text, ACCOUNT, REGION) == KeyIdReference(account, REGION, key_id)
 
 
 def test_aliases_are_named_by_name_and_arn() -> None:
     """An alias name refers to the caller's account. Operations on keys only refuse it."""
     name = AliasName("alias/a/b:c")
     for text, account in ((name, ACCOUNT), (f"{ARN}:{OTHER_ACCOUNT}:{name}", OTHER_ACCOUNT)):
-        assert any_reference(text, ACCOUNT, REGION) == AliasNamed(account, REGION, name)
+        assert parse_key_reference(text, ACCOUNT, REGION) == AliasReference(account, REGION, name)
         with refused("InvalidArnException", "Key Aliases are not supported for this operation."):
-            key_reference(text, ACCOUNT, REGION)
+            parse_key_id_reference(text, ACCOUNT, REGION)
 
 
 @pytest.mark.parametrize(("text", "shown"), INVALID.values(), ids=INVALID)
 def test_malformed_references_are_refused(text: str, shown: str) -> None:
     """The error quotes the invalid part."""
-    for reference in (key_reference, any_reference):
+    for reference in (parse_key_id_reference, parse_key_reference):
         with refused("NotFoundException", f"Invalid keyId '{shown}'"):
             reference(text, ACCOUNT, REGION)
 
@@ -65,7 +65,7 @@ def test_malformed_references_are_refused(text: str, shown: str) -> None:
 def test_arns_of_other_regions_are_refused() -> None:
     """Without a lookup."""
     with refused("NotFoundException", "Invalid arn us-west-2"):
-        any_reference(f"arn:aws:kms:us-west-2:{ACCOUNT}:key/{UUID}", ACCOUNT, REGION)
+        parse_key_reference(f"arn:aws:kms:us-west-2:{ACCOUNT}:key/{UUID}", ACCOUNT, REGION)
 
 
 def test_errors_have_the_arn_of_the_missing_key() -> None:
@@ -151,7 +151,7 @@ def test_the_key_id_in_a_ciphertext_may_belong_to_any_account() -> None:
     with refused("AccessDeniedException", _unknown("Decrypt", what, OTHER_ACCOUNT)):
         service.call("Decrypt", OTHER_ACCOUNT, key_id=key_id, **named)
     service.call("ScheduleKeyDeletion", key_id=key_id)
-    service.clock += 30 * DAY
+    service.clock += 30 * DAY_MS
     with refused("AccessDeniedException", _unknown("Decrypt", what, OTHER_ACCOUNT)):
         service.call("Decrypt", OTHER_ACCOUNT, key_id=key_id, **named)
     with refused("NotFoundException", f"Key '{arn}' does not exist"):
@@ -162,15 +162,15 @@ def test_a_missing_alias_of_a_verified_key_is_reported() -> None:
     """By operations that rely on it."""
     service = SimulatedService()
     key = service.open(service.records[service.create()])
-    assert alias_of(key, "alias/app") is None
+    assert find_alias(key, "alias/app") is None
     with pytest.raises(RecordError):
-        existing_alias(key, AliasName("alias/app"))
+        require_alias(key, AliasName("alias/app"))
 
 
 def test_overlong_aliases_do_not_exist() -> None:
     """In any account."""
     name = AliasName("alias/" + "x" * 250)
-    assert any_reference(name, ACCOUNT, REGION) == AliasNamed(ACCOUNT, REGION, name)
+    assert parse_key_reference(name, ACCOUNT, REGION) == AliasReference(ACCOUNT, REGION, name)
     for text in (f"{name}x", f"{ARN}:{ACCOUNT}:{name}x"):
         with refused("NotFoundException", f"Alias {ARN}:{ACCOUNT}:{name}x is not found."):
-            any_reference(text, ACCOUNT, REGION)
+            parse_key_reference(text, ACCOUNT, REGION)

@@ -5,8 +5,8 @@ from itertools import pairwise
 
 import pytest
 
-from keystead.core.keys.record import ALIASES, TAGS, KeyRecord
-from keystead.core.operations.lookup import SearchedPage, verify_lookup
+from keystead.core.keys.record import ALIASES_ATTACHMENT, TAGS_ATTACHMENT, KeyRecord
+from keystead.core.operations.lookup import SearchPage, verify_lookup
 from keystead.core.protocols.aws_json.shapes import Tag
 from keystead.errors import RecordError
 from keystead.identifiers import AliasName, KeyId
@@ -84,7 +84,7 @@ def test_keys_in_one_state(service):
 def test_a_module_refuses_what_was_not_searched_for(service):
     """A page goes on from the one before, and belongs to the account."""
     ids = [KeyId(key.key_id) for key in service.call("ListKeys").keys]
-    page = SearchedPage(ACCOUNT, REGION, ids[0], (), 2)
+    page = SearchPage(ACCOUNT, REGION, ids[0], (), 2)
     opened = {key_id: service.open(record) for key_id, record in service.records.items()}
     theirs = next(one for one in opened.values() if one.metadata.account == OTHER_ACCOUNT)
     verify_lookup(page, (opened[ids[1]], opened[ids[2]]), (AliasName(ids[2]),))
@@ -111,23 +111,28 @@ class Repository:
 
     def __init__(self, number, size=0):
         self.records = [
-            (f"{one:06}", KeyRecord(bytes(size), {}, {ALIASES: b"tenth"} if one % 10 == 0 else {TAGS: b"\x80\xff"}))
+            (
+                f"{one:06}",
+                KeyRecord(
+                    bytes(size), {}, {ALIASES_ATTACHMENT: b"tenth"} if one % 10 == 0 else {TAGS_ATTACHMENT: b"\x80\xff"}
+                ),
+            )
             for one in range(number)
         ]
 
-    async def page_with_labels(self, _account, _region, after, limit):
+    async def list_keys_with_aliases_and_tags(self, _account, _region, after, limit):
         return [one for one in self.records if one[0] > after][:limit]
 
 
 def searched(repository, after, words=("tenth",), limit=50):
     """Return the records and the place where the search stopped."""
-    return asyncio.run(location.search(repository, SearchedPage(ACCOUNT, REGION, after, words, limit)))
+    return asyncio.run(location.search_keys(repository, SearchPage(ACCOUNT, REGION, after, words, limit)))
 
 
 def test_a_search_takes_a_bounded_time(monkeypatch):
     """It looks at some records, and says where it stopped, so that pages together look at all."""
-    monkeypatch.setattr(location, "_AT_ONCE", 100)
-    monkeypatch.setattr(location, "_PAGES", 3)
+    monkeypatch.setattr(location, "_SEARCH_PAGE_SIZE", 100)
+    monkeypatch.setattr(location, "_MAX_SEARCH_PAGES", 3)
     repository, places, count = Repository(1_001), [""], 0
     while places[-1] is not None:
         records, stopped = searched(repository, places[-1])

@@ -6,16 +6,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.objects.buckets import DEFAULT_KEY, Bucket
-from keystead.core.objects.key_requests import default_key_policy, via
+from keystead.core.objects.buckets import DEFAULT_KEY_ALIAS, Bucket
+from keystead.core.objects.key_requests import build_default_key_policy, via_service_name
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.protocols.aws_json.extension import CREATE_KEY, CreateNamedKeyRequest
 from keystead.core.protocols.aws_json.shapes import GenerateDataKeyRequest
 from keystead.core.protocols.proof import VIA_SERVICE, AttachedClaims
 from tests.simulators.operations import ACCOUNT, REGION, SimulatedService, refused
 
-FORWARDED = {"chain": (bytes(32),), "context": {VIA_SERVICE: via(REGION)}}
-DEFAULT_POLICY = default_key_policy(Bucket(name="bucket", account=ACCOUNT, region=REGION, created=1))
+FORWARDED = {"chain": (bytes(32),), "context": {VIA_SERVICE: via_service_name(REGION)}}
+DEFAULT_POLICY = build_default_key_policy(Bucket(name="bucket", account=ACCOUNT, region=REGION, created=1))
 S3_ONLY = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
 
 
@@ -24,7 +24,7 @@ def build_policy(*statements: dict[str, Any]) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 
-def create_service(name: str = DEFAULT_KEY, policy: str = DEFAULT_POLICY) -> SimulatedService:
+def create_service(name: str = DEFAULT_KEY_ALIAS, policy: str = DEFAULT_POLICY) -> SimulatedService:
     """Return a service in which the storage service has created a key of this name."""
     service = SimulatedService(policies=PolicyAuthorizer())
     request = CreateNamedKeyRequest(key_id=name.removeprefix("alias/"), policy=policy)
@@ -32,7 +32,9 @@ def create_service(name: str = DEFAULT_KEY, policy: str = DEFAULT_POLICY) -> Sim
     return service
 
 
-def generate_data_key(service: SimulatedService, kind: str, limit: str, key: str = DEFAULT_KEY, **claims: Any) -> None:
+def generate_data_key(
+    service: SimulatedService, kind: str, limit: str, key: str = DEFAULT_KEY_ALIAS, **claims: Any
+) -> None:
     """Request a data key as a user whom a policy of this kind limits."""
     attached = AttachedClaims(
         "AIDAEXAMPLEEXAMPLE222", "", (), limit if kind == "boundary" else "", (limit,) if kind == "session" else ()

@@ -7,7 +7,7 @@ from keystead.core.operations.table import OPERATIONS, find_operation
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.sigv4.verification import STS
 from keystead.errors import ServiceError
-from tools.render_operations import REFERENCE, pages
+from tools.render_operations import REFERENCE, render_pages
 
 
 def test_every_operation_has_one_row() -> None:
@@ -38,7 +38,7 @@ def test_unknown_operations_are_refused() -> None:
         assert caught.value.code == "UnknownOperationException"
 
 
-@pytest.mark.parametrize("page", pages())
+@pytest.mark.parametrize("page", render_pages())
 def test_the_reference_pages_are_up_to_date(page: str) -> None:
     """``python tools/render_operations.py`` updates them."""
-    assert (REFERENCE / page).read_text() == pages()[page]
+    assert (REFERENCE / page).read_text() == render_pages()[page]

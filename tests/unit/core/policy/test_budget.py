@@ -4,16 +4,16 @@ from collections.abc import Mapping
 
 import pytest
 
-from keystead.core.policy.budget import STEPS, Budget
-from keystead.core.policy.condition_keys import Values
-from keystead.core.policy.document import parse
+from keystead.core.policy.budget import MAX_EVALUATION_STEPS, Budget
+from keystead.core.policy.condition_keys import ConditionValue
+from keystead.core.policy.document import parse_policy
 from keystead.core.policy.evaluation import evaluate
 from keystead.errors import ServiceError
 from tests.unit.core.policy.world import ALICE, decide, key_policy, request, statement
 
 NAMES = tuple(f"name-{number}" for number in range(100))
 KEYS = "kms:EncryptionContextKeys"
-COSTLY: dict[str, tuple[str, list[str], Mapping[str, Values]]] = {
+COSTLY: dict[str, tuple[str, list[str], Mapping[str, ConditionValue]]] = {
     "many searches for a piece with ?": ("StringLike", ["*?a"] * 4_000, {KEYS.lower(): NAMES}),
     "long text searched for a piece with ?": ("StringLike", ["*?a*"] * 20, {KEYS.lower(): ("b" * 8_192,)}),
     "one piece of great length": ("StringLike", ["*" + "?a" * 8_000 + "*"], {KEYS.lower(): ("b" * 32_000,)}),
@@ -28,7 +28,7 @@ COSTLY: dict[str, tuple[str, list[str], Mapping[str, Values]]] = {
     "many variables in truth values": ("Bool", ["${a:b}"] * 2_000, {KEYS.lower(): ("true",) * 100, "a:b": "c"}),
     "many numbers": ("NumericEquals", ["7"] * 4_000, {KEYS.lower(): ("8",) * 100}),
     "many ranges": ("IpAddress", ["192.0.2.0"] * 2_000, {KEYS.lower(): ("192.0.3.0",) * 100}),
-    "many values to look up": ("StringEquals", ["a"], {KEYS.lower(): ("b",) * (STEPS + 1)}),
+    "many values to look up": ("StringEquals", ["a"], {KEYS.lower(): ("b",) * (MAX_EVALUATION_STEPS + 1)}),
     "many dates to read": ("DateEquals", ["2026-01-01"], {KEYS.lower(): ("2026-01-02",) * 10_000}),
     "many addresses to read": ("IpAddress", ["192.0.2.0"], {KEYS.lower(): ("192.0.3.0",) * 10_000}),
 }
@@ -37,7 +37,9 @@ COSTLY: dict[str, tuple[str, list[str], Mapping[str, Values]]] = {
 @pytest.mark.slow
 @pytest.mark.parametrize("case", COSTLY.values(), ids=COSTLY.keys())
 @pytest.mark.parametrize("effect", ["Allow", "Deny"])
-def test_a_decision_over_budget_is_refused(case: tuple[str, list[str], Mapping[str, Values]], effect: str) -> None:
+def test_a_decision_over_budget_is_refused(
+    case: tuple[str, list[str], Mapping[str, ConditionValue]], effect: str
+) -> None:
     """For every operator, and for Allow and Deny statements."""
     operator, values, context = case
     costly = statement(effect, Condition={f"ForAnyValue:{operator}": {KEYS: values}})
@@ -52,7 +54,7 @@ def test_a_policy_with_too_many_values_is_refused(value: str) -> None:
     """With and without quotes."""
     text = f'{{"Statement":{{"Condition":{{"StringLike":{{"a:b":[{",".join([value] * 5_000)}]}}}}}}}}'
     with pytest.raises(ServiceError, match="too many steps"):
-        parse(text)
+        parse_policy(text)
 
 
 def test_each_decision_has_its_own_budget() -> None:
@@ -65,6 +67,6 @@ def test_each_decision_has_its_own_budget() -> None:
 def test_a_budget_can_be_used_completely() -> None:
     """But not exceeded by a single step."""
     budget = Budget()
-    budget.spend(STEPS)
+    budget.spend(MAX_EVALUATION_STEPS)
     with pytest.raises(ServiceError):
         budget.spend(1)

@@ -9,7 +9,7 @@ from keystead.core.operations.table import OPERATIONS
 from keystead.core.policy.budget import Budget
 from keystead.core.policy.compiled import compile_policy
 from keystead.core.policy.decision import ExplicitDeny
-from keystead.core.policy.document import MAX_SIZE, parse
+from keystead.core.policy.document import MAX_POLICY_BYTES, parse_policy
 from keystead.core.policy.evaluation import evaluate
 from tests.unit.core.policy.world import key_policy, request, statement
 
@@ -30,8 +30,8 @@ def test_selecting_every_action_takes_little_more_memory() -> None:
         {"Effect": "Deny", "Principal": "*", "Action": "*", "Condition": {"StringEquals": {"a:b": ""}}},
         separators=(",", ":"),
     )
-    text = f'{{"Version":"2012-10-17","Statement":[{",".join([short] * (MAX_SIZE // len(short) - 5))}]}}'
-    ready = compile_policy(parse(text))
+    text = f'{{"Version":"2012-10-17","Statement":[{",".join([short] * (MAX_POLICY_BYTES // len(short) - 5))}]}}'
+    ready = compile_policy(parse_policy(text))
     tracemalloc.start()
     try:
         for operation in OPERATIONS.values():

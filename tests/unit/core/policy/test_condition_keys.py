@@ -4,10 +4,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from keystead.core.identities.register import AccessKey, Identity
-from keystead.core.identities.session import StsSession, request_context
-from keystead.core.operations.conditions import of_encryption_context, of_tags
-from keystead.core.policy.condition_keys import Values, ignoring_case
+from keystead.core.identities.principals import AccessKey, Identity
+from keystead.core.identities.session import StsSession, build_credential_conditions
+from keystead.core.operations.conditions import get_encryption_context_conditions, get_request_tag_conditions
+from keystead.core.policy.condition_keys import ConditionValue, fold_case
 from keystead.core.protocols.aws_json.shapes import Tag
 from tests.unit.core.policy.world import decide, key_policy, request, statement
 
@@ -16,20 +16,20 @@ SHARP_S, CAPITAL_SHARP_S = "\u00df", "\u1e9e"
 NAMES = st.text(st.sampled_from(f"aA:'{SIGMA}{LAST_SIGMA}{SHARP_S}{CAPITAL_SHARP_S}") | st.characters(), min_size=1)
 
 
-def _of_tag(name: str) -> dict[str, Values]:
-    return of_tags([Tag(tag_key=name, tag_value="x")])
+def _of_tag(name: str) -> dict[str, ConditionValue]:
+    return get_request_tag_conditions([Tag(tag_key=name, tag_value="x")])
 
 
-def _of_principal(name: str) -> dict[str, Values]:
+def _of_principal(name: str) -> dict[str, ConditionValue]:
     identity = Identity("arn:aws:iam::111122223333:role/a", "ID", tags={name: "y"})
     session = StsSession(
         key=AccessKey("", b""), arn=identity.arn, unique_id="ID", name="a", issued=0, expires=0, tags={name: "x"}
     )
-    return dict(request_context(identity, session))
+    return dict(build_credential_conditions(identity, session))
 
 
 TOLD = {
-    "kms:EncryptionContext:": lambda name: of_encryption_context({name: "x"}),
+    "kms:EncryptionContext:": lambda name: get_encryption_context_conditions({name: "x"}),
     "aws:RequestTag/": _of_tag,
     "aws:PrincipalTag/": _of_principal,
 }
@@ -53,15 +53,15 @@ def test_a_deny_applies_to_every_spelling_of_a_name(prefix: str, name: str) -> N
 @example(f"A{SIGMA}", "a")
 def test_folding_parts_equals_folding_the_whole(first: str, second: str) -> None:
     """Folding twice changes nothing."""
-    folded = ignoring_case(first + second)
-    assert folded == ignoring_case(first) + ignoring_case(second) == ignoring_case(folded)
+    folded = fold_case(first + second)
+    assert folded == fold_case(first) + fold_case(second) == fold_case(folded)
 
 
 def test_variants_of_a_letter_are_equal() -> None:
     """All sigmas, and both forms of sharp s. But a sharp s is not equal to ``ss``."""
-    assert ignoring_case(SIGMA) == ignoring_case(SMALL_SIGMA) == ignoring_case(LAST_SIGMA)
-    assert ignoring_case(SHARP_S) == ignoring_case(CAPITAL_SHARP_S) != ignoring_case("ss")
-    assert ignoring_case("aws:RequestTag/Dept") == "aws:requesttag/dept"
+    assert fold_case(SIGMA) == fold_case(SMALL_SIGMA) == fold_case(LAST_SIGMA)
+    assert fold_case(SHARP_S) == fold_case(CAPITAL_SHARP_S) != fold_case("ss")
+    assert fold_case("aws:RequestTag/Dept") == "aws:requesttag/dept"
 
 
 def test_values_are_folded_like_names() -> None:

@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 
-from keystead.core.policy.condition_keys import Values
+from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.operators import OPERATORS
-from tests.unit.core.policy.world import decide, key_policy, refusal, request, statement, text
+from tests.unit.core.policy.world import decide, format_policy, get_parse_error, key_policy, request, statement
 
 Condition = dict[str, dict[str, Any]]
-Case = tuple[str, Any, Values | None]
+Case = tuple[str, Any, ConditionValue | None]
 """Operator, what the policy says, what the request has (None: nothing)."""
 
 KEY = "aws:RequestTag/x"
@@ -205,7 +205,7 @@ NEGATED = sorted(name for name, operator in OPERATORS.items() if operator.negate
 SAMPLES = {"String": "x", "Numeric": "1", "Date": "2026-01-01", "Bool": "true", "Binary": "AAEC", "IpAddress": "::/0"}
 
 
-def outcome(operator: str, value: Any, asked: Values | None, key: str) -> str:
+def outcome(operator: str, value: Any, asked: ConditionValue | None, key: str) -> str:
     """Return the decision of a policy with one condition."""
     context = {} if asked is None else {key.lower(): asked}
     return decide(key_policy(statement(Condition={operator: {key: value}})), request(context=context))
@@ -217,19 +217,19 @@ def sample(operator: str) -> str:
 
 
 @pytest.mark.parametrize(("operator", "value", "asked"), HOLDS.values(), ids=HOLDS.keys())
-def test_holds(operator: str, value: Any, asked: Values | None) -> None:
+def test_holds(operator: str, value: Any, asked: ConditionValue | None) -> None:
     """The condition matches, so the statement allows the request."""
     assert outcome(operator, value, asked, KEY) == "allowed"
 
 
 @pytest.mark.parametrize(("operator", "value", "asked"), FAILS.values(), ids=FAILS.keys())
-def test_fails(operator: str, value: Any, asked: Values | None) -> None:
+def test_fails(operator: str, value: Any, asked: ConditionValue | None) -> None:
     """The condition does not match, so the statement does not allow the request."""
     assert outcome(operator, value, asked, KEY) == "KEY"
 
 
 @pytest.mark.parametrize(("operator", "value", "asked"), SETS_HOLD.values(), ids=SETS_HOLD.keys())
-def test_sets_hold(operator: str, value: Any, asked: Values | None) -> None:
+def test_sets_hold(operator: str, value: Any, asked: ConditionValue | None) -> None:
     """The condition on a multivalued key matches."""
     assert outcome(operator, value, asked, TAG_KEYS) == "allowed"
 
@@ -245,7 +245,7 @@ def test_names_that_differ_only_in_case(operator: str, value: Any, *, allows: bo
 
 
 @pytest.mark.parametrize(("operator", "value", "asked"), SETS_FAIL.values(), ids=SETS_FAIL.keys())
-def test_sets_fail(operator: str, value: Any, asked: Values | None) -> None:
+def test_sets_fail(operator: str, value: Any, asked: ConditionValue | None) -> None:
     """The condition on a multivalued key does not match."""
     assert outcome(operator, value, asked, TAG_KEYS) == "KEY"
 
@@ -265,13 +265,15 @@ def test_a_negated_operator_matches_a_missing_key(operator: str) -> None:
 
 
 @pytest.mark.parametrize(("operator", "value", "asked"), FAILS.values(), ids=FAILS.keys())
-def test_if_exists_changes_nothing_for_a_key_that_exists(operator: str, value: Any, asked: Values | None) -> None:
+def test_if_exists_changes_nothing_for_a_key_that_exists(
+    operator: str, value: Any, asked: ConditionValue | None
+) -> None:
     """The result is the same as without IfExists."""
     if operator != "Null":
         assert outcome(f"{operator}IfExists", value, asked, KEY) == "KEY"
 
 
-BLOCKS: dict[str, tuple[Condition, dict[str, Values], str]] = {
+BLOCKS: dict[str, tuple[Condition, dict[str, ConditionValue], str]] = {
     "no condition holds always": ({}, {}, "allowed"),
     "two operators must both hold": (
         {"StringEquals": {KEY: "a"}, "Bool": {"aws:SecureTransport": True}},
@@ -304,7 +306,7 @@ BLOCKS: dict[str, tuple[Condition, dict[str, Values], str]] = {
 
 
 @pytest.mark.parametrize(("block", "context", "expected"), BLOCKS.values(), ids=BLOCKS.keys())
-def test_blocks(block: Condition, context: dict[str, Values], expected: str) -> None:
+def test_blocks(block: Condition, context: dict[str, ConditionValue], expected: str) -> None:
     """Operators and keys are combined with and, values with or."""
     assert decide(key_policy(statement(Condition=block)), request(context=context)) == expected
 
@@ -361,4 +363,7 @@ REFUSED: dict[str, object] = {
 @pytest.mark.parametrize("block", REFUSED.values(), ids=REFUSED.keys())
 def test_refused(block: object) -> None:
     """The policy is invalid."""
-    assert refusal(text(statement(Effect="Allow") | {"Condition": block})).code == "MalformedPolicyDocumentException"
+    assert (
+        get_parse_error(format_policy(statement(Effect="Allow") | {"Condition": block})).code
+        == "MalformedPolicyDocumentException"
+    )

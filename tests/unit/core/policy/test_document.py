@@ -5,8 +5,17 @@ from typing import Any
 
 import pytest
 
-from keystead.core.policy.document import MAX_SIZE, PolicyKind, parse
-from tests.unit.core.policy.world import ALICE_ARN, ROOT_ARN, decide, key_policy, refusal, request, statement, text
+from keystead.core.policy.document import MAX_POLICY_BYTES, PolicyKind, parse_policy
+from tests.unit.core.policy.world import (
+    ALICE_ARN,
+    ROOT_ARN,
+    decide,
+    format_policy,
+    get_parse_error,
+    key_policy,
+    request,
+    statement,
+)
 
 BARE = {"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"}
 
@@ -17,38 +26,38 @@ def document(**elements: Any) -> str:
 
 
 ACCEPTED = {
-    "a list of statements": text(BARE, BARE),
+    "a list of statements": format_policy(BARE, BARE),
     "one statement without a list": document(Statement=BARE),
     "an Id": document(Id="key-default-1"),
     "an empty Id": document(Id=""),
-    "the version of 2008": text(BARE, version="2008-10-17"),
+    "the version of 2008": format_policy(BARE, version="2008-10-17"),
     "no version": json.dumps({"Statement": BARE}),
-    "a Sid with spaces": text(statement(Sid="Allow use of the key")),
-    "one Sid twice": text(statement(Sid="a"), statement(Sid="a")),
-    "a list of one action": text(statement(Action=["kms:Encrypt"])),
-    "the action of all services": text(statement(Action="*")),
-    "an action of all services by parts": text(statement(Action="*:*")),
-    "an action that does not exist": text(statement(Action="kms:Fly")),
-    "an action of another service": text(statement(Action=["kms:*", "s3:GetObject"])),
-    "an action in another case": text(statement(Action="KMS:encrypt")),
-    "NotAction": text(statement(NotAction="kms:Decrypt")),
-    "NotResource": text(statement(NotResource="arn:aws:kms:*:*:key/x")),
-    "NotPrincipal": text(statement("Deny", NotPrincipal={"AWS": ALICE_ARN})),
-    "a resource that is an ARN": text(statement(Resource="arn:aws:kms:eu-central-1:111122223333:key/*")),
-    "no action": text(statement(Action=None)),
-    "no resource": text(statement(Resource=None)),
-    "white space of every kind": " \t\r\n" + text(BARE) + "\n",
-    "characters of Latin-1": text(statement(Sid="schlüssel")).encode().decode("unicode-escape"),
-    "characters beyond Latin-1 that are escaped": text(statement(Sid="钥")),
-    "bytes": text(BARE).encode(),
-    "the greatest size": text(BARE).ljust(MAX_SIZE),
+    "a Sid with spaces": format_policy(statement(Sid="Allow use of the key")),
+    "one Sid twice": format_policy(statement(Sid="a"), statement(Sid="a")),
+    "a list of one action": format_policy(statement(Action=["kms:Encrypt"])),
+    "the action of all services": format_policy(statement(Action="*")),
+    "an action of all services by parts": format_policy(statement(Action="*:*")),
+    "an action that does not exist": format_policy(statement(Action="kms:Fly")),
+    "an action of another service": format_policy(statement(Action=["kms:*", "s3:GetObject"])),
+    "an action in another case": format_policy(statement(Action="KMS:encrypt")),
+    "NotAction": format_policy(statement(NotAction="kms:Decrypt")),
+    "NotResource": format_policy(statement(NotResource="arn:aws:kms:*:*:key/x")),
+    "NotPrincipal": format_policy(statement("Deny", NotPrincipal={"AWS": ALICE_ARN})),
+    "a resource that is an ARN": format_policy(statement(Resource="arn:aws:kms:eu-central-1:111122223333:key/*")),
+    "no action": format_policy(statement(Action=None)),
+    "no resource": format_policy(statement(Resource=None)),
+    "white space of every kind": " \t\r\n" + format_policy(BARE) + "\n",
+    "characters of Latin-1": format_policy(statement(Sid="schlüssel")).encode().decode("unicode-escape"),
+    "characters beyond Latin-1 that are escaped": format_policy(statement(Sid="钥")),
+    "bytes": format_policy(BARE).encode(),
+    "the greatest size": format_policy(BARE).ljust(MAX_POLICY_BYTES),
 }
 
 
 @pytest.mark.parametrize("written", ACCEPTED.values(), ids=ACCEPTED.keys())
 def test_accepted(written: str | bytes) -> None:
     """The text is a valid key policy."""
-    assert parse(written).statements
+    assert parse_policy(written).statements
 
 
 REFUSED: dict[str, str | bytes] = {
@@ -59,24 +68,24 @@ REFUSED: dict[str, str | bytes] = {
     "a number": "5",
     "null": "null",
     "an empty object": "{}",
-    "JSON that is cut short": text(BARE)[:-1],
-    "something behind the JSON": text(BARE) + "}",
-    "two documents": text(BARE) * 2,
+    "JSON that is cut short": format_policy(BARE)[:-1],
+    "something behind the JSON": format_policy(BARE) + "}",
+    "two documents": format_policy(BARE) * 2,
     "a trailing comma": '{"Statement": [],}',
-    "single quotes": text(BARE).replace('"', "'"),
+    "single quotes": format_policy(BARE).replace('"', "'"),
     "NaN": '{"Statement": NaN}',
-    "a line feed in a text": text(BARE).replace("kms:*", "kms:\n*"),
-    "half a character": text(statement(Sid="x")).replace('"x"', '"\\ud800"'),
-    "bytes that are no UTF-8": text(statement(Sid="x")).encode().replace(b"x", b"\xff"),
-    "half a character in the text itself": text(BARE) + "\ud800",
-    "a character beyond Latin-1": text(statement(Sid="x")).replace('"x"', '"钥"'),
-    "a byte order mark": "\ufeff" + text(BARE),
-    "a null character": text(BARE) + "\0",
-    "a form feed": text(BARE) + "\f",
+    "a line feed in a text": format_policy(BARE).replace("kms:*", "kms:\n*"),
+    "half a character": format_policy(statement(Sid="x")).replace('"x"', '"\\ud800"'),
+    "bytes that are no UTF-8": format_policy(statement(Sid="x")).encode().replace(b"x", b"\xff"),
+    "half a character in the text itself": format_policy(BARE) + "\ud800",
+    "a character beyond Latin-1": format_policy(statement(Sid="x")).replace('"x"', '"钥"'),
+    "a byte order mark": "\ufeff" + format_policy(BARE),
+    "a null character": format_policy(BARE) + "\0",
+    "a form feed": format_policy(BARE) + "\f",
     "lists in lists without end": "[" * 30_000,
-    "an element twice": text(BARE).replace('"Effect"', '"Effect": "Deny", "Effect"'),
+    "an element twice": format_policy(BARE).replace('"Effect"', '"Effect": "Deny", "Effect"'),
     "an element twice in the document": '{"Statement": [], "Statement": []}',
-    "an operator twice": text(statement(Condition={"Bool": {"a:b": True}})).replace(
+    "an operator twice": format_policy(statement(Condition={"Bool": {"a:b": True}})).replace(
         '"Bool"', '"Bool": {"a:b": "false"}, "Bool"'
     ),
     "a version that does not exist": document(Version="2020-01-01"),
@@ -92,44 +101,44 @@ REFUSED: dict[str, str | bytes] = {
     "a list in the list of statements": document(Statement=[[BARE]]),
     "an invalid statement among others": document(Statement=[BARE, None]),
     "an empty statement": document(Statement=[{}]),
-    "an element of statements that does not exist": text(statement(Actions="kms:*")),
-    "an element of statements in another case": text(statement(resource="*")),
-    "a Sid that is a number": text(statement(Sid=5)),
-    "no effect": text({name: value for name, value in BARE.items() if name != "Effect"}),
-    "an effect in another case": text(statement("allow")),
-    "an effect that does not exist": text(statement("Permit")),
-    "an effect that is a list": text(BARE | {"Effect": ["Allow"]}),
-    "neither Principal nor NotPrincipal": text(statement(Principal=None)),
-    "both Principal and NotPrincipal": text(BARE | {"NotPrincipal": {"AWS": ROOT_ARN}}),
-    "everyone excepted": text(statement("Deny", NotPrincipal="*")),
-    "everyone excepted in a list": text(statement("Deny", NotPrincipal={"AWS": ["*"]})),
-    "both Action and NotAction": text(BARE | {"NotAction": "kms:Encrypt"}),
-    "both Resource and NotResource": text(BARE | {"NotResource": "*"}),
-    "no action in a list": text(statement(Action=[])),
-    "an action that is null": text(BARE | {"Action": None}),
-    "an action that is a number": text(statement(Action=5)),
-    "one action of several that is a number": text(statement(Action=["kms:Encrypt", 5])),
-    "an action that is an object": text(statement(Action={"kms": "*"})),
-    "an action without service": text(statement(Action="Encrypt")),
-    "an empty action": text(statement(Action="")),
-    "an action of no name": text(statement(Action="kms:")),
-    "an action with two colons": text(statement(Action="kms:a:b")),
-    "an action with a space": text(statement(Action="kms: Encrypt")),
-    "a service with a wildcard": text(statement(Action="k*:Encrypt")),
-    "an invalid action among others": text(statement(Action=["kms:Encrypt", "Decrypt"])),
-    "no resource in a list": text(statement(Resource=[])),
-    "a resource that is a truth value": text(statement(Resource=True)),
-    "a resource that is a key id": text(statement(Resource="1234abcd-12ab-34cd-56ef-1234567890ab")),
-    "a resource of fewer than six parts": text(statement(Resource="arn:aws:kms:*")),
-    "a resource that begins with a wildcard": text(statement(Resource="*:aws:kms:*:*:key/*")),
-    "an empty resource": text(statement(Resource="")),
+    "an element of statements that does not exist": format_policy(statement(Actions="kms:*")),
+    "an element of statements in another case": format_policy(statement(resource="*")),
+    "a Sid that is a number": format_policy(statement(Sid=5)),
+    "no effect": format_policy({name: value for name, value in BARE.items() if name != "Effect"}),
+    "an effect in another case": format_policy(statement("allow")),
+    "an effect that does not exist": format_policy(statement("Permit")),
+    "an effect that is a list": format_policy(BARE | {"Effect": ["Allow"]}),
+    "neither Principal nor NotPrincipal": format_policy(statement(Principal=None)),
+    "both Principal and NotPrincipal": format_policy(BARE | {"NotPrincipal": {"AWS": ROOT_ARN}}),
+    "everyone excepted": format_policy(statement("Deny", NotPrincipal="*")),
+    "everyone excepted in a list": format_policy(statement("Deny", NotPrincipal={"AWS": ["*"]})),
+    "both Action and NotAction": format_policy(BARE | {"NotAction": "kms:Encrypt"}),
+    "both Resource and NotResource": format_policy(BARE | {"NotResource": "*"}),
+    "no action in a list": format_policy(statement(Action=[])),
+    "an action that is null": format_policy(BARE | {"Action": None}),
+    "an action that is a number": format_policy(statement(Action=5)),
+    "one action of several that is a number": format_policy(statement(Action=["kms:Encrypt", 5])),
+    "an action that is an object": format_policy(statement(Action={"kms": "*"})),
+    "an action without service": format_policy(statement(Action="Encrypt")),
+    "an empty action": format_policy(statement(Action="")),
+    "an action of no name": format_policy(statement(Action="kms:")),
+    "an action with two colons": format_policy(statement(Action="kms:a:b")),
+    "an action with a space": format_policy(statement(Action="kms: Encrypt")),
+    "a service with a wildcard": format_policy(statement(Action="k*:Encrypt")),
+    "an invalid action among others": format_policy(statement(Action=["kms:Encrypt", "Decrypt"])),
+    "no resource in a list": format_policy(statement(Resource=[])),
+    "a resource that is a truth value": format_policy(statement(Resource=True)),
+    "a resource that is a key id": format_policy(statement(Resource="1234abcd-12ab-34cd-56ef-1234567890ab")),
+    "a resource of fewer than six parts": format_policy(statement(Resource="arn:aws:kms:*")),
+    "a resource that begins with a wildcard": format_policy(statement(Resource="*:aws:kms:*:*:key/*")),
+    "an empty resource": format_policy(statement(Resource="")),
 }
 
 
 @pytest.mark.parametrize("written", REFUSED.values(), ids=REFUSED.keys())
 def test_refused(written: str | bytes) -> None:
     """The text is refused as malformed, and the message does not quote it."""
-    error = refusal(written)
+    error = get_parse_error(written)
     assert error.code == "MalformedPolicyDocumentException"
     assert error.message
     assert error.message.isascii()
@@ -138,18 +147,21 @@ def test_refused(written: str | bytes) -> None:
 
 def test_a_policy_has_a_maximum_size() -> None:
     """32,768 bytes, whatever the text."""
-    assert refusal(text(BARE).ljust(MAX_SIZE + 1)).code == "LimitExceededException"
-    assert refusal('"' + "ü" * (MAX_SIZE // 2) + '"').code == "LimitExceededException"
+    assert get_parse_error(format_policy(BARE).ljust(MAX_POLICY_BYTES + 1)).code == "LimitExceededException"
+    assert get_parse_error('"' + "ü" * (MAX_POLICY_BYTES // 2) + '"').code == "LimitExceededException"
 
 
 def test_identity_policies_need_action_and_resource_but_no_principal() -> None:
     """In each statement."""
     bare = {"Effect": "Allow", "Action": "kms:*", "Resource": "*"}
-    assert parse(text(bare), PolicyKind.IDENTITY).statements[0].principals is None
-    assert refusal(text(BARE), PolicyKind.IDENTITY).message == "Policy document should not specify a principal."
+    assert parse_policy(format_policy(bare), PolicyKind.IDENTITY).statements[0].principals is None
+    assert (
+        get_parse_error(format_policy(BARE), PolicyKind.IDENTITY).message
+        == "Policy document should not specify a principal."
+    )
     for missing in ("Action", "Resource"):
         shorter = {name: value for name, value in bare.items() if name != missing}
-        assert refusal(text(shorter), PolicyKind.SESSION).code == "MalformedPolicyDocumentException"
+        assert get_parse_error(format_policy(shorter), PolicyKind.SESSION).code == "MalformedPolicyDocumentException"
 
 
 @pytest.mark.parametrize("missing", ["Action", "Resource"])

@@ -5,24 +5,29 @@ from typing import Any
 
 import pytest
 
-from keystead.core.policy.condition_keys import Values
-from keystead.core.policy.decision import AccessDenied, Allowed, MatchedStatement, RootUserAccess, require
+from keystead.core.policy.condition_keys import ConditionValue
+from keystead.core.policy.decision import AccessDenied, Allow, MatchedStatement, RootUserAccess, require_allowed
 from keystead.core.policy.document import PolicyKind
-from keystead.core.policy.evaluation import IDENTITY_ONLY, AttachedPolicies, evaluate
+from keystead.core.policy.evaluation import IDENTITY_ONLY_ACTIONS, AttachedPolicies, evaluate
 from keystead.core.policy.principals import Principal
-from keystead.core.policy.request import EvaluationRequest, RequestContext, of_principal, of_time
+from keystead.core.policy.request import (
+    EvaluationRequest,
+    RequestContext,
+    get_principal_conditions,
+    get_time_conditions,
+)
 from keystead.errors import ServiceError
 from tests.unit.core.policy.world import (
     ACCOUNT,
     ALIAS,
     ALICE,
     ALICE_ARN,
+    ALLOW_EVERYTHING,
     BOB,
-    EVERYTHING,
     FEDERATED,
     FEDERATED_ARN,
     KEY,
-    NOTHING,
+    NO_POLICIES,
     OTHER_ALICE,
     OTHER_ALICE_ARN,
     OTHER_ROOT,
@@ -34,7 +39,7 @@ from tests.unit.core.policy.world import (
     SESSION_ARN,
     STRANGER,
     Json,
-    attached,
+    compile_attached_policy,
     decide,
     key_policy,
     request,
@@ -45,99 +50,110 @@ DELEGATED = statement(Principal={"AWS": ROOT_ARN})
 TO_ALICE = statement(Principal={"AWS": ALICE_ARN})
 TO_ROLE = statement(Principal={"AWS": ROLE_ARN})
 TO_SESSION = statement(Principal={"AWS": SESSION_ARN})
-ENCRYPT = attached(statement(Action="kms:Encrypt"))
-DECRYPT = attached(statement(Action="kms:Decrypt"))
-DENY_ALL = attached(statement("Deny"))
+ENCRYPT = compile_attached_policy(statement(Action="kms:Encrypt"))
+DECRYPT = compile_attached_policy(statement(Action="kms:Decrypt"))
+DENY_ALL = compile_attached_policy(statement("Deny"))
 
 
 def limit(kind: PolicyKind, *statements: Json) -> tuple[Any, ...]:
     """Return an identity with full access, limited by one policy of this kind."""
-    return (EVERYTHING, attached(*statements, kind=kind))
+    return (ALLOW_EVERYTHING, compile_attached_policy(*statements, kind=kind))
 
 
 BOUNDED = limit(PolicyKind.BOUNDARY, statement(Action="kms:Decrypt"))
 IN_SESSION = limit(PolicyKind.SESSION, statement(Action="kms:Decrypt"))
 DECRYPTS, ENCRYPTS = (
-    attached(statement(Action=action), kind=PolicyKind.ACCOUNT) for action in ("kms:Decrypt", "kms:Encrypt")
+    compile_attached_policy(statement(Action=action), kind=PolicyKind.ACCOUNT)
+    for action in ("kms:Decrypt", "kms:Encrypt")
 )
-DENIES = attached(statement(), statement("Deny", Action="kms:Encrypt"), kind=PolicyKind.ACCOUNT)
+DENIES = compile_attached_policy(statement(), statement("Deny", Action="kms:Encrypt"), kind=PolicyKind.ACCOUNT)
 
 CASES: dict[str, tuple[list[Json], Principal, AttachedPolicies, str]] = {
     "a key policy that does not name the caller allows nothing": (
         [statement(Principal={"AWS": FEDERATED_ARN})],
         ALICE,
-        (EVERYTHING,),
+        (ALLOW_EVERYTHING,),
         "KEY",
     ),
-    "a key policy that names the user is enough": ([TO_ALICE], ALICE, NOTHING, "allowed"),
-    "a key policy that names the session is enough": ([TO_SESSION], SESSION, NOTHING, "allowed"),
-    "a key policy that names the role is enough": ([TO_ROLE], SESSION, NOTHING, "allowed"),
-    "a key policy that names everyone is enough within the account": ([statement()], ALICE, NOTHING, "allowed"),
-    "a key policy that names the account needs an identity policy": ([DELEGATED], ALICE, NOTHING, "IDENTITY"),
+    "a key policy that names the user is enough": ([TO_ALICE], ALICE, NO_POLICIES, "allowed"),
+    "a key policy that names the session is enough": ([TO_SESSION], SESSION, NO_POLICIES, "allowed"),
+    "a key policy that names the role is enough": ([TO_ROLE], SESSION, NO_POLICIES, "allowed"),
+    "a key policy that names everyone is enough within the account": ([statement()], ALICE, NO_POLICIES, "allowed"),
+    "a key policy that names the account needs an identity policy": ([DELEGATED], ALICE, NO_POLICIES, "IDENTITY"),
     "an identity policy is enough where the account is named": ([DELEGATED], ALICE, (ENCRYPT,), "allowed"),
     "one identity policy of several is enough": ([DELEGATED], ALICE, (DECRYPT, ENCRYPT), "allowed"),
     "an identity policy about another action is not": ([DELEGATED], ALICE, (DECRYPT,), "IDENTITY"),
     "an identity policy about another key is not": (
         [DELEGATED],
         ALICE,
-        (attached(statement(Resource=f"{KEY}0")),),
+        (compile_attached_policy(statement(Resource=f"{KEY}0")),),
         "IDENTITY",
     ),
-    "an identity policy about this key is": ([DELEGATED], ALICE, (attached(statement(Resource=KEY)),), "allowed"),
+    "an identity policy about this key is": (
+        [DELEGATED],
+        ALICE,
+        (compile_attached_policy(statement(Resource=KEY)),),
+        "allowed",
+    ),
     "an identity policy about all keys but this one is not": (
         [DELEGATED],
         ALICE,
-        (attached(statement(NotResource=KEY)),),
+        (compile_attached_policy(statement(NotResource=KEY)),),
         "IDENTITY",
     ),
     "an identity policy about keys of every region is": (
         [DELEGATED],
         ALICE,
-        (attached(statement(Resource=f"arn:aws:kms:*:{ACCOUNT}:key/*")),),
+        (compile_attached_policy(statement(Resource=f"arn:aws:kms:*:{ACCOUNT}:key/*")),),
         "allowed",
     ),
-    "without the account an identity policy has no effect": ([TO_SESSION], ALICE, (EVERYTHING,), "KEY"),
+    "without the account an identity policy has no effect": ([TO_SESSION], ALICE, (ALLOW_EVERYTHING,), "KEY"),
     "the account is named only for the actions of that statement": (
         [statement(Principal={"AWS": ROOT_ARN}, Action="kms:Decrypt")],
         ALICE,
-        (EVERYTHING,),
+        (ALLOW_EVERYTHING,),
         "KEY",
     ),
-    "the root user needs the key policy to name the account": ([TO_ALICE], ROOT, NOTHING, "KEY"),
-    "the root user may what the key policy gives to the account": ([DELEGATED], ROOT, NOTHING, "allowed"),
-    "the root user is one of everyone": ([statement()], ROOT, NOTHING, "allowed"),
-    "a denial reaches the root user": ([DELEGATED, statement("Deny")], ROOT, NOTHING, "explicit"),
+    "the root user needs the key policy to name the account": ([TO_ALICE], ROOT, NO_POLICIES, "KEY"),
+    "the root user may what the key policy gives to the account": ([DELEGATED], ROOT, NO_POLICIES, "allowed"),
+    "the root user is one of everyone": ([statement()], ROOT, NO_POLICIES, "allowed"),
+    "a denial reaches the root user": ([DELEGATED, statement("Deny")], ROOT, NO_POLICIES, "explicit"),
     "a denial of another action does not": (
         [DELEGATED, statement("Deny", Action="kms:Decrypt")],
         ROOT,
-        NOTHING,
+        NO_POLICIES,
         "allowed",
     ),
     "a denial of all other actions does": (
         [DELEGATED, statement("Deny", NotAction="kms:Decrypt")],
         ROOT,
-        NOTHING,
+        NO_POLICIES,
         "explicit",
     ),
-    "a denial in the key policy outweighs naming": ([statement("Deny"), TO_ALICE], ALICE, (EVERYTHING,), "explicit"),
+    "a denial in the key policy outweighs naming": (
+        [statement("Deny"), TO_ALICE],
+        ALICE,
+        (ALLOW_EVERYTHING,),
+        "explicit",
+    ),
     "a denial in an identity policy outweighs the key policy": ([TO_ALICE], ALICE, (DENY_ALL,), "explicit"),
     "a denial in an identity policy outweighs other identity policies": (
         [DELEGATED],
         ALICE,
-        (EVERYTHING, DENY_ALL),
+        (ALLOW_EVERYTHING, DENY_ALL),
         "explicit",
     ),
     "a denial in an identity policy counts where the account is not named": ([], ALICE, (DENY_ALL,), "explicit"),
     "a denial with a condition that fails denies nothing": (
         [TO_ALICE, statement("Deny", Condition={"Bool": {"aws:SecureTransport": "false"}})],
         ALICE,
-        NOTHING,
+        NO_POLICIES,
         "allowed",
     ),
     "another account needs its own identity policy": (
         [statement(Principal={"AWS": OTHER_ROOT_ARN})],
         OTHER_ALICE,
-        NOTHING,
+        NO_POLICIES,
         "IDENTITY",
     ),
     "another account's user may with both": (
@@ -149,36 +165,36 @@ CASES: dict[str, tuple[list[Json], Principal, AttachedPolicies, str]] = {
     "a named user of another account needs both policies": (
         [statement(Principal={"AWS": OTHER_ALICE_ARN})],
         OTHER_ALICE,
-        NOTHING,
+        NO_POLICIES,
         "IDENTITY",
     ),
     "a named user of another account is allowed by both policies": (
         [statement(Principal={"AWS": OTHER_ALICE_ARN})],
         OTHER_ALICE,
-        (EVERYTHING,),
+        (ALLOW_EVERYTHING,),
         "allowed",
     ),
-    "another account's identity policy alone is nothing": ([DELEGATED], OTHER_ALICE, (EVERYTHING,), "KEY"),
-    "everyone in another account needs an identity policy": ([statement()], STRANGER, NOTHING, "IDENTITY"),
-    "everyone in another account may with it": ([statement()], STRANGER, (EVERYTHING,), "allowed"),
+    "another account's identity policy alone is nothing": ([DELEGATED], OTHER_ALICE, (ALLOW_EVERYTHING,), "KEY"),
+    "everyone in another account needs an identity policy": ([statement()], STRANGER, NO_POLICIES, "IDENTITY"),
+    "everyone in another account may with it": ([statement()], STRANGER, (ALLOW_EVERYTHING,), "allowed"),
     "another account's root user may what the key policy gives to that account": (
         [statement(Principal={"AWS": OTHER_ROOT_ARN})],
         OTHER_ROOT,
-        NOTHING,
+        NO_POLICIES,
         "allowed",
     ),
-    "another account's root user may nothing else": ([DELEGATED], OTHER_ROOT, NOTHING, "KEY"),
+    "another account's root user may nothing else": ([DELEGATED], OTHER_ROOT, NO_POLICIES, "KEY"),
     "another account's denial of its own user counts": (
         [statement(Principal={"AWS": OTHER_ALICE_ARN})],
         OTHER_ALICE,
-        (EVERYTHING, DENY_ALL),
+        (ALLOW_EVERYTHING, DENY_ALL),
         "explicit",
     ),
     "a boundary limits identity policies": ([DELEGATED], ALICE, BOUNDED, "BOUNDARY"),
     "a boundary gives nothing": (
         [DELEGATED],
         ALICE,
-        (attached(statement(), kind=PolicyKind.BOUNDARY),),
+        (compile_attached_policy(statement(), kind=PolicyKind.BOUNDARY),),
         "IDENTITY",
     ),
     "a boundary does not limit a user that the key policy names": ([TO_ALICE], ALICE, BOUNDED, "allowed"),
@@ -210,7 +226,7 @@ CASES: dict[str, tuple[list[Json], Principal, AttachedPolicies, str]] = {
         SESSION,
         (
             *IN_SESSION,
-            attached(statement(Action="kms:Encrypt"), kind=PolicyKind.SESSION),
+            compile_attached_policy(statement(Action="kms:Encrypt"), kind=PolicyKind.SESSION),
         ),
         "allowed",
     ),
@@ -221,7 +237,7 @@ CASES: dict[str, tuple[list[Json], Principal, AttachedPolicies, str]] = {
         "BOUNDARY",
     ),
     "an account's policy limits its root user": ([DELEGATED], ROOT, (DECRYPTS,), "ACCOUNT"),
-    "an account's policy limits identity policies": ([DELEGATED], ALICE, (EVERYTHING, DECRYPTS), "ACCOUNT"),
+    "an account's policy limits identity policies": ([DELEGATED], ALICE, (ALLOW_EVERYTHING, DECRYPTS), "ACCOUNT"),
     "a service control policy limits a user that the key policy names": ([TO_ALICE], ALICE, (DECRYPTS,), "ACCOUNT"),
     "an account's policy limits a session that the key policy names": ([TO_SESSION], SESSION, (DECRYPTS,), "ACCOUNT"),
     "an account's policy limits everyone": ([statement()], FEDERATED, (DECRYPTS,), "ACCOUNT"),
@@ -239,7 +255,7 @@ CASES: dict[str, tuple[list[Json], Principal, AttachedPolicies, str]] = {
     "a denial in an account's policy outweighs its other policies": (
         [TO_ALICE],
         ALICE,
-        (EVERYTHING, ENCRYPTS, DENIES),
+        (ALLOW_EVERYTHING, ENCRYPTS, DENIES),
         "explicit",
     ),
 }
@@ -277,39 +293,42 @@ def test_actions(written: Any, asked: str, *, speaks: bool) -> None:
     assert decide(negative, request(action=asked)) == ("KEY" if speaks else "allowed")
 
 
-@pytest.mark.parametrize("action", sorted(IDENTITY_ONLY))
+@pytest.mark.parametrize("action", sorted(IDENTITY_ONLY_ACTIONS))
 def test_key_policies_do_not_apply_to_actions_on_no_key(action: str) -> None:
     """Identity policies allow and deny them."""
     asked = request(ALICE, action, "*")
     for policy in (None, key_policy(statement()), key_policy(statement("Deny"))):
-        assert decide(policy, asked, (EVERYTHING,)) == "allowed"
-        assert decide(policy, asked, NOTHING) == "IDENTITY"
-        assert decide(policy, asked, (EVERYTHING, DENY_ALL)) == "explicit"
+        assert decide(policy, asked, (ALLOW_EVERYTHING,)) == "allowed"
+        assert decide(policy, asked, NO_POLICIES) == "IDENTITY"
+        assert decide(policy, asked, (ALLOW_EVERYTHING, DENY_ALL)) == "explicit"
         assert decide(policy, asked, BOUNDED) == "BOUNDARY"
-        assert decide(policy, asked, (EVERYTHING, DECRYPTS)) == "ACCOUNT"
-    assert decide(None, request(ROOT, action, "*"), NOTHING) == "allowed"
+        assert decide(policy, asked, (ALLOW_EVERYTHING, DECRYPTS)) == "ACCOUNT"
+    assert decide(None, request(ROOT, action, "*"), NO_POLICIES) == "allowed"
 
 
 def test_identity_policies_decide_without_a_key_policy() -> None:
     """For aliases, for new keys, and without a resource."""
-    on_aliases = attached(statement(Resource=f"arn:aws:kms:*:{ACCOUNT}:alias/*"))
+    on_aliases = compile_attached_policy(statement(Resource=f"arn:aws:kms:*:{ACCOUNT}:alias/*"))
     assert decide(None, request(ALICE, "kms:CreateAlias", ALIAS), (on_aliases,)) == "allowed"
-    assert decide(None, request(ALICE, "kms:CreateAlias", ALIAS), NOTHING) == "IDENTITY"
+    assert decide(None, request(ALICE, "kms:CreateAlias", ALIAS), NO_POLICIES) == "IDENTITY"
     assert decide(None, request(ALICE, "kms:CreateAlias", f"{ALIAS}:key/two"), (on_aliases,)) == "allowed"
     every_key = f"arn:aws:kms:eu-central-1:{ACCOUNT}:key/*"
     tagging = request(ALICE, "kms:TagResource", every_key)
     assert decide(None, tagging, (on_aliases,)) == "IDENTITY"
-    assert decide(None, tagging, (attached(statement(Resource=KEY)),)) == "IDENTITY"
-    assert decide(None, tagging, (attached(statement(Resource=every_key)),)) == "allowed"
-    assert decide(None, tagging, (EVERYTHING, attached(statement("Deny", Resource=every_key)))) == "explicit"
-    assert decide(None, tagging, (EVERYTHING,)) == "allowed"
+    assert decide(None, tagging, (compile_attached_policy(statement(Resource=KEY)),)) == "IDENTITY"
+    assert decide(None, tagging, (compile_attached_policy(statement(Resource=every_key)),)) == "allowed"
+    assert (
+        decide(None, tagging, (ALLOW_EVERYTHING, compile_attached_policy(statement("Deny", Resource=every_key))))
+        == "explicit"
+    )
+    assert decide(None, tagging, (ALLOW_EVERYTHING,)) == "allowed"
 
 
 def test_a_request_on_a_key_without_its_policy_is_denied() -> None:
     """A caller of ``evaluate`` that forgets the key policy cannot allow anything."""
-    assert decide(None, request(ROOT), NOTHING) == "KEY"
-    assert decide(None, request(ALICE), (EVERYTHING,)) == "KEY"
-    assert decide(None, request(ROOT, "kms:CreateKey"), NOTHING) == "KEY"
+    assert decide(None, request(ROOT), NO_POLICIES) == "KEY"
+    assert decide(None, request(ALICE), (ALLOW_EVERYTHING,)) == "KEY"
+    assert decide(None, request(ROOT, "kms:CreateKey"), NO_POLICIES) == "KEY"
 
 
 RESOURCES: dict[str, tuple[Any, bool]] = {
@@ -341,7 +360,7 @@ def test_permissions_can_be_limited_in_time() -> None:
     policy = key_policy(statement(Condition=hours))
     eight, eighteen = 1_772_352_000_000, 1_772_388_000_000
     expected = {eight - 1: "KEY", eight: "allowed", eighteen - 1: "allowed", eighteen: "KEY"}
-    assert {now: decide(policy, request(context=of_time(now))) for now in expected} == expected
+    assert {now: decide(policy, request(context=get_time_conditions(now))) for now in expected} == expected
 
 
 def test_permissions_can_be_limited_to_an_encryption_context() -> None:
@@ -354,7 +373,7 @@ def test_permissions_can_be_limited_to_an_encryption_context() -> None:
 
 def test_principals_have_condition_keys() -> None:
     """They derive from the ARN: the role's ARN for a session, the name for a user."""
-    assert of_principal(ALICE) == {
+    assert get_principal_conditions(ALICE) == {
         "aws:principalarn": ALICE_ARN,
         "aws:principalaccount": ACCOUNT,
         "aws:principaltype": "User",
@@ -363,25 +382,28 @@ def test_principals_have_condition_keys() -> None:
         "aws:username": "alice",
         "kms:calleraccount": ACCOUNT,
     }
-    session = of_principal(SESSION)
+    session = get_principal_conditions(SESSION)
     assert (session["aws:principalarn"], session["aws:principaltype"]) == (ROLE_ARN, "AssumedRole")
     assert "aws:username" not in session
-    root = of_principal(ROOT)
+    root = get_principal_conditions(ROOT)
     assert (root["aws:principaltype"], root["aws:userid"]) == ("Account", ROOT.account)
-    assert of_principal(FEDERATED)["aws:principaltype"] == "FederatedUser"
+    assert get_principal_conditions(FEDERATED)["aws:principaltype"] == "FederatedUser"
 
 
 def test_the_time_has_two_condition_keys() -> None:
     """Date and time in UTC, and seconds since 1970, without fractions."""
-    assert of_time(1_772_366_400_999) == {"aws:currenttime": "2026-03-01T12:00:00Z", "aws:epochtime": "1772366400"}
+    assert get_time_conditions(1_772_366_400_999) == {
+        "aws:currenttime": "2026-03-01T12:00:00Z",
+        "aws:epochtime": "1772366400",
+    }
 
 
 def test_condition_keys_are_computed_on_demand_and_once() -> None:
     """Never for a policy without conditions, and once for fifty conditions."""
     made: list[str] = []
 
-    def source(name: str, **values: str) -> Callable[[], Mapping[str, Values]]:
-        def make() -> Mapping[str, Values]:
+    def source(name: str, **values: str) -> Callable[[], Mapping[str, ConditionValue]]:
+        def make() -> Mapping[str, ConditionValue]:
             made.append(name)
             return {f"aws:{key}": value for key, value in values.items()}
 
@@ -420,27 +442,27 @@ def test_a_decision_has_reasons() -> None:
     """Kind of policy, position and Sid of the statement, that of the resource first."""
     policy = key_policy(statement(Action="kms:Sign"), statement(Sid="account", Principal={"AWS": ROOT_ARN}))
     on_key = MatchedStatement(PolicyKind.KEY, 2, "account")
-    own = attached(statement(Sid="mine"))
-    assert evaluate(request(), policy, (own,)) == Allowed((on_key, MatchedStatement(PolicyKind.IDENTITY, 1, "mine")))
-    assert evaluate(request(ROOT), policy, NOTHING) == Allowed((on_key, RootUserAccess()))
+    own = compile_attached_policy(statement(Sid="mine"))
+    assert evaluate(request(), policy, (own,)) == Allow((on_key, MatchedStatement(PolicyKind.IDENTITY, 1, "mine")))
+    assert evaluate(request(ROOT), policy, NO_POLICIES) == Allow((on_key, RootUserAccess()))
 
 
 def test_a_decision_has_no_truth_value() -> None:
     """Testing it raises TypeError, so that a denial cannot pass as true."""
     for policy in (key_policy(statement()), key_policy(statement("Deny")), key_policy(statement(Action="kms:Sign"))):
         with pytest.raises(TypeError, match="require"):
-            bool(evaluate(request(), policy, NOTHING))
+            bool(evaluate(request(), policy, NO_POLICIES))
 
 
 WORDS: dict[str, tuple[list[Json], AttachedPolicies, str]] = {
     "nothing in the key policy": (
         [statement(Action="kms:Sign")],
-        NOTHING,
+        NO_POLICIES,
         "because no resource-based policy allows the kms:Encrypt action",
     ),
     "nothing in identity policies": (
         [DELEGATED],
-        NOTHING,
+        NO_POLICIES,
         "because no identity-based policy allows the kms:Encrypt action",
     ),
     "nothing in the boundary": (
@@ -455,7 +477,7 @@ WORDS: dict[str, tuple[list[Json], AttachedPolicies, str]] = {
     ),
     "a denial in the key policy": (
         [statement("Deny")],
-        NOTHING,
+        NO_POLICIES,
         "with an explicit deny in a resource-based policy",
     ),
     "a denial in an identity policy": (
@@ -491,7 +513,7 @@ def test_denials_are_worded_as_in_aws_kms(statements: list[Json], identity: Atta
     """With principal, action, resource, and the kind of policy."""
     asked = request(ALICE)
     with pytest.raises(ServiceError) as refused:
-        require(evaluate(asked, key_policy(*statements), identity), asked)
+        require_allowed(evaluate(asked, key_policy(*statements), identity), asked)
     assert refused.value.code == "AccessDeniedException"
     expected = f"User: {ALICE_ARN} is not authorized to perform: kms:Encrypt on resource: {KEY} {words}"
     assert refused.value.message == expected
@@ -538,10 +560,10 @@ def test_denials_do_not_reveal_keys_of_other_accounts(
     """Neither whether a key exists, nor which key a ciphertext belongs to."""
     asked = request(caller)
     with pytest.raises(AccessDenied) as refused:
-        require(evaluate(asked, key_policy(*statements), NOTHING), asked)
+        require_allowed(evaluate(asked, key_policy(*statements), NO_POLICIES), asked)
     begin = f"User: {caller.arn} is not authorized to perform: kms:Encrypt on"
     assert refused.value.message == f"{begin} {named}"
-    assert refused.value.of_ciphertext().message == f"{begin} {by_ciphertext}"
+    assert refused.value.hide_foreign_key_arn().message == f"{begin} {by_ciphertext}"
 
 
 def test_an_explicit_deny_does_not_reveal_keys_of_other_accounts() -> None:
@@ -549,13 +571,13 @@ def test_an_explicit_deny_does_not_reveal_keys_of_other_accounts() -> None:
     asked = request(OTHER_ALICE)
     for own in (DENY_ALL, DENIES, DECRYPTS):
         with pytest.raises(AccessDenied) as refused:
-            require(evaluate(asked, key_policy(TO_ALICE), (own,)), asked)
+            require_allowed(evaluate(asked, key_policy(TO_ALICE), (own,)), asked)
         assert str(refused.value.message).endswith(f" on this resource {HIDDEN}")
-        assert str(refused.value.of_ciphertext().message).endswith(f" on {OF_CIPHERTEXT} {HIDDEN}")
+        assert str(refused.value.hide_foreign_key_arn().message).endswith(f" on {OF_CIPHERTEXT} {HIDDEN}")
 
 
 def test_require_returns_an_allowed_decision() -> None:
     """Unchanged."""
     asked = request(ALICE)
-    decision = evaluate(asked, key_policy(TO_ALICE), NOTHING)
-    assert require(decision, asked) is decision
+    decision = evaluate(asked, key_policy(TO_ALICE), NO_POLICIES)
+    assert require_allowed(decision, asked) is decision

@@ -7,19 +7,25 @@ import pytest
 
 from keystead.core.policy.budget import Budget
 from keystead.core.policy.compiled import CompiledPolicy
-from keystead.core.policy.decision import Allowed, MatchedGrant
+from keystead.core.policy.decision import Allow, MatchedGrant
 from keystead.core.policy.document import PolicyKind
 from keystead.core.policy.evaluation import AttachedPolicies, evaluate, evaluate_retirement
-from keystead.core.policy.grants import GRANTABLE, ContextConstraint, Grant, NewGrant, retiring
+from keystead.core.policy.grants import (
+    GRANTABLE_OPERATIONS,
+    ContextConstraint,
+    Grant,
+    NewGrant,
+    match_retiring_principal,
+)
 from keystead.core.policy.principals import Principal
 from tests.unit.core.policy.world import (
     ACCOUNT,
     ALICE,
     ALICE_ARN,
+    ALLOW_EVERYTHING,
     BOB,
     BOB_ARN,
-    EVERYTHING,
-    NOTHING,
+    NO_POLICIES,
     OTHER_ALICE,
     OTHER_ALICE_ARN,
     OTHER_ROOT,
@@ -28,10 +34,10 @@ from tests.unit.core.policy.world import (
     ROOT_ARN,
     SESSION,
     SESSION_ARN,
-    attached,
+    compile_attached_policy,
     decide,
+    describe_decision,
     key_policy,
-    outcome,
     request,
     statement,
 )
@@ -52,45 +58,51 @@ def grant(
 
 
 CASES: dict[str, tuple[Grant, Principal, str, AttachedPolicies, str]] = {
-    "the grantee may": (grant(), ALICE, "kms:Encrypt", NOTHING, "allowed"),
-    "someone else may not": (grant(), BOB, "kms:Encrypt", (EVERYTHING,), "KEY"),
-    "another operation is not granted": (grant(), ALICE, "kms:Decrypt", (EVERYTHING,), "KEY"),
-    "one of several operations is": (grant(ALICE_ARN, "Sign", "Decrypt"), ALICE, "kms:Decrypt", NOTHING, "allowed"),
+    "the grantee may": (grant(), ALICE, "kms:Encrypt", NO_POLICIES, "allowed"),
+    "someone else may not": (grant(), BOB, "kms:Encrypt", (ALLOW_EVERYTHING,), "KEY"),
+    "another operation is not granted": (grant(), ALICE, "kms:Decrypt", (ALLOW_EVERYTHING,), "KEY"),
+    "one of several operations is": (grant(ALICE_ARN, "Sign", "Decrypt"), ALICE, "kms:Decrypt", NO_POLICIES, "allowed"),
     "half of ReEncrypt is granted by itself": (
         grant(ALICE_ARN, "ReEncryptFrom"),
         ALICE,
         "kms:ReEncryptTo",
-        NOTHING,
+        NO_POLICIES,
         "KEY",
     ),
-    "operations are no patterns": (grant(ALICE_ARN, "*"), ALICE, "kms:Encrypt", NOTHING, "KEY"),
+    "operations are no patterns": (grant(ALICE_ARN, "*"), ALICE, "kms:Encrypt", NO_POLICIES, "KEY"),
     "what no grant can be for is not granted": (
         grant(ALICE_ARN, "ScheduleKeyDeletion"),
         ALICE,
         "kms:ScheduleKeyDeletion",
-        NOTHING,
+        NO_POLICIES,
         "KEY",
     ),
-    "an operation of another service is not granted": (grant(), ALICE, "Encrypt", NOTHING, "KEY"),
-    "a role's session may": (grant(ROLE_ARN), SESSION, "kms:Encrypt", NOTHING, "allowed"),
-    "one session may": (grant(SESSION_ARN), SESSION, "kms:Encrypt", NOTHING, "allowed"),
-    "an account's user needs an identity policy": (grant(ROOT_ARN), ALICE, "kms:Encrypt", NOTHING, "IDENTITY"),
-    "an account's user may with it": (grant(ROOT_ARN), ALICE, "kms:Encrypt", (EVERYTHING,), "allowed"),
+    "an operation of another service is not granted": (grant(), ALICE, "Encrypt", NO_POLICIES, "KEY"),
+    "a role's session may": (grant(ROLE_ARN), SESSION, "kms:Encrypt", NO_POLICIES, "allowed"),
+    "one session may": (grant(SESSION_ARN), SESSION, "kms:Encrypt", NO_POLICIES, "allowed"),
+    "an account's user needs an identity policy": (grant(ROOT_ARN), ALICE, "kms:Encrypt", NO_POLICIES, "IDENTITY"),
+    "an account's user may with it": (grant(ROOT_ARN), ALICE, "kms:Encrypt", (ALLOW_EVERYTHING,), "allowed"),
     "another account's user needs its own identity policy": (
         grant(OTHER_ALICE_ARN),
         OTHER_ALICE,
         "kms:Encrypt",
-        NOTHING,
+        NO_POLICIES,
         "IDENTITY",
     ),
     "another account's user may with both": (
         grant(OTHER_ALICE_ARN),
         OTHER_ALICE,
         "kms:Encrypt",
-        (EVERYTHING,),
+        (ALLOW_EVERYTHING,),
         "allowed",
     ),
-    "a denial outweighs a grant": (grant(), ALICE, "kms:Encrypt", (attached(statement("Deny")),), "explicit"),
+    "a denial outweighs a grant": (
+        grant(),
+        ALICE,
+        "kms:Encrypt",
+        (compile_attached_policy(statement("Deny")),),
+        "explicit",
+    ),
 }
 
 
@@ -132,7 +144,7 @@ def test_constraints(
     """The grant allows the operation only with a matching encryption context."""
     one = grant(ALICE_ARN, operation, constraint=constraint)
     asked = request(ALICE, f"kms:{operation}", encryption_context=encryption_context)
-    assert decide(NOBODY, asked, NOTHING, (one,)) == expected
+    assert decide(NOBODY, asked, NO_POLICIES, (one,)) == expected
 
 
 class Unread(dict[str, str]):
@@ -148,8 +160,8 @@ class Unread(dict[str, str]):
 
 def test_encryption_contexts_are_not_copied_for_each_grant() -> None:
     """A key may have thousands of grants, and an encryption context thousands of pairs."""
-    assert not EQUALS.holds(Unread(tenant="7", another="8"))
-    assert not SUBSET.holds(Unread(tenant="8", another="8"))
+    assert not EQUALS.is_satisfied_by(Unread(tenant="7", another="8"))
+    assert not SUBSET.is_satisfied_by(Unread(tenant="8", another="8"))
 
 
 BOTH = frozenset({"Encrypt", "CreateGrant"})
@@ -175,7 +187,7 @@ PASSED_ON: dict[str, tuple[ContextConstraint | None, NewGrant | None, str]] = {
 def test_passing_on(constraint: ContextConstraint | None, new_grant: NewGrant | None, expected: str) -> None:
     """A grantee can create only grants with no more permissions than its own."""
     one = grant(ALICE_ARN, *BOTH, constraint=constraint)
-    assert decide(NOBODY, request(ALICE, "kms:CreateGrant", new_grant=new_grant), NOTHING, (one,)) == expected
+    assert decide(NOBODY, request(ALICE, "kms:CreateGrant", new_grant=new_grant), NO_POLICIES, (one,)) == expected
 
 
 RETIRING: dict[str, tuple[Grant, Principal, bool]] = {
@@ -199,7 +211,9 @@ RETIRING: dict[str, tuple[Grant, Principal, bool]] = {
 def retires(one: Grant, caller: Principal, *identity: CompiledPolicy) -> str:
     """Return the decision on retiring a grant that ``ACCOUNT`` issued."""
     asked = request(caller, "kms:RetireGrant")
-    return outcome(evaluate_retirement(asked, retiring(one, caller, ACCOUNT), identity, Budget()))
+    return describe_decision(
+        evaluate_retirement(asked, match_retiring_principal(one, caller, ACCOUNT), identity, Budget())
+    )
 
 
 @pytest.mark.parametrize(("one", "caller", "may"), RETIRING.values(), ids=RETIRING.keys())
@@ -211,9 +225,9 @@ def test_retiring(one: Grant, caller: Principal, *, may: bool) -> None:
 @pytest.mark.parametrize(("one", "caller", "may"), RETIRING.values(), ids=RETIRING.keys())
 def test_service_control_policies_apply_to_retirement(one: Grant, caller: Principal, *, may: bool) -> None:
     """Even to principals that the grant names."""
-    elsewhere = attached(statement(Action="kms:Encrypt"), kind=PolicyKind.ACCOUNT)
+    elsewhere = compile_attached_policy(statement(Action="kms:Encrypt"), kind=PolicyKind.ACCOUNT)
     assert (retires(one, caller, elsewhere) == "ACCOUNT") is may
-    assert retires(one, caller, attached(statement("Deny"), kind=PolicyKind.ACCOUNT)) == "explicit"
+    assert retires(one, caller, compile_attached_policy(statement("Deny"), kind=PolicyKind.ACCOUNT)) == "explicit"
 
 
 @pytest.mark.parametrize("kind", [PolicyKind.BOUNDARY, PolicyKind.SESSION])
@@ -221,8 +235,11 @@ def test_service_control_policies_apply_to_retirement(one: Grant, caller: Princi
 def test_boundaries_and_session_policies_need_not_allow_retirement(kind: PolicyKind, caller: Principal) -> None:
     """An explicit deny prevents it."""
     one = grant(retiring=ROLE_ARN if caller is SESSION else BOB_ARN)
-    assert retires(one, caller, attached(statement(Action="kms:Encrypt"), kind=kind)) == "allowed"
-    assert retires(one, caller, attached(statement("Deny", Action="kms:RetireGrant"), kind=kind)) == "explicit"
+    assert retires(one, caller, compile_attached_policy(statement(Action="kms:Encrypt"), kind=kind)) == "allowed"
+    assert (
+        retires(one, caller, compile_attached_policy(statement("Deny", Action="kms:RetireGrant"), kind=kind))
+        == "explicit"
+    )
 
 
 @pytest.mark.parametrize(
@@ -237,18 +254,20 @@ def test_boundaries_and_session_policies_need_not_allow_retirement(kind: PolicyK
 )
 def test_an_account_can_delegate_retirement(one: Grant, caller: Principal, *, may: bool) -> None:
     """By identity policies."""
-    assert (retires(one, caller, EVERYTHING) == "allowed") is may
+    assert (retires(one, caller, ALLOW_EVERYTHING) == "allowed") is may
 
 
 def test_a_decision_names_the_grant_that_allows() -> None:
     """By id."""
     others = tuple(Grant(id=str(n), grantee=BOB_ARN, operations=frozenset({"Encrypt"})) for n in range(3))
     mine = Grant(id="mine", grantee=ALICE_ARN, operations=frozenset({"Encrypt"}))
-    assert evaluate(request(), NOBODY, NOTHING, (*others, mine)) == Allowed((MatchedGrant("mine"),))
+    assert evaluate(request(), NOBODY, NO_POLICIES, (*others, mine)) == Allow((MatchedGrant("mine"),))
 
 
 def test_grantable_operations_are_those_of_the_model() -> None:
     """Exactly."""
-    assert len(GRANTABLE) == 19
-    for operation in sorted(GRANTABLE - {"CreateGrant"}):
-        assert decide(NOBODY, request(ALICE, f"kms:{operation}"), NOTHING, (grant(ALICE_ARN, operation),)) == "allowed"
+    assert len(GRANTABLE_OPERATIONS) == 19
+    for operation in sorted(GRANTABLE_OPERATIONS - {"CreateGrant"}):
+        assert (
+            decide(NOBODY, request(ALICE, f"kms:{operation}"), NO_POLICIES, (grant(ALICE_ARN, operation),)) == "allowed"
+        )

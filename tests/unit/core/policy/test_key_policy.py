@@ -5,27 +5,27 @@ import json
 import pytest
 
 from keystead.core.policy.compiled import compile_policy
-from keystead.core.policy.document import PolicyKind, parse
+from keystead.core.policy.document import PolicyKind, parse_policy
 from keystead.core.policy.evaluation import AttachedPolicies
-from keystead.core.policy.explanation import explain
+from keystead.core.policy.explanation import explain_decision
 from keystead.core.policy.grants import Grant
-from keystead.core.policy.key_policy import default_policy, keep_changeable
+from keystead.core.policy.key_policy import build_default_policy, check_policy_lockout
 from keystead.core.policy.principals import Principal
 from keystead.errors import ServiceError
 from tests.unit.core.policy.world import (
     ACCOUNT,
     ALICE,
     ALICE_ARN,
+    ALLOW_EVERYTHING,
     BOB_ARN,
-    EVERYTHING,
-    NOTHING,
+    NO_POLICIES,
     OTHER_ROOT_ARN,
     ROLE_ARN,
     ROOT,
     ROOT_ARN,
     SESSION,
     Json,
-    attached,
+    compile_attached_policy,
     decide,
     key_policy,
     request,
@@ -33,33 +33,33 @@ from tests.unit.core.policy.world import (
 )
 
 LOCKOUT: dict[str, tuple[list[Json], Principal, AttachedPolicies, bool]] = {
-    "the named user": ([statement(Principal={"AWS": ALICE_ARN})], ALICE, NOTHING, True),
-    "the role of the calling session": ([statement(Principal={"AWS": ROLE_ARN})], SESSION, NOTHING, True),
-    "the account with an identity policy": ([statement(Principal={"AWS": ROOT_ARN})], ALICE, (EVERYTHING,), True),
-    "the account without one": ([statement(Principal={"AWS": ROOT_ARN})], ALICE, NOTHING, False),
-    "the root user": ([statement(Principal={"AWS": ROOT_ARN})], ROOT, NOTHING, True),
+    "the named user": ([statement(Principal={"AWS": ALICE_ARN})], ALICE, NO_POLICIES, True),
+    "the role of the calling session": ([statement(Principal={"AWS": ROLE_ARN})], SESSION, NO_POLICIES, True),
+    "the account with an identity policy": ([statement(Principal={"AWS": ROOT_ARN})], ALICE, (ALLOW_EVERYTHING,), True),
+    "the account without one": ([statement(Principal={"AWS": ROOT_ARN})], ALICE, NO_POLICIES, False),
+    "the root user": ([statement(Principal={"AWS": ROOT_ARN})], ROOT, NO_POLICIES, True),
     "the root user of an account whose policy leaves it out": (
         [statement(Principal={"AWS": ROOT_ARN})],
         ROOT,
-        (attached(statement(Action="kms:CreateKey"), kind=PolicyKind.ACCOUNT),),
+        (compile_attached_policy(statement(Action="kms:CreateKey"), kind=PolicyKind.ACCOUNT),),
         False,
     ),
-    "only this action": ([statement(Action="kms:PutKeyPolicy")], ALICE, NOTHING, True),
-    "every action but this": ([statement(NotAction="kms:PutKeyPolicy")], ALICE, (EVERYTHING,), False),
-    "someone else": ([statement(Principal={"AWS": BOB_ARN})], ALICE, (EVERYTHING,), False),
-    "another account": ([statement(Principal={"AWS": OTHER_ROOT_ARN})], ROOT, NOTHING, False),
-    "a denial of this action": ([statement(), statement("Deny", Action="kms:Put*")], ALICE, NOTHING, False),
-    "a denial of another action": ([statement(), statement("Deny", Action="kms:Sign")], ALICE, NOTHING, True),
+    "only this action": ([statement(Action="kms:PutKeyPolicy")], ALICE, NO_POLICIES, True),
+    "every action but this": ([statement(NotAction="kms:PutKeyPolicy")], ALICE, (ALLOW_EVERYTHING,), False),
+    "someone else": ([statement(Principal={"AWS": BOB_ARN})], ALICE, (ALLOW_EVERYTHING,), False),
+    "another account": ([statement(Principal={"AWS": OTHER_ROOT_ARN})], ROOT, NO_POLICIES, False),
+    "a denial of this action": ([statement(), statement("Deny", Action="kms:Put*")], ALICE, NO_POLICIES, False),
+    "a denial of another action": ([statement(), statement("Deny", Action="kms:Sign")], ALICE, NO_POLICIES, True),
     "a condition that holds now": (
         [statement(Condition={"Bool": {"aws:SecureTransport": "true"}})],
         ALICE,
-        NOTHING,
+        NO_POLICIES,
         True,
     ),
     "a condition that does not hold now": (
         [statement(Condition={"IpAddress": {"aws:SourceIp": "192.0.2.1"}})],
         ALICE,
-        NOTHING,
+        NO_POLICIES,
         False,
     ),
 }
@@ -70,10 +70,10 @@ def test_lockout(statements: list[Json], caller: Principal, identity: AttachedPo
     """A new key policy must let the caller replace it."""
     asked = request(caller, "kms:PutKeyPolicy", context={"aws:securetransport": "true"})
     if passes:
-        keep_changeable(asked, key_policy(*statements), identity)
+        check_policy_lockout(asked, key_policy(*statements), identity)
         return
     with pytest.raises(ServiceError) as refused:
-        keep_changeable(asked, key_policy(*statements), identity)
+        check_policy_lockout(asked, key_policy(*statements), identity)
     assert refused.value.code == "MalformedPolicyDocumentException"
     assert refused.value.message == "The new key policy will not allow you to update the key policy in the future."
 
@@ -96,17 +96,17 @@ DEFAULT = """\
 
 def test_the_default_policy_has_the_text_of_aws_kms() -> None:
     """Including white space."""
-    assert default_policy(ACCOUNT) == DEFAULT
+    assert build_default_policy(ACCOUNT) == DEFAULT
     assert json.loads(DEFAULT)["Id"] == "key-default-1"
 
 
 def test_the_default_policy_delegates_to_identity_policies() -> None:
     """The root user has full access, users what identity policies allow."""
-    policy = compile_policy(parse(default_policy(ACCOUNT)))
-    assert decide(policy, request(ROOT), NOTHING) == "allowed"
-    assert decide(policy, request(ALICE), NOTHING) == "IDENTITY"
-    assert decide(policy, request(ALICE), (EVERYTHING,)) == "allowed"
-    keep_changeable(request(ROOT, "kms:PutKeyPolicy"), policy, NOTHING)
+    policy = compile_policy(parse_policy(build_default_policy(ACCOUNT)))
+    assert decide(policy, request(ROOT), NO_POLICIES) == "allowed"
+    assert decide(policy, request(ALICE), NO_POLICIES) == "IDENTITY"
+    assert decide(policy, request(ALICE), (ALLOW_EVERYTHING,)) == "allowed"
+    check_policy_lockout(request(ROOT, "kms:PutKeyPolicy"), policy, NO_POLICIES)
 
 
 def test_an_explanation_says_why_statements_do_not_match() -> None:
@@ -122,7 +122,9 @@ def test_an_explanation_says_why_statements_do_not_match() -> None:
         Grant(id=f"g{n}", grantee=grantee, operations=frozenset({operation}))
         for n, (grantee, operation) in enumerate([(BOB_ARN, "Encrypt"), (ALICE_ARN, "Decrypt")])
     )
-    assert explain(request(ALICE), policy, (attached(statement(Action="kms:Decrypt")),), grants) == (
+    assert explain_decision(
+        request(ALICE), policy, (compile_attached_policy(statement(Action="kms:Decrypt")),), grants
+    ) == (
         'resource-based policy, statement 1 "bob": does not match: it does not name the caller',
         'resource-based policy, statement 2 "sign": does not match: it is not about the action',
         'resource-based policy, statement 3 "elsewhere": does not match: it is not about the resource',
@@ -139,7 +141,7 @@ def test_an_explanation_says_which_statements_match() -> None:
     """With their effect."""
     policy = key_policy(statement(Principal={"AWS": ALICE_ARN}), statement(), statement("Deny", Action="kms:Sign"))
     granted = Grant(id="g", grantee=ALICE_ARN, operations=frozenset({"Encrypt"}))
-    assert explain(request(ALICE), policy, (EVERYTHING,), (granted,)) == (
+    assert explain_decision(request(ALICE), policy, (ALLOW_EVERYTHING,), (granted,)) == (
         "resource-based policy, statement 1: matches and allows: it names the caller",
         "resource-based policy, statement 2: matches and allows: it names anyone, the role or the provider",
         "resource-based policy, statement 3: does not match: it is not about the action",
@@ -147,7 +149,7 @@ def test_an_explanation_says_which_statements_match() -> None:
         "identity-based policy, statement 1: matches and allows",
         "allowed",
     )
-    signing = explain(request(ALICE, "kms:Sign"), policy, NOTHING)
+    signing = explain_decision(request(ALICE, "kms:Sign"), policy, NO_POLICIES)
     assert signing[2:] == (
         "resource-based policy, statement 3: matches and denies",
         "denied with an explicit deny in a resource-based policy",
@@ -156,9 +158,9 @@ def test_an_explanation_says_which_statements_match() -> None:
 
 def test_an_explanation_mentions_root_users_and_actions_on_no_key() -> None:
     """Where not all policies apply."""
-    root = explain(request(ROOT), key_policy(statement(Principal={"AWS": ROOT_ARN})), NOTHING)
+    root = explain_decision(request(ROOT), key_policy(statement(Principal={"AWS": ROOT_ARN})), NO_POLICIES)
     assert root[1:] == ("root user: has all permissions of the account", "allowed")
-    creating = explain(request(ALICE, "kms:CreateKey", "*"), None, NOTHING)
+    creating = explain_decision(request(ALICE, "kms:CreateKey", "*"), None, NO_POLICIES)
     assert creating == (
         "key policies do not apply to kms:CreateKey",
         "denied because no identity-based policy allows the kms:CreateKey action",
@@ -168,5 +170,5 @@ def test_an_explanation_mentions_root_users_and_actions_on_no_key() -> None:
 def test_an_explanation_contains_no_control_sequences() -> None:
     """It quotes policies in ASCII."""
     policy = key_policy(statement(Sid="\x1b[2J", Condition={"StringEquals": {"aws:\x9b2J": "x"}}))
-    lines = explain(request(ALICE), policy, NOTHING)
+    lines = explain_decision(request(ALICE), policy, NO_POLICIES)
     assert all(line.isascii() and line.isprintable() for line in lines)

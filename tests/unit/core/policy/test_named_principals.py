@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from keystead.core.policy.document import MAX_SIZE
-from keystead.core.policy.named_principals import principals_in, require_existing_principals
-from keystead.core.protocols.proof import LONGEST_NAME, MOST_NAMED
+from keystead.core.policy.document import MAX_POLICY_BYTES
+from keystead.core.policy.named_principals import find_policy_principals, require_existing_principals
+from keystead.core.protocols.proof import MAX_NAMED_PRINCIPALS, MAX_PRINCIPAL_NAME_CHARACTERS
 from keystead.errors import ServiceError
 from tests.unit.core.policy.world import (
     ACCOUNT,
@@ -15,20 +15,20 @@ from tests.unit.core.policy.world import (
     ALICE_ID,
     BOB_ARN,
     FEDERATED_ARN,
-    OTHER,
+    FOREIGN_ACCOUNT,
     PROVIDER,
     ROLE_ARN,
     ROLE_ID,
     ROOT_ARN,
     SESSION_ARN,
+    format_policy,
     key_policy,
     statement,
-    text,
 )
 
 NAMED: dict[str, tuple[Any, set[str]]] = {
     "everyone is not a named principal": ("*", set()),
-    "an account, in either way of writing it": ({"AWS": [ROOT_ARN, OTHER]}, {ACCOUNT, OTHER}),
+    "an account, in either way of writing it": ({"AWS": [ROOT_ARN, FOREIGN_ACCOUNT]}, {ACCOUNT, FOREIGN_ACCOUNT}),
     "a user": ({"AWS": ALICE_ARN}, {ALICE_ARN}),
     "a role, by its ARN and by its unique id": ({"AWS": [ROLE_ARN, ROLE_ID]}, {ROLE_ARN, ROLE_ID}),
     "sessions": ({"AWS": [SESSION_ARN, FEDERATED_ARN]}, {SESSION_ARN, FEDERATED_ARN}),
@@ -43,9 +43,9 @@ NAMED: dict[str, tuple[Any, set[str]]] = {
 @pytest.mark.parametrize(("written", "expected"), NAMED.values(), ids=NAMED)
 def test_all_principals_in_a_policy_are_found(element: str, written: Any, expected: set[str]) -> None:
     """In Principal and NotPrincipal, of Allow and Deny statements."""
-    assert principals_in(text(statement(**{element: written}))) == expected
-    assert principals_in(text(statement(), statement("Deny", **{element: written}))) == expected
-    assert principals_in(json.dumps({"Statement": statement(**{element: written})})) == expected
+    assert find_policy_principals(format_policy(statement(**{element: written}))) == expected
+    assert find_policy_principals(format_policy(statement(), statement("Deny", **{element: written}))) == expected
+    assert find_policy_principals(json.dumps({"Statement": statement(**{element: written})})) == expected
 
 
 @pytest.mark.parametrize(
@@ -56,29 +56,29 @@ def test_all_principals_in_a_policy_are_found(element: str, written: Any, expect
         "[" * 32_768,
         "{}",
         "\ud800",
-        text(statement(Principal={"AWS": "alice"})),
-        text(statement(Principal={"AWS": [ALICE_ARN, 7]})),
-        text(statement(Principal={})),
+        format_policy(statement(Principal={"AWS": "alice"})),
+        format_policy(statement(Principal={"AWS": [ALICE_ARN, 7]})),
+        format_policy(statement(Principal={})),
     ],
 )
 def test_a_malformed_policy_names_no_principals(written: str) -> None:
     """Parsing it reports the error later."""
-    assert principals_in(written) == set()
+    assert find_policy_principals(written) == set()
 
 
 def test_a_proof_has_room_for_all_principals_in_a_policy() -> None:
     """For the longest ARN and the largest number of accounts. A policy over the limit names none."""
     longest = f"arn:aws:iam::{ACCOUNT}:user/{'p' * 510}/{'n' * 64}"
-    assert principals_in(text(statement(Principal={"AWS": longest}))) == {longest}
-    assert len(longest) <= LONGEST_NAME
-    accounts = [f"{number:012}" for number in range(MOST_NAMED)]
+    assert find_policy_principals(format_policy(statement(Principal={"AWS": longest}))) == {longest}
+    assert len(longest) <= MAX_PRINCIPAL_NAME_CHARACTERS
+    accounts = [f"{number:012}" for number in range(MAX_NAMED_PRINCIPALS)]
     shorter, longer = (
         json.dumps({"Statement": {"Principal": {"AWS": some}}}, separators=(",", ":"))
         for some in (accounts[:-2], accounts)
     )
-    assert len(shorter) <= MAX_SIZE < len(longer)
-    assert principals_in(shorter.ljust(MAX_SIZE)) == set(accounts[:-2])
-    assert principals_in(longer) == set()
+    assert len(shorter) <= MAX_POLICY_BYTES < len(longer)
+    assert find_policy_principals(shorter.ljust(MAX_POLICY_BYTES)) == set(accounts[:-2])
+    assert find_policy_principals(longer) == set()
 
 
 def test_a_policy_with_a_missing_principal_is_refused() -> None:

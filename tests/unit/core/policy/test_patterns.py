@@ -5,7 +5,7 @@ import re
 import pytest
 
 from keystead.core.policy.budget import Budget
-from keystead.core.policy.patterns import anything, matcher, pattern
+from keystead.core.policy.patterns import compile_matcher, match_anything, parse_pattern
 
 MATCHES = {
     "a text without wildcards matches itself": ("kms:encrypt", "kms:encrypt"),
@@ -53,13 +53,13 @@ DIFFERS = {
 @pytest.mark.parametrize(("written", "text"), MATCHES.values(), ids=MATCHES.keys())
 def test_matches(written: str, text: str) -> None:
     """The pattern matches the text."""
-    assert matcher(pattern(written))(text, Budget())
+    assert compile_matcher(parse_pattern(written))(text, Budget())
 
 
 @pytest.mark.parametrize(("written", "text"), DIFFERS.values(), ids=DIFFERS.keys())
 def test_differs(written: str, text: str) -> None:
     """The pattern does not match the text."""
-    assert not matcher(pattern(written))(text, Budget())
+    assert not compile_matcher(parse_pattern(written))(text, Budget())
 
 
 def test_agrees_with_regular_expressions_on_every_short_text() -> None:
@@ -79,7 +79,7 @@ def test_agrees_with_regular_expressions_on_every_short_text() -> None:
     texts = words("ab", 4)
     for written in words("ab*?", 4):
         expression = re.compile(re.escape(written).replace(r"\*", ".*").replace(r"\?", "."))
-        match = matcher(pattern(written))
+        match = compile_matcher(parse_pattern(written))
         assert [bool(expression.fullmatch(text)) for text in texts] == [match(text, Budget()) for text in texts], (
             written
         )
@@ -88,11 +88,11 @@ def test_agrees_with_regular_expressions_on_every_short_text() -> None:
 def test_matching_the_largest_patterns_terminates() -> None:
     """A backtracking matcher would take forever on thousands of wildcards."""
     text, budget = "a" * 8_000, Budget(10_000_000)
-    assert not matcher(pattern("*a" * 10_000 + "b"))(text, budget)
-    assert not matcher(pattern("*" + "a?" * 2_000 + "b*"))(text, budget)
-    assert matcher(pattern("*a" * 4_000))(text, budget)
+    assert not compile_matcher(parse_pattern("*a" * 10_000 + "b"))(text, budget)
+    assert not compile_matcher(parse_pattern("*" + "a?" * 2_000 + "b*"))(text, budget)
+    assert compile_matcher(parse_pattern("*a" * 4_000))(text, budget)
 
 
 def test_a_single_star_costs_nothing() -> None:
     """It is recognized when the pattern is compiled."""
-    assert matcher(pattern("**")) is anything
+    assert compile_matcher(parse_pattern("**")) is match_anything

@@ -6,20 +6,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.policy.principals import Principal, grantee, principal
+from keystead.core.policy.principals import Principal, build_principal, parse_grant_principal
 from keystead.errors import FormatError, ServiceError
 from tests.unit.core.policy.world import (
     ACCOUNT,
     ALICE,
     ALICE_ARN,
     ALICE_ID,
+    ALLOW_EVERYTHING,
     BOB,
     BOB_ARN,
-    EVERYTHING,
     FEDERATED,
     FEDERATED_ARN,
-    NOTHING,
-    OTHER,
+    FOREIGN_ACCOUNT,
+    NO_POLICIES,
     OTHER_ALICE,
     OTHER_ALICE_ARN,
     OTHER_ROOT,
@@ -33,8 +33,8 @@ from tests.unit.core.policy.world import (
     SESSION_ARN,
     STRANGER,
     decide,
+    get_parse_error,
     key_policy,
-    refusal,
     request,
     statement,
 )
@@ -63,7 +63,7 @@ NOT_NAMED: dict[str, tuple[Any, Principal]] = {
     "a role without its path is another": ({"AWS": f"arn:aws:iam::{ACCOUNT}:role/builder"}, SESSION),
     "another session of the role": ({"AWS": f"arn:aws:sts::{ACCOUNT}:assumed-role/builder/daily"}, SESSION),
     "a user is no role of the same name": ({"AWS": f"arn:aws:iam::{ACCOUNT}:role/bob"}, BOB),
-    "another account": ({"AWS": OTHER}, ALICE),
+    "another account": ({"AWS": FOREIGN_ACCOUNT}, ALICE),
     "a service": ({"Service": "logs.amazonaws.com"}, ALICE),
     "another provider": ({"Federated": "accounts.example.com"}, SESSION),
     "a provider, for a caller without one": ({"Federated": PROVIDER}, ALICE),
@@ -83,19 +83,19 @@ def test_named(element: Any, caller: Principal) -> None:
 @pytest.mark.parametrize(("element", "caller"), NOT_NAMED.values(), ids=NOT_NAMED.keys())
 def test_not_named(element: Any, caller: Principal) -> None:
     """The statement has no effect on the principal."""
-    assert decide(key_policy(statement(Principal=element)), request(caller), (EVERYTHING,)) == "KEY"
+    assert decide(key_policy(statement(Principal=element)), request(caller), (ALLOW_EVERYTHING,)) == "KEY"
     assert decide(key_policy(statement(), statement("Deny", Principal=element)), request(caller)) == "allowed"
 
 
-@pytest.mark.parametrize("element", [{"AWS": ACCOUNT}, {"AWS": ROOT_ARN}, {"AWS": [OTHER, ROOT_ARN]}])
+@pytest.mark.parametrize("element", [{"AWS": ACCOUNT}, {"AWS": ROOT_ARN}, {"AWS": [FOREIGN_ACCOUNT, ROOT_ARN]}])
 @pytest.mark.parametrize("caller", [ALICE, SESSION, FEDERATED])
 def test_naming_an_account_delegates_to_identity_policies(element: Any, caller: Principal) -> None:
     """A Deny statement applies to all of its principals."""
     policy = key_policy(statement(Principal=element))
-    assert decide(policy, request(caller), NOTHING) == "IDENTITY"
-    assert decide(policy, request(caller), (EVERYTHING,)) == "allowed"
+    assert decide(policy, request(caller), NO_POLICIES) == "IDENTITY"
+    assert decide(policy, request(caller), (ALLOW_EVERYTHING,)) == "allowed"
     denying = key_policy(statement(), statement("Deny", Principal=element))
-    assert decide(denying, request(caller), (EVERYTHING,)) == "explicit"
+    assert decide(denying, request(caller), (ALLOW_EVERYTHING,)) == "explicit"
 
 
 INVALID: dict[str, Any] = {
@@ -141,7 +141,9 @@ def test_invalid(element: Any) -> None:
     """The policy is refused, for Principal and for NotPrincipal."""
     bare = {"Effect": "Allow", "Action": "kms:*", "Resource": "*"}
     for name in ("Principal", "NotPrincipal"):
-        error = refusal(json.dumps({"Version": "2012-10-17", "Statement": bare | {name: element}}, ensure_ascii=True))
+        error = get_parse_error(
+            json.dumps({"Version": "2012-10-17", "Statement": bare | {name: element}}, ensure_ascii=True)
+        )
         assert error.code == "MalformedPolicyDocumentException"
         assert error.message == "Policy contains a statement with one or more invalid principals."
 
@@ -168,14 +170,14 @@ NOT_EXCEPTED: dict[str, tuple[list[str], Principal]] = {
 def test_not_principal_exempts_callers_listed_completely(listed: list[str], caller: Principal) -> None:
     """From a Deny statement."""
     policy = key_policy(statement(), statement("Deny", NotPrincipal={"AWS": listed}))
-    assert decide(policy, request(caller), (EVERYTHING,)) == "allowed"
+    assert decide(policy, request(caller), (ALLOW_EVERYTHING,)) == "allowed"
 
 
 @pytest.mark.parametrize(("listed", "caller"), NOT_EXCEPTED.values(), ids=NOT_EXCEPTED.keys())
 def test_not_principal_does_not_exempt_callers_listed_partly(listed: list[str], caller: Principal) -> None:
     """A Deny statement applies to them."""
     policy = key_policy(statement(), statement("Deny", NotPrincipal={"AWS": listed}))
-    assert decide(policy, request(caller), (EVERYTHING,)) == "explicit"
+    assert decide(policy, request(caller), (ALLOW_EVERYTHING,)) == "explicit"
 
 
 @pytest.mark.parametrize("caller", [ALICE, SESSION], ids=["a user", "a role's session"])
@@ -183,23 +185,23 @@ def test_not_principal_does_not_exempt_callers_with_a_boundary(caller: Principal
     """Even if it lists them completely, as on AWS."""
     listed = [ALICE_ARN, SESSION_ARN, ROLE_ARN, ROOT_ARN]
     policy = key_policy(statement(), statement("Deny", NotPrincipal={"AWS": listed}))
-    assert decide(policy, request(caller), (EVERYTHING,)) == "allowed"
-    assert decide(policy, request(replace(caller, bounded=True)), (EVERYTHING,)) == "explicit"
+    assert decide(policy, request(caller), (ALLOW_EVERYTHING,)) == "allowed"
+    assert decide(policy, request(replace(caller, bounded=True)), (ALLOW_EVERYTHING,)) == "explicit"
 
 
 @pytest.mark.parametrize("listed", [ALICE_ARN, ALICE_ID, ROOT_ARN])
 def test_not_principal_with_allow_excludes_callers_listed_partly(listed: str) -> None:
     """It allows all others."""
     policy = key_policy(statement(NotPrincipal={"AWS": listed}))
-    assert decide(policy, request(ALICE), (EVERYTHING,)) == "KEY"
-    assert decide(policy, request(STRANGER), (EVERYTHING,)) == "allowed"
+    assert decide(policy, request(ALICE), (ALLOW_EVERYTHING,)) == "KEY"
+    assert decide(policy, request(STRANGER), (ALLOW_EVERYTHING,)) == "allowed"
 
 
 IMPOSSIBLE: dict[str, dict[str, str]] = {
     "a role itself": {"arn": ROLE_ARN},
     "a session without its role": {"arn": SESSION_ARN},
     "a session of a role of another name": {"arn": SESSION_ARN, "role": f"arn:aws:iam::{ACCOUNT}:role/other"},
-    "a session of another account's role": {"arn": SESSION_ARN, "role": f"arn:aws:iam::{OTHER}:role/builder"},
+    "a session of another account's role": {"arn": SESSION_ARN, "role": f"arn:aws:iam::{FOREIGN_ACCOUNT}:role/builder"},
     "a session of a user": {"arn": SESSION_ARN, "role": ALICE_ARN},
     "a user with a role": {"arn": ALICE_ARN, "role": ROLE_ARN},
     "a root user with a unique id": {"arn": ROOT_ARN, "unique_id": ALICE_ID},
@@ -213,19 +215,19 @@ IMPOSSIBLE: dict[str, dict[str, str]] = {
 def test_principals_that_cannot_make_requests_are_refused(arguments: dict[str, str]) -> None:
     """Such as roles without a session."""
     with pytest.raises(FormatError):
-        principal(**arguments)
+        build_principal(**arguments)
 
 
 @pytest.mark.parametrize("written", ["*", "alice", "logs.amazonaws.com", ""])
 def test_a_grant_names_one_principal(written: str) -> None:
     """An account, a user, a role or a session, but not everyone."""
     with pytest.raises(ServiceError):
-        grantee(written)
+        parse_grant_principal(written)
 
 
 def test_services_and_providers_do_not_match_aws_principals() -> None:
     """Even if they have the same name."""
-    caller = principal(SESSION_ARN, role=ROLE_ARN, provider="accounts.example.com")
+    caller = build_principal(SESSION_ARN, role=ROLE_ARN, provider="accounts.example.com")
     service = key_policy(statement(Principal={"Service": "accounts.example.com"}))
     provider = key_policy(statement(Principal={"Federated": "accounts.example.com"}))
     assert decide(service, request(caller)) == "KEY"

@@ -3,7 +3,16 @@
 import json
 
 from keystead.core.policy.named_principals import rename_in_policy
-from tests.unit.core.policy.world import ALICE_ARN, ALICE_ID, BOB_ARN, ROLE_ARN, ROLE_ID, ROOT_ARN, statement, text
+from tests.unit.core.policy.world import (
+    ALICE_ARN,
+    ALICE_ID,
+    BOB_ARN,
+    ROLE_ARN,
+    ROLE_ID,
+    ROOT_ARN,
+    format_policy,
+    statement,
+)
 
 IDS = {ALICE_ARN: ALICE_ID, ROLE_ARN: ROLE_ID}
 ARNS = {unique_id: arn for arn, unique_id in IDS.items()}
@@ -21,7 +30,7 @@ def to_arn(name: str) -> str:
 
 def test_principals_are_renamed_in_both_directions() -> None:
     """Alone and in lists, in Principal and NotPrincipal. Accounts stay unchanged."""
-    written = text(
+    written = format_policy(
         statement(Principal={"AWS": [ROOT_ARN, ALICE_ARN, BOB_ARN]}),
         statement("Deny", NotPrincipal={"Service": "logs.amazonaws.com", "AWS": ROLE_ARN}),
         statement(),
@@ -40,5 +49,5 @@ def test_other_elements_are_not_renamed() -> None:
 
 def test_escaped_names_are_renamed() -> None:
     """JSON escapes make no difference."""
-    written = text(statement(Principal={"AWS": ALICE_ARN})).replace("AWS", "\\u0041WS").replace("/", "\\/")
+    written = format_policy(statement(Principal={"AWS": ALICE_ARN})).replace("AWS", "\\u0041WS").replace("/", "\\/")
     assert json.loads(rename_in_policy(written, to_id))["Statement"][0]["Principal"] == {"AWS": ALICE_ID}

@@ -2,14 +2,23 @@
 
 import pytest
 
-from keystead.core.policy.condition_keys import Values
-from tests.unit.core.policy.world import ALICE, KEY, decide, key_policy, refusal, request, statement, text
+from keystead.core.policy.condition_keys import ConditionValue
+from tests.unit.core.policy.world import (
+    ALICE,
+    KEY,
+    decide,
+    format_policy,
+    get_parse_error,
+    key_policy,
+    request,
+    statement,
+)
 
 ALLOWED, DENIED = "allowed", "KEY"
 TEAM = "${aws:PrincipalTag/team}"
-OWN: dict[str, Values] = {"aws:principaltag/team": "red", "aws:resourcetag/team": "red"}
+OWN: dict[str, ConditionValue] = {"aws:principaltag/team": "red", "aws:resourcetag/team": "red"}
 
-JUDGED: dict[str, tuple[str, str | list[str], dict[str, Values], str]] = {
+JUDGED: dict[str, tuple[str, str | list[str], dict[str, ConditionValue], str]] = {
     "a variable is the request's value": ("StringEquals", TEAM, OWN, ALLOWED),
     "another value is not the variable's": (
         "StringEquals",
@@ -159,7 +168,7 @@ JUDGED: dict[str, tuple[str, str | list[str], dict[str, Values], str]] = {
 
 @pytest.mark.parametrize(("operator", "value", "context", "expected"), JUDGED.values(), ids=JUDGED.keys())
 def test_variables_in_conditions(
-    operator: str, value: str | list[str], context: dict[str, Values], expected: str
+    operator: str, value: str | list[str], context: dict[str, ConditionValue], expected: str
 ) -> None:
     """A condition on the resource's team tag with a variable."""
     policy = key_policy(statement(Condition={operator: {"aws:ResourceTag/team": value}}))
@@ -257,13 +266,13 @@ REFUSED = {
 @pytest.mark.parametrize("value", REFUSED.values(), ids=REFUSED.keys())
 def test_refused_variables(value: str) -> None:
     """Invalid variables are refused in conditions and resources."""
-    in_condition = text(statement(Condition={"StringEquals": {"aws:ResourceTag/team": value}}))
-    in_resource = text(statement(Resource=f"arn:aws:kms:*:*:key/{value}"))
-    assert refusal(in_condition).code == refusal(in_resource).code == "MalformedPolicyDocumentException"
+    in_condition = format_policy(statement(Condition={"StringEquals": {"aws:ResourceTag/team": value}}))
+    in_resource = format_policy(statement(Resource=f"arn:aws:kms:*:*:key/{value}"))
+    assert get_parse_error(in_condition).code == get_parse_error(in_resource).code == "MalformedPolicyDocumentException"
 
 
 @pytest.mark.parametrize("operator", ["NumericEquals", "DateEquals", "IpAddress", "BinaryEquals", "Null"])
 def test_other_operators_do_not_support_variables(operator: str) -> None:
     """Numbers, dates, addresses, binary values and Null."""
-    refused = refusal(text(statement(Condition={operator: {"aws:ResourceTag/team": TEAM}})))
+    refused = get_parse_error(format_policy(statement(Condition={operator: {"aws:ResourceTag/team": TEAM}})))
     assert refused.code == "MalformedPolicyDocumentException"

@@ -9,8 +9,14 @@ from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from keystead.core.protocols.sigv4.any_request import PAYLOAD, UNSIGNED, SignedChunks, Signer, claimed
-from keystead.core.protocols.sigv4.canonical import signing_key
+from keystead.core.protocols.sigv4.canonical import derive_signing_key
+from keystead.core.protocols.sigv4.s3 import (
+    PAYLOAD_HASH_HEADER,
+    UNSIGNED_PAYLOAD,
+    SignedChunks,
+    Signer,
+    parse_s3_signature,
+)
 from keystead.errors import ServiceError
 
 ACCESS_KEY, SECRET = "AKIAIOSFODNN7EXAMPLE", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
@@ -42,10 +48,10 @@ def judged(request, now=None, longest_url=604_800, **changed):
     parts = urlsplit(request.url)
     headers = {name.lower(): str(value) for name, value in request.headers.items()} | {"host": "localhost"} | changed
     now = now_of(request) if now is None else now
-    claims = claimed("PUT", parts.path.encode(), parts.query.encode(), headers, now, longest_url)
+    claims = parse_s3_signature("PUT", parts.path.encode(), parts.query.encode(), headers, now, longest_url)
     authorization = claims.authorization
-    key = signing_key(SECRET.encode(), authorization.date, authorization.region, authorization.service)
-    return claims.verified(key)
+    key = derive_signing_key(SECRET.encode(), authorization.date, authorization.region, authorization.service)
+    return claims.verify(key)
 
 
 @pytest.mark.parametrize("url", [False, True])
@@ -67,19 +73,19 @@ def test_the_signer_makes_what_botocore_would():
     headers = {"host": "localhost", "range": "bytes=0-1"}
     parts = urlsplit(URL)
     now = 1_797_800_000_000
-    made = Signer(ACCESS_KEY, SECRET, "us-east-1").signed(
+    made = Signer(ACCESS_KEY, SECRET, "us-east-1").sign_headers(
         "PUT", parts.path.encode(), parts.query.encode(), headers, now
     )
-    claims = claimed("PUT", parts.path.encode(), parts.query.encode(), made, now)
-    claims = claims.verified(signing_key(SECRET.encode(), claims.authorization.date, "us-east-1", "s3"))
-    assert claims.payload == UNSIGNED
+    claims = parse_s3_signature("PUT", parts.path.encode(), parts.query.encode(), made, now)
+    claims = claims.verify(derive_signing_key(SECRET.encode(), claims.authorization.date, "us-east-1", "s3"))
+    assert claims.payload == UNSIGNED_PAYLOAD
 
 
 @pytest.mark.parametrize(
     ("changed", "code"),
     [
         ({"x-amz-meta-more": "1"}, "AccessDenied"),
-        ({PAYLOAD: UNSIGNED}, "SignatureDoesNotMatch"),
+        ({PAYLOAD_HASH_HEADER: UNSIGNED_PAYLOAD}, "SignatureDoesNotMatch"),
         ({"host": "other"}, "SignatureDoesNotMatch"),
     ],
 )
@@ -126,14 +132,14 @@ def test_chunks_are_signed_one_after_another():
         "content-encoding": "aws-chunked",
         "content-length": "66824",
         "host": "s3.amazonaws.com",
-        PAYLOAD: "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
+        PAYLOAD_HASH_HEADER: "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
         "x-amz-date": "20130524T000000Z",
         "x-amz-decoded-content-length": "66560",
         "x-amz-storage-class": "REDUCED_REDUNDANCY",
     }
-    claims = claimed("PUT", b"/examplebucket/chunkObject.txt", b"", headers, 1_369_353_600_000)
-    key = signing_key(SECRET.encode(), "20130524", "us-east-1", "s3")
-    claims = claims.verified(key)
+    claims = parse_s3_signature("PUT", b"/examplebucket/chunkObject.txt", b"", headers, 1_369_353_600_000)
+    key = derive_signing_key(SECRET.encode(), "20130524", "us-east-1", "s3")
+    claims = claims.verify(key)
     digests = tuple(sha256(part).digest() for part in (b"a" * 65_536, b"a" * 1_024, b""))
     last = "b6c6ea8a5354eaf15b3cb7646744f4275b71ea724fed81ceb9323e279d449df9"
     claims.verify_chunks(key, SignedChunks(seed, digests, last))

@@ -9,13 +9,13 @@ from botocore.parsers import create_parser
 from botocore.serialize import create_serializer
 
 from keystead.core.protocols.aws_query import iam_shapes, sts_shapes
-from keystead.core.protocols.aws_query.decoding import decode, parameters
+from keystead.core.protocols.aws_query.decoding import convert_parameters, decode
 from keystead.core.protocols.aws_query.rendering import (
-    caller_error_name,
-    error_body,
-    error_name,
-    render,
-    status_of,
+    get_error_status,
+    render_error,
+    render_response,
+    translate_authentication_error_code,
+    translate_error_code,
 )
 from keystead.errors import ServiceError
 
@@ -44,7 +44,7 @@ def test_a_form_is_read_as_clients_write_it() -> None:
     given = {"RoleSessionName": "ci", "DurationSeconds": 900, "PolicyArns": [], "Policy": "a&b=%41"}
     form = decode(written("sts", "AssumeRole", RoleArn=ROLE, Tags=tags, **given))
     assert (form.service, form.action, repr(form)) == ("sts", "AssumeRole", "Form(sts:AssumeRole)")
-    request = parameters(form, sts_shapes.AssumeRoleRequest)
+    request = convert_parameters(form, sts_shapes.AssumeRoleRequest)
     assert (request.role_arn, request.role_session_name, request.duration_seconds) == (ROLE, "ci", 900)
     assert [{"Key": tag.key, "Value": tag.value} for tag in request.tags or ()] == tags
     assert (request.policy, request.policy_arns, request.external_id) == ("a&b=%41", [], None)
@@ -54,7 +54,7 @@ def test_more_than_nine_members_keep_their_order() -> None:
     """Clients sort parameters by their text, so that 10 comes before 2."""
     keys = [str(number) for number in range(11)]
     sent = b"&".join(sorted(written("iam", "UntagUser", UserName="eve", TagKeys=keys).split(b"&")))
-    assert parameters(decode(sent), iam_shapes.UntagUserRequest).tag_keys == keys
+    assert convert_parameters(decode(sent), iam_shapes.UntagUserRequest).tag_keys == keys
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ def test_a_form_with_two_readings_or_none_is_refused(body: bytes, code: str) -> 
 def test_parameters_are_those_of_the_service_model(given: bytes, message: str) -> None:
     """An unknown one might restrict what is asked, so it is not ignored."""
     with pytest.raises(ServiceError) as refused:
-        parameters(decode(b"Action=AssumeRole&" + VERSION + given), sts_shapes.AssumeRoleRequest)
+        convert_parameters(decode(b"Action=AssumeRole&" + VERSION + given), sts_shapes.AssumeRoleRequest)
     assert refused.value.code == "ValidationError"
     assert message in str(refused.value)
 
@@ -111,9 +111,9 @@ def test_parameters_are_those_of_the_service_model(given: bytes, message: str) -
 def test_an_answer_has_all_that_was_asked() -> None:
     """Names may have characters that mean something in XML, and text keeps its line ends."""
     content = {"User": {"UserName": "<a>&b", "Path": "/\r\n/", "Tags": [{"Key": "a", "Value": "1"}]}}
-    answer = parsed(render("iam", "GetUser", content, "id"), 200, "iam", "GetUser")
+    answer = parsed(render_response("iam", "GetUser", content, "id"), 200, "iam", "GetUser")
     assert answer == {**content, "ResponseMetadata": {"RequestId": "id", "HTTPStatusCode": 200, "HTTPHeaders": {}}}
-    answer = parsed(render("iam", "DeleteUser", None, "id"), 200, "iam", "DeleteUser")
+    answer = parsed(render_response("iam", "DeleteUser", None, "id"), 200, "iam", "DeleteUser")
     assert answer["ResponseMetadata"]["RequestId"] == "id"
 
 
@@ -132,18 +132,21 @@ def test_an_answer_has_all_that_was_asked() -> None:
 )
 def test_errors_have_the_names_of_this_protocol(code: str, status: int, name: str, fault: str) -> None:
     """And its statuses; what the caller sent comes back as text."""
-    assert caller_error_name(code) == name
-    assert status_of(name) == status
-    answer = parsed(error_body("sts", name, "'<\u00e9>' & more", "id"), status)
+    assert translate_authentication_error_code(code) == name
+    assert get_error_status(name) == status
+    answer = parsed(render_error("sts", name, "'<\u00e9>' & more", "id"), status)
     assert answer["Error"] == {"Type": fault, "Code": name, "Message": "'<\u00e9>' & more"}
     assert answer["ResponseMetadata"]["RequestId"] == "id"
 
 
 def test_errors_of_the_models_have_their_status() -> None:
     """A token of an identity provider that has expired is another error than an expired session."""
-    assert (error_name("ExpiredTokenException"), status_of("ExpiredTokenException")) == ("ExpiredTokenException", 400)
+    assert (translate_error_code("ExpiredTokenException"), get_error_status("ExpiredTokenException")) == (
+        "ExpiredTokenException",
+        400,
+    )
     for model in MODELS.values():
         for shape in model.error_shapes:
             name = shape.metadata.get("error", {}).get("code", shape.name)
-            if error_name(name) == name:
-                assert status_of(name) == shape.metadata["error"]["httpStatusCode"]
+            if translate_error_code(name) == name:
+                assert get_error_status(name) == shape.metadata["error"]["httpStatusCode"]

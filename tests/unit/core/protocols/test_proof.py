@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.core.protocols.proof import LIFETIME, SKEW, Claims, proof_key, verify
+from keystead.core.protocols.proof import MAX_CLOCK_SKEW_MS, PROOF_LIFETIME_MS, Claims, derive_proof_key, verify_proof
 from keystead.errors import FormatError, ProofExpired, ProofForged, Refusal, WrongAudience, WrongBody
 from keystead.identifiers import OperatorId
 from keystead.primitives.digest import Mac, sha256
@@ -25,7 +25,7 @@ CLAIMS = Claims(
     body=sha256(BODY),
     audience=AUDIENCE,
     issued=NOW,
-    expires=NOW + LIFETIME,
+    expires=NOW + PROOF_LIFETIME_MS,
     context={"aws:sourceip": "127.0.0.1"},
 )
 PROOF = ClaimsProver(KEY).prove(CLAIMS)
@@ -33,7 +33,7 @@ PROOF = ClaimsProver(KEY).prove(CLAIMS)
 
 def signed(stated: bytes) -> bytes:
     """Return what a voucher would have authenticated, whatever its form."""
-    return stated + MAC.tag(stated)
+    return stated + MAC.compute_tag(stated)
 
 
 def changed(**fields: object) -> bytes:
@@ -43,45 +43,45 @@ def changed(**fields: object) -> bytes:
 
 def test_a_proof_proves_its_claims() -> None:
     """With nothing but the proof key, a verifier gets the claims about this very body."""
-    assert verify(MAC, PROOF, AUDIENCE, BODY, NOW) == CLAIMS
+    assert verify_proof(MAC, PROOF, AUDIENCE, BODY, NOW) == CLAIMS
 
 
 def test_a_proof_of_another_key_is_forged() -> None:
     """Without the proof key nobody can create a proof."""
     with pytest.raises(ProofForged):
-        verify(MAC, ClaimsProver(bytes(32)).prove(CLAIMS), AUDIENCE, BODY, NOW)
+        verify_proof(MAC, ClaimsProver(bytes(32)).prove(CLAIMS), AUDIENCE, BODY, NOW)
 
 
-@pytest.mark.parametrize("now", [NOW + LIFETIME, NOW + 10 * LIFETIME, NOW - SKEW - 1])
+@pytest.mark.parametrize("now", [NOW + PROOF_LIFETIME_MS, NOW + 10 * PROOF_LIFETIME_MS, NOW - MAX_CLOCK_SKEW_MS - 1])
 def test_a_stale_proof_is_refused(now: int) -> None:
     """From its expiry on, and too long before its issue, a proof proves nothing."""
     with pytest.raises(ProofExpired):
-        verify(MAC, PROOF, AUDIENCE, BODY, now)
+        verify_proof(MAC, PROOF, AUDIENCE, BODY, now)
 
 
-@pytest.mark.parametrize("now", [NOW + LIFETIME - 1, NOW - SKEW])
+@pytest.mark.parametrize("now", [NOW + PROOF_LIFETIME_MS - 1, NOW - MAX_CLOCK_SKEW_MS])
 def test_a_proof_is_good_to_its_last_millisecond(now: int) -> None:
     """The limits themselves are inside."""
-    assert verify(MAC, PROOF, AUDIENCE, BODY, now) == CLAIMS
+    assert verify_proof(MAC, PROOF, AUDIENCE, BODY, now) == CLAIMS
 
 
 def test_a_proof_with_a_long_life_is_refused() -> None:
     """A voucher cannot make proofs that live longer than the protocol has them."""
     with pytest.raises(ProofExpired):
-        verify(MAC, changed(expires=NOW + LIFETIME + 1), AUDIENCE, BODY, NOW)
+        verify_proof(MAC, changed(expires=NOW + PROOF_LIFETIME_MS + 1), AUDIENCE, BODY, NOW)
 
 
 def test_a_proof_for_another_audience_is_refused() -> None:
     """A front end cannot use what another was given."""
     with pytest.raises(WrongAudience):
-        verify(MAC, PROOF, OperatorId(b"front end 2     "), BODY, NOW)
+        verify_proof(MAC, PROOF, OperatorId(b"front end 2     "), BODY, NOW)
 
 
 @pytest.mark.parametrize("body", [b"", BODY + b" ", BODY[:-1], BODY.replace(b"app", b"top")])
 def test_a_proof_of_another_body_is_refused(body: bytes) -> None:
     """The body is the very one that the customer signed."""
     with pytest.raises(WrongBody):
-        verify(MAC, PROOF, AUDIENCE, body, NOW)
+        verify_proof(MAC, PROOF, AUDIENCE, body, NOW)
 
 
 HEAD = PROOF[:65]
@@ -103,7 +103,10 @@ STANDING: list[object] = [
 def test_a_proof_has_one_form() -> None:
     """A head of fixed size, then the standing claims."""
     assert PROOF[:-32] == HEAD + msgspec.msgpack.encode(STANDING)
-    assert b"\x01" + bytes(16) + sha256(BODY) + NOW.to_bytes(8, "big") + (NOW + LIFETIME).to_bytes(8, "big") == HEAD
+    assert (
+        b"\x01" + bytes(16) + sha256(BODY) + NOW.to_bytes(8, "big") + (NOW + PROOF_LIFETIME_MS).to_bytes(8, "big")
+        == HEAD
+    )
 
 
 @pytest.mark.parametrize(
@@ -140,7 +143,7 @@ def test_a_proof_has_one_form() -> None:
 def test_an_authentic_proof_of_another_form_is_refused(stated: bytes) -> None:
     """Even what the voucher authenticated must have the one form of this version."""
     with pytest.raises(FormatError):
-        verify(MAC, signed(stated), AUDIENCE, BODY, NOW)
+        verify_proof(MAC, signed(stated), AUDIENCE, BODY, NOW)
 
 
 @given(st.integers(0, len(PROOF) * 8 - 1))
@@ -149,21 +152,21 @@ def test_a_flipped_bit_is_forged(bit: int) -> None:
     forged = bytearray(PROOF)
     forged[bit // 8] ^= 1 << bit % 8
     with pytest.raises(ProofForged):
-        verify(MAC, bytes(forged), AUDIENCE, BODY, NOW)
+        verify_proof(MAC, bytes(forged), AUDIENCE, BODY, NOW)
 
 
 @given(st.binary(max_size=200))
 def test_garbage_is_refused(garbage: bytes) -> None:
     """Bytes that are no proof give ProofForged; with a true MAC, a FormatError."""
     with pytest.raises(ProofForged):
-        verify(MAC, garbage, AUDIENCE, BODY, NOW)
+        verify_proof(MAC, garbage, AUDIENCE, BODY, NOW)
     with pytest.raises(Refusal):
-        verify(MAC, signed(garbage), AUDIENCE, BODY, NOW)
+        verify_proof(MAC, signed(garbage), AUDIENCE, BODY, NOW)
 
 
 def test_a_proof_key_follows_from_the_session_key() -> None:
     """Both ends derive the same key, and it is not the session key."""
     key, again = bytearray(32), bytearray(32)
-    proof_key(KEY, key)
-    proof_key(KEY, again)
+    derive_proof_key(KEY, key)
+    derive_proof_key(KEY, again)
     assert key == again != KEY

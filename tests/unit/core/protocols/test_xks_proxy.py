@@ -2,8 +2,13 @@
 
 import pytest
 
-from keystead.core.key_stores.store import Failure, KeyStoreError
-from keystead.core.protocols.xks_proxy import RequestMetadata, XksEncryptRequest, XksEncryptResponse, outer_layer
+from keystead.core.key_stores.store import KeyStoreError, KeyStoreFailure
+from keystead.core.protocols.xks_proxy import (
+    RequestMetadata,
+    XksEncryptRequest,
+    XksEncryptResponse,
+    extract_outer_layer,
+)
 from keystead.primitives.digest import sha256
 
 ASKED = XksEncryptRequest(
@@ -26,8 +31,8 @@ def answered(ciphertext: bytes) -> XksEncryptResponse:
 
 def test_a_ciphertext_of_another_length_than_its_plaintext_is_refused() -> None:
     """AES-GCM keeps the length, so the proxy used something else."""
-    assert outer_layer(ASKED, answered(b"outer")).ciphertext == b"outer"
+    assert extract_outer_layer(ASKED, answered(b"outer")).ciphertext == b"outer"
     for other in (b"oute", b"outer "):
         with pytest.raises(KeyStoreError) as caught:
-            outer_layer(ASKED, answered(other))
-        assert caught.value.codes is Failure.UNREADABLE.value
+            extract_outer_layer(ASKED, answered(other))
+        assert caught.value.codes is KeyStoreFailure.UNREADABLE.value

@@ -5,11 +5,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import DAY, KeyMetadata, MultiRegion
+from keystead.core.keys.metadata import DAY_MS, KeyMetadata, MultiRegion
 from keystead.core.keys.record import Change, KeyRecord, OpenedKey
-from keystead.core.replication.applying import applied, has_pending_replication, next_step, stop_awaiting_primary
-from keystead.core.replication.message import Address, Contents
-from keystead.core.replication.shared import shared
+from keystead.core.replication.applying import (
+    apply_replication_message,
+    build_follow_up_change,
+    has_pending_replication,
+    stop_awaiting_primary,
+)
+from keystead.core.replication.message import MessageContents, RegionAddress
+from keystead.core.replication.shared import get_shared_properties
 from keystead.errors import RecordError
 from keystead.identifiers import Region
 from tests.simulators.operations import OTHER_ACCOUNT, REGION, SimulatedService
@@ -19,7 +24,7 @@ FAR, THIRD = Region("us-west-2"), Region("ap-south-1")
 PRIMARY = MultiRegion(primary=REGION, replicas=(FAR,), offered=(THIRD,), edition=2, unacknowledged=(FAR,))
 REPLICA = MultiRegion(primary=FAR, replicas=(REGION, THIRD), edition=2, unacknowledged=(THIRD, FAR))
 PENDING: dict[str, object] = {"state": "PendingDeletion", "deletion": 7}
-NEWEST = SimulatedVault().newest
+NEWEST = SimulatedVault().newest_domain_key
 
 
 @pytest.fixture(scope="module")
@@ -34,9 +39,9 @@ def related(service: SimulatedService, knows: MultiRegion, **fields: object) -> 
     return replace(key, metadata=replace(key.metadata, multi_region=knows, **fields))
 
 
-def after(service: SimulatedService, key: OpenedKey, told: Contents) -> KeyMetadata:
+def after(service: SimulatedService, key: OpenedKey, told: MessageContents) -> KeyMetadata:
     """Return the key's metadata after a message."""
-    return written(service, key, applied(service.vault, key, told, {}, service.clock))
+    return written(service, key, apply_replication_message(service.vault, key, told, {}, service.clock))
 
 
 def written(service: SimulatedService, key: OpenedKey, change: Change | None) -> KeyMetadata:
@@ -44,14 +49,14 @@ def written(service: SimulatedService, key: OpenedKey, change: Change | None) ->
     return key.metadata if change is None else service.open(KeyRecord(change.keys[0].head, {}, {})).metadata
 
 
-def replication_message(key: OpenedKey, sender: Region = FAR, *, ended: bool = False, **said: Any) -> Contents:
+def replication_message(key: OpenedKey, sender: Region = FAR, *, ended: bool = False, **said: Any) -> MessageContents:
     """Return a message with the key's own shared properties, except for those in ``said``."""
-    common = shared(key.metadata)
+    common = get_shared_properties(key.metadata)
     assert common is not None
-    return Contents(
-        sender=Address(sender, bytes(32)),
+    return MessageContents(
+        sender=RegionAddress(sender, bytes(32)),
         author=bytes(16),
-        addressee=Address(REGION, bytes(32)),
+        addressee=RegionAddress(REGION, bytes(32)),
         account=key.metadata.account,
         key_id=key.metadata.key_id,
         shared=replace(common, **said),
@@ -70,7 +75,7 @@ def test_a_message_about_another_key_is_refused(service: SimulatedService) -> No
         (single, replace(told, key_id=single.metadata.key_id)),
     ):
         with pytest.raises(RecordError, match="another key"):
-            applied(service.vault, shown, about, {}, service.clock)
+            apply_replication_message(service.vault, shown, about, {}, service.clock)
 
 
 @pytest.mark.parametrize(
@@ -188,7 +193,7 @@ NEXT_STEPS: dict[str, tuple[MultiRegion, dict[str, object], dict[str, object]]] 
     "the last replica is deleted": (
         replace(SETTLED, replicas=()),
         {"state": "PendingReplicaDeletion", "deletion_window": 7},
-        {"state": "PendingDeletion", "deletion": 7 * DAY + 1},
+        {"state": "PendingDeletion", "deletion": 7 * DAY_MS + 1},
     ),
     "the primary ended before its replica": (
         SETTLED,
@@ -212,7 +217,7 @@ def test_a_primary_takes_its_next_step_once_replicas_allow_it(
     """``has_pending_replication`` reports the key then."""
     key = related(service, knows, **before)
     assert has_pending_replication(key.metadata) is bool(changed)
-    metadata = written(service, key, next_step(service.vault, key, 1))
+    metadata = written(service, key, build_follow_up_change(service.vault, key, 1))
     assert {name: getattr(metadata, name) for name in changed} == changed
     assert (metadata is key.metadata) is not bool(changed)
 

@@ -4,7 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.keys.metadata import KeyMetadata, MultiRegion
-from keystead.core.replication.shared import announced, is_awaited, unacknowledged_end
+from keystead.core.replication.shared import (
+    get_primary_unaware_of_end,
+    is_pending_material_missing,
+    mark_for_replication,
+)
 from keystead.identifiers import Region
 from tests.simulators.operations import REGION, SimulatedService
 
@@ -35,7 +39,7 @@ def test_an_ended_replica_awaits_the_acknowledgement_of_its_primary(
     metadata: KeyMetadata, related: MultiRegion | None, shredded: int, awaited: Region | None
 ) -> None:
     """No other key may still send it material."""
-    assert unacknowledged_end(replace(metadata, multi_region=related, shredded=shredded)) == awaited
+    assert get_primary_unaware_of_end(replace(metadata, multi_region=related, shredded=shredded)) == awaited
 
 
 def test_a_primary_notifies_all_regions_and_a_replica_only_its_primary(metadata: KeyMetadata) -> None:
@@ -50,16 +54,18 @@ def test_a_primary_notifies_all_regions_and_a_replica_only_its_primary(metadata:
         (replica, replace(replica, multi_region=PRIMARY), 2, (THIRD, FAR)),
     ]
     for before, after, edition, unacknowledged in changes:
-        related = announced(before, after).multi_region
+        related = mark_for_replication(before, after).multi_region
         assert related is not None
         assert (related.edition, related.unacknowledged) == (edition, unacknowledged)
 
 
 def test_pending_material_is_awaited_until_every_region_has_it(metadata: KeyMetadata) -> None:
     """Including this region, which may have to import it."""
-    waiting = replace(metadata, multi_region=PRIMARY, pending=replace(metadata.newest, number=0))
-    assert not is_awaited(waiting)
-    assert is_awaited(replace(waiting, multi_region=replace(PRIMARY, unacknowledged=(FAR,))))
-    assert is_awaited(replace(waiting, pending=replace(metadata.newest, number=0, removed_from=bytes(16))))
+    waiting = replace(metadata, multi_region=PRIMARY, pending=replace(metadata.newest_version, number=0))
+    assert not is_pending_material_missing(waiting)
+    assert is_pending_material_missing(replace(waiting, multi_region=replace(PRIMARY, unacknowledged=(FAR,))))
+    assert is_pending_material_missing(
+        replace(waiting, pending=replace(metadata.newest_version, number=0, removed_from=bytes(16)))
+    )
     for other in ({"pending": None}, {"multi_region": None}):
-        assert not is_awaited(replace(waiting, **other))
+        assert not is_pending_material_missing(replace(waiting, **other))

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import PENDING
+from keystead.core.keys.metadata import PENDING_VERSION
 from keystead.core.keys.record import OpenedKey
-from keystead.core.keys.vault import Material
-from keystead.core.keys.versions import new_version
-from keystead.core.replication.applying import synchronized_versions
-from keystead.core.replication.shared import Shared, shared
-from keystead.core.tokens.key_token import material_id
+from keystead.core.keys.vault import PlaintextMaterial
+from keystead.core.keys.versions import build_key_version
+from keystead.core.replication.applying import synchronize_versions
+from keystead.core.replication.shared import SharedProperties, get_shared_properties
+from keystead.core.tokens.key_token import compute_material_id
 from keystead.errors import RecordError
 from keystead.primitives.secret import Secret
 from tests.simulators.operations import SimulatedService
@@ -30,50 +30,52 @@ def key(service: SimulatedService) -> OpenedKey:
 @pytest.fixture
 def waiting(service: SimulatedService, key: OpenedKey) -> OpenedKey:
     """The same key with pending material for its second version."""
-    new = service.vault.new_token(key.metadata, PENDING)
-    metadata = replace(key.metadata, pending=new_version(new, 7, "ON_DEMAND"))
-    return replace(key, metadata=metadata, tokens={**key.tokens, PENDING: new.change.token})
+    new = service.vault.generate_token(key.metadata, PENDING_VERSION)
+    metadata = replace(key.metadata, pending=build_key_version(new, 7, "ON_DEMAND"))
+    return replace(key, metadata=metadata, tokens={**key.tokens, PENDING_VERSION: new.change.token})
 
 
-def told(key: OpenedKey, *materials: bytes, waits: bytes = b"") -> Shared:
+def told(key: OpenedKey, *materials: bytes, waits: bytes = b"") -> SharedProperties:
     """Return shared properties with these material ids as versions, and ``waits`` as the pending one."""
-    known = shared(key.metadata)
+    known = get_shared_properties(key.metadata)
     assert known is not None
     versions = [replace(known.versions[0], number=number, material_id=one) for number, one in enumerate(materials, 1)]
-    pending = replace(known.versions[0], number=PENDING, material_id=waits) if waits else None
+    pending = replace(known.versions[0], number=PENDING_VERSION, material_id=waits) if waits else None
     return replace(known, versions=tuple(versions), pending=pending)
 
 
-def sent(service: SimulatedService, key: OpenedKey) -> Material:
+def sent(service: SimulatedService, key: OpenedKey) -> PlaintextMaterial:
     """Return fresh material, as from a message."""
-    secret = Secret.from_buffer(service.vault.generate(32))
-    return Material(secret, material_id(key.metadata.key_id, secret.view, b""), b"")
+    secret = Secret.from_buffer(service.vault.generate_random(32))
+    return PlaintextMaterial(secret, compute_material_id(key.metadata.key_id, secret.view, b""), b"")
 
 
 def test_pending_material_becomes_the_version_of_the_primary(service: SimulatedService, waiting: OpenedKey) -> None:
     """The message needs no material then. If the primary chose other material, the pending one is removed."""
-    first, second = waiting.metadata.newest, waiting.metadata.pending
+    first, second = waiting.metadata.newest_version, waiting.metadata.pending
     assert second is not None
-    received = synchronized_versions(service.vault, waiting, told(waiting, first.material_id, second.material_id), {})
-    assert ([one.version for one in received.tokens], received.removed) == ([2], (PENDING,))
+    received = synchronize_versions(service.vault, waiting, told(waiting, first.material_id, second.material_id), {})
+    assert ([one.version for one in received.tokens], received.removed) == ([2], (PENDING_VERSION,))
     assert [one.material_id for one in received.fields["versions"]] == [first.material_id, second.material_id]
     assert received.fields["pending"] is None
     other = sent(service, waiting)
-    received = synchronized_versions(service.vault, waiting, told(waiting, first.material_id, other.id), {2: other})
+    received = synchronize_versions(service.vault, waiting, told(waiting, first.material_id, other.id), {2: other})
     assert received.fields["versions"][-1].material_id == other.id
 
 
 def test_pending_material_stays_until_the_primary_changes_it(service: SimulatedService, waiting: OpenedKey) -> None:
     """The primary may discard or replace it."""
-    known, waits = waiting.metadata.newest.material_id, waiting.metadata.pending
+    known, waits = waiting.metadata.newest_version.material_id, waiting.metadata.pending
     assert waits is not None
-    same = synchronized_versions(service.vault, waiting, told(waiting, known, waits=waits.material_id), {})
+    same = synchronize_versions(service.vault, waiting, told(waiting, known, waits=waits.material_id), {})
     assert (same.tokens, same.removed, same.fields["pending"]) == ((), (), waits)
-    none = synchronized_versions(service.vault, waiting, told(waiting, known), {})
-    assert (none.tokens, none.removed, none.fields["pending"]) == ((), (PENDING,), None)
+    none = synchronize_versions(service.vault, waiting, told(waiting, known), {})
+    assert (none.tokens, none.removed, none.fields["pending"]) == ((), (PENDING_VERSION,), None)
     other = sent(service, waiting)
-    replaced = synchronized_versions(service.vault, waiting, told(waiting, known, waits=other.id), {PENDING: other})
-    assert ([one.version for one in replaced.tokens], replaced.removed) == ([PENDING], ())
+    replaced = synchronize_versions(
+        service.vault, waiting, told(waiting, known, waits=other.id), {PENDING_VERSION: other}
+    )
+    assert ([one.version for one in replaced.tokens], replaced.removed) == ([PENDING_VERSION], ())
     assert replaced.fields["pending"].material_id == other.id
 
 
@@ -81,24 +83,28 @@ def test_material_to_be_imported_here_is_listed_without_a_token(
     service: SimulatedService, key: OpenedKey, waiting: OpenedKey
 ) -> None:
     """Only its id is known."""
-    begun = synchronized_versions(service.vault, key, told(key, key.metadata.newest.material_id, waits=bytes(32)), {})
-    assert (begun.tokens, begun.removed, begun.fields["pending"].is_there) == ((), (), False)
-    first, second = waiting.metadata.newest, waiting.metadata.pending
+    begun = synchronize_versions(
+        service.vault, key, told(key, key.metadata.newest_version.material_id, waits=bytes(32)), {}
+    )
+    assert (begun.tokens, begun.removed, begun.fields["pending"].has_material) == ((), (), False)
+    first, second = waiting.metadata.newest_version, waiting.metadata.pending
     assert second is not None
     lacking = replace(waiting, metadata=replace(waiting.metadata, pending=replace(second, removed_from=bytes(16))))
-    received = synchronized_versions(service.vault, lacking, told(waiting, first.material_id, second.material_id), {})
-    assert (received.tokens, received.removed) == ((), (PENDING,))
-    assert [one.is_there for one in received.fields["versions"]] == [True, False]
+    received = synchronize_versions(service.vault, lacking, told(waiting, first.material_id, second.material_id), {})
+    assert (received.tokens, received.removed) == ((), (PENDING_VERSION,))
+    assert [one.has_material for one in received.fields["versions"]] == [True, False]
 
 
 def test_no_message_replaces_an_existing_version(service: SimulatedService, key: OpenedKey) -> None:
     """Its ciphertexts could not be decrypted any more."""
     with pytest.raises(RecordError, match="do not match the key's versions"):
-        synchronized_versions(service.vault, key, told(key, bytes(32)), {})
+        synchronize_versions(service.vault, key, told(key, bytes(32)), {})
 
 
 def test_material_that_does_not_match_its_id_is_refused(service: SimulatedService, key: OpenedKey) -> None:
     """Otherwise regions would use different material for the same version."""
-    material = {2: Material(Secret.blank(32), b"another".ljust(32), b"")}
+    material = {2: PlaintextMaterial(Secret.zeros(32), b"another".ljust(32), b"")}
     with pytest.raises(RecordError, match="does not match its id"):
-        synchronized_versions(service.vault, key, told(key, key.metadata.newest.material_id, bytes(32)), material)
+        synchronize_versions(
+            service.vault, key, told(key, key.metadata.newest_version.material_id, bytes(32)), material
+        )

@@ -9,17 +9,23 @@ import pytest
 
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import AuditEntry, TrailReader
-from keystead.core.metrics import TRAIL_MISSING
+from keystead.core.metrics import AUDIT_TRAIL_MISSING_PARTS
 from keystead.errors import TrailBroken
 from keystead.host.system import HostDisk
-from keystead.services.archiver.archiver import INTERVAL, Archiver, Delivery, Removal, TrailCopy
-from keystead.services.archiver.archives import DirectoryArchive, part_name
-from tests.simulators.archived_module import ADDRESS, ARCHIVER, DAYS, ArchivedModule
+from keystead.services.archiver.archiver import (
+    POLL_INTERVAL_SECONDS,
+    Archiver,
+    EventDelivery,
+    RemovalAcknowledger,
+    TrailCopy,
+)
+from keystead.services.archiver.archives import DirectoryArchive, format_part_name
+from tests.simulators.archived_module import ADDRESS, ARCHIVER, RETENTION_DAYS, ArchivedModule
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 DAY = 86_400_000
-Job = TrailCopy | Removal | Delivery
+Job = TrailCopy | RemovalAcknowledger | EventDelivery
 
 
 class Log:
@@ -66,22 +72,22 @@ class World:
     def restart(self) -> None:
         """Start the archiver again."""
         self.copies = [TrailCopy(archive, self.module.trail, self.log) for archive in self.archives]
-        self.removal = Removal(self.copies, self.module.trail, ARCHIVER)
-        self.delivery = Delivery(self.collector, self.module.trail, self.copies, self.disk, self.log)
+        self.removal = RemovalAcknowledger(self.copies, self.module.trail, ARCHIVER)
+        self.delivery = EventDelivery(self.collector, self.module.trail, self.copies, self.disk, self.log)
 
     def update(self, *jobs: Job) -> None:
         """Run jobs once; all of them by default."""
 
         async def work() -> None:
             for job in jobs or (*self.copies, self.delivery, self.removal):
-                await job.update(await self.module.trail.status())
+                await job.update(await self.module.trail.fetch_status())
 
         asyncio.run(work())
 
     def grow_old(self) -> None:
         """Let so much time pass that the module wants to remove what it has."""
         self.module.host.log.changed = self.module.host.domain.clock.now()
-        self.module.wait((DAYS + 1) * DAY)
+        self.module.wait((RETENTION_DAYS + 1) * DAY)
 
     def archived(self, folder: int = 0) -> dict[str, list[Path]]:
         """Return the files of each archived trail."""
@@ -95,7 +101,7 @@ def uses(files: list[Path]) -> list[int]:
     reader, found = TrailReader(), []
     for file in files:
         found += [entry.number for entry in reader.read(file.read_bytes())]
-        assert reader.rest == 0
+        assert reader.trailing_bytes == 0
     return found
 
 
@@ -112,7 +118,7 @@ def test_finished_parts_are_copied_to_every_archive(world: World) -> None:
     world.update()
     for folder in (0, 1):
         (files,) = world.archived(folder).values()
-        assert [file.name for file in files] == [part_name(part) for part in (1, 2, 3)]
+        assert [file.name for file in files] == [format_part_name(part) for part in (1, 2, 3)]
         assert uses(files) == [1, 2, 3, 4, 5, 6]
     world.module.wait()
     world.update()
@@ -200,8 +206,8 @@ def test_a_damaged_part_is_kept_and_those_after_it_begin_another_trail(world: Wo
         world.restart()
     archived = world.archived()
     assert {name: [file.name for file in files] for name, files in archived.items()} == {
-        "trail": [part_name(1), part_name(2)],
-        "trail-2": [part_name(3)],
+        "trail": [format_part_name(1), format_part_name(2)],
+        "trail-2": [format_part_name(3)],
     }
     assert archived["trail"][1].read_bytes() == changed
     world.module.wait()
@@ -217,7 +223,7 @@ def test_an_interrupted_beginning_is_continued(world: World) -> None:
     """The folder of a trail may exist without any part."""
     folder = world.folders[0] / world.module.host.module.identity.id.hex()
     folder.mkdir()
-    (folder / f"{part_name(1)}.new").touch()
+    (folder / f"{format_part_name(1)}.new").touch()
     world.update(world.copies[0])
     assert list(world.archived()) == ["trail"]
     assert world.log.events == []
@@ -261,7 +267,7 @@ def test_a_part_is_read_back_before_it_is_removed(world: World) -> None:
 def test_without_an_archive_nothing_is_removed(world: World) -> None:
     """A log collector is none."""
     world.grow_old()
-    world.update(Removal((), world.module.trail, ARCHIVER))
+    world.update(RemovalAcknowledger((), world.module.trail, ARCHIVER))
     assert len(world.module.host.log.files) == 4
 
 
@@ -333,7 +339,7 @@ def test_destinations_do_not_wait_for_each_other(world: World) -> None:
         assert uses(world.archived(1)["trail"]) == [1, 2, 3, 4, 5, 6]
         names = [archive.name for archive in world.archives] + [world.collector.name]
         assert list(archiver.samples()) == [
-            TRAIL_MISSING.sample(count, name) for name, count in zip(names, (3, 0, 3), strict=True)
+            AUDIT_TRAIL_MISSING_PARTS.sample(count, name) for name, count in zip(names, (3, 0, 3), strict=True)
         ]
         world.module.is_down = True
         await asyncio.sleep(20)
@@ -365,7 +371,7 @@ def test_missing_modules_are_reported() -> None:
         disk = MemoryDisk(SeededRandomness(1, "archiver"))
         running: Coroutine[object, object, None] = Archiver(ArchivedModule(), set, [], [], ARCHIVER, disk, log).run()
         task = asyncio.create_task(running)
-        await asyncio.sleep(INTERVAL - 1)
+        await asyncio.sleep(POLL_INTERVAL_SECONDS - 1)
         assert log.events == []
         await asyncio.sleep(2)
         task.cancel()
@@ -383,8 +389,8 @@ def test_only_the_same_trail_continues() -> None:
     module.wait(DAY)
     module.write_parts(1)
     first, second = (module.host.log.read(part) for part in (1, 2))
-    archived = archiving.read_part(first)
-    assert archiving.continues(second, archived)
-    assert archiving.continues(first, archived)
-    assert not archiving.continues(second, archiving.read_part(other.host.log.read(2)))
-    assert not archiving.continues(first, archiving.read_part(second))
+    archived = archiving.verify_part(first)
+    assert archiving.is_continuation(second, archived)
+    assert archiving.is_continuation(first, archived)
+    assert not archiving.is_continuation(second, archiving.verify_part(other.host.log.read(2)))
+    assert not archiving.is_continuation(first, archiving.verify_part(second))

@@ -10,10 +10,10 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 import pytest
 
-from keystead.bootstrap.archiver import archive_at
+from keystead.bootstrap.archiver import open_archive
 from keystead.errors import OperatorError, PeerUnavailable, TrailBroken
 from keystead.identifiers import ModuleId
-from keystead.services.archiver.archives import Archive, next_trail
+from keystead.services.archiver.archives import Archive, choose_next_trail_name
 
 ONE = "0" * 31 + "1"
 PAGE = 3
@@ -139,9 +139,9 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bucket]:
 def archive(request: pytest.FixtureRequest, tmp_path: Path) -> Archive:
     """Return an empty archive."""
     if request.param == "directory":
-        return archive_at(str(tmp_path))
+        return open_archive(str(tmp_path))
     request.getfixturevalue("bucket")
-    return archive_at("s3://bucket/audit/trails/")
+    return open_archive("s3://bucket/audit/trails/")
 
 
 def test_parts_are_stored_once(archive: Archive) -> None:
@@ -151,7 +151,7 @@ def test_parts_are_stored_once(archive: Archive) -> None:
     with pytest.raises(TrailBroken, match="a different audit file 1"):
         archive.store(ONE, 1, b"other")
     assert (archive.read(ONE, 1), archive.read(ONE, 1, 2)) == (b"one", b"on")
-    assert [archive.has(ONE, part) for part in (1, 2)] == [True, False]
+    assert [archive.has_part(ONE, part) for part in (1, 2)] == [True, False]
 
 
 def test_trails_and_parts_are_listed_in_order(archive: Archive) -> None:
@@ -160,11 +160,11 @@ def test_trails_and_parts_are_listed_in_order(archive: Archive) -> None:
         archive.store(trail, 1, b"")
     for part in (12, 2, 100, 11, 3):
         archive.store(ONE, part, b"")
-    assert archive.trails() == [ONE, f"{ONE}-2", f"{ONE}-10", "a" * 32, "f" * 32]
-    assert archive.parts(ONE) == [1, 2, 3, 11, 12, 100]
-    assert archive.parts(ONE, 11) == [11, 12, 100]
-    assert next_trail(ModuleId(bytes.fromhex(ONE)), archive.trails()) == f"{ONE}-11"
-    assert next_trail(ModuleId(bytes(16)), archive.trails()) == "0" * 32
+    assert archive.list_trails() == [ONE, f"{ONE}-2", f"{ONE}-10", "a" * 32, "f" * 32]
+    assert archive.list_parts(ONE) == [1, 2, 3, 11, 12, 100]
+    assert archive.list_parts(ONE, 11) == [11, 12, 100]
+    assert choose_next_trail_name(ModuleId(bytes.fromhex(ONE)), archive.list_trails()) == f"{ONE}-11"
+    assert choose_next_trail_name(ModuleId(bytes(16)), archive.list_trails()) == "0" * 32
 
 
 def unmount(archive: Archive) -> None:
@@ -175,8 +175,8 @@ def unmount(archive: Archive) -> None:
 @pytest.mark.parametrize(
     "call",
     [
-        lambda one: one.trails(),
-        lambda one: one.has(ONE, 1),
+        lambda one: one.list_trails(),
+        lambda one: one.has_part(ONE, 1),
         lambda one: one.read(ONE, 1),
         lambda one: one.store(ONE, 1, b"one"),
     ],
@@ -186,9 +186,9 @@ def test_a_failure_is_told(call: Callable[[Archive], object], bucket: Bucket, tm
     """A directory that is gone is not created again: its disk may not be mounted."""
     bucket.is_closed = True
     with pytest.raises(PeerUnavailable, match=r"AccessDenied|403"):
-        call(archive_at("s3://bucket"))
+        call(open_archive("s3://bucket"))
     (tmp_path / "archive").mkdir()
-    archive = archive_at(str(tmp_path / "archive"))
+    archive = open_archive(str(tmp_path / "archive"))
     unmount(archive)
     with pytest.raises(FileNotFoundError):
         call(archive)
@@ -198,4 +198,4 @@ def test_a_failure_is_told(call: Callable[[Archive], object], bucket: Bucket, tm
 @pytest.mark.parametrize("place", ["s3://", "s3://bucket?region=here", "https://bucket.example/"])
 def test_what_is_no_archive_is_refused(place: str) -> None:
     with pytest.raises(OperatorError, match=re.escape(place)):
-        archive_at(place)
+        open_archive(place)

@@ -11,14 +11,14 @@ from threading import Thread
 
 import pytest
 
-from keystead.bootstrap.archiver import destinations
-from keystead.core.audit.events import event_line
+from keystead.bootstrap.archiver import open_destinations
+from keystead.core.audit.events import format_event_line
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.errors import OperatorError
-from keystead.host.role_configuration import AuditConfiguration
-from keystead.services.archiver.collector import Collector, message, wait_until_acknowledged
-from tests.certificates import for_localhost
-from tests.simulators.audit_trails import used, written
+from keystead.host.config.schema import AuditConfiguration
+from keystead.services.archiver.collector import SyslogCollector, encode_syslog_message, wait_until_acknowledged
+from tests.certificates import create_localhost_certificate
+from tests.simulators.audit_trails import make_audit_block, write_audit_file
 
 Ending = Callable[[ssl.SSLSocket], object]
 
@@ -35,7 +35,7 @@ class Server:
         """``known`` has the certificate that clients must show, and ``limit`` is the size after which it ends."""
         self.received = b""
         self._limit = limit
-        certificate, key = for_localhost(folder)
+        certificate, key = create_localhost_certificate(folder)
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.load_cert_chain(certificate, key)
         if known is not None:
@@ -68,17 +68,17 @@ class Server:
         self._listener.close()
 
 
-def collector(server: Server, authorities: str, own: str = "") -> Collector:
+def collector(server: Server, authorities: str, own: str = "") -> SyslogCollector:
     """Return the collector as the archiver's configuration describes it."""
     configuration = AuditConfiguration("", "", "", [server.place], authorities, own)
-    _, (found,) = destinations(configuration)
+    _, (found,) = open_destinations(configuration)
     return found
 
 
 @pytest.fixture
 def entries(tmp_path: Path) -> list[AuditEntry]:
     """Return more uses than go into one write."""
-    written(tmp_path / "trail", *map(used, range(1, 151)))
+    write_audit_file(tmp_path / "trail", *map(make_audit_block, range(1, 151)))
     return list(TrailReader().read((tmp_path / "trail" / "1.log").read_bytes()))
 
 
@@ -98,7 +98,7 @@ def test_a_collector_gets_each_event_as_a_message(tmp_path: Path, entries: list[
     finally:
         server.close()
     received = list(messages(server.received))
-    assert [line.partition("{")[2] for line in received] == [event_line(one)[1:] for one in entries]
+    assert [line.partition("{")[2] for line in received] == [format_event_line(one)[1:] for one in entries]
     header, event = received[0].split(" - audit - ")
     assert header == f"<110>1 2027-01-15T08:00:01.000000Z {socket.gethostname()} keystead"
     assert json.loads(event)["additionalEventData"]["number"] == 1
@@ -115,7 +115,7 @@ def test_a_collector_that_resets_the_connection_may_lack_events(tmp_path: Path, 
 
 def test_a_collector_that_ends_early_lacks_events(tmp_path: Path, entries: list[AuditEntry]) -> None:
     """Such as one that restarts. It has read all that had arrived by then, so it does not reset the connection."""
-    sent_at_once = b"".join(message(entry, socket.gethostname()) for entry in entries[:100])
+    sent_at_once = b"".join(encode_syslog_message(entry, socket.gethostname()) for entry in entries[:100])
     server = Server(tmp_path, ssl.SSLSocket.fileno, limit=len(sent_at_once))
 
     def some_later() -> Iterator[AuditEntry]:
@@ -152,7 +152,7 @@ def test_data_that_has_not_arrived_is_waited_for() -> None:
 
 def test_a_collector_can_demand_a_certificate(tmp_path: Path, entries: list[AuditEntry]) -> None:
     """The archiver shows the one in its configuration."""
-    certificate, key = for_localhost(tmp_path)
+    certificate, key = create_localhost_certificate(tmp_path)
     (tmp_path / "both.pem").write_bytes(certificate.read_bytes() + key.read_bytes())
     for own in ("", str(tmp_path / "both.pem")):
         server = Server(tmp_path, ssl.SSLSocket.unwrap, known=str(tmp_path / "both.pem"))
@@ -180,7 +180,7 @@ def test_an_unknown_collector_gets_nothing(tmp_path: Path, entries: list[AuditEn
 )
 def test_what_is_no_address_is_refused(place: str) -> None:
     with pytest.raises(OperatorError, match=r"write syslog\+tls://HOST:PORT"):
-        destinations(AuditConfiguration("", "", "", [place]))
+        open_destinations(AuditConfiguration("", "", "", [place]))
 
 
 def test_unusable_certificates_are_told(tmp_path: Path) -> None:
@@ -188,6 +188,6 @@ def test_unusable_certificates_are_told(tmp_path: Path) -> None:
     (tmp_path / "empty").touch()
     for files in ({"collector_authorities": "nowhere"}, {"collector_cert": str(tmp_path / "empty")}):
         with pytest.raises(OperatorError, match="specify PEM files"):
-            destinations(AuditConfiguration("", "", "", ["syslog+tls://a"], **files))
-    _, (found,) = destinations(AuditConfiguration("", "", "", ["syslog+tls://logs.example"]))
+            open_destinations(AuditConfiguration("", "", "", ["syslog+tls://a"], **files))
+    _, (found,) = open_destinations(AuditConfiguration("", "", "", ["syslog+tls://logs.example"]))
     assert found.name == "logs.example:6514"

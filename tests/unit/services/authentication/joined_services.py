@@ -5,21 +5,21 @@ from typing import Any
 
 from keystead.core.domain.state import Permission
 from keystead.core.identities.entry_fields import record_version
-from keystead.core.identities.register import Identity, add_access_key, remove_access_key
+from keystead.core.identities.principals import Identity, add_access_key, remove_access_key
 from keystead.errors import ConflictError, PeerUnavailable
 from keystead.identifiers import AccountId
-from keystead.persistence.sealed_file import key_files, sealed_file
-from keystead.persistence.shared_register import CREDENTIALS
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.services.authentication.handover import RegisterHandover
-from keystead.services.authentication.server import FrontEndConnection
-from keystead.services.authentication.sharing import RegisterSharing, follow_domain
-from keystead.transport.register_key_client import RegisterClient
-from keystead.transport.session_keeper import OperatorIdentity
+from keystead.persistence.sealed_file import format_sealed_file_name, list_key_file_names
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.services.authentication.handover import StoreHandover
+from keystead.services.authentication.server import ClientConnection
+from keystead.services.authentication.sharing import StoreSynchronizer, update_key_state
+from keystead.transport.clients.identity_store_client import IdentityStoreClient
+from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.simulators.parties import person
-from tests.simulators.simulated_host import START, MemoryDisk, SeededRandomness, SettableClock
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness, SettableClock
 
-DICE = SeededRandomness(3, "joined services")
+SEEDED_RANDOMNESS = SeededRandomness(3, "joined services")
 ACCOUNT = AccountId("111122223333")
 BEN = f"arn:aws:iam::{ACCOUNT}:user/ben"
 
@@ -31,9 +31,9 @@ class Domain:
         self.state: Any = None
         self.version = 0
         self.removed: set[Any] = set()
-        self.have(*people)
+        self.set_operators(*people)
 
-    def have(self, *people):
+    def set_operators(self, *people):
         """Advance to the next version, with these operators."""
         self.version += 1
         by_id = {one.operator.id: one.operator for one in people}
@@ -124,27 +124,27 @@ class Host:
         self.database = database
         self.wire = wire
         self.name = name
-        self.disk = MemoryDisk(DICE)
+        self.disk = MemoryDisk(SEEDED_RANDOMNESS)
         self.problems: list[str] = []
         self.merges: list[Any] = []
         self.key_stores = person(f"{name} key stores").key
 
     def start(self):
         """Start the service on what is on the disk."""
-        self.credentials = SealedCredentials(self.disk, DICE)
+        self.credentials = CredentialStore(self.disk, SEEDED_RANDOMNESS)
         self.credentials.file.publish = self._publish
-        self.credentials.complete(self._add_to_history)
-        self.sharing = RegisterSharing(self.credentials, self.disk, self.problems.append, self.merges.append)
+        self.credentials.set_finalizer(self._add_to_history)
+        self.sharing = StoreSynchronizer(self.credentials, self.disk, self.problems.append, self.merges.append)
         nobody: Any = None
-        handover = RegisterHandover(
+        handover = StoreHandover(
             self.credentials,
             lambda: self.domain.state,
             self.identity.operator,
             self.identity.key,
             [self.key_stores.public.ed25519],
         )
-        self.wire.services[self.name] = lambda: FrontEndConnection(
-            nobody, nobody, nobody, lambda: self.domain.state, handover, SettableClock(), DICE
+        self.wire.services[self.name] = lambda: ClientConnection(
+            nobody, nobody, nobody, lambda: self.domain.state, handover, SettableClock(), SEEDED_RANDOMNESS
         )
         return self
 
@@ -152,7 +152,7 @@ class Host:
         """Add a version, as commands do from format level 4 on."""
         if not self.database.has_histories:
             return stored
-        return record_version(self.credentials.stored, stored, self.identity.operator, START)
+        return record_version(self.credentials.current, stored, self.identity.operator, DEFAULT_TIME_MS)
 
     def _publish(self, sealed, generation):
         """Store a change in the database first, as commands do."""
@@ -162,37 +162,37 @@ class Host:
 
     def client(self, other):
         """Return a client of another host's service."""
-        return RegisterClient(self.wire, other, self.identity, lambda: self.domain.state, DICE)
+        return IdentityStoreClient(self.wire, other, self.identity, lambda: self.domain.state, SEEDED_RANDOMNESS)
 
     async def join(self, other):
         """Get the identity store from another host, as a new host does."""
-        given = await self.client(other).ask(0, b"")
+        given = await self.client(other).fetch_newer(0, b"")
         assert given is not None
         assert given.key is not None
-        self.disk.write(sealed_file(CREDENTIALS), given.sealed)
-        self.disk.write(key_files(CREDENTIALS)[0], bytes(given.key.view))
+        self.disk.write(format_sealed_file_name(IDENTITY_STORE_NAME), given.sealed)
+        self.disk.write(list_key_file_names(IDENTITY_STORE_NAME)[0], bytes(given.key.view))
         return self.start()
 
     async def look(self, *others):
         """Poll the database and these other hosts."""
-        await self.sharing.look_at_database(self.database)
-        await self.sharing.look_at_hosts([self.client(other) for other in others])
+        await self.sharing.synchronize_with_database(self.database)
+        await self.sharing.synchronize_with_peers([self.client(other) for other in others])
 
-    def follow(self, domain=None, renewed=None, now=START):
+    def follow(self, domain=None, renewed=None, now=DEFAULT_TIME_MS):
         """Follow the newest state of the domain, or an older one; return whether the keys were replaced."""
         own = self.identity.operator
-        return follow_domain(self.credentials, own, (domain or self.domain).state, renewed or {}, now)
+        return update_key_state(self.credentials, own, (domain or self.domain).state, renewed or {}, now)
 
     def register_ben(self):
         """Give a user an access key; return its id."""
-        key = self.credentials.new_key("AKIA")
-        with_ben = (*self.credentials.register, Identity(BEN, "AIDABEN"))
-        self.credentials.replace(add_access_key(with_ben, BEN, key))
+        key = self.credentials.generate_access_key("AKIA")
+        with_ben = (*self.credentials.identities, Identity(BEN, "AIDABEN"))
+        self.credentials.replace_identities(add_access_key(with_ben, BEN, key))
         return key.id
 
     def revoke(self, key_id):
         """Revoke an access key."""
-        self.credentials.replace(remove_access_key(self.credentials.register, key_id))
+        self.credentials.replace_identities(remove_access_key(self.credentials.identities, key_id))
 
     def knows(self, key_id):
         """Whether the service accepts an access key."""

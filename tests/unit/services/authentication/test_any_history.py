@@ -5,11 +5,11 @@ from random import Random  # noqa: TID251 - seeded
 
 from msgspec.structs import replace
 
-from keystead.core.identities.register import add_access_key
-from keystead.core.identities.sealing_keys import Purpose
+from keystead.core.identities.principals import add_access_key
+from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import ConflictError
-from tests.effort import effort, fresh_seed
-from tests.simulators.simulated_host import START
+from tests.effort import choose_repetitions, fresh_seed
+from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.services.authentication.joined_services import ACCOUNT, Database, Domain, Host, Wire
 
 STEPS = 40
@@ -22,14 +22,14 @@ class History:
         self.dice = Random(seed)
         self.wire, self.database, self.domain = Wire(), Database(), Domain()
         self.hosts = [Host(name, self.domain, self.database, self.wire) for name in "abc"]
-        self.domain.have(*[one.person for one in self.hosts])
+        self.domain.set_operators(*[one.person for one in self.hosts])
         first = self.hosts[0].start()
         first.credentials.create_root(ACCOUNT)
         first.follow()
         for host in self.hosts[1:]:
             asyncio.run(host.join("a"))
         self.rows = [self.database.row]
-        self.newest = first.credentials.register
+        self.newest = first.credentials.identities
         self.generations = dict.fromkeys("abc", 0)
 
     def step(self):
@@ -42,7 +42,7 @@ class History:
         else:
             self.change(host)
         for one in self.hosts:
-            generation = one.sharing.file.generation_of(one.sharing.file.sealed)
+            generation = one.sharing.file.parse_generation(one.sharing.file.sealed)
             assert generation >= self.generations[one.name]
             self.generations[one.name] = generation
 
@@ -51,13 +51,15 @@ class History:
         credentials = host.credentials
         try:
             if self.dice.random() < 0.3:
-                credentials.replace_keys([self.dice.choice(list(Purpose))], START)
+                credentials.replace_keys([self.dice.choice(list(SealingKeyPurpose))], DEFAULT_TIME_MS)
             else:
-                key = credentials.new_key("AKIA")
-                credentials.replace(add_access_key((replace(self.newest[0], keys=()),), self.newest[0].arn, key))
+                key = credentials.generate_access_key("AKIA")
+                credentials.replace_identities(
+                    add_access_key((replace(self.newest[0], keys=()),), self.newest[0].arn, key)
+                )
         except ConflictError:
             return
-        self.newest = credentials.register
+        self.newest = credentials.identities
         self.rows.append(self.database.row)
 
     def settle(self):
@@ -70,11 +72,11 @@ class History:
 
 def test_no_host_goes_back():
     """A replaced access key is accepted nowhere in the end."""
-    for _ in range(effort(5, 500)):
+    for _ in range(choose_repetitions(5, 500)):
         with fresh_seed() as seed:
             history = History(seed)
             for _ in range(STEPS):
                 history.step()
             history.settle()
-            assert [host.credentials.register for host in history.hosts] == [history.newest] * 3
+            assert [host.credentials.identities for host in history.hosts] == [history.newest] * 3
             assert len({host.sharing.file.sealed for host in history.hosts}) == 1

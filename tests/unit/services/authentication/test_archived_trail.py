@@ -5,15 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.identity_trail import archived_trail, opened_trail, trail_folder
+from keystead.bootstrap.identity_trail import format_trail_directory_name, open_identity_trail, open_trail_for_archiver
 from keystead.core.audit import archiving
 from keystead.core.audit.reading import TrailReader
-from keystead.core.format_level import NEWEST
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.errors import NotWrittenDown
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain_directory import publish_format_level
-from keystead.services.authentication.trail import ArchivedIdentityTrail, IdentityTrail
-from tests.simulators.identity_trail import ACT, KEY, SERVICE, written_in
+from keystead.services.authentication.audit_trail import ArchivedIdentityTrail, IdentityTrail
+from tests.simulators.identity_trail import AUDIT_EVENT, KEY, SERVICE, read_host_audit_trail
 
 LATER = 1_000_000
 
@@ -21,20 +21,20 @@ LATER = 1_000_000
 @pytest.fixture
 def trail(tmp_path: Path) -> Iterator[IdentityTrail]:
     """Return the trail as the running service writes it."""
-    publish_format_level(HostDisk(tmp_path / "domain", public=True), NEWEST)
-    with opened_trail(tmp_path, KEY, tmp_path) as trail:
+    publish_format_level(HostDisk(tmp_path / "domain", public=True), NEWEST_LEVEL)
+    with open_identity_trail(tmp_path, KEY, tmp_path) as trail:
         yield trail
 
 
 @pytest.fixture
 def archived(tmp_path: Path) -> ArchivedIdentityTrail:
     """Return it as the archiver gets it."""
-    return archived_trail(tmp_path, KEY, tmp_path / "domain")
+    return open_trail_for_archiver(tmp_path, KEY, tmp_path / "domain")
 
 
 def finish(archived: ArchivedIdentityTrail) -> int:
     """Finish the current part; return the number of the last finished one."""
-    archived.finish_older(HostClock().now() + LATER)
+    archived.finish_part_if_older(HostClock().now() + LATER)
     return archived.finished
 
 
@@ -43,27 +43,27 @@ def test_a_part_is_finished_while_others_write(
 ) -> None:
     """They go on in the next one. An empty part is never finished."""
     assert finish(archived) == 0
-    trail.record(ACT)
-    archived.finish_older(HostClock().now() - LATER)
+    trail.record(AUDIT_EVENT)
+    archived.finish_part_if_older(HostClock().now() - LATER)
     assert (archived.finished, archived.usage().oldest) == (0, 1)
     assert [finish(archived) for _ in range(3)] == [1, 1, 1]
-    trail.record(ACT)
-    with opened_trail(tmp_path, KEY, tmp_path) as command:
-        command.record(ACT)
-    trail.record(ACT)
+    trail.record(AUDIT_EVENT)
+    with open_identity_trail(tmp_path, KEY, tmp_path) as command:
+        command.record(AUDIT_EVENT)
+    trail.record(AUDIT_EVENT)
     assert finish(archived) == 2
-    reader, found = written_in(tmp_path)
+    reader, found = read_host_audit_trail(tmp_path)
     assert (len(found), reader.signed, reader.part) == (4, 4, 3)
 
 
 def test_what_is_archived_can_go(trail: IdentityTrail, archived: ArchivedIdentityTrail, tmp_path: Path) -> None:
     """The rest is a valid trail, and goes on."""
-    trail.record(ACT)
+    trail.record(AUDIT_EVENT)
     finish(archived)
-    content = archived.read(1, 0, archiving.CHUNK)
-    archived.remove(1, archiving.read_part(content).digest)
-    trail.record(ACT)
-    folder = tmp_path / trail_folder(SERVICE.operator.id)
+    content = archived.read(1, 0, archiving.MAX_CHUNK_BYTES)
+    archived.remove(1, archiving.verify_part(content).digest)
+    trail.record(AUDIT_EVENT)
+    folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)
     assert [path.name for path in folder.iterdir()] == ["2.log"]
     (entry,) = TrailReader().read((folder / "2.log").read_bytes())
     assert entry.number == 2
@@ -71,8 +71,8 @@ def test_what_is_archived_can_go(trail: IdentityTrail, archived: ArchivedIdentit
 
 def test_the_archiver_waits_for_nobody(trail: IdentityTrail, archived: ArchivedIdentityTrail, tmp_path: Path) -> None:
     """A command that was stopped while it writes must not stop the service, which answers the archiver itself."""
-    trail.record(ACT)
-    stopped = HostDisk(tmp_path / trail_folder(SERVICE.operator.id))
+    trail.record(AUDIT_EVENT)
+    stopped = HostDisk(tmp_path / format_trail_directory_name(SERVICE.operator.id))
     stopped.hold()
     assert finish(archived) == 0
     stopped.release()
@@ -84,19 +84,19 @@ def test_nothing_is_archived_before_the_upgrade_is_finished(
 ) -> None:
     """Earlier versions read the same archives, and would take this for a damaged trail."""
     publish_format_level(HostDisk(tmp_path / "domain", public=True), 2)
-    trail.record(ACT)
+    trail.record(AUDIT_EVENT)
     assert (finish(archived), archived.usage().oldest) == (0, 0)
 
 
 def test_a_trail_can_be_moved_as_a_whole(trail: IdentityTrail, archived: ArchivedIdentityTrail, tmp_path: Path) -> None:
     """That is what an operator does with one that was changed. Without its newest part alone, it gets no more."""
-    folder = tmp_path / trail_folder(SERVICE.operator.id)
-    trail.record(ACT)
+    folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)
+    trail.record(AUDIT_EVENT)
     finish(archived)
-    trail.record(ACT)
+    trail.record(AUDIT_EVENT)
     (folder / "2.log").rename(tmp_path / "evidence")
     with pytest.raises(NotWrittenDown, match="part 2 of the audit trail is gone"):
-        trail.record(ACT)
+        trail.record(AUDIT_EVENT)
     folder.rename(tmp_path / "moved")
-    trail.record(ACT)
-    assert len(written_in(tmp_path)[1]) == 1
+    trail.record(AUDIT_EVENT)
+    assert len(read_host_audit_trail(tmp_path)[1]) == 1

@@ -9,20 +9,26 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
-from keystead.core.identities.register import Identity, PrincipalNames, add_access_key, find_identity, remove_access_key
-from keystead.core.identities.session import SIZE
-from keystead.core.identities.trust import trust_policy
+from keystead.core.identities.principals import (
+    Identity,
+    PrincipalNames,
+    add_access_key,
+    find_identity,
+    remove_access_key,
+)
+from keystead.core.identities.session import MAX_PACKED_BYTES
+from keystead.core.identities.trust import prepare_trust_policy
 from keystead.core.protocols import authentication
-from keystead.core.protocols.sigv4.canonical import signed
+from keystead.core.protocols.sigv4.canonical import sign_post_request
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, Region, root_arn
 from keystead.primitives.digest import sha256
-from keystead.services.authentication.authenticator import SigningKeys
-from keystead.services.authentication.changes import changing
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.services.authentication.identity_requests import IdentityRequests
-from tests.simulators.identity_trail import memory_trail
-from tests.simulators.simulated_host import START, MemoryDisk, SeededRandomness
+from keystead.services.authentication.authenticator import SignatureVerifier
+from keystead.services.authentication.changes import lock_for_change
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.services.authentication.identity_requests import IdentityRequestHandler
+from tests.simulators.identity_trail import make_memory_trail
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 
 ACCOUNT, OTHER = AccountId("111122223333"), AccountId("444455556666")
 APP, DEPLOY, FOREIGN = (
@@ -52,7 +58,7 @@ class Service:
     def __init__(self):
         dice = SeededRandomness(5, "roles")
         self.disk = MemoryDisk(dice)
-        self.credentials = SealedCredentials(self.disk, dice)
+        self.credentials = CredentialStore(self.disk, dice)
         self.keys = {}
         users = [Identity(user(name), f"AIDA{name.upper():A>16}", (TAKE,)) for name in ("alice", "bob")]
         users += [
@@ -61,29 +67,29 @@ class Service:
         ]
         register = (Identity(root_arn(ACCOUNT), ACCOUNT), Identity(root_arn(OTHER), OTHER), *users)
         for one in (register[0], *users):
-            key = self.credentials.new_key("AKIA")
+            key = self.credentials.generate_access_key("AKIA")
             register = add_access_key(register, one.arn, key)
             self.keys[one.arn] = key.id, key.secret.decode(), None
-        self.credentials.replace(register)
+        self.credentials.replace_identities(register)
 
         def change(witness):
-            return changing(self.disk, dice, "", witness)
+            return lock_for_change(self.disk, dice, "", witness)
 
         nobody = lambda *_: None  # noqa: E731
         regions = frozenset({Region("eu-central-1")})
-        self.requests = IdentityRequests(
-            self.credentials, SigningKeys(self.credentials), regions, change, memory_trail(), dice, nobody
+        self.requests = IdentityRequestHandler(
+            self.credentials, SignatureVerifier(self.credentials), regions, change, make_memory_trail(), dice, nobody
         )
 
     def role(self, arn, *statements, **members):
         """Register a role with this trust policy."""
-        register = tuple(one for one in self.credentials.register if one.arn != arn)
+        register = tuple(one for one in self.credentials.identities if one.arn != arn)
         written = json.dumps({"Version": "2012-10-17", "Statement": statements}) if statements else ""
-        trust = trust_policy(written, PrincipalNames(register))
+        trust = prepare_trust_policy(written, PrincipalNames(register))
         unique_id = f"AROA{arn[-6:].upper().replace('/', 'A'):A>16}"
-        self.credentials.replace((*register, Identity(arn, unique_id, trust=trust, **members)))
+        self.credentials.replace_identities((*register, Identity(arn, unique_id, trust=trust, **members)))
 
-    def take(self, key, arn, now=START, **parameters):
+    def take(self, key, arn, now=DEFAULT_TIME_MS, **parameters):
         """Take a role with an access key or with credentials of a session; return these of the new one.
 
         Raises ServiceError with the code in the answer.
@@ -95,12 +101,12 @@ class Service:
         if key[2] is not None:
             headers["x-amz-security-token"] = key[2]
         made = {"access_key_id": key[0], "secret_access_key": key[1], "region": "eu-central-1", "service": "sts"}
-        headers = signed("/", headers, body, **made)
+        headers = sign_post_request("/", headers, body, **made)
         values = tuple([value.encode() for value in headers.values()])
         received = authentication.AuthenticationRequest(
             b"", ";".join(headers).encode(), values, sha256(body), "192.0.2.7", secure=True
         )
-        answer = asyncio.run(self.requests.answer(authentication.IdentityRequest(1, received, body), now))
+        answer = asyncio.run(self.requests.handle(authentication.IdentityRequest(1, received, body), now))
         text = answer.body.decode()
         if answer.status != 200:
             raise ServiceError(part(text, "Code"), part(text, "Message"))
@@ -159,11 +165,11 @@ def test_a_role_without_a_trust_policy_admits_nobody(service):
 def test_a_role_that_a_command_has_just_registered_can_be_taken(service):
     """Also by whom it has begun to trust just now."""
     serving = service.credentials
-    service.credentials = SealedCredentials(service.disk, SeededRandomness(6, "command"))
+    service.credentials = CredentialStore(service.disk, SeededRandomness(6, "command"))
     for trusted in (user("eve"), user("alice")):
         service.role(APP, statement(trusted))
         service.take(service.keys[trusted], APP)
-    assert serving.known.identities[-1].arn == APP
+    assert serving.without_secrets.identities[-1].arn == APP
 
 
 def test_conditions_of_a_trust_policy_hold(service):
@@ -237,7 +243,7 @@ def test_session_policies_limit_what_a_session_can_do(service):
     service.role(APP, statement(user("alice")), policies=(TAKE,))
     versions = tuple(PolicyVersion(number, TAKE.replace("sts:*", f"kms:{number}"), 0) for number in (1, 2))
     managed = ManagedPolicy(READ, "ANPAREAD", versions, 2, 2)
-    service.credentials.store(replace(service.credentials.stored, policies=(managed,)))
+    service.credentials.store(replace(service.credentials.current, policies=(managed,)))
     inline = json.dumps(json.loads(TAKE), indent=1)
     attached = service.holder(
         service.take(alice, APP, Policy=inline, **{"PolicyArns.member.1.arn": READ})
@@ -248,7 +254,7 @@ def test_session_policies_limit_what_a_session_can_do(service):
         service.take(alice, APP, Policy='{"Statement": {"Effect": "Allow"}}')
     with refused("MalformedPolicyDocument", "PolicyArns"):
         service.take(alice, APP, **{"PolicyArns.member.1.arn": f"{READ}er"})
-    long = json.dumps({"Id": "x" * SIZE, "Statement": json.loads(TAKE)["Statement"]})
+    long = json.dumps({"Id": "x" * MAX_PACKED_BYTES, "Statement": json.loads(TAKE)["Statement"]})
     with refused("PackedPolicyTooLarge", r"consumes 10\d%"):
         service.take(alice, APP, Policy=long)
 
@@ -257,18 +263,18 @@ def test_sessions_last_as_long_as_role_and_chain_allow(service):
     """A chain goes on for 12 hours, in links of an hour."""
     alice = service.keys[user("alice")]
     service.role(APP, statement([user("alice"), f"{ACCOUNT}"]), longest=7_200, policies=(TAKE,))
-    assert service.holder(service.take(alice, APP)).expires == START + HOUR
-    assert service.holder(service.take(alice, APP, DurationSeconds=7_200)).expires == START + 2 * HOUR
+    assert service.holder(service.take(alice, APP)).expires == DEFAULT_TIME_MS + HOUR
+    assert service.holder(service.take(alice, APP, DurationSeconds=7_200)).expires == DEFAULT_TIME_MS + 2 * HOUR
     with refused("ValidationError", "MaxSessionDuration"):
         service.take(alice, APP, DurationSeconds=7_201)
     link = service.take(alice, APP)
     with refused("ValidationError", "role chaining"):
         service.take(link, APP, DurationSeconds=7_200)
     for half_hours in range(1, 24):
-        link = service.take(link, APP, START + half_hours * HOUR // 2)
-    assert service.holder(link).expires == START + 12 * HOUR
+        link = service.take(link, APP, DEFAULT_TIME_MS + half_hours * HOUR // 2)
+    assert service.holder(link).expires == DEFAULT_TIME_MS + 12 * HOUR
     with refused("ExpiredToken", "Log in again"):
-        service.take(link, APP, START + 12 * HOUR - 899_000)
+        service.take(link, APP, DEFAULT_TIME_MS + 12 * HOUR - 899_000)
 
 
 def test_ending_the_sessions_of_a_user_ends_the_roles_that_she_took(service):
@@ -277,8 +283,8 @@ def test_ending_the_sessions_of_a_user_ends_the_roles_that_she_took(service):
     service.role(APP, statement([user("alice"), user("bob"), ACCOUNT]), policies=(TAKE,))
     taken, others = service.take(alice, APP), service.take(service.keys[user("bob")], APP)
     chained = service.take(taken, APP)
-    ended = find_identity(service.credentials.register, user("alice")).unique_id
-    service.credentials.end_sessions(ended, START + 1, START)
+    ended = find_identity(service.credentials.identities, user("alice")).unique_id
+    service.credentials.revoke_sessions(ended, DEFAULT_TIME_MS + 1, DEFAULT_TIME_MS)
     left = [key for key in (taken, chained, others) if service.credentials.find(key[0], key[2].encode())]
     assert left == [others]
 
@@ -289,10 +295,14 @@ def test_a_chain_gets_no_credentials_that_have_ended_already(service):
     service.role(APP, statement(user("alice")), policies=(TAKE,))
     service.role(DEPLOY, statement(ACCOUNT))
     taken = service.take(alice, APP)
-    service.credentials.end_sessions(find_identity(service.credentials.register, DEPLOY).unique_id, START + 1, START)
+    service.credentials.revoke_sessions(
+        find_identity(service.credentials.identities, DEPLOY).unique_id, DEFAULT_TIME_MS + 1, DEFAULT_TIME_MS
+    )
     with refused("ExpiredToken", "Log in again"):
-        service.take(taken, DEPLOY, START + 1000)
-    assert service.holder(service.take(service.take(alice, APP, START + 1000), DEPLOY, START + 1000))
+        service.take(taken, DEPLOY, DEFAULT_TIME_MS + 1000)
+    assert service.holder(
+        service.take(service.take(alice, APP, DEFAULT_TIME_MS + 1000), DEPLOY, DEFAULT_TIME_MS + 1000)
+    )
 
 
 def test_whoever_loses_his_access_key_loses_what_he_obtained_by_it(service):
@@ -302,5 +312,5 @@ def test_whoever_loses_his_access_key_loses_what_he_obtained_by_it(service):
     service.role(DEPLOY, statement(ACCOUNT))
     chained = service.take(service.take(alice, APP), DEPLOY)
     assert service.holder(chained)
-    service.credentials.replace(remove_access_key(service.credentials.register, alice[0]))
+    service.credentials.replace_identities(remove_access_key(service.credentials.identities, alice[0]))
     assert service.credentials.find(chained[0], chained[2].encode()) is None

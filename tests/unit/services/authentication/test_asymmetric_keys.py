@@ -10,17 +10,17 @@ from botocore.credentials import Credentials
 from botocore.crt.auth import CrtSigV4AsymAuth
 from msgspec.structs import replace
 
-from keystead.core.identities.register import AccessKey, add_access_key
-from keystead.core.protocols.authentication import Authenticated, AuthenticationRequest, Denied
-from keystead.core.protocols.proof import Prover, verify
+from keystead.core.identities.principals import AccessKey, add_access_key
+from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticVerdict, DenialVerdict
+from keystead.core.protocols.proof import Prover, verify_proof
 from keystead.errors import ServiceError, WrongBody, WrongSignature
 from keystead.identifiers import AccountId, OperatorId, Region, root_arn
-from keystead.primitives.client_key_derivation import public_key_of
+from keystead.primitives.client_key_derivation import derive_public_key
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.authenticator import Authenticator, SigningKeys, Voucher
-from keystead.services.authentication.credentials import SealedCredentials
-from tests.simulators.front_end import apart
+from keystead.services.authentication.authenticator import Authenticator, SignatureVerifier, Voucher
+from keystead.services.authentication.credentials import CredentialStore
+from tests.simulators.front_end import split_headers
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 ACCOUNT = AccountId("123456789012")
@@ -29,16 +29,16 @@ FRONT_END = OperatorId(b"front end number")
 PROOF_KEY = bytes(range(32))
 BODY = b'{"KeyId": "alias/one"}'
 OWN = Credentials("AKIAOWNOWNOWNOWNOWNO", "known-to-its-owner-alone")
-PUBLIC = public_key_of(OWN.access_key, OWN.secret_key.encode())
+PUBLIC = derive_public_key(OWN.access_key, OWN.secret_key.encode())
 
 
 @pytest.fixture(scope="module")
-def credentials() -> SealedCredentials:
+def credentials() -> CredentialStore:
     """A register with a root user, who has an ordinary and an asymmetric access key."""
-    found = SealedCredentials(MemoryDisk(SeededRandomness(7, "authentication")), SystemRandomness())
+    found = CredentialStore(MemoryDisk(SeededRandomness(7, "authentication")), SystemRandomness())
     found.create_root(ACCOUNT)
     key = AccessKey(OWN.access_key, b"")
-    found.replace(add_access_key(found.register, root_arn(ACCOUNT), key, public=PUBLIC))
+    found.replace_identities(add_access_key(found.identities, root_arn(ACCOUNT), key, public=PUBLIC))
     return found
 
 
@@ -52,77 +52,81 @@ def signed(
     headers = {"Host": "localhost"} | ({"X-Amz-Target": target} if target else {})
     request = AWSRequest(method="POST", url="http://localhost/", data=BODY, headers=headers)
     version(owner, "kms" if target else "sts", region).add_auth(request)  # type: ignore[call-arg]
-    names, values = apart((name.lower().encode(), str(value).encode()) for name, value in request.headers.items())
+    names, values = split_headers(
+        (name.lower().encode(), str(value).encode()) for name, value in request.headers.items()
+    )
     moment = datetime.strptime(request.headers["X-Amz-Date"], "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
     digest = hashlib.sha256(BODY).digest()
     return AuthenticationRequest(b"", names, values, digest, "192.0.2.7", secure=True), int(moment.timestamp() * 1000)
 
 
-def judged(credentials: SealedCredentials, request: AuthenticationRequest, now: int) -> Authenticated | Denied:
+def judged(credentials: CredentialStore, request: AuthenticationRequest, now: int) -> AuthenticVerdict | DenialVerdict:
     """Return the verdict on a request."""
     voucher = Voucher(Prover(PROOF_KEY), b"the operator key token", 0)
     verdict = Authenticator(credentials, frozenset({REGION}), SystemRandomness()).authenticate(
         request, FRONT_END, {REGION: voucher}, now
     )
-    assert isinstance(verdict, Authenticated | Denied)
+    assert isinstance(verdict, AuthenticVerdict | DenialVerdict)
     return verdict
 
 
-def test_a_module_verifies_what_the_client_signed(credentials: SealedCredentials) -> None:
+def test_a_module_verifies_what_the_client_signed(credentials: CredentialStore) -> None:
     """By the public key, over the body that it executes. Another body needs another signature, whatever is proven."""
     request, now = signed(OWN)
     verdict = judged(credentials, request, now)
-    assert isinstance(verdict, Authenticated)
-    claims = verify(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
+    assert isinstance(verdict, AuthenticVerdict)
+    claims = verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
     assert claims.signed is not None
     assert (claims.signed.signer, claims.signed.action, claims.signed.region) == (sha256(PUBLIC), "DescribeKey", REGION)
     with pytest.raises(WrongBody):
-        verify(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY + b" ", now)
+        verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY + b" ", now)
     other = sha256(BODY + b" ")
     stated = verdict.proof[:-32].replace(sha256(BODY), other)
     with pytest.raises(WrongSignature):
-        verify(Mac(PROOF_KEY), stated + Mac(PROOF_KEY).tag(stated), FRONT_END, BODY + b" ", now)
+        verify_proof(Mac(PROOF_KEY), stated + Mac(PROOF_KEY).compute_tag(stated), FRONT_END, BODY + b" ", now)
 
 
-def test_requests_to_aws_sts_need_no_module(credentials: SealedCredentials) -> None:
+def test_requests_to_aws_sts_need_no_module(credentials: CredentialStore) -> None:
     request, now = signed(OWN, target="")
     verdict = judged(credentials, request, now)
-    assert isinstance(verdict, Authenticated)
-    assert verify(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now).signed is None
+    assert isinstance(verdict, AuthenticVerdict)
+    assert verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now).signed is None
 
 
 @pytest.mark.parametrize("region", ["*", f"{REGION},us-east-1", "us-east-1", "eu-*"])
-def test_a_signature_is_for_one_region(credentials: SealedCredentials, region: str) -> None:
+def test_a_signature_is_for_one_region(credentials: CredentialStore, region: str) -> None:
     """Whoever receives it could use it in others."""
     verdict = judged(credentials, *signed(OWN, region=region))
-    assert isinstance(verdict, Denied)
+    assert isinstance(verdict, DenialVerdict)
     assert "AWS_SIGV4A_SIGNING_REGION_SET" in str(verdict.message)
 
 
-def test_an_altered_request_is_not_authentic(credentials: SealedCredentials) -> None:
+def test_an_altered_request_is_not_authentic(credentials: CredentialStore) -> None:
     request, now = signed(OWN)
     values = tuple([value.replace(b"DescribeKey", b"DisableKey") for value in request.values])
     for altered in (replace(request, values=values), replace(request, body_digest=bytes(32))):
         verdict = judged(credentials, altered, now)
-        assert isinstance(verdict, Denied)
+        assert isinstance(verdict, DenialVerdict)
         assert verdict.code == "InvalidSignatureException"
 
 
-def test_an_asymmetric_key_has_no_shared_secret(credentials: SealedCredentials) -> None:
+def test_an_asymmetric_key_has_no_shared_secret(credentials: CredentialStore) -> None:
     """Everybody could sign with the empty one that the register has, for AWS KMS and for objects."""
     for secret in ("", OWN.secret_key):
         verdict = judged(credentials, *signed(Credentials(OWN.access_key, secret), botocore.auth.SigV4Auth))
-        assert verdict == Denied(
+        assert verdict == DenialVerdict(
             "InvalidSignatureException", "This access key signs with AWS Signature Version 4A, not 4."
         )
     found = credentials.find(OWN.access_key, None)
     assert found is not None
     with pytest.raises(ServiceError, match="4A, not 4"):
-        SigningKeys(credentials).key(found, None, b"")  # type: ignore[arg-type]  # refused before
+        SignatureVerifier(credentials).derive_signing_key(found, None, b"")  # type: ignore[arg-type]  # refused before
 
 
-def test_an_ordinary_key_has_no_public_key(credentials: SealedCredentials) -> None:
+def test_an_ordinary_key_has_no_public_key(credentials: CredentialStore) -> None:
     """The service could derive one, but modules would learn nothing from a signature that the service can make."""
-    ordinary = credentials.register[0].keys[0]
+    ordinary = credentials.identities[0].keys[0]
     verdict = judged(credentials, *signed(Credentials(ordinary.id, ordinary.secret.decode())))
-    assert verdict == Denied("InvalidSignatureException", "This access key signs with AWS Signature Version 4, not 4A.")
+    assert verdict == DenialVerdict(
+        "InvalidSignatureException", "This access key signs with AWS Signature Version 4, not 4A."
+    )

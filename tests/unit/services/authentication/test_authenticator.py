@@ -11,18 +11,25 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from msgspec.structs import replace
 
-from keystead.core.identities.register import Identity, add_access_key, find_identity, put_identity, remove_identity
+from keystead.core.identities.principals import Identity, add_access_key, find_identity, put_identity, remove_identity
 from keystead.core.identities.session import StsSession
-from keystead.core.protocols.authentication import Authenticated, AuthenticationRequest, Denied
-from keystead.core.protocols.proof import FROM_CONNECTION, AttachedClaims, Claims, Prover, read_claims, verify
+from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticVerdict, DenialVerdict
+from keystead.core.protocols.proof import (
+    CONNECTION_CONDITION_KEYS,
+    AttachedClaims,
+    Claims,
+    Prover,
+    read_unverified_claims,
+    verify_proof,
+)
 from keystead.errors import ProofForged, WrongAudience, WrongBody
 from keystead.host.system import HostClock
 from keystead.identifiers import AccountId, OperatorId, Region
 from keystead.primitives.digest import Mac
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.authenticator import UNAVAILABLE, Authenticator, Voucher
-from keystead.services.authentication.credentials import SealedCredentials
-from tests.simulators.front_end import apart
+from keystead.services.authentication.authenticator import UNAVAILABLE_VERDICT, Authenticator, Voucher
+from keystead.services.authentication.credentials import CredentialStore
+from tests.simulators.front_end import split_headers
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 ACCOUNT = AccountId("123456789012")
@@ -39,7 +46,7 @@ def disk_of() -> MemoryDisk:
 
 def authenticator_of(disk: MemoryDisk | None = None) -> tuple[Authenticator, Credentials]:
     """Return an authenticator that knows one root user, and that user's credentials."""
-    store = SealedCredentials(disk or disk_of(), SystemRandomness())
+    store = CredentialStore(disk or disk_of(), SystemRandomness())
     access_key_id, secret = store.create_root(ACCOUNT)
     return Authenticator(store, frozenset({REGION}), SystemRandomness()), Credentials(access_key_id, secret)
 
@@ -53,7 +60,9 @@ def signed(
         headers["X-Amz-Target"] = target
     request = AWSRequest(method="POST", url="http://localhost/", data=BODY, headers=headers)
     SigV4Auth(credentials, "sts" if target is None else "kms", REGION).add_auth(request)
-    names, values = apart((name.lower().encode(), str(value).encode()) for name, value in request.headers.items())
+    names, values = split_headers(
+        (name.lower().encode(), str(value).encode()) for name, value in request.headers.items()
+    )
     moment = datetime.strptime(request.headers["X-Amz-Date"], "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
     return (
         AuthenticationRequest(b"", names, values, hashlib.sha256(BODY).digest(), "192.0.2.7", secure=True),
@@ -73,11 +82,11 @@ def test_whoever_has_the_connection_decides_only_some_condition_keys() -> None:
     values = tuple(b"another/1" if value == b"newcomer/1" else value for value in request.values)
     lies = replace(request, source="203.0.113.9", secure=False, values=values)
     told, lied = (
-        read_claims(verdict.proof).context
+        read_unverified_claims(verdict.proof).context
         for verdict in (authenticator.authenticate(one, FRONT_END, vouchers(), now) for one in (request, lies))
-        if isinstance(verdict, Authenticated)
+        if isinstance(verdict, AuthenticVerdict)
     )
-    assert {key for key in told | lied if told.get(key) != lied.get(key)} == FROM_CONNECTION
+    assert {key for key in told | lied if told.get(key) != lied.get(key)} == CONNECTION_CONDITION_KEYS
 
 
 def test_an_authentic_request_gets_a_proof_that_a_module_can_check() -> None:
@@ -85,10 +94,10 @@ def test_an_authentic_request_gets_a_proof_that_a_module_can_check() -> None:
     authenticator, credentials = authenticator_of()
     request, now = signed(credentials)
     verdict = authenticator.authenticate(request, FRONT_END, vouchers(), now)
-    assert isinstance(verdict, Authenticated)
+    assert isinstance(verdict, AuthenticVerdict)
     assert (verdict.account, verdict.region) == (ACCOUNT, REGION)
 
-    claims = verify(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
+    claims = verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
     assert claims.principal == f"arn:aws:iam::{ACCOUNT}:root"
     assert claims.attached is None
     assert claims.action == "DescribeKey"
@@ -99,39 +108,39 @@ def test_an_authentic_request_gets_a_proof_that_a_module_can_check() -> None:
         "aws:useragent": "newcomer/1",
     }
     with pytest.raises(ProofForged):
-        verify(Mac(bytes(32)), verdict.proof, FRONT_END, BODY, now)
+        verify_proof(Mac(bytes(32)), verdict.proof, FRONT_END, BODY, now)
     with pytest.raises(WrongAudience):
-        verify(Mac(PROOF_KEY), verdict.proof, OperatorId(bytes(16)), BODY, now)
+        verify_proof(Mac(PROOF_KEY), verdict.proof, OperatorId(bytes(16)), BODY, now)
     with pytest.raises(WrongBody):
-        verify(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY + b" ", now)
+        verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY + b" ", now)
 
 
 def test_a_request_that_concerns_another_region_is_proven_there_too() -> None:
     """By that region's voucher, with both regions in the claims; while it has none nobody is denied for good."""
     authenticator, credentials = authenticator_of()
     request, now = signed(credentials, "TrentService.ReplicateKey")
-    request = replace(request, elsewhere="us-west-2")
-    assert authenticator.authenticate(request, FRONT_END, vouchers(), now) == UNAVAILABLE
+    request = replace(request, other_region="us-west-2")
+    assert authenticator.authenticate(request, FRONT_END, vouchers(), now) == UNAVAILABLE_VERDICT
     both = vouchers() | {"us-west-2": Voucher(Prover(bytes(32)), b"the token of that region", 4)}
     verdict = authenticator.authenticate(request, FRONT_END, both, now)
-    assert isinstance(verdict, Authenticated)
+    assert isinstance(verdict, AuthenticVerdict)
     assert (verdict.voucher, verdict.region) == (4, "us-west-2")
-    claims = verify(Mac(bytes(32)), verdict.proof, FRONT_END, BODY, now)
-    assert (claims.region, claims.elsewhere) == (REGION, "us-west-2")
+    claims = verify_proof(Mac(bytes(32)), verdict.proof, FRONT_END, BODY, now)
+    assert (claims.region, claims.other_region) == (REGION, "us-west-2")
 
 
 def test_a_proof_says_who_exists_of_those_that_a_request_names() -> None:
     """It lists nobody else, and the next request with the same context, which names nobody, has an empty list."""
     store = store_of()
-    key = store.new_key("AKIA")
-    store.replace(add_access_key(store.register, ALICE, key))
+    key = store.generate_access_key("AKIA")
+    store.replace_identities(add_access_key(store.identities, ALICE, key))
     authenticator = Authenticator(store, frozenset({REGION}), SystemRandomness())
     request, now = signed(Credentials(key.id, key.secret.decode()))
-    naming = replace(request, named=(ACCOUNT, APP, f"{APP}le"))
+    naming = replace(request, named_principals=(ACCOUNT, APP, f"{APP}le"))
     claims = claims_of(authenticator.authenticate(naming, FRONT_END, vouchers(), now))
-    assert claims.existing == {ACCOUNT: ACCOUNT, APP: "AROAAPPAPPAPPAPP"}
+    assert claims.existing_principals == {ACCOUNT: ACCOUNT, APP: "AROAAPPAPPAPPAPP"}
     after = claims_of(authenticator.authenticate(request, FRONT_END, vouchers(), now))
-    assert after == replace(claims, existing={}, id=after.id)
+    assert after == replace(claims, existing_principals={}, id=after.id)
 
 
 def test_each_proof_tells_of_its_own_request() -> None:
@@ -168,9 +177,9 @@ def test_no_two_proofs_have_the_same_id() -> None:
     assert len(ids) == 600
 
 
-def code_of(verdict: Authenticated | Denied) -> str:
+def code_of(verdict: AuthenticVerdict | DenialVerdict) -> str:
     """Return the error's name of a denial."""
-    assert isinstance(verdict, Denied)
+    assert isinstance(verdict, DenialVerdict)
     return verdict.code
 
 
@@ -215,10 +224,10 @@ def test_a_proof_is_made_with_the_voucher_of_the_region_that_was_signed_for() ->
     request, now = signed(credentials)
     other = Voucher(Prover(bytes(32)), b"of another region", 0)
     verdict = authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other, **vouchers()}, now)
-    assert isinstance(verdict, Authenticated)
+    assert isinstance(verdict, AuthenticVerdict)
     assert verdict.voucher == 3
-    verify(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
-    assert authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other}, now) is UNAVAILABLE
+    verify_proof(Mac(PROOF_KEY), verdict.proof, FRONT_END, BODY, now)
+    assert authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other}, now) is UNAVAILABLE_VERDICT
 
 
 ALICE = f"arn:aws:iam::{ACCOUNT}:user/staff/alice"
@@ -227,15 +236,15 @@ POLICY = '{"Statement":{"Effect":"Allow","Action":"kms:*","Resource":"*"}}'
 HOUR = 3_600_000
 
 
-def store_of(disk: MemoryDisk | None = None) -> SealedCredentials:
+def store_of(disk: MemoryDisk | None = None) -> CredentialStore:
     """Return a store that knows the root user, a user and a role."""
-    store = SealedCredentials(disk or disk_of(), SystemRandomness())
+    store = CredentialStore(disk or disk_of(), SystemRandomness())
     store.create_root(ACCOUNT)
     for identity in (
         Identity(ALICE, "AIDAALICEALICEALICE", (POLICY,), POLICY, {"Team": "red"}),
         Identity(APP, "AROAAPPAPPAPPAPP", (POLICY,), "", {"team": "blue", "cost": "7"}),
     ):
-        store.replace(put_identity(store.register, identity))
+        store.replace_identities(put_identity(store.identities, identity))
     return store
 
 
@@ -244,32 +253,32 @@ def second() -> int:
     return HostClock().now() // 1000 * 1000
 
 
-def session_of(store: SealedCredentials, arn: str, issued: int, **members: Any) -> Credentials:
+def session_of(store: CredentialStore, arn: str, issued: int, **members: Any) -> Credentials:
     """Return the credentials of an hour's session."""
-    unique_id = find_identity(store.register, arn).unique_id
-    fields = {"key": store.new_key("ASIA"), "issued": issued, "expires": issued + HOUR, **members}
+    unique_id = find_identity(store.identities, arn).unique_id
+    fields = {"key": store.generate_access_key("ASIA"), "issued": issued, "expires": issued + HOUR, **members}
     session = StsSession(arn=arn, unique_id=unique_id, **fields)
-    return Credentials(session.key.id, session.key.secret.decode(), store.token(session))
+    return Credentials(session.key.id, session.key.secret.decode(), store.create_session_token(session))
 
 
-def verdict_on(store: SealedCredentials, credentials: Credentials, late: int = 0) -> Authenticated | Denied:
+def verdict_on(store: CredentialStore, credentials: Credentials, late: int = 0) -> AuthenticVerdict | DenialVerdict:
     """Return what becomes of a request that is signed with them, and judged so many milliseconds later."""
     request, now = signed(credentials)
     authenticator = Authenticator(store, frozenset({REGION}), SystemRandomness())
     return authenticator.authenticate(request, FRONT_END, vouchers(), now + late)
 
 
-def claims_of(verdict: Authenticated | Denied) -> Claims:
+def claims_of(verdict: AuthenticVerdict | DenialVerdict) -> Claims:
     """Return what an authentic request's proof says."""
-    assert isinstance(verdict, Authenticated), verdict
-    return read_claims(verdict.proof)
+    assert isinstance(verdict, AuthenticVerdict), verdict
+    return read_unverified_claims(verdict.proof)
 
 
 def test_a_proof_says_what_a_user_has() -> None:
     """Names, policies and tags, for the module to judge by; a long-term key says nothing of a second factor."""
     store = store_of()
-    key = store.new_key("AKIA")
-    store.replace(add_access_key(store.register, ALICE, key))
+    key = store.generate_access_key("AKIA")
+    store.replace_identities(add_access_key(store.identities, ALICE, key))
     claims = claims_of(verdict_on(store, Credentials(key.id, key.secret.decode())))
     assert (claims.principal, claims.account) == (ALICE, ACCOUNT)
     assert claims.attached == AttachedClaims("AIDAALICEALICEALICE", "", (POLICY,), POLICY, ())
@@ -284,13 +293,15 @@ def test_a_proof_says_what_a_user_has() -> None:
 def test_a_proof_says_what_a_user_has_now() -> None:
     """Also if earlier claims are cached."""
     store = store_of()
-    key = store.new_key("AKIA")
-    store.replace(add_access_key(store.register, ALICE, key))
+    key = store.generate_access_key("AKIA")
+    store.replace_identities(add_access_key(store.identities, ALICE, key))
     credentials = Credentials(key.id, key.secret.decode())
     authenticator = Authenticator(store, frozenset({REGION}), SystemRandomness())
     request, now = signed(credentials)
     for policies in ((POLICY,), (), (POLICY, POLICY)):
-        store.replace(put_identity(store.register, replace(find_identity(store.register, ALICE), policies=policies)))
+        store.replace_identities(
+            put_identity(store.identities, replace(find_identity(store.identities, ALICE), policies=policies))
+        )
         attached = claims_of(authenticator.authenticate(request, FRONT_END, vouchers(), now)).attached
         assert attached is not None
         assert attached.policies == policies
@@ -299,12 +310,16 @@ def test_a_proof_says_what_a_user_has_now() -> None:
 def test_a_proof_says_what_limits_the_account_now() -> None:
     """Of its root user, of a user and of a session, whose credentials are the same before and after."""
     store, now = store_of(), second()
-    root, user = store.new_key("AKIA"), store.new_key("AKIA")
-    store.replace(add_access_key(add_access_key(store.register, ALICE, user), f"arn:aws:iam::{ACCOUNT}:root", root))
+    root, user = store.generate_access_key("AKIA"), store.generate_access_key("AKIA")
+    store.replace_identities(
+        add_access_key(add_access_key(store.identities, ALICE, user), f"arn:aws:iam::{ACCOUNT}:root", root)
+    )
     long_term = [Credentials(key.id, key.secret.decode()) for key in (root, user)]
     everybody = [*long_term, session_of(store, APP, now, name="web")]
     for policies in ((), (POLICY,), ()):
-        store.replace(put_identity(store.register, Identity(f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT, policies)))
+        store.replace_identities(
+            put_identity(store.identities, Identity(f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT, policies))
+        )
         for credentials in everybody:
             assert claims_of(verdict_on(store, credentials)).account_policies == policies
 
@@ -312,8 +327,8 @@ def test_a_proof_says_what_limits_the_account_now() -> None:
 def test_a_proof_says_the_default_key_if_the_operation_uses_it() -> None:
     """The user's own, or else the account's. Modules of version 0.1 refuse proofs with either."""
     store = store_of()
-    key = store.new_key("AKIA")
-    store.replace(add_access_key(store.register, ALICE, key))
+    key = store.generate_access_key("AKIA")
+    store.replace_identities(add_access_key(store.identities, ALICE, key))
     credentials = Credentials(key.id, key.secret.decode())
 
     def stated(target: str) -> str:
@@ -322,9 +337,9 @@ def test_a_proof_says_the_default_key_if_the_operation_uses_it() -> None:
         return claims_of(authenticator.authenticate(request, FRONT_END, vouchers(), now)).default_key
 
     assert stated("Keystead.Encrypt") == ""
-    store.replace(put_identity(store.register, replace(store.register[0], default_key="alias/all")))
+    store.replace_identities(put_identity(store.identities, replace(store.identities[0], default_key="alias/all")))
     assert stated("Keystead.Encrypt") == "alias/all"
-    store.replace(put_identity(store.register, Identity(ALICE, "", default_key="alias/own")))
+    store.replace_identities(put_identity(store.identities, Identity(ALICE, "", default_key="alias/own")))
     assert stated("Keystead.Encrypt") == "alias/own"
     assert (stated("TrentService.Encrypt"), stated("Keystead.ShredKey")) == ("", "")
 
@@ -362,7 +377,7 @@ def test_a_temporary_credential_needs_its_token_and_its_time() -> None:
         assert code_of(verdict_on(store, wrong)) == "UnrecognizedClientException"
     ended = session_of(store, ALICE, now - HOUR)
     assert code_of(verdict_on(store, ended)) == "ExpiredTokenException"
-    store.replace(remove_identity(store.register, ALICE))
+    store.replace_identities(remove_identity(store.identities, ALICE))
     assert code_of(verdict_on(store, session)) == "UnrecognizedClientException"
-    store.replace(put_identity(store.register, Identity(ALICE, "AIDAANOTHERALICE")))
+    store.replace_identities(put_identity(store.identities, Identity(ALICE, "AIDAANOTHERALICE")))
     assert code_of(verdict_on(store, session)) == "UnrecognizedClientException"

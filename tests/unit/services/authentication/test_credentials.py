@@ -4,15 +4,15 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import astuple, replace
 
-from keystead.core.identities.register import Identity, put_identity
-from keystead.core.identities.sealing_keys import Purpose
+from keystead.core.identities.principals import Identity, put_identity
+from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import FormatError, NeedsHigherLevel, SealError, UnknownSealingKey
 from keystead.identifiers import AccountId
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import MAX_EXTRA_READS, SealedCredentials
-from tests.simulators.simulated_host import START, MemoryDisk, SeededRandomness
+from keystead.services.authentication.credentials import MAX_EXTRA_READS, CredentialStore
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 
 ACCOUNT = AccountId("123456789012")
 
@@ -25,17 +25,17 @@ def disk_of() -> MemoryDisk:
 def test_credentials_survive_a_restart_and_are_sealed_on_disk() -> None:
     """A new store on the same disk knows the access key; the secret is nowhere on the disk in clear."""
     disk = disk_of()
-    store = SealedCredentials(disk, SystemRandomness())
+    store = CredentialStore(disk, SystemRandomness())
     access_key_id, secret = store.create_root(ACCOUNT)
-    again = SealedCredentials(disk, SystemRandomness())
+    again = CredentialStore(disk, SystemRandomness())
     found = again.find(access_key_id, None)
     assert found is not None
     assert bytes(found.secret.view) == secret.encode()
-    assert [identity.account for identity in again.register] == [ACCOUNT]
+    assert [identity.account for identity in again.identities] == [ACCOUNT]
     sealed = disk.read("credentials.sealed")
     assert sealed is not None
     assert secret.encode() not in sealed
-    assert secret not in repr(found) + repr(again.register)
+    assert secret not in repr(found) + repr(again.identities)
 
 
 @pytest.mark.parametrize(
@@ -60,30 +60,30 @@ def test_credentials_survive_a_restart_and_are_sealed_on_disk() -> None:
 def test_altered_credentials_stop_the_service(name: str, content: bytes, error: type[Exception]) -> None:
     """A store that was altered is refused at the start instead of starting with fewer users."""
     disk = disk_of()
-    SealedCredentials(disk, SystemRandomness()).create_root(ACCOUNT)
+    CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
     disk.write(name, content)
     with pytest.raises(error):
-        SealedCredentials(disk, SystemRandomness())
+        CredentialStore(disk, SystemRandomness())
 
 
 def test_a_lost_sealing_key_is_not_made_again() -> None:
     """With the credentials there and their key gone, a new key would hide the loss: the start is refused."""
     disk = disk_of()
-    SealedCredentials(disk, SystemRandomness()).create_root(ACCOUNT)
+    CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
     disk.remove("credentials.key")
     with pytest.raises(SealError):
-        SealedCredentials(disk, SystemRandomness())
+        CredentialStore(disk, SystemRandomness())
     assert disk.read("credentials.key") is None
 
 
 def test_what_another_process_registers_is_known_at_once() -> None:
     """New principals are found by reloading the register, removed ones disappear with the next refresh."""
     disk = disk_of()
-    service, command = (SealedCredentials(disk, SystemRandomness()) for _ in range(2))
+    service, command = (CredentialStore(disk, SystemRandomness()) for _ in range(2))
     first, _ = command.create_root(ACCOUNT)
     assert service.find(first, None) is not None
     assert service.find("AKIANOBODY", None) is None
-    command.replace(put_identity((), Identity(f"arn:aws:iam::{ACCOUNT}:user/bob", "AIDABOBBOB")))
+    command.replace_identities(put_identity((), Identity(f"arn:aws:iam::{ACCOUNT}:user/bob", "AIDABOBBOB")))
     service.refresh()
     assert service.find(first, None) is None
 
@@ -91,21 +91,21 @@ def test_what_another_process_registers_is_known_at_once() -> None:
 def test_whom_another_process_registers_can_be_named_at_once() -> None:
     """The register is looked at once for all who are unknown, however many a policy names."""
     disk = CountingDisk(SeededRandomness(7, "authentication"))
-    service, command = (SealedCredentials(disk, SystemRandomness()) for _ in range(2))
+    service, command = (CredentialStore(disk, SystemRandomness()) for _ in range(2))
     bob = f"arn:aws:iam::{ACCOUNT}:user/bob"
-    command.replace(put_identity((), Identity(bob, "AIDABOBBOB")))
-    assert service.existing(("AIDABOBBOB", "AIDANOBODY")) == {bob: "AIDABOBBOB"}
+    command.replace_identities(put_identity((), Identity(bob, "AIDABOBBOB")))
+    assert service.find_existing_principals(("AIDABOBBOB", "AIDANOBODY")) == {bob: "AIDABOBBOB"}
     before = disk.reads
-    assert service.existing((bob, ACCOUNT)) == {bob: "AIDABOBBOB", ACCOUNT: ACCOUNT}
+    assert service.find_existing_principals((bob, ACCOUNT)) == {bob: "AIDABOBBOB", ACCOUNT: ACCOUNT}
     assert disk.reads == before
-    assert service.existing(("AIDANOBODY", "AIDANOBODYELSE")) == {}
+    assert service.find_existing_principals(("AIDANOBODY", "AIDANOBODYELSE")) == {}
     assert disk.reads == before + 1
 
 
 def test_a_register_that_was_altered_changes_nothing() -> None:
     """The loaded credentials stay in use, and ``refresh`` raises."""
     disk = disk_of()
-    service = SealedCredentials(disk, SystemRandomness())
+    service = CredentialStore(disk, SystemRandomness())
     first, _ = service.create_root(ACCOUNT)
     disk.write("credentials.sealed", b"\x01" + bytes(80))
     with pytest.raises(SealError):
@@ -117,13 +117,13 @@ def test_a_register_that_was_altered_changes_nothing() -> None:
 
 def test_an_inactive_access_key_authenticates_nobody() -> None:
     """It stays in the register, and can be activated again."""
-    store = SealedCredentials(disk_of(), SystemRandomness())
+    store = CredentialStore(disk_of(), SystemRandomness())
     access_key_id, _ = store.create_root(ACCOUNT)
-    (root,) = store.register
+    (root,) = store.identities
     (key,) = root.keys
-    store.replace((replace(root, keys=(replace(key, active=False),)),))
+    store.replace_identities((replace(root, keys=(replace(key, active=False),)),))
     assert store.find(access_key_id, None) is None
-    store.replace((root,))
+    store.replace_identities((root,))
     assert store.find(access_key_id, None) is not None
 
 
@@ -131,17 +131,17 @@ def test_a_register_of_version_0_2_stays_one_and_refuses_what_that_version_would
     """Until its keys are replaced. A refused change changes nothing."""
     disk, bob = disk_of(), Identity(f"arn:aws:iam::{ACCOUNT}:user/bob", "AIDABOB")
     SealedFile(disk, "credentials", Label.CREDENTIALS, SystemRandomness()).save(msgpack.encode([astuple(bob)[:7]]))
-    store = SealedCredentials(disk, SystemRandomness())
+    store = CredentialStore(disk, SystemRandomness())
     managed = (replace(bob, managed=("arn:aws:iam::123456789012:policy/read",)),)
     with pytest.raises(NeedsHigherLevel):
-        store.replace(managed)
-    assert store.register == (bob,)
-    store.replace((replace(bob, tags={"team": "red"}),))
+        store.replace_identities(managed)
+    assert store.identities == (bob,)
+    store.replace_identities((replace(bob, tags={"team": "red"}),))
     written = msgpack.decode(store.file.read() or b"")
     assert written == [[bob.arn, bob.unique_id, [], "", {"team": "red"}, [], ""]]
-    store.replace_keys(Purpose, START)
-    store.replace(managed)
-    assert SealedCredentials(disk, SystemRandomness()).register == managed
+    store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
+    store.replace_identities(managed)
+    assert CredentialStore(disk, SystemRandomness()).identities == managed
 
 
 class CountingDisk(MemoryDisk):
@@ -158,12 +158,12 @@ class CountingDisk(MemoryDisk):
 def test_who_invents_access_keys_does_not_have_the_register_read_each_time() -> None:
     """It may be large, and whoever asks has proven nothing; a new access key is known after the next look at last."""
     disk = CountingDisk(SeededRandomness(7, "authentication"))
-    store = SealedCredentials(disk, SystemRandomness())
+    store = CredentialStore(disk, SystemRandomness())
     before = disk.reads
     for number in range(1_000):
         assert store.find(f"AKIA{number:016}", None) is None
     assert disk.reads - before == MAX_EXTRA_READS
-    access_key_id, _ = SealedCredentials(disk, SystemRandomness()).create_root(ACCOUNT)
+    access_key_id, _ = CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
     assert store.find(access_key_id, None) is None
     store.refresh()
     before = disk.reads

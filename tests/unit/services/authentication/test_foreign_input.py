@@ -5,20 +5,20 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.register import Identity
+from keystead.core.identities.principals import Identity
 from keystead.errors import FormatError, PeerUnavailable
 from keystead.primitives.secret import Secret
-from keystead.services.authentication.joining import obtain_register
+from keystead.services.authentication.joining import obtain_identity_store
 from keystead.services.authentication.store_codec import encode_store
-from keystead.services.key_stores.register import Register
-from keystead.transport.register_key_client import NewerRegister
+from keystead.services.key_stores.registry import KeyStoreRegistry
+from keystead.transport.clients.identity_store_client import NewerIdentityStore
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import MemoryDisk
-from tests.unit.services.authentication.joined_services import DICE
+from tests.unit.services.authentication.joined_services import SEEDED_RANDOMNESS
 from tests.unit.services.authentication.test_issuer_keys import URL, Provider
 from tests.unit.services.authentication.test_sharing import Hosts
 
-KEY, SHORT_KEY = Secret.random(32, DICE), Secret.random(16, DICE)
+KEY, SHORT_KEY = Secret.random(32, SEEDED_RANDOMNESS), Secret.random(16, SEEDED_RANDOMNESS)
 FAULTS = {
     "not a store": lambda file, _stored: (file.seal(b"\xc1", 9), None),
     "no keys": lambda file, stored: (file.seal(encode_store(replace(stored, session_keys=())), 9), None),
@@ -33,9 +33,9 @@ class OtherHost:
     """Gives this response to every request, also as the only one of all other hosts."""
 
     def __init__(self, sealed, key):
-        self._response = NewerRegister(sealed, key)
+        self._response = NewerIdentityStore(sealed, key)
 
-    async def ask(self, *_):
+    async def fetch_newer(self, *_):
         return self._response
 
     def present(self):
@@ -50,29 +50,35 @@ def test_an_unusable_store_of_another_host_changes_nothing(fault):
     hosts = Hosts()
     host = hosts.all[0]
     before = host.disk.snapshot()
-    asyncio.run(host.sharing.look_at_hosts([OtherHost(*FAULTS[fault](host.credentials.file, host.credentials.stored))]))
+    asyncio.run(
+        host.sharing.synchronize_with_peers(
+            [OtherHost(*FAULTS[fault](host.credentials.file, host.credentials.current))]
+        )
+    )
     assert host.disk.snapshot() == before
     assert host.problems
     assert "unexpected" not in host.problems[0]
 
 
 def test_a_new_host_keeps_waiting_after_an_unusable_store():
-    disk, problems = MemoryDisk(DICE), []
+    disk, problems = MemoryDisk(SEEDED_RANDOMNESS), []
     other = OtherHost(Hosts().all[0].credentials.file.seal(b"\xc1", 9, KEY), KEY)
 
     async def join():
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(obtain_register(disk, other, other, lambda event, **_: problems.append(event)), 3)
+            await asyncio.wait_for(
+                obtain_identity_store(disk, other, other, lambda event, **_: problems.append(event)), 3
+            )
 
     simulate(join)
     assert (disk.snapshot(), set(problems)) == ({}, {"register_key_awaited"})
 
 
 def test_an_unusable_register_of_key_stores_is_not_written():
-    disk = MemoryDisk(DICE)
-    file = Register(disk, DICE).file
+    disk = MemoryDisk(SEEDED_RANDOMNESS)
+    file = KeyStoreRegistry(disk, SEEDED_RANDOMNESS).file
     with pytest.raises(FormatError):
-        file.put(file.seal(b"\xc1", 9))
+        file.replace_from_peer(file.seal(b"\xc1", 9))
     assert file.sealed is None
 
 
@@ -82,7 +88,7 @@ def test_an_unexpected_error_with_fetched_keys_is_reported_without_its_message()
 
     async def seek():
         with pytest.raises(PeerUnavailable):
-            await provider.followed.seek(URL)
+            await provider.followed.refresh_on_demand(URL)
 
     simulate(seek)
     assert provider.told == [f"{URL}: unexpected ZeroDivisionError"]

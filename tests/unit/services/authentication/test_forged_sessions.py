@@ -5,13 +5,13 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.register import AccessKey, find_identity, remove_access_key
-from keystead.core.identities.sealing_keys import Purpose
-from keystead.core.protocols.sigv4.authorization import parse
-from keystead.core.protocols.sigv4.canonical import signing_key
+from keystead.core.identities.principals import AccessKey, find_identity, remove_access_key
+from keystead.core.identities.store import SealingKeyPurpose
+from keystead.core.protocols.sigv4.authorization import parse_authorization_header
+from keystead.core.protocols.sigv4.canonical import derive_signing_key
 from keystead.identifiers import root_arn
-from keystead.services.authentication.authenticator import SigningKeys
-from tests.simulators.simulated_host import START
+from keystead.services.authentication.authenticator import SignatureVerifier
+from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.services.authentication import test_assume_role as roles
 from tests.unit.services.authentication.test_identity_requests import signed_request
 from tests.unit.services.authentication.test_replaced_keys import (
@@ -29,32 +29,36 @@ from tests.unit.services.authentication.test_replaced_keys import (
 
 def test_a_signing_key_belongs_to_a_secret_and_not_to_an_access_key_id():
     store = service_of(version="now")
-    keys = SigningKeys(store)
+    keys = SignatureVerifier(store)
     for secret in (b"chosen by the forger", b"that of the owner"):
-        session = replace(session_of(ALICE, START), key=AccessKey("ASIASAMEIDSAMEIDSAME", secret))
+        session = replace(session_of(ALICE, DEFAULT_TIME_MS), key=AccessKey("ASIASAMEIDSAMEIDSAME", secret))
         scope = "20270115/eu-central-1/kms/aws4_request"
-        authorization, _ = parse(
+        authorization, _ = parse_authorization_header(
             f"AWS4-HMAC-SHA256 Credential=ASIASAMEIDSAMEIDSAME/{scope}, SignedHeaders=host, Signature={'0' * 64}"
         )
-        credential = keys.credential("ASIASAMEIDSAMEIDSAME", store.token(session).encode(), START)
-        expected = signing_key(secret, "20270115", "eu-central-1", "kms")
-        assert keys.key(credential, authorization, scope.encode()).tag(b"") == expected.tag(b"")
+        credential = keys.find_credential(
+            "ASIASAMEIDSAMEIDSAME", store.create_session_token(session).encode(), DEFAULT_TIME_MS
+        )
+        expected = derive_signing_key(secret, "20270115", "eu-central-1", "kms")
+        assert keys.derive_signing_key(credential, authorization, scope.encode()).compute_tag(
+            b""
+        ) == expected.compute_tag(b"")
 
 
 def test_a_session_cannot_claim_the_id_of_a_long_term_access_key():
     store = service_of(version="now")
-    former = store.keys.session_keys
-    store.replace_keys(Purpose, START)
+    former = store.without_identities.session_keys
+    store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
     root_key, _ = store.create_root(ACCOUNT)
-    forged = replace(session_of(ALICE, START), key=AccessKey(root_key, b"chosen by the forger"))
+    forged = replace(session_of(ALICE, DEFAULT_TIME_MS), key=AccessKey(root_key, b"chosen by the forger"))
     assert not works(store, forged, made_with(former, forged))
 
 
 @pytest.mark.parametrize(
     "fields",
     [
-        {"first": START + 1},
-        {"first": START + 10 * YEAR},
+        {"first": DEFAULT_TIME_MS + 1},
+        {"first": DEFAULT_TIME_MS + 10 * YEAR},
         {"transitive": ("absent",)},
         {"issued": -(2**62), "expires": -(2**62) + HOUR},
         {"issued": 2**62, "expires": 2**62 + HOUR},
@@ -62,8 +66,8 @@ def test_a_session_cannot_claim_the_id_of_a_long_term_access_key():
 )
 def test_a_session_that_the_service_could_not_have_made_is_refused(fields):
     store = service_of(version="now")
-    forged = replace(session_of(APP, START), **fields)
-    assert not works(store, forged, store.token(forged))
+    forged = replace(session_of(APP, DEFAULT_TIME_MS), **fields)
+    assert not works(store, forged, store.create_session_token(forged))
 
 
 @pytest.fixture
@@ -80,32 +84,32 @@ def is_accepted(service, session):
 def update_access_key(service, status, now):
     key_id, root = service.keys[roles.user("alice")][0], service.keys[root_arn(roles.ACCOUNT)]
     body = f"Action=UpdateAccessKey&UserName=alice&AccessKeyId={key_id}&Status={status}"
-    assert asyncio.run(service.requests.answer(signed_request("iam", body, root, now=now), now)).status == 200
+    assert asyncio.run(service.requests.handle(signed_request("iam", body, root, now=now), now)).status == 200
 
 
 def test_a_chain_continues_on_a_host_whose_clock_is_behind(service):
-    first = service.take(service.keys[roles.user("alice")], roles.APP, now=START + 3_000)
-    assert is_accepted(service, service.take(first, roles.APP, now=START))
+    first = service.take(service.keys[roles.user("alice")], roles.APP, now=DEFAULT_TIME_MS + 3_000)
+    assert is_accepted(service, service.take(first, roles.APP, now=DEFAULT_TIME_MS))
 
 
 def test_reactivating_an_access_key_revives_none_of_its_sessions(service):
     alice = service.keys[roles.user("alice")]
     session = service.take(alice, roles.APP)
-    update_access_key(service, "Active", START + 500)
+    update_access_key(service, "Active", DEFAULT_TIME_MS + 500)
     assert is_accepted(service, session)
-    update_access_key(service, "Inactive", START + 1_000)
-    update_access_key(service, "Active", START + 2_000)
+    update_access_key(service, "Inactive", DEFAULT_TIME_MS + 1_000)
+    update_access_key(service, "Active", DEFAULT_TIME_MS + 2_000)
     assert not is_accepted(service, session)
-    assert is_accepted(service, service.take(alice, roles.APP, now=START + 2_000))
+    assert is_accepted(service, service.take(alice, roles.APP, now=DEFAULT_TIME_MS + 2_000))
 
 
 @pytest.mark.parametrize("removed", ["access key", "role"])
 def test_reinstating_an_older_store_revives_no_session(service, removed):
     alice, store = service.keys[roles.user("alice")], service.credentials
-    session, older = service.take(alice, roles.APP), store.stored
-    role = find_identity(store.register, roles.APP)
-    without_role = tuple(identity for identity in store.register if identity != role)
-    store.replace(without_role if removed == "role" else remove_access_key(store.register, alice[0]))
-    store.reinstate(older, 0, START + 1_000)
+    session, older = service.take(alice, roles.APP), store.current
+    role = find_identity(store.identities, roles.APP)
+    without_role = tuple(identity for identity in store.identities if identity != role)
+    store.replace_identities(without_role if removed == "role" else remove_access_key(store.identities, alice[0]))
+    store.reinstate(older, 0, DEFAULT_TIME_MS + 1_000)
     assert not is_accepted(service, session)
-    assert is_accepted(service, service.take(alice, roles.APP, now=START + 1_000))
+    assert is_accepted(service, service.take(alice, roles.APP, now=DEFAULT_TIME_MS + 1_000))

@@ -8,24 +8,24 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.identities.history import MAX_HISTORY_ITEMS
-from keystead.core.identities.register import Identity, add_access_key
-from keystead.core.identities.sealing_keys import Purpose
-from keystead.core.objects.buckets import Bucket, open_bucket, renewed, seal_bucket
+from keystead.core.identities.principals import Identity, add_access_key
+from keystead.core.identities.store import SealingKeyPurpose
+from keystead.core.objects.buckets import Bucket, open_bucket, reseal_bucket, seal_bucket
 from keystead.errors import ConflictError, SealError
 from keystead.identifiers import Region
-from tests.effort import effort, fresh_seed
-from tests.simulators.simulated_host import START
-from tests.unit.services.authentication.joined_services import ACCOUNT, DICE
+from tests.effort import choose_repetitions, fresh_seed
+from tests.simulators.simulated_host import DEFAULT_TIME_MS
+from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS
 from tests.unit.services.authentication.test_sharing import Hosts
 
 
 def add_users(host, *names):
     users = [Identity(f"arn:aws:iam::{ACCOUNT}:user/{name}", f"AIDA{name}") for name in names]
-    host.credentials.replace((*host.credentials.register, *users))
+    host.credentials.replace_identities((*host.credentials.identities, *users))
 
 
 def list_users(host):
-    return {identity.name[2] for identity in host.credentials.register[1:]}
+    return {identity.name[2] for identity in host.credentials.identities[1:]}
 
 
 def lose_commits(hosts, change):
@@ -62,7 +62,7 @@ def test_hosts_merge_without_the_database():
     lose_commits(hosts, lambda: first.revoke(hosts.key))
     add_users(second, "ada")
     add_users(second, "bob")
-    asyncio.run(second.sharing.look_at_hosts([second.client("a")]))
+    asyncio.run(second.sharing.synchronize_with_peers([second.client("a")]))
     assert not second.knows(hosts.key)
     assert list_users(second) == {"ben", "ada", "bob"}
 
@@ -72,7 +72,7 @@ def test_a_revocation_survives_a_fork_that_is_longer_than_the_history():
     first, second, _ = hosts.all
     lose_commits(hosts, lambda: first.revoke(hosts.key))
     add_users(second, *[f"user{number}" for number in range(MAX_HISTORY_ITEMS)])
-    assert second.credentials.stored.history.compacted
+    assert second.credentials.current.history.compacted
     settle(hosts)
     assert hosts.knowing() == []
     assert len(list_users(first)) == MAX_HISTORY_ITEMS + 1
@@ -89,20 +89,22 @@ def test_keys_that_both_sides_replaced_are_merged_into_new_ones():
     """No record of a bucket is lost, and a host that knows one side's keys knows none of the newest."""
     hosts = Hosts()
     first, second, _ = hosts.all
-    lose_commits(hosts, lambda: first.credentials.replace_keys(Purpose, START, end_sessions=True))
-    second.credentials.replace_keys(Purpose, START)
-    sides = [host.credentials.keys for host in (first, second)]
+    lose_commits(
+        hosts, lambda: first.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS, revoke_sessions=True)
+    )
+    second.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
+    sides = [host.credentials.without_identities for host in (first, second)]
     file_keys = {bytes(host.credentials.file.key.view) for host in (first, second)}
-    bucket = Bucket(name="photos", account=ACCOUNT, region=Region("eu-central-1"), created=START)
-    records = [seal_bucket(bucket, side.bucket_keys, DICE) for side in sides]
+    bucket = Bucket(name="photos", account=ACCOUNT, region=Region("eu-central-1"), created=DEFAULT_TIME_MS)
+    records = [seal_bucket(bucket, side.bucket_keys, SEEDED_RANDOMNESS) for side in sides]
     settle(hosts)
-    merged = first.credentials.keys
+    merged = first.credentials.without_identities
     assert bytes(first.credentials.file.key.view) not in file_keys
     assert not {key.secret for key in merged.session_keys} & {key.secret for key in sides[1].session_keys}
     for record, side in zip(records, sides, strict=True):
         assert side.key_store_keys[0].secret in [key.secret for key in merged.key_store_keys[1:]]
         assert open_bucket(record, "photos", merged.bucket_keys) == bucket
-        resealed = renewed(record, "photos", merged.bucket_keys, DICE)
+        resealed = reseal_bucket(record, "photos", merged.bucket_keys, SEEDED_RANDOMNESS)
         assert open_bucket(resealed, "photos", merged.bucket_keys[:1]) == bucket
         with pytest.raises(SealError):
             open_bucket(resealed, "photos", (replace(side.bucket_keys[0], generation=3),))
@@ -111,10 +113,10 @@ def test_keys_that_both_sides_replaced_are_merged_into_new_ones():
 def test_reinstating_goes_back_on_all_hosts():
     hosts = Hosts()
     first, second, _ = hosts.all
-    older = first.credentials.stored
+    older = first.credentials.current
     first.revoke(hosts.key)
     settle(hosts)
-    second.credentials.reinstate(older, 0, START)
+    second.credentials.reinstate(older, 0, DEFAULT_TIME_MS)
     settle(hosts)
     assert hosts.knowing() == ["a", "b", "c"]
 
@@ -150,37 +152,37 @@ class RandomForks:
             try:
                 self.change(host.credentials)
             except ConflictError:
-                host.credentials.file.forget_former_key()
+                host.credentials.file.destroy_old_key()
         self.rows.append(self.hosts.database.row)
 
     def change(self, credentials):
-        register, kind = credentials.register, self.dice.randrange(5)
+        register, kind = credentials.identities, self.dice.randrange(5)
         root, ben, *others = register
         if kind == 0:
-            credentials.replace_keys([self.dice.choice(list(Purpose))], START)
+            credentials.replace_keys([self.dice.choice(list(SealingKeyPurpose))], DEFAULT_TIME_MS)
         elif kind == 1 and others:
             gone = self.dice.choice(others)
-            credentials.replace(tuple(identity for identity in register if identity is not gone))
+            credentials.replace_identities(tuple(identity for identity in register if identity is not gone))
             self.revoked.add(gone.keys[0].id)
         elif kind == 2:
-            name = credentials.new_id("P")
+            name = credentials.generate_id("P")
             text = json.dumps({"Statement": {"Effect": "Deny", "Action": "*", "Resource": name}})
             ben = replace(ben, policies=(*ben.policies, text), policy_names=(*ben.policy_names, name))
-            credentials.replace((root, ben, *others))
+            credentials.replace_identities((root, ben, *others))
             self.created.add(name)
         else:
-            key = credentials.new_key("AKIA")
-            user = Identity(f"arn:aws:iam::{ACCOUNT}:user/{key.id}", credentials.new_id("AIDA"))
-            credentials.replace(add_access_key((*register, user), user.arn, key))
+            key = credentials.generate_access_key("AKIA")
+            user = Identity(f"arn:aws:iam::{ACCOUNT}:user/{key.id}", credentials.generate_id("AIDA"))
+            credentials.replace_identities(add_access_key((*register, user), user.arn, key))
             self.created.add(key.id)
 
 
 def test_after_any_forks_all_hosts_have_every_acknowledged_change():
-    for _ in range(effort(8, 1_000)):
+    for _ in range(choose_repetitions(8, 1_000)):
         with fresh_seed() as seed:
             forks = RandomForks(seed)
             for _ in range(30):
                 forks.step()
             settle(forks.hosts)
-            _, ben, *others = forks.hosts.all[0].credentials.register
+            _, ben, *others = forks.hosts.all[0].credentials.identities
             assert {*ben.policy_names, *[user.keys[0].id for user in others]} == forks.created - forks.revoked

@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import authentication
-from keystead.core.protocols.authentication import NewestRegister
+from keystead.core.protocols.authentication import StoreResponse
 from keystead.errors import KeysteadError, PeerUnavailable
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.labels import Label
 from tests.simulators.parties import person
-from tests.unit.services.authentication.joined_services import ACCOUNT, DICE, Database, Domain, Host, Wire
+from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS, Database, Domain, Host, Wire
 
 FRONT_END = person("front-end", Permission.SERVE)
 
@@ -25,7 +25,7 @@ class Joining:
     def __init__(self):
         self.wire, self.database, self.domain = Wire(), Database(), Domain()
         self.first, self.second = (Host(name, self.domain, self.database, self.wire) for name in ("a", "b"))
-        self.domain.have(self.first.person, self.second.person, FRONT_END)
+        self.domain.set_operators(self.first.person, self.second.person, FRONT_END)
         self.first.start().credentials.create_root(ACCOUNT)
 
     def is_refused(self, host=None):
@@ -59,19 +59,19 @@ def test_a_host_that_left_gets_nothing_from_one_that_has_not_heard_of_it():
     joining = Joining()
     first, second = joining.first, joining.second
     third = Host("c", joining.domain, joining.database, joining.wire)
-    joining.domain.have(first.person, second.person, third.person)
+    joining.domain.set_operators(first.person, second.person, third.person)
     first.follow()
     asyncio.run(second.join("a"))
     asyncio.run(third.join("a"))
     second.domain = Domain(first.person, second.person, third.person)  # it follows no further
     second.domain.version = second.domain.state.version = joining.domain.version
-    joining.domain.have(first.person, second.person)
+    joining.domain.set_operators(first.person, second.person)
     assert first.follow()
     asyncio.run(second.look("a"))
     assert second.credentials.file.sealed == first.credentials.file.sealed
     assert not second.follow()  # nor does it take the removed one for a new one
     with pytest.raises(PeerUnavailable):
-        asyncio.run(third.client("b").ask(0, b""))
+        asyncio.run(third.client("b").fetch_newer(0, b""))
 
 
 @pytest.mark.parametrize("what", ["recipient", "generation", "key_id", "nonce"])
@@ -79,7 +79,7 @@ def test_who_relays_a_request_cannot_change_it(what):
     """Above all not to whom the key is sealed."""
     joining = Joining()
     joining.first.follow()
-    other = RecipientKey.generate(DICE).public
+    other = RecipientKey.generate(SEEDED_RANDOMNESS).public
     changes = {"recipient": other, "generation": 5, "key_id": b"another", "nonce": bytes(32)}
 
     def relayed(to, message):
@@ -100,7 +100,7 @@ def test_who_relays_an_answer_cannot_change_or_repeat_it():
     answers: list[bytes] = []
 
     def changed(decoded):
-        return replace(decoded, register=false.credentials.file.sealed)
+        return replace(decoded, sealed_store=false.credentials.file.sealed)
 
     def repeated(decoded):
         answers.append(authentication.encode(decoded))
@@ -110,7 +110,7 @@ def test_who_relays_an_answer_cannot_change_or_repeat_it():
 
         def relayed(to, message, change=change):
             decoded = authentication.decode_at_other_service(message) if to == "back" else None
-            return authentication.encode(change(decoded)) if isinstance(decoded, NewestRegister) else message
+            return authentication.encode(change(decoded)) if isinstance(decoded, StoreResponse) else message
 
         joining.wire.relayed = relayed
         if change is repeated:
@@ -124,7 +124,7 @@ def test_a_service_of_version_0_2_gets_the_key_of_a_register_that_it_reads():
     host = joining.first
     host.disk.remove("credentials.sealed")
     joining.database.row = None
-    SealedFile(host.disk, "credentials", Label.CREDENTIALS, DICE).save(msgpack.encode(()))
+    SealedFile(host.disk, "credentials", Label.CREDENTIALS, SEEDED_RANDOMNESS).save(msgpack.encode(()))
     host.start()
     assert asyncio.run(_asked_as_before(joining)) == bytes(host.credentials.file.key.view)
     host.credentials.replace_keys((), 1)
@@ -148,13 +148,11 @@ async def _asked_as_before(joining):
         def closed(self):
             """Get nothing."""
 
-    recipient, identity = RecipientKey.generate(DICE), joining.second.identity
+    recipient, identity = RecipientKey.generate(SEEDED_RANDOMNESS), joining.second.identity
     channel = await joining.wire.connect("a", Asking())
     challenge = authentication.decode_at_other_service(received.pop())
     signature = identity.key.sign_ed25519(Label.REGISTER_KEY_REQUEST, challenge.nonce + recipient.public)
-    channel.send(
-        authentication.encode(authentication.RegisterKeyRequest(identity.operator, recipient.public, signature))
-    )
+    channel.send(authentication.encode(authentication.StoreKeyRequest(identity.operator, recipient.public, signature)))
     if not received:
         return None
     answer = authentication.decode_at_other_service(received.pop())

@@ -13,8 +13,8 @@ from botocore.exceptions import ClientError
 from botocore.model import OperationModel, Shape
 
 from keystead.core.identities.operations.table import OPERATIONS
-from keystead.core.identities.register import Identity, add_access_key, put_identity
-from keystead.core.protocols.aws_query.decoding import IAM, LONGEST_BODY
+from keystead.core.identities.principals import Identity, add_access_key, put_identity
+from keystead.core.protocols.aws_query.decoding import IAM, MAX_BODY_BYTES
 from keystead.identifiers import AccountId, root_arn
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 
@@ -90,11 +90,11 @@ class World:
             getattr(iam, f"put_{kind}_permissions_boundary")(**named, PermissionsBoundary=POLICY)
             getattr(iam, f"tag_{kind}")(**named, Tags=[TAG])
         self.key = iam.create_access_key(UserName="bob")["AccessKey"]["AccessKeyId"]
-        self._first = self._kept = self.clients.credentials.stored
+        self._first = self._kept = self.clients.credentials.current
 
     def keep(self) -> None:
         """Have only what comes later undone after each request."""
-        self._kept = self.clients.credentials.stored
+        self._kept = self.clients.credentials.current
 
     def restore(self) -> None:
         """Undo what a test did."""
@@ -107,7 +107,7 @@ class World:
             getattr(client or self.iam, xform_name(operation.name))(**given)
         except ClientError as error:
             return str(error.response["Error"]["Code"])
-        if OPERATIONS[IAM, operation.name].changes:
+        if OPERATIONS[IAM, operation.name].mutates:
             self.clients.credentials.store(self._kept)
         return ""
 
@@ -159,9 +159,9 @@ def test_whoever_may_do_one_thing_may_do_nothing_else(world: World) -> None:
 
 def test_nobody_reaches_another_account(world: World) -> None:
     """Not even its root user, by any operation. He finds nothing, permissions boundaries for his own users included."""
-    account, key = AccountId("444455556666"), world.clients.credentials.new_key("AKIA")
-    root = put_identity(world.clients.credentials.register, Identity(root_arn(account), account))
-    world.clients.credentials.replace(add_access_key(root, root_arn(account), key))
+    account, key = AccountId("444455556666"), world.clients.credentials.generate_access_key("AKIA")
+    root = put_identity(world.clients.credentials.identities, Identity(root_arn(account), account))
+    world.clients.credentials.replace_identities(add_access_key(root, root_arn(account), key))
     world.keep()
     stranger = world.clients.client("iam", (key.id, key.secret.decode()), check=False)
     found = {one.name: world.code(one, world.request(one), stranger) for one in operations(world)}
@@ -177,8 +177,8 @@ def broken(shape: Shape, *, required: bool) -> Iterator[object]:
     if required:
         yield None
     if shape.type_name == "string":
-        longest = shape.metadata.get("max", LONGEST_BODY)
-        yield from ["x" * (longest + 1)] if longest < LONGEST_BODY else []
+        longest = shape.metadata.get("max", MAX_BODY_BYTES)
+        yield from ["x" * (longest + 1)] if longest < MAX_BODY_BYTES else []
         yield from ["\N{SNOWMAN}"] if {"enum", "pattern"} & shape.metadata.keys() else []
     elif "max" in shape.metadata and shape.type_name == "integer":
         yield int(shape.metadata["max"]) + 1

@@ -7,7 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 from msgspec.structs import replace
 
-from keystead.core.identities.register import Identity, put_identity
+from keystead.core.identities.principals import Identity, put_identity
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 from tests.unit.services.authentication.test_web_identity import GITHUB, World, token, trust
 
@@ -72,7 +72,7 @@ def test_iam_refuses_policies_with_mistakes_that_aws_refuses(statements: list[di
 def test_a_trust_policy_cannot_look_up_the_name_behind_a_foreign_unique_id() -> None:
     clients = IdentityClients()
     arn, unique_id = "arn:aws:iam::444455556666:user/carol", "AIDAEXAMPLEEXAMPLE222"
-    clients.credentials.replace(put_identity(clients.credentials.register, Identity(arn, unique_id)))
+    clients.credentials.replace_identities(put_identity(clients.credentials.identities, Identity(arn, unique_id)))
     iam = clients.client("iam")
 
     def trusting(name: str) -> str:
@@ -96,7 +96,7 @@ def test_the_creator_of_a_role_can_tag_its_sessions_unless_a_service_control_pol
     request = {"RoleArn": role, "RoleSessionName": "me", "Tags": [{"Key": "team", "Value": "payroll"}]}
     sts.assume_role(**request)
     limit = build_policy(DENY | {"Effect": "Allow", "Action": "*"}, DENY | {"Action": "sts:TagSession"})
-    register = clients.credentials.register
-    clients.credentials.replace(put_identity(register, replace(register[0], policies=(limit,))))
+    register = clients.credentials.identities
+    clients.credentials.replace_identities(put_identity(register, replace(register[0], policies=(limit,))))
     with pytest.raises(ClientError, match="sts:TagSession"):
         sts.assume_role(**request)

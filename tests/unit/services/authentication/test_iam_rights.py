@@ -7,12 +7,12 @@ import pytest
 from botocore.exceptions import ClientError
 from msgspec.structs import replace
 
-from keystead.core.identities import room
+from keystead.core.identities import size_quotas
 from keystead.core.identities.operations import policies
-from keystead.core.identities.operations.subjects import of_kind
-from keystead.core.identities.register import POLICIES_SIZE, Identity, add_access_key, put_identity
+from keystead.core.identities.operations.users_and_roles import list_account_identities
+from keystead.core.identities.principals import MAX_TOTAL_POLICY_BYTES, Identity, add_access_key, put_identity
 from keystead.core.protocols.proof import AttachedClaims
-from keystead.transport.unix import LIMIT
+from keystead.transport.unix import MAX_MESSAGE_BYTES
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 
 IAM = f"arn:aws:iam::{ACCOUNT}:"
@@ -133,14 +133,16 @@ def test_other_accounts_are_out_of_reach(clients: IdentityClients) -> None:
     root, stranger = clients.client("iam"), "arn:aws:iam::444455556666:user/bob"
     document = json.dumps(EVERYTHING)
     policy = root.create_policy(PolicyName="all", PolicyDocument=document)["Policy"]["Arn"]
-    clients.credentials.replace(put_identity(clients.credentials.register, Identity(stranger, "AIDASTRANGER")))
+    clients.credentials.replace_identities(
+        put_identity(clients.credentials.identities, Identity(stranger, "AIDASTRANGER"))
+    )
     assert refusal(root.get_user, UserName="bob") == "NoSuchEntity"
     assert root.list_users()["Users"] == []
     root.create_user(UserName="bob")
-    key = clients.credentials.new_key("AKIA")
+    key = clients.credentials.generate_access_key("AKIA")
     other_root = Identity("arn:aws:iam::444455556666:root", "444455556666")
-    clients.credentials.replace(
-        add_access_key(put_identity(clients.credentials.register, other_root), other_root.arn, key)
+    clients.credentials.replace_identities(
+        add_access_key(put_identity(clients.credentials.identities, other_root), other_root.arn, key)
     )
     other = clients.client("iam", (key.id, key.secret.decode()))
     assert other.get_user()["User"]["Arn"] == other_root.arn
@@ -155,8 +157,8 @@ def test_a_service_control_policy_binds_the_root_user(clients: IdentityClients) 
     """He has all permissions otherwise, and cannot change this one."""
     root = clients.client("iam")
     limits = '{"Statement":{"Effect":"Allow","NotAction":"iam:Create*","Resource":"*"}}'
-    (identity,) = clients.credentials.register
-    clients.credentials.replace((replace(identity, policies=(limits,)),))
+    (identity,) = clients.credentials.identities
+    clients.credentials.replace_identities((replace(identity, policies=(limits,)),))
     assert refusal(root.create_user, UserName="bob") == "AccessDenied"
     for name in ("root", ACCOUNT):
         assert refusal(root.delete_user_policy, UserName=name, PolicyName="policy-1") == "NoSuchEntity"
@@ -193,7 +195,7 @@ def test_a_denied_caller_does_not_learn_who_exists(clients: IdentityClients) -> 
 
 def attached(clients: IdentityClients, arn: str) -> AttachedClaims:
     """Return what proofs say of the policies of a user."""
-    (key,) = next(identity.keys for identity in clients.credentials.register if identity.arn == arn)
+    (key,) = next(identity.keys for identity in clients.credentials.identities if identity.arn == arn)
     found = clients.credentials.find(key.id, None)
     assert found is not None
     assert found.holder.attached is not None
@@ -227,7 +229,7 @@ def test_policies_that_do_not_fit_into_a_proof_are_refused(clients: IdentityClie
         action = "kms:" + "a" * 100
         return json.dumps({"Statement": {"Effect": "Allow", "Action": [action] * (size // 107), "Resource": "*"}})
 
-    half, most = document(POLICIES_SIZE // 2 - 200), document(POLICIES_SIZE - 1000)
+    half, most = document(MAX_TOTAL_POLICY_BYTES // 2 - 200), document(MAX_TOTAL_POLICY_BYTES - 1000)
     arns = [
         root.create_policy(PolicyName=name, PolicyDocument=half)["Policy"]["Arn"] for name in ("one", "two", "three")
     ]
@@ -253,12 +255,15 @@ def fill(clients: IdentityClients, account: str, size: int) -> None:
         Identity(f"arn:aws:iam::{account}:user/u{number}", f"AIDA{account}{number}", (policy,))
         for number in range(size // len(policy) + 1)
     ]
-    clients.credentials.replace((*clients.credentials.register, *users))
+    clients.credentials.replace_identities((*clients.credentials.identities, *users))
 
 
 @pytest.mark.parametrize(
     ("account", "size", "told"),
-    [(ACCOUNT, room.OF_ACCOUNT, "SizePerAccount"), ("444455556666", room.OF_ALL, "identity store is full")],
+    [
+        (ACCOUNT, size_quotas.MAX_ACCOUNT_BYTES, "SizePerAccount"),
+        ("444455556666", size_quotas.MAX_STORE_BYTES, "identity store is full"),
+    ],
     ids=["by itself", "with others"],
 )
 def test_no_account_makes_the_register_too_long_for_other_hosts(
@@ -273,11 +278,11 @@ def test_no_account_makes_the_register_too_long_for_other_hosts(
         root.create_user(UserName="kim")
     root.update_access_key(**key, Status="Inactive")
     root.delete_access_key(**key)
-    assert len(clients.credentials.file.sealed) < LIMIT
+    assert len(clients.credentials.file.sealed) < MAX_MESSAGE_BYTES
 
 
 def test_a_full_account_takes_no_room_from_another(clients: IdentityClients) -> None:
-    fill(clients, "444455556666", room.OF_ACCOUNT)
+    fill(clients, "444455556666", size_quotas.MAX_ACCOUNT_BYTES)
     clients.client("iam").create_user(UserName="kim")
 
 
@@ -292,7 +297,11 @@ def test_policies_are_listed_in_one_pass_over_the_users(
         root.attach_user_policy(UserName="bob", PolicyArn=made["Arn"])
     root.put_user_permissions_boundary(UserName="bob", PermissionsBoundary=made["Arn"])
     passes: list[str] = []
-    monkeypatch.setattr(policies, "of_kind", lambda asked, kind: passes.append(kind.noun) or of_kind(asked, kind))
+    monkeypatch.setattr(
+        policies,
+        "list_account_identities",
+        lambda asked, kind: passes.append(kind.noun) or list_account_identities(asked, kind),
+    )
     listed = root.list_policies(OnlyAttached=True)["Policies"]
     assert [(one["AttachmentCount"], one["PermissionsBoundaryUsageCount"]) for one in listed] == [(1, 0)] * 4 + [(1, 1)]
     assert passes == ["User", "Role"]

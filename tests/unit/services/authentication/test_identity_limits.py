@@ -9,13 +9,13 @@ from botocore.exceptions import ClientError
 
 from keystead.core.identities import request_quotas
 from keystead.core.identities.operations.paging import MAX_PAGE_BYTES
-from keystead.core.identities.register import remove_identity
+from keystead.core.identities.principals import remove_identity
 from keystead.core.identities.request_quotas import RequestLimiter
 from keystead.errors import ServiceError
-from keystead.services.authentication.changes import changing
-from keystead.services.authentication.trail import RESERVE_BYTES, Witness
+from keystead.services.authentication.audit_trail import REVOCATION_RESERVE_BYTES, ChangeRecorder
+from keystead.services.authentication.changes import lock_for_change
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
-from tests.simulators.identity_trail import ACT, memory_trail, written
+from tests.simulators.identity_trail import AUDIT_EVENT, make_memory_trail, read_audit_trail
 from tests.simulators.simulated_host import SeededRandomness
 from tests.unit.services.authentication.test_identity_requests import Service
 from tests.unit.services.authentication.test_web_identity import World, token
@@ -49,9 +49,14 @@ def test_a_page_of_long_roles_ends_early_and_the_next_one_continues() -> None:
 @pytest.mark.parametrize(
     ("quota", "service", "operation", "members"),
     [
-        (request_quotas.STS_REQUESTS, "sts", "get_caller_identity", {}),
-        (request_quotas.IAM_READS, "iam", "list_users", {}),
-        (request_quotas.IAM_CHANGES, "iam", "tag_user", {"UserName": "busy", "Tags": [{"Key": "a", "Value": "b"}]}),
+        (request_quotas.STS_REQUESTS_QUOTA, "sts", "get_caller_identity", {}),
+        (request_quotas.IAM_READS_QUOTA, "iam", "list_users", {}),
+        (
+            request_quotas.IAM_CHANGES_QUOTA,
+            "iam",
+            "tag_user",
+            {"UserName": "busy", "Tags": [{"Key": "a", "Value": "b"}]},
+        ),
     ],
 )
 def test_a_user_who_uses_up_a_quota_does_not_throttle_the_root_user(
@@ -69,7 +74,7 @@ def test_a_user_who_uses_up_a_quota_does_not_throttle_the_root_user(
 
 def test_only_admitted_tokens_count_for_the_account_of_a_role() -> None:
     world = World()
-    world.requests._limiter = RequestLimiter({request_quotas.STS_REQUESTS: ONE_REQUEST}, lambda: 0.0)  # noqa: SLF001
+    world.requests._limiter = RequestLimiter({request_quotas.STS_REQUESTS_QUOTA: ONE_REQUEST}, lambda: 0.0)  # noqa: SLF001
     assert world.refused(token(sub="repo:other/app:main"))[0] == "AccessDenied"
     world.take()
     assert world.refused()[0] == "Throttling"
@@ -97,20 +102,20 @@ def test_a_quota_allows_its_burst_and_then_its_rate(quota: str, rate: float) -> 
 
 def test_a_long_response_counts_as_many_requests() -> None:
     limiter = RequestLimiter(request_quotas.DEFAULT_RATES, lambda: 0.0)
-    bill = request_quotas.RequestBill(limiter)
+    bill = request_quotas.QuotaCharge(limiter)
     for _ in range(2):
-        bill.admit("iam", "account", changes=False, is_root=False)
+        bill.admit("iam", "account", mutates=False, is_root=False)
     bill.charge_response(99 * request_quotas.RESPONSE_BYTES_PER_REQUEST)
-    assert count_admitted(limiter, request_quotas.IAM_READS, ("account", False)) == 400
+    assert count_admitted(limiter, request_quotas.IAM_READS_QUOTA, ("account", False)) == 400
 
 
 def test_refusals_in_the_trail_are_short_and_few() -> None:
-    clients = IdentityClients(limiter=RequestLimiter({request_quotas.RECORDED_REFUSALS: ONE_REQUEST}, lambda: 0.0))
+    clients = IdentityClients(limiter=RequestLimiter({request_quotas.AUDITED_DENIALS_QUOTA: ONE_REQUEST}, lambda: 0.0))
     nobody, other = clients.user("nobody"), clients.user("other")
-    size, count = clients.log.usage().size, len(written(clients.log)[1])
+    size, count = clients.log.usage().size, len(read_audit_trail(clients.log)[1])
     arn = f"arn:aws:iam::{ACCOUNT}:policy/{'x' * 2000}"
     assert [try_call(nobody.get_policy, PolicyArn=arn) for _ in range(3)] == ["AccessDenied", *["Throttling"] * 2]
-    assert len(written(clients.log)[1]) == count + 1
+    assert len(read_audit_trail(clients.log)[1]) == count + 1
     assert clients.log.usage().size - size < 1200
     assert try_call(other.get_policy, PolicyArn=arn) == "AccessDenied"
 
@@ -124,16 +129,18 @@ def test_a_caller_who_has_filled_the_trail_can_be_revoked() -> None:
     def leave_free(size: float) -> None:
         log.usage = lambda: usage._replace(free=int(size))
 
-    leave_free(RESERVE_BYTES - 1)
+    leave_free(REVOCATION_RESERVE_BYTES - 1)
     assert try_call(culprit.list_users) == try_call(root.create_user, UserName="new") == "ServiceUnavailable"
     assert try_call(culprit.delete_user, UserName="culprit") == "ServiceUnavailable"
     assert log.usage().size == usage.size == sum(map(len, log.files.values()))
     root.update_access_key(UserName="culprit", AccessKeyId=key["AccessKeyId"], Status="Inactive")
-    leave_free(RESERVE_BYTES / 2 - 1)
+    leave_free(REVOCATION_RESERVE_BYTES / 2 - 1)
     assert try_call(root.delete_access_key, UserName="culprit", AccessKeyId=key["AccessKeyId"]) == "ServiceUnavailable"
-    with changing(clients.disk, SeededRandomness(1, "host"), "", Witness(memory_trail(log), ACT)) as credentials:
-        credentials.replace(remove_identity(credentials.register, "user/culprit"))
-    assert written(log)[1][-1].standing.principal == "host:ada"
+    with lock_for_change(
+        clients.disk, SeededRandomness(1, "host"), "", ChangeRecorder(make_memory_trail(log), AUDIT_EVENT)
+    ) as credentials:
+        credentials.replace_identities(remove_identity(credentials.identities, "user/culprit"))
+    assert read_audit_trail(log)[1][-1].standing.principal == "host:ada"
 
 
 def test_a_number_with_thousands_of_digits_is_a_validation_error() -> None:

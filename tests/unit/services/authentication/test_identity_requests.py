@@ -11,26 +11,26 @@ from botocore.parsers import create_parser
 from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
-from keystead.core.identities.operations.operation import Done, IdentityOperation
+from keystead.core.identities.operations.operation import IamResult, IdentityOperation
 from keystead.core.identities.operations.table import OPERATIONS
-from keystead.core.identities.register import Identity, add_access_key, put_identity
+from keystead.core.identities.principals import Identity, add_access_key, put_identity
 from keystead.core.identities.session import StsSession
 from keystead.core.protocols import authentication
 from keystead.core.protocols.aws_query.iam_shapes import CreateUserRequest, GetUserRequest
 from keystead.core.protocols.aws_query.sts_shapes import AssumeRoleWithWebIdentityRequest
-from keystead.core.protocols.sigv4.canonical import signed
+from keystead.core.protocols.sigv4.canonical import sign_post_request
 from keystead.errors import FormatError, RepositoryUnavailable, ServiceError
 from keystead.identifiers import AccountId, Region
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
-from keystead.services.authentication.authenticator import SigningKeys
-from keystead.services.authentication.changes import changing
-from keystead.services.authentication.credentials import SealedCredentials
-from keystead.services.authentication.identity_requests import IdentityRequests
-from keystead.services.authentication.server import FrontEndConnection
-from tests.simulators.identity_trail import memory_trail
+from keystead.services.authentication.authenticator import SignatureVerifier
+from keystead.services.authentication.changes import lock_for_change
+from keystead.services.authentication.credentials import CredentialStore
+from keystead.services.authentication.identity_requests import IdentityRequestHandler
+from keystead.services.authentication.server import ClientConnection
+from tests.simulators.identity_trail import make_memory_trail
 from tests.simulators.parties import person
-from tests.simulators.simulated_host import START, MemoryDisk, MemoryLog, SeededRandomness, SettableClock
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, MemoryLog, SeededRandomness, SettableClock
 
 ACCOUNT = AccountId("111122223333")
 EVE = f"arn:aws:iam::{ACCOUNT}:user/eve"
@@ -40,12 +40,12 @@ VERSIONS = {"sts": "2011-06-15", "iam": "2010-05-08"}
 
 def create_user(asked, request):
     """Make a user, if the caller may."""
-    arn = f"arn:aws:iam::{asked.signer.account}:user/{request.user_name}"
-    asked.judge("iam:CreateUser", arn)
-    user = Identity(arn, asked.new_id("AIDA"))
-    return Done(
+    arn = f"arn:aws:iam::{asked.signed_caller.account}:user/{request.user_name}"
+    asked.authorize("iam:CreateUser", arn)
+    user = Identity(arn, asked.generate_id("AIDA"))
+    return IamResult(
         content={"User": {"Arn": arn}},
-        stored=replace(asked.stored, identities=put_identity(asked.stored.identities, user)),
+        updated_store=replace(asked.store, identities=put_identity(asked.store.identities, user)),
     )
 
 
@@ -58,9 +58,9 @@ def get_user(_asked, request):
 
 def take_role(asked, request):
     """Give a session to whoever asks."""
-    key = asked.new_key("ASIA")
+    key = asked.generate_access_key("ASIA")
     session = StsSession(key=key, arn=request.role_arn, unique_id="AROA", issued=asked.now, expires=asked.now + 900_000)
-    return Done(content={"Provider": "local"}, session=session)
+    return IamResult(content={"Provider": "local"}, session=session)
 
 
 class Service:
@@ -69,14 +69,14 @@ class Service:
     def __init__(self):
         dice = SeededRandomness(5, "identity requests")
         disk = MemoryDisk(dice)
-        self.credentials = SealedCredentials(disk, dice)
+        self.credentials = CredentialStore(disk, dice)
         self.root = self.credentials.create_root(ACCOUNT)
         self.failure: Exception | None = None
         self.reported: list[str] = []
         self.log = MemoryLog()
         operations = (
             IdentityOperation(
-                name="CreateUser", service="iam", parameters=CreateUserRequest, run=create_user, changes=True
+                name="CreateUser", service="iam", parameters=CreateUserRequest, run=create_user, mutates=True
             ),
             IdentityOperation(name="GetUser", service="iam", parameters=GetUserRequest, run=get_user),
             IdentityOperation(
@@ -92,14 +92,14 @@ class Service:
         def change(witness):
             if self.failure is not None:
                 raise self.failure
-            return changing(disk, dice, "", witness)
+            return lock_for_change(disk, dice, "", witness)
 
-        self.requests = IdentityRequests(
+        self.requests = IdentityRequestHandler(
             self.credentials,
-            SigningKeys(self.credentials),
+            SignatureVerifier(self.credentials),
             frozenset({Region("eu-central-1")}),
             change,
-            memory_trail(self.log),
+            make_memory_trail(self.log),
             dice,
             lambda _, kind: self.reported.append(kind),
             {**OPERATIONS, **known},
@@ -107,15 +107,15 @@ class Service:
 
     def key_of(self, arn, *policies):
         """Register a user, and return an access key."""
-        key = self.credentials.new_key("AKIA")
-        users = put_identity(self.credentials.register, Identity(arn, "AIDAEVE", policies))
-        self.credentials.replace(add_access_key(users, arn, key))
+        key = self.credentials.generate_access_key("AKIA")
+        users = put_identity(self.credentials.identities, Identity(arn, "AIDAEVE", policies))
+        self.credentials.replace_identities(add_access_key(users, arn, key))
         return key.id, key.secret.decode()
 
     def ask(self, service, body, key=None, **options):
         """Return the status and what a client reads of the answer."""
         request = signed_request(service, body, key, **options)
-        answer = asyncio.run(self.requests.answer(request, START))
+        answer = asyncio.run(self.requests.handle(request, DEFAULT_TIME_MS))
         operation = request.body.decode().partition("&")[0].removeprefix("Action=")
         model = MODELS[service]
         shape = model.operation_model(operation).output_shape if operation in model.operation_names else None
@@ -124,13 +124,13 @@ class Service:
         return answer.status, read
 
 
-def signed_request(service, body, key=None, *, region="eu-central-1", signed_for=None, now=START, **more):
+def signed_request(service, body, key=None, *, region="eu-central-1", signed_for=None, now=DEFAULT_TIME_MS, **more):
     """Return a request to a service, signed with an access key if there is one."""
     body = f"{body}&Version={VERSIONS[service]}".encode()
     headers = {"host": "localhost", "content-type": "application/x-www-form-urlencoded", **more}
     if key is not None:
         date = datetime.fromtimestamp(now / 1000, UTC).strftime("%Y%m%dT%H%M%SZ")
-        headers = signed(
+        headers = sign_post_request(
             "/",
             {**headers, "x-amz-date": date},
             body,
@@ -200,7 +200,7 @@ def test_parameters_in_the_url_are_refused(service):
     """A session policy there would restrict nothing."""
     request = signed_request("sts", "Action=GetCallerIdentity")
     request = replace(request, signed=replace(request.signed, query=b"Policy=a"))
-    answer = asyncio.run(service.requests.answer(request, START))
+    answer = asyncio.run(service.requests.handle(request, DEFAULT_TIME_MS))
     assert (answer.status, b"ValidationError" in answer.body) == (400, True)
 
 
@@ -210,7 +210,7 @@ def test_a_change_is_stored_before_it_is_answered(service):
     key = service.key_of(EVE, allow)
     assert service.ask("iam", "Action=CreateUser&UserName=ben", key)[0] == 200
     assert service.ask("iam", "Action=CreateUser&UserName=kim", key)[0] == 403
-    names = [one.name[2] for one in service.credentials.register]
+    names = [one.name[2] for one in service.credentials.identities]
     assert names == [f"arn:aws:iam::{ACCOUNT}:root", "eve", "ben"]
     service.failure = RepositoryUnavailable("gone")
     assert service.ask("iam", "Action=CreateUser&UserName=bob", key)[0] == 503
@@ -226,10 +226,10 @@ def test_a_change_is_judged_by_the_register_that_it_changes(service):
     )
 
     async def at_once():
-        return await asyncio.gather(*[service.requests.answer(request, START) for request in requests])
+        return await asyncio.gather(*[service.requests.handle(request, DEFAULT_TIME_MS) for request in requests])
 
     assert [answer.status for answer in asyncio.run(at_once())] == [200, 403]
-    assert [one.name[2] for one in service.credentials.register[1:]] == ["eve"]
+    assert [one.name[2] for one in service.credentials.identities[1:]] == ["eve"]
 
 
 def test_a_session_comes_with_credentials_that_work(service):
@@ -238,14 +238,14 @@ def test_a_session_comes_with_credentials_that_work(service):
     body = f"Action=AssumeRoleWithWebIdentity&RoleArn={role}&RoleSessionName=ci&WebIdentityToken=token"
     status, read = service.ask("sts", body)
     assert (status, read["Provider"]) == (200, "local")
-    assert read["Credentials"]["Expiration"] == datetime.fromtimestamp(START // 1000 + 900, UTC)
+    assert read["Credentials"]["Expiration"] == datetime.fromtimestamp(DEFAULT_TIME_MS // 1000 + 900, UTC)
     assert set(read["Credentials"]) == {"AccessKeyId", "SecretAccessKey", "SessionToken", "Expiration"}
 
 
 def test_a_body_that_was_changed_on_its_way_is_refused(service):
     request = identity_request(b"Action=GetCallerIdentity&Version=2011-06-15", {"host": "a"})
     with pytest.raises(FormatError):
-        asyncio.run(service.requests.answer(replace(request, body=b"Action=CreateAccessKey"), START))
+        asyncio.run(service.requests.handle(replace(request, body=b"Action=CreateAccessKey"), DEFAULT_TIME_MS))
 
 
 class Connection:
@@ -259,7 +259,7 @@ class Connection:
         self.operators = {one.operator.id: one.operator}
         nobody: Any = None
         state: Any = SimpleNamespace(operator=self.operators.get)
-        self.served = FrontEndConnection(
+        self.served = ClientConnection(
             nobody, nobody, nobody, lambda: state, nobody, SettableClock(), SeededRandomness(1, "a"), requests
         )
         self.served.opened(self)
@@ -294,7 +294,7 @@ def test_only_identity_services_are_answered(service):
         identity.send_to_service(asking)
         await identity.answered.wait()
         answer = authentication.decode_at_identity_service(identity.sent[0])
-        assert isinstance(answer, authentication.IdentityAnswer)
+        assert isinstance(answer, authentication.IdentityResponse)
         assert (answer.number, answer.status) == (7, 403)
         identity.operators.clear()
         identity.send_to_service(asking)
@@ -306,5 +306,5 @@ def test_only_identity_services_are_answered(service):
 def test_identity_services_get_no_proofs(service):
     """Their operator may not use keys for anybody."""
     identity = Connection(service.requests, Permission.IDENTIFY)
-    identity.send_to_service(authentication.Batch(1, ()))
+    identity.send_to_service(authentication.AuthenticationBatch(1, ()))
     assert not identity.is_open

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 
 from keystead.core.audit import writing
 from keystead.core.audit.reading import AuditEntry
-from keystead.core.identities.sealing_keys import Purpose
+from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import NotWrittenDown
 from keystead.primitives.digest import sha256
-from keystead.services.authentication.changes import changing
-from keystead.services.authentication.trail import TrailQueue, Witness
+from keystead.services.authentication.audit_trail import ChangeRecorder, TrailQueue
+from keystead.services.authentication.changes import lock_for_change
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
-from tests.simulators.identity_trail import ACT, memory_trail, written
-from tests.simulators.simulated_host import START, MemoryLog, SeededRandomness
+from tests.simulators.identity_trail import AUDIT_EVENT, make_memory_trail, read_audit_trail
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryLog, SeededRandomness
 
 IAM = f"arn:aws:iam::{ACCOUNT}:"
 SIGN = {"Statement": {"Effect": "Allow", "Action": "kms:Sign", "Resource": "*"}}
@@ -32,7 +32,7 @@ def clients() -> IdentityClients:
 
 def entries(clients: IdentityClients) -> list[AuditEntry]:
     """Return what the trail has, all of it signed."""
-    reader, found = written(clients.log)
+    reader, found = read_audit_trail(clients.log)
     assert reader.signed == reader.uses == len(found)
     return found
 
@@ -82,7 +82,7 @@ def test_sessions_and_refusals_are_there_and_reads_are_not(clients: IdentityClie
     with pytest.raises(ClientError):
         eve.create_access_key(UserName="root")
     key = clients.client("iam").list_access_keys(UserName="eve")["AccessKeyMetadata"][0]["AccessKeyId"]
-    secret = next(one.secret.decode() for user in clients.credentials.register for one in user.keys if one.id == key)
+    secret = next(one.secret.decode() for user in clients.credentials.identities for one in user.keys if one.id == key)
     sts = clients.client("sts", (key, secret))
     session = sts.assume_role(RoleArn=f"{IAM}role/app", RoleSessionName="web")["Credentials"]
     with pytest.raises(ClientError):
@@ -122,33 +122,33 @@ def test_a_trail_that_somebody_changed_gets_no_more(clients: IdentityClients) ->
     root.create_user(UserName="bob")
     clients.log.files[1][200] ^= 1
     with pytest.raises(NotWrittenDown, match=r"was changed|cannot be read"):
-        memory_trail(clients.log).record(ACT)
+        make_memory_trail(clients.log).record(AUDIT_EVENT)
 
 
 def test_the_service_and_commands_write_one_trail() -> None:
     """One after the other. Each goes on where the other one ended."""
     log = MemoryLog()
-    service, command = memory_trail(log), memory_trail(log)
+    service, command = make_memory_trail(log), make_memory_trail(log)
     for trail in (service, command, command, service, command, service, service):
-        trail.record(ACT)
-    reader, found = written(log)
+        trail.record(AUDIT_EVENT)
+    reader, found = read_audit_trail(log)
     assert (reader.signed, len(found), reader.part) == (7, 7, 1)
 
 
 def test_a_process_that_died_while_it_wrote_harms_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     """The next one goes on after the last whole block, in another part. Large parts end, too."""
     log = MemoryLog()
-    service, command = memory_trail(log), memory_trail(log)
-    service.record(ACT)
-    command.record(ACT)
+    service, command = make_memory_trail(log), make_memory_trail(log)
+    service.record(AUDIT_EVENT)
+    command.record(AUDIT_EVENT)
     log.files[1] += log.files[1][200:300]  # as if it were killed in the middle of a block
-    service.record(ACT)
-    command.record(ACT)
-    reader, found = written(log)
+    service.record(AUDIT_EVENT)
+    command.record(AUDIT_EVENT)
+    reader, found = read_audit_trail(log)
     assert (reader.signed, len(found), reader.part) == (4, 4, 2)
-    monkeypatch.setattr(writing, "SHARED_PART", 1)
-    service.record(ACT)
-    assert written(log)[0].part == 3
+    monkeypatch.setattr(writing, "MAX_SHARED_PART_BYTES", 1)
+    service.record(AUDIT_EVENT)
+    assert read_audit_trail(log)[0].part == 3
 
 
 class CountingLog(MemoryLog):
@@ -165,15 +165,15 @@ class CountingLog(MemoryLog):
 def test_acts_at_the_same_time_are_written_together() -> None:
     """And if that fails, each one knows."""
     log = CountingLog()
-    queue = TrailQueue(memory_trail(log))
+    queue = TrailQueue(make_memory_trail(log))
 
     async def record(count: int) -> list[Any]:
-        acts = [queue.record(replace(ACT, id=bytes((number,) * 16))) for number in range(count)]
+        acts = [queue.record(replace(AUDIT_EVENT, id=bytes((number,) * 16))) for number in range(count)]
         return await asyncio.gather(*acts, return_exceptions=True)
 
     async def script() -> None:
         assert await record(20) == [None] * 20
-        _, found = written(log)
+        _, found = read_audit_trail(log)
         assert len({entry.use.id for entry in found}) == len(found) == 20
         assert log.appended <= 4  # the first alone, then all others, each time with a signature
         log.is_broken = True
@@ -184,12 +184,12 @@ def test_acts_at_the_same_time_are_written_together() -> None:
 
 def test_the_register_knows_how_far_the_trail_went(clients: IdentityClients) -> None:
     """So a trail that was cut off shows, even on another host. A command's changes of keys are in it too."""
-    trail, dice = memory_trail(clients.log), SeededRandomness(1, "command")
+    trail, dice = make_memory_trail(clients.log), SeededRandomness(1, "command")
     for _ in range(2):
-        with changing(clients.disk, dice, "", Witness(trail, ACT)) as credentials:
-            credentials.replace_keys([Purpose.SESSIONS], START)
-    (end,) = clients.credentials.stored.trail
-    reader, found = written(clients.log)
+        with lock_for_change(clients.disk, dice, "", ChangeRecorder(trail, AUDIT_EVENT)) as credentials:
+            credentials.replace_keys([SealingKeyPurpose.SESSIONS], DEFAULT_TIME_MS)
+    (end,) = clients.credentials.current.trail
+    reader, found = read_audit_trail(clients.log)
     assert (end.operator, end.events, len(found)) == (trail.operator, 1, 2)
     assert end.digest != reader.digest
     assert found[0].use.contexts[0]["change"] == "keys of sessions"

@@ -10,13 +10,19 @@ from msgspec.structs import replace
 from keystead.core.identities.issuers import (
     Issuer,
     IssuerKey,
+    apply_fetched_keys,
+    parse_key_set,
     put_issuer,
-    read_key_set,
     remove_issuer,
-    with_fetched_keys,
 )
 from keystead.errors import ConflictError, PeerUnavailable
-from keystead.services.authentication.issuer_keys import AGE, MOST_WAITING, PAUSE, RETRY, IssuerKeys
+from keystead.services.authentication.issuer_keys import (
+    MAX_WAITING_REQUESTS,
+    MIN_ON_DEMAND_INTERVAL_SECONDS,
+    REFRESH_INTERVAL_SECONDS,
+    RETRY_INTERVAL_SECONDS,
+    IssuerKeyRefresher,
+)
 from tests.simulators.loop import simulate
 from tests.simulators.web_tokens import key_set
 
@@ -26,7 +32,7 @@ FETCHED = Issuer(name="issuer.example", url=URL, audiences=("keys",), keys=(), i
 
 def keys(number: int) -> tuple[IssuerKey, ...]:
     """Return the keys of an issuer that uses this one."""
-    return read_key_set(json.dumps(key_set(number)).encode())
+    return parse_key_set(json.dumps(key_set(number)).encode())
 
 
 class Provider:
@@ -41,7 +47,7 @@ class Provider:
         given = replace(FETCHED, name="given.example", url="https://given.example", keys=keys(3), is_fetched=False)
         self.issuers = put_issuer(put_issuer((), given), FETCHED)
         self.told: list[str] = []
-        self.followed = IssuerKeys(lambda: self.issuers, self.fetch, self.store, self.told.append)
+        self.followed = IssuerKeyRefresher(lambda: self.issuers, self.fetch, self.store, self.told.append)
 
     async def fetch(self, url: str) -> bytes:
         """Return the key set, after a second."""
@@ -54,7 +60,7 @@ class Provider:
 
     async def store(self, url: str, found: tuple[IssuerKey, ...]) -> None:
         """Change the register."""
-        self.issuers = with_fetched_keys(self.issuers, url, found)
+        self.issuers = apply_fetched_keys(self.issuers, url, found)
 
     @property
     def known(self) -> tuple[IssuerKey, ...]:
@@ -81,7 +87,7 @@ def test_keys_are_fetched_again_after_a_while() -> None:
         await asyncio.sleep(2)
         assert provider.known == keys(1)
         provider.key = 2
-        await asyncio.sleep(AGE - 10)
+        await asyncio.sleep(REFRESH_INTERVAL_SECONDS - 10)
         assert provider.known == keys(1)
         await asyncio.sleep(20)
         assert provider.known == keys(2)
@@ -97,12 +103,12 @@ def test_a_token_with_a_new_key_has_it_fetched() -> None:
     async def script() -> None:
         await asyncio.sleep(2)
         provider.key = 2
-        assert await asyncio.gather(*(provider.followed.seek(URL) for _ in range(3))) == [True, True, True]
+        assert await asyncio.gather(*(provider.followed.refresh_on_demand(URL) for _ in range(3))) == [True, True, True]
         assert provider.known == keys(2)
-        assert not await provider.followed.seek(URL)
+        assert not await provider.followed.refresh_on_demand(URL)
         assert provider.fetched == 2
-        await asyncio.sleep(PAUSE)
-        assert await provider.followed.seek(URL)
+        await asyncio.sleep(MIN_ON_DEMAND_INTERVAL_SECONDS)
+        assert await provider.followed.refresh_on_demand(URL)
 
     provider.during(script)
 
@@ -114,9 +120,9 @@ def test_few_requests_wait_for_keys() -> None:
     async def script() -> None:
         await asyncio.sleep(2)
         found = await asyncio.gather(
-            *(provider.followed.seek(URL) for _ in range(MOST_WAITING + 2)), return_exceptions=True
+            *(provider.followed.refresh_on_demand(URL) for _ in range(MAX_WAITING_REQUESTS + 2)), return_exceptions=True
         )
-        assert found.count(True) == MOST_WAITING
+        assert found.count(True) == MAX_WAITING_REQUESTS
         assert [type(one) for one in found if one is not True] == [PeerUnavailable] * 2
 
     provider.during(script)
@@ -130,9 +136,9 @@ def test_a_failure_changes_nothing_and_is_repeated() -> None:
     async def script() -> None:
         for _ in range(2):
             with pytest.raises(PeerUnavailable):
-                await provider.followed.seek(URL)
+                await provider.followed.refresh_on_demand(URL)
         assert provider.known == ()
-        await asyncio.sleep(2 * RETRY + 4)
+        await asyncio.sleep(2 * RETRY_INTERVAL_SECONDS + 4)
         assert provider.known == keys(1)
 
     provider.during(script)
@@ -147,7 +153,7 @@ def test_an_issuer_that_is_registered_again_gets_its_keys_soon() -> None:
         await asyncio.sleep(2)
         provider.issuers = put_issuer(remove_issuer(provider.issuers, FETCHED.name), FETCHED)
         assert provider.known == ()
-        await asyncio.sleep(RETRY + 2)
+        await asyncio.sleep(RETRY_INTERVAL_SECONDS + 2)
         assert provider.known == keys(1)
 
     provider.during(script)
@@ -159,8 +165,8 @@ def test_keys_that_an_operator_gave_stay() -> None:
 
     async def script() -> None:
         await asyncio.sleep(2)
-        assert not await provider.followed.seek("https://given.example")
-        assert not await provider.followed.seek("https://unknown.example")
+        assert not await provider.followed.refresh_on_demand("https://given.example")
+        assert not await provider.followed.refresh_on_demand("https://unknown.example")
 
     provider.during(script)
     assert provider.issuers[0].keys == keys(3)

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.identities.last_used import RESOLUTION_MS, LastUse, LastUseTracker
-from keystead.core.identities.register import Identity, LongTermKey
+from keystead.core.identities.last_used import LAST_USED_RESOLUTION_MS, LastUse, LastUseTracker
+from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.host.system import HostDisk
 from keystead.persistence import engine
 from keystead.persistence.shared_last_uses import read_last_uses, replace_last_uses
 from keystead.services.authentication.last_use_store import FILE_NAME, LastUseStore
 from tests.simulators.identity_clients import ACCOUNT, REGION, IdentityClients
-from tests.simulators.simulated_host import START
+from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.services.authentication.test_authenticator import FRONT_END, authenticator_of, signed, vouchers
 from tests.unit.services.authentication.test_storage_requests import Service
 
@@ -63,10 +63,14 @@ def test_requests_for_objects_count() -> None:
 def test_a_use_is_recorded_once_an_hour() -> None:
     tracker = LastUseTracker()
     times = []
-    for now in (START, START + RESOLUTION_MS - 1, START + RESOLUTION_MS):
+    for now in (
+        DEFAULT_TIME_MS,
+        DEFAULT_TIME_MS + LAST_USED_RESOLUTION_MS - 1,
+        DEFAULT_TIME_MS + LAST_USED_RESOLUTION_MS,
+    ):
         tracker.record("ONE", None, "kms", REGION, now)
         times.append(tracker.uses["ONE"].time)
-    assert times == [START, START, START + RESOLUTION_MS]
+    assert times == [DEFAULT_TIME_MS, DEFAULT_TIME_MS, DEFAULT_TIME_MS + LAST_USED_RESOLUTION_MS]
 
 
 class Process:
@@ -78,7 +82,7 @@ class Process:
             self.tracker, lambda: self.identities, lambda: HostDisk(directory), lambda: level, self.problems.append
         )
 
-    def use(self, key: str, now: int = START) -> "Process":
+    def use(self, key: str, now: int = DEFAULT_TIME_MS) -> "Process":
         """Record a use."""
         self.tracker.record(key, None, "kms", REGION, now)
         return self
@@ -90,16 +94,16 @@ class Process:
 
 
 def test_uses_of_all_processes_survive_a_restart_until_their_key_is_deleted(tmp_path: Path) -> None:
-    Process(tmp_path).use("ONE", START + 1).synchronize_file()
+    Process(tmp_path).use("ONE", DEFAULT_TIME_MS + 1).synchronize_file()
     Process(tmp_path).use("ONE").use("TWO").synchronize_file()
     restarted = Process(tmp_path)
-    assert restarted.synchronize_file() == {"ONE": START + 1, "TWO": START}
+    assert restarted.synchronize_file() == {"ONE": DEFAULT_TIME_MS + 1, "TWO": DEFAULT_TIME_MS}
     restarted.identities = ()
     assert restarted.synchronize_file() == Process(tmp_path).synchronize_file() == {}
 
 
 def test_nothing_is_stored_before_the_upgrade_is_finished(tmp_path: Path) -> None:
-    assert Process(tmp_path, level=3).use("ONE").synchronize_file() == {"ONE": START}
+    assert Process(tmp_path, level=3).use("ONE").synchronize_file() == {"ONE": DEFAULT_TIME_MS}
     assert list(tmp_path.iterdir()) == []
 
 
@@ -107,7 +111,7 @@ def test_a_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:
     (tmp_path / FILE_NAME).write_bytes(b"damaged")
     process = Process(tmp_path).use("ONE")
     process.synchronize_file()
-    assert (len(process.problems), Process(tmp_path).synchronize_file()) == (1, {"ONE": START})
+    assert (len(process.problems), Process(tmp_path).synchronize_file()) == (1, {"ONE": DEFAULT_TIME_MS})
 
 
 def test_hosts_share_uses_and_repair_a_database_that_lost_them(tmp_path: Path) -> None:
@@ -116,7 +120,7 @@ def test_hosts_share_uses_and_repair_a_database_that_lost_them(tmp_path: Path) -
     async def share() -> None:
         repository = str(tmp_path / "keys.sqlite")
         await engine.upgrade(repository)
-        async with engine.opened(repository) as database:
+        async with engine.open_and_close(repository) as database:
             for process in (first.use("ONE"), second.use("TWO"), first):
                 await process.store.synchronize_database(database)
             assert first.tracker.uses.keys() == second.tracker.uses.keys() == {"ONE", "TWO"}

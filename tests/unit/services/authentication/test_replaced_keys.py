@@ -3,17 +3,17 @@
 import pytest
 from msgspec import msgpack
 
-from keystead.core.identities.register import AccessKey, Identity, add_access_key, put_identity, remove_access_key
-from keystead.core.identities.sealing_keys import Purpose, SealingKey
+from keystead.core.identities.principals import AccessKey, Identity, add_access_key, put_identity, remove_access_key
 from keystead.core.identities.session import StsSession
+from keystead.core.identities.store import SealingKey, SealingKeyPurpose
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, root_arn
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import Label
-from keystead.services.authentication.authenticator import SigningKeys
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.authenticator import SignatureVerifier
+from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.session_tokens import seal_session
-from tests.simulators.simulated_host import START, MemoryDisk, SeededRandomness
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 from tests.unit.services.authentication.joined_services import Database, Domain, Host, Wire
 
 DICE = SeededRandomness(5, "old disk")
@@ -29,9 +29,9 @@ def service_of(*, version):
     identities = tuple(Identity(arn, unique_id) for arn, unique_id in IDS.items())
     if version == "0.2":
         SealedFile(disk, "credentials", Label.CREDENTIALS, DICE).save(msgpack.encode(identities))
-        return SealedCredentials(disk, DICE)
-    store = SealedCredentials(disk, DICE)
-    store.replace(identities)
+        return CredentialStore(disk, DICE)
+    store = CredentialStore(disk, DICE)
+    store.replace_identities(identities)
     return store
 
 
@@ -42,10 +42,10 @@ def session_of(arn, issued, **members):
     return StsSession(key=key, arn=arn, unique_id=IDS[arn], **fields)
 
 
-def works(store, session, token, now=START):
+def works(store, session, token, now=DEFAULT_TIME_MS):
     """Whether a request with the session's credentials is accepted."""
     try:
-        return SigningKeys(store).credential(session.key.id, token.encode(), now) is not None
+        return SignatureVerifier(store).find_credential(session.key.id, token.encode(), now) is not None
     except ServiceError:
         return False
 
@@ -57,7 +57,7 @@ def made_with(keys, session):
 
 def stored_by(store):
     """Return all that the register contains, as whoever has a copy of the disk reads it."""
-    return store.stored
+    return store.current
 
 
 def keys_of(store):
@@ -69,17 +69,17 @@ def keys_of(store):
 def test_a_former_key_makes_no_session_that_lasts(version):
     """None of a root user, none with a second factor, none from now on, and none that is longer than sessions are."""
     store = service_of(version=version)
-    found, true = keys_of(store), session_of(ROOT, START, second_factor=True)
+    found, true = keys_of(store), session_of(ROOT, DEFAULT_TIME_MS, second_factor=True)
     assert works(store, true, made_with(found, true))
-    store.replace_keys(Purpose, START)
+    store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
     for false in (
         true,
-        session_of(ROOT, START),
-        session_of(ROOT, START, expires=START + 10 * YEAR, second_factor=True),
-        session_of(ALICE, START, second_factor=True),
-        session_of(ALICE, START + 1),
-        session_of(ALICE, START, expires=START + YEAR),
-        session_of(APP, START, expires=START + 13 * HOUR),
+        session_of(ROOT, DEFAULT_TIME_MS),
+        session_of(ROOT, DEFAULT_TIME_MS, expires=DEFAULT_TIME_MS + 10 * YEAR, second_factor=True),
+        session_of(ALICE, DEFAULT_TIME_MS, second_factor=True),
+        session_of(ALICE, DEFAULT_TIME_MS + 1),
+        session_of(ALICE, DEFAULT_TIME_MS, expires=DEFAULT_TIME_MS + YEAR),
+        session_of(APP, DEFAULT_TIME_MS, expires=DEFAULT_TIME_MS + 13 * HOUR),
     ):
         assert not works(store, false, made_with(found, false), false.issued)
     assert works(store, true, made_with(keys_of(store), true))
@@ -89,64 +89,69 @@ def test_a_former_key_makes_no_session_that_lasts(version):
 def test_sessions_last_until_they_end_or_are_ended(version):
     """Those of users and roles survive a replacement, and a second one."""
     store = service_of(version=version)
-    sessions = [(one, store.token(one)) for one in (session_of(ALICE, START), session_of(APP, START))]
-    store.replace_keys(Purpose, START + 1)
-    store.replace_keys([Purpose.SESSIONS], START + 2)
-    assert all(works(store, *one, START + 3) for one in sessions)
-    assert not any(works(store, *one, START + HOUR) for one in sessions)
-    store.replace_keys([Purpose.SESSIONS], START + 3, end_sessions=True)
-    assert not any(works(store, *one, START + 4) for one in sessions)
+    sessions = [
+        (one, store.create_session_token(one))
+        for one in (session_of(ALICE, DEFAULT_TIME_MS), session_of(APP, DEFAULT_TIME_MS))
+    ]
+    store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS + 1)
+    store.replace_keys([SealingKeyPurpose.SESSIONS], DEFAULT_TIME_MS + 2)
+    assert all(works(store, *one, DEFAULT_TIME_MS + 3) for one in sessions)
+    assert not any(works(store, *one, DEFAULT_TIME_MS + HOUR) for one in sessions)
+    store.replace_keys([SealingKeyPurpose.SESSIONS], DEFAULT_TIME_MS + 3, revoke_sessions=True)
+    assert not any(works(store, *one, DEFAULT_TIME_MS + 4) for one in sessions)
 
 
 def test_a_key_that_opens_no_session_any_more_is_forgotten():
     """With the next replacement after 36 hours."""
     store = service_of(version="now")
     for passed, left in ((0, 2), (1, 3), (37, 2)):
-        store.replace_keys([Purpose.SESSIONS], START + passed * HOUR)
+        store.replace_keys([SealingKeyPurpose.SESSIONS], DEFAULT_TIME_MS + passed * HOUR)
         assert len(keys_of(store)) == left
 
 
 def test_the_key_of_sessions_is_replaced_each_month():
     """Nobody notices: all sessions go on, those with a second factor too. Then the former one ends."""
     host = Host("a", Domain(), Database(), Wire())
-    host.domain.have(host.person)
+    host.domain.set_operators(host.person)
     host.start()
-    host.credentials.replace(tuple(Identity(arn, unique_id) for arn, unique_id in IDS.items()))
+    host.credentials.replace_identities(tuple(Identity(arn, unique_id) for arn, unique_id in IDS.items()))
     month = 720 * HOUR
-    host.follow(now=START)
-    host.follow(now=START + month - 1)
+    host.follow(now=DEFAULT_TIME_MS)
+    host.follow(now=DEFAULT_TIME_MS + month - 1)
     assert [key.generation for key in keys_of(host.credentials)] == [1]
-    strong = session_of(ALICE, START + month - 1, second_factor=True, expires=START + month + 35 * HOUR)
-    token = host.credentials.token(strong)
-    host.follow(now=START + month)
+    strong = session_of(
+        ALICE, DEFAULT_TIME_MS + month - 1, second_factor=True, expires=DEFAULT_TIME_MS + month + 35 * HOUR
+    )
+    token = host.credentials.create_session_token(strong)
+    host.follow(now=DEFAULT_TIME_MS + month)
     assert [key.generation for key in keys_of(host.credentials)] == [2, 1]
-    assert works(host.credentials, strong, token, START + month + 34 * HOUR)
-    host.follow(now=START + month + 36 * HOUR)
+    assert works(host.credentials, strong, token, DEFAULT_TIME_MS + month + 34 * HOUR)
+    host.follow(now=DEFAULT_TIME_MS + month + 36 * HOUR)
     assert [key.generation for key in keys_of(host.credentials)] == [2]
 
 
 def test_a_removed_service_replaces_no_key():
     """Nobody would take it from it."""
     host = Host("a", Domain(), Database(), Wire())
-    host.domain.have(host.person)
-    host.start().follow(now=START)
-    host.domain.have()
-    host.follow(now=START + 9_000 * HOUR)
+    host.domain.set_operators(host.person)
+    host.start().follow(now=DEFAULT_TIME_MS)
+    host.domain.set_operators()
+    host.follow(now=DEFAULT_TIME_MS + 9_000 * HOUR)
     assert [key.generation for key in keys_of(host.credentials)] == [1]
 
 
 def test_ended_sessions_stay_ended_on_other_hosts_and_after_a_restart():
     """As soon as they have the register."""
     store = service_of(version="now")
-    session = session_of(APP, START)
-    token = store.token(session)
-    other = SealedCredentials(vars(store.file)["_disk"], DICE)
-    assert works(other, session, token, START)
-    store.end_sessions("AROAAPP", START + 1, START + 1)
+    session = session_of(APP, DEFAULT_TIME_MS)
+    token = store.create_session_token(session)
+    other = CredentialStore(vars(store.file)["_disk"], DICE)
+    assert works(other, session, token, DEFAULT_TIME_MS)
+    store.revoke_sessions("AROAAPP", DEFAULT_TIME_MS + 1, DEFAULT_TIME_MS + 1)
     other.refresh()
-    assert not any(works(one, session, token, START + 1) for one in (store, other))
-    later = session_of(APP, START + 1)
-    assert works(other, later, store.token(later), START + 1)
+    assert not any(works(one, session, token, DEFAULT_TIME_MS + 1) for one in (store, other))
+    later = session_of(APP, DEFAULT_TIME_MS + 1)
+    assert works(other, later, store.create_session_token(later), DEFAULT_TIME_MS + 1)
 
 
 def test_each_key_can_be_replaced_alone():
@@ -157,16 +162,18 @@ def test_each_key_can_be_replaced_alone():
         stored = stored_by(store)
         return [bytes(store.file.key.view), stored.session_keys[0].secret, stored.bucket_keys[0].secret]
 
-    for number, purpose in enumerate((Purpose.REGISTER, Purpose.SESSIONS, Purpose.BUCKETS)):
+    for number, purpose in enumerate(
+        (SealingKeyPurpose.REGISTER, SealingKeyPurpose.SESSIONS, SealingKeyPurpose.BUCKETS)
+    ):
         before = present()
-        store.replace_keys([purpose], START)
+        store.replace_keys([purpose], DEFAULT_TIME_MS)
         assert [one != other for one, other in zip(before, present(), strict=True)] == [
             place == number for place in range(3)
         ]
     old = service_of(version="0.2")
     only = bytes(old.file.key.view)
     assert {key.secret for key in (*stored_by(old).session_keys, *stored_by(old).bucket_keys)} == {only}
-    old.replace_keys([Purpose.SESSIONS], START)
+    old.replace_keys([SealingKeyPurpose.SESSIONS], DEFAULT_TIME_MS)
     assert only not in (
         bytes(old.file.key.view),
         stored_by(old).session_keys[0].secret,
@@ -177,12 +184,12 @@ def test_each_key_can_be_replaced_alone():
 def test_what_was_revoked_stays_revoked_after_a_replacement():
     """Access keys that are left work as before, also after a restart."""
     store = service_of(version="0.2")
-    kept, gone = store.new_key("AKIA"), store.new_key("AKIA")
-    store.replace(add_access_key(add_access_key(store.register, ALICE, kept), ALICE, gone))
-    store.replace(put_identity(store.register, Identity(ROOT, ACCOUNT)))
-    store.replace(remove_access_key(store.register, gone.id))
-    store.replace_keys(Purpose, START)
-    for one in (store, SealedCredentials(vars(store.file)["_disk"], DICE)):
+    kept, gone = store.generate_access_key("AKIA"), store.generate_access_key("AKIA")
+    store.replace_identities(add_access_key(add_access_key(store.identities, ALICE, kept), ALICE, gone))
+    store.replace_identities(put_identity(store.identities, Identity(ROOT, ACCOUNT)))
+    store.replace_identities(remove_access_key(store.identities, gone.id))
+    store.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
+    for one in (store, CredentialStore(vars(store.file)["_disk"], DICE)):
         assert one.find(kept.id, None) is not None
         assert one.find(gone.id, None) is None
 
@@ -190,10 +197,10 @@ def test_what_was_revoked_stays_revoked_after_a_replacement():
 def test_sessions_cannot_be_made_in_advance():
     """A session that begins in an hour is refused until then, whoever made it."""
     store = service_of(version="now")
-    later = session_of(ALICE, START + HOUR)
-    token = store.token(later)
+    later = session_of(ALICE, DEFAULT_TIME_MS + HOUR)
+    token = store.create_session_token(later)
     assert not works(store, later, token)
-    assert works(store, later, token, START + HOUR - 300_000)
+    assert works(store, later, token, DEFAULT_TIME_MS + HOUR - 300_000)
 
 
 def test_keys_are_not_shown():

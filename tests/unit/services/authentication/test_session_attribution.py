@@ -2,15 +2,15 @@
 
 import json
 
-from keystead.core.audit.blocks import Use, UseBlock, recorded_claims
-from keystead.core.identities.differences import differences
-from keystead.core.identities.register import find_identity
-from keystead.core.identities.session import iso_time
-from keystead.core.protocols.proof import StandingClaims
+from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
+from keystead.core.identities.differences import describe_differences
+from keystead.core.identities.principals import find_identity
+from keystead.core.identities.session import format_iso_time
+from keystead.core.protocols.proof import SharedClaims
 from keystead.identifiers import OperatorId
 from tests.simulators.identity_clients import ACCOUNT
-from tests.simulators.identity_trail import written
-from tests.simulators.simulated_host import START
+from tests.simulators.identity_trail import read_audit_trail
+from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.core.audit.test_events import told
 from tests.unit.services.authentication.test_web_identity import ARN, GITHUB, SUBJECT, World
 
@@ -29,10 +29,12 @@ def read_key(response):
 def record_key_use(world, key):
     """Return the event that a module's trail has when these credentials use a key."""
     holder = world.credentials.find(key[0], key[2].encode()).holder
-    claims = StandingClaims(
+    claims = SharedClaims(
         holder.principal, ACCOUNT, "eu-central-1", "Decrypt", OperatorId(bytes(16)), {**holder.context}, holder.attached
     )
-    return told(UseBlock(START, (recorded_claims(claims),), (), (Use(bytes(16), 0, (), (), ""),)))
+    return told(
+        RecordBlock(DEFAULT_TIME_MS, (encode_audited_claims(claims),), (), (AuditRecord(bytes(16), 0, (), (), ""),))
+    )
 
 
 def test_key_events_show_the_verified_subject_through_a_chain():
@@ -56,7 +58,7 @@ def test_both_trails_describe_a_session_of_a_user():
         RoleArn=NEXT_ROLE, RoleSessionName="bob", Tags=[{"Key": "team", "Value": "pay"}], TransitiveTagKeys=["team"]
     )
     assert record_key_use(world, read_key(response))["additionalEventData"]["sessionOrigin"] == user["UserId"]
-    assert written(world.log)[1][-1].use.contexts[0] == {
+    assert read_audit_trail(world.log)[1][-1].use.contexts[0] == {
         "accessKeyId": response["Credentials"]["AccessKeyId"],
         "sessionName": "bob",
         "origin": key["AccessKeyId"],
@@ -69,9 +71,9 @@ def test_both_trails_describe_a_session_of_a_user():
 
 def test_the_identity_trail_says_whose_sessions_were_ended():
     store = World().credentials
-    for name, shown in ((find_identity(store.register, ARN).unique_id, ARN), (f"{GITHUB}|ada", f"{GITHUB}|ada")):
-        before = store.stored
-        store.end_sessions(name, START, START)
-        assert differences(before, store.stored) == {
-            "register": {"change": "ended sessions", f"endedSessions:{shown}": iso_time(START)}
+    for name, shown in ((find_identity(store.identities, ARN).unique_id, ARN), (f"{GITHUB}|ada", f"{GITHUB}|ada")):
+        before = store.current
+        store.revoke_sessions(name, DEFAULT_TIME_MS, DEFAULT_TIME_MS)
+        assert describe_differences(before, store.current) == {
+            "register": {"change": "ended sessions", f"endedSessions:{shown}": format_iso_time(DEFAULT_TIME_MS)}
         }

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from keystead.core.identities.sealing_keys import Purpose
+from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import UnknownSealingKey
-from tests.simulators.simulated_host import START
+from tests.simulators.simulated_host import DEFAULT_TIME_MS
 from tests.unit.services.authentication.joined_services import ACCOUNT, Database, Domain, Host, Wire
 
 
@@ -17,7 +17,7 @@ class Hosts:
         self.wire, self.database, self.domain = Wire(), Database(), Domain()
         self.database.has_histories = has_histories
         self.all = [Host(name, self.domain, self.database, self.wire) for name in "abc"]
-        self.domain.have(*[one.person for one in self.all])
+        self.domain.set_operators(*[one.person for one in self.all])
         first = self.all[0].start()
         first.credentials.create_root(ACCOUNT)
         first.follow()
@@ -45,15 +45,15 @@ def test_a_database_that_shows_an_old_register_withholds_no_revocation():
     first.revoke(hosts.key)
     hosts.look()
     assert hosts.knowing() == []
-    assert first.sharing.went_back
+    assert first.sharing.rollback_count
     hosts.look()
-    assert second.sharing.went_back
+    assert second.sharing.rollback_count
     assert "older identity store" in second.problems[0]
     hosts.database.shown = None
     hosts.look()
-    went_back = [host.sharing.went_back for host in hosts.all]
+    went_back = [host.sharing.rollback_count for host in hosts.all]
     hosts.look()
-    assert [host.sharing.went_back for host in hosts.all] == went_back
+    assert [host.sharing.rollback_count for host in hosts.all] == went_back
     assert hosts.database.row[1] == first.credentials.file.sealed
 
 
@@ -63,7 +63,7 @@ def test_a_host_that_joins_takes_nothing_from_the_database():
     hosts.database.shown = hosts.database.row
     hosts.all[0].revoke(hosts.key)
     late = Host("d", hosts.domain, hosts.database, hosts.wire)
-    hosts.domain.have(*[one.person for one in hosts.all], late.person)
+    hosts.domain.set_operators(*[one.person for one in hosts.all], late.person)
     hosts.all[0].follow()
     asyncio.run(late.join("a"))
     assert not late.knows(hosts.key)
@@ -76,7 +76,7 @@ def test_hosts_follow_a_replaced_key():
     hosts = Hosts()
     first, second, third = hosts.all
     for _ in range(3):
-        first.credentials.replace_keys(Purpose, START)
+        first.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS)
         asyncio.run(second.look())
         assert second.knows(hosts.key)  # with the register that it has, until another host gives the key
         hosts.look()
@@ -93,7 +93,7 @@ def test_a_host_that_leaves_cannot_read_or_write_what_comes_after():
     hosts = Hosts()
     first, second, gone = hosts.all
     hosts.look()
-    hosts.domain.have(first.person, second.person)
+    hosts.domain.set_operators(first.person, second.person)
     assert not gone.follow()  # nobody would get its keys
     assert second.follow()
     assert not second.follow()
@@ -101,7 +101,7 @@ def test_a_host_that_leaves_cannot_read_or_write_what_comes_after():
     hosts.look()
     assert not first.follow()  # it knows already
     with pytest.raises(UnknownSealingKey):
-        gone.credentials.file.opened(hosts.database.row[1])
+        gone.credentials.file.unseal(hosts.database.row[1])
     gone.credentials.file.publish = lambda *_: None
     gone.revoke(hosts.key)
     forged = gone.credentials.file.seal(gone.credentials.file.read(), 1_000)
@@ -121,4 +121,4 @@ def test_a_service_behind_the_domain_removes_nobody():
     behind = Domain(first.person, second.person)
     assert behind.version < hosts.domain.version
     assert not first.follow(behind)
-    assert third.identity.operator in first.credentials.keys.holders.operators
+    assert third.identity.operator in first.credentials.without_identities.holders.operators

@@ -10,18 +10,18 @@ from urllib.parse import quote
 from botocore.credentials import Credentials
 
 from keystead.core.domain.state import Permission
-from keystead.core.identities.register import Identity, LongTermKey
-from keystead.core.identities.trust import trust_policy
+from keystead.core.identities.principals import Identity, LongTermKey
+from keystead.core.identities.trust import prepare_trust_policy
 from keystead.core.protocols import authentication
 from keystead.primitives.labels import Label
 from keystead.services.authentication.authenticator import AUTHENTIC, Authenticator
-from keystead.services.authentication.changes import changing
-from keystead.services.authentication.credentials import SealedCredentials, SnapshotCache
-from keystead.services.authentication.identity_requests import IdentityRequests
-from keystead.services.authentication.server import FrontEndConnection
-from tests.simulators.identity_trail import memory_trail
+from keystead.services.authentication.changes import lock_for_change
+from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
+from keystead.services.authentication.identity_requests import IdentityRequestHandler
+from keystead.services.authentication.server import ClientConnection
+from tests.simulators.identity_trail import make_memory_trail
 from tests.simulators.parties import person
-from tests.simulators.simulated_host import START, MemoryDisk, SeededRandomness
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 from tests.unit.services.authentication.test_authenticator import ACCOUNT, REGION, signed, vouchers
 from tests.unit.services.authentication.test_identity_requests import signed_request
 
@@ -50,23 +50,23 @@ class Service:
 
     def __init__(self, users):
         self.disk = WatchedDisk()
-        self.command = SealedCredentials(self.disk, DICE)
+        self.command = CredentialStore(self.disk, DICE)
         self.root = self.command.create_root(ACCOUNT)
         keys = [LongTermKey(f"AKIA{number:016}", b"secret") for number in range(users)]
         identities = [Identity(f"{IAM}user/user{n}", f"AIDA{n:A>17}", keys=(key,)) for n, key in enumerate(keys)]
-        self.command.replace((*self.command.register, *identities))
-        role = Identity(f"{IAM}role/app", "AROAAPP", trust=trust_policy(TRUST, self.command.index.names))
-        self.command.replace((*self.command.register, role))
+        self.command.replace_identities((*self.command.identities, *identities))
+        role = Identity(f"{IAM}role/app", "AROAAPP", trust=prepare_trust_policy(TRUST, self.command.index.names))
+        self.command.replace_identities((*self.command.identities, role))
         self.user = keys[0].id, "secret"
         cache = SnapshotCache()
-        self.credentials = SealedCredentials(self.disk, DICE, cache, self.disk.read_stamp)
+        self.credentials = CredentialStore(self.disk, DICE, cache, self.disk.read_stamp)
         self.authenticator = Authenticator(self.credentials, frozenset({REGION}), DICE)
-        self.requests = IdentityRequests(
+        self.requests = IdentityRequestHandler(
             self.credentials,
-            self.authenticator.signing_keys,
+            self.authenticator.signature_verifier,
             frozenset({REGION}),
-            lambda witness: changing(self.disk, DICE, "", witness, cache),
-            memory_trail(),
+            lambda witness: lock_for_change(self.disk, DICE, "", witness, cache),
+            make_memory_trail(),
             DICE,
             lambda *_: None,
         )
@@ -88,7 +88,7 @@ def count_executed_lines(service):
             ("iam", "Action=ListRoles", service.root),
             ("sts", f"Action=AssumeRole&RoleArn={quote(IAM)}role/app&RoleSessionName=job", service.user),
         ):
-            assert (await service.requests.answer(signed_request(kind, body, key), START)).status == 200
+            assert (await service.requests.handle(signed_request(kind, body, key), DEFAULT_TIME_MS)).status == 200
         assert service.credentials.find("AKIAUNKNOWN", None) is None
 
     service.disk.readers.clear()
@@ -125,7 +125,9 @@ def count_lines_of_changes(service):
             "Action=DeleteRole&RoleName=app",
             "Action=DeleteUser&UserName=ada",
         ):
-            assert (await service.requests.answer(signed_request("iam", body, service.root), START)).status == 200
+            assert (
+                await service.requests.handle(signed_request("iam", body, service.root), DEFAULT_TIME_MS)
+            ).status == 200
 
     previous = threading.gettrace()
     threading.settrace(trace)
@@ -149,7 +151,7 @@ def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
     state = SimpleNamespace(operator=lambda _id: front_end.operator)
     vouching = SimpleNamespace(vouchers=vouchers, tokens=tuple)
     parts = [service.authenticator, None, vouching, lambda: state, None, SimpleNamespace(now=lambda: now), DICE]
-    connection = FrontEndConnection(*parts)
+    connection = ClientConnection(*parts)
 
     async def send_batches():
         responses = asyncio.Queue()
@@ -158,9 +160,9 @@ def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
         signature = front_end.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge.nonce)
         connection.received(authentication.encode(authentication.Introduction(front_end.operator.id, signature)))
         for number, request in enumerate((old, new, old)):
-            connection.received(authentication.encode(authentication.Batch(number, (request,))))
+            connection.received(authentication.encode(authentication.AuthenticationBatch(number, (request,))))
         assert responses.qsize() == 1
         return [authentication.decode_at_front_end(await responses.get()).number for _ in range(3)]
 
     assert asyncio.run(send_batches()) == [0, 1, 2]
-    assert service.authenticator.verdicts == {AUTHENTIC: 3}
+    assert service.authenticator.verdict_counts == {AUTHENTIC: 3}

@@ -5,9 +5,9 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.register import Identity, put_identity
-from keystead.core.objects.existence import MAY_NOT_LIST
-from keystead.core.protocols.authentication import Denied, PermittedRequest
+from keystead.core.identities.principals import Identity, put_identity
+from keystead.core.objects.missing_objects import MAY_NOT_LIST
+from keystead.core.protocols.authentication import DenialVerdict, PermittedRequest
 from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service, allow
 
 BUCKET_AND_OBJECTS = ["arn:aws:s3:::bucket", "arn:aws:s3:::bucket/*"]
@@ -34,12 +34,12 @@ def test_a_bucket_policy_cannot_keep_the_owners_root_user_from_that_policy(servi
 def test_a_service_control_policy_can_keep_root_from_the_bucket_policy(service: Service, method: str) -> None:
     record = service.permitted("PUT", "/bucket?policy=", body=DENY_ALL).record
     limits = (json.dumps(allow("*", "*")), json.dumps(allow("s3:*BucketPolicy", "*", "Deny")))
-    register = service.credentials.register
-    service.credentials.replace(put_identity(register, replace(register[0], policies=limits)))
+    register = service.credentials.identities
+    service.credentials.replace_identities(put_identity(register, replace(register[0], policies=limits)))
     assert service.refused(method, "/bucket?policy=", OWNER, record=record, body=DENY_ALL) == "AccessDenied"
 
 
-def put_policy(service: Service, **statement: object) -> PermittedRequest | Denied:
+def put_policy(service: Service, **statement: object) -> PermittedRequest | DenialVerdict:
     """Return the verdict on a new bucket policy of one statement."""
     body = {"Version": "2012-10-17", "Statement": {"Effect": "Deny", "Principal": "*"} | statement}
     return service.ask("PUT", "/bucket?policy=", body=json.dumps(body).encode())
@@ -48,8 +48,8 @@ def put_policy(service: Service, **statement: object) -> PermittedRequest | Deni
 @pytest.mark.parametrize(
     ("action", "resource", "verdict"),
     [
-        ("s3:DeleteObject", "arn:aws:s3:::bucket", Denied),
-        (["s3:DeleteBucket", "s3:PutBucket*"], "arn:aws:s3:::bucket/*", Denied),
+        ("s3:DeleteObject", "arn:aws:s3:::bucket", DenialVerdict),
+        (["s3:DeleteBucket", "s3:PutBucket*"], "arn:aws:s3:::bucket/*", DenialVerdict),
         (["s3:DeleteBucket", "s3:DeleteObject"], "arn:aws:s3:::bucket/*", PermittedRequest),
         ("s3:DeleteObject", "arn:aws:s3:::bucket*", PermittedRequest),
         ("s3:PutBucketWebsite", "arn:aws:s3:::bucket", PermittedRequest),
@@ -63,7 +63,7 @@ def test_a_deny_that_no_request_can_match_is_refused(
 
 def test_a_bucket_policy_cannot_look_up_the_name_behind_a_foreign_unique_id(service: Service) -> None:
     arn, unique_id = f"arn:aws:iam::{STRANGER}:user/carol", "AIDAEXAMPLEEXAMPLE222"
-    service.credentials.replace(put_identity(service.credentials.register, Identity(arn, unique_id)))
+    service.credentials.replace_identities(put_identity(service.credentials.identities, Identity(arn, unique_id)))
     for name in (arn, unique_id):
         record = put_policy(service, Principal={"AWS": name}, Action="s3:*", Resource="*").record
         shown = service.permitted("GET", "/bucket?policy=", record=record).content

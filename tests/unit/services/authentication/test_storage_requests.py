@@ -11,20 +11,20 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from msgspec.structs import replace
 
-from keystead.core.identities.register import Identity, add_access_key, put_identity
+from keystead.core.identities.principals import Identity, add_access_key, put_identity
 from keystead.core.objects.buckets import open_bucket
 from keystead.core.objects.data_keys import StoredDataKey
-from keystead.core.objects.documents import document
-from keystead.core.protocols.authentication import Denied, PermittedRequest, StorageRequest
-from keystead.core.protocols.proof import Prover, verify
-from keystead.core.protocols.sigv4.any_request import SignedChunks, expected_region
-from keystead.core.protocols.sigv4.canonical import signing_key
+from keystead.core.objects.documents import encode_document
+from keystead.core.protocols.authentication import DenialVerdict, PermittedRequest, StorageRequest
+from keystead.core.protocols.proof import Prover, verify_proof
+from keystead.core.protocols.sigv4.canonical import derive_signing_key
+from keystead.core.protocols.sigv4.s3 import SignedChunks, extract_expected_region
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, OperatorId
 from keystead.primitives.digest import Mac
-from keystead.services.authentication.authenticator import SigningKeys, Voucher
-from keystead.services.authentication.credentials import SealedCredentials
+from keystead.services.authentication.authenticator import SignatureVerifier, Voucher
+from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.storage_requests import StorageAuthorizer
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
@@ -44,12 +44,12 @@ class Service:
 
     def __init__(self):
         randomness = SeededRandomness(7, "storage")
-        self.credentials = SealedCredentials(MemoryDisk(randomness), randomness)
+        self.credentials = CredentialStore(MemoryDisk(randomness), randomness)
         self.callers = {one: Credentials(*self.credentials.create_root(one)) for one in (OWNER, STRANGER)}
         self.authorizer = StorageAuthorizer(
             self.credentials,
-            SigningKeys(self.credentials),
-            lambda: self.credentials.keys.bucket_keys,
+            SignatureVerifier(self.credentials),
+            lambda: self.credentials.without_identities.bucket_keys,
             [REGION, "eu-west-1"],
             randomness,
         )
@@ -58,10 +58,10 @@ class Service:
     def user(self, name, *policies):
         """Register a user of the owner's account, and return its credentials."""
         arn = f"arn:aws:iam::{OWNER}:user/{name}"
-        key = self.credentials.new_key("AKIA")
-        identity = Identity(arn, self.credentials.new_id("AIDA"), tuple(map(json.dumps, policies)))
-        register = add_access_key(put_identity(self.credentials.register, identity), arn, key)
-        self.credentials.replace(register)
+        key = self.credentials.generate_access_key("AKIA")
+        identity = Identity(arn, self.credentials.generate_id("AIDA"), tuple(map(json.dumps, policies)))
+        register = add_access_key(put_identity(self.credentials.identities, identity), arn, key)
+        self.credentials.replace_identities(register)
         return Credentials(key.id, key.secret.decode())
 
     def ask(
@@ -95,8 +95,8 @@ class Service:
         """Return a signed chunk of a body."""
         scope, previous, digest = f"{timestamp[:8]}/{REGION}/s3/aws4_request", "0" * 64, sha256(content)
         parts = ("AWS4-HMAC-SHA256-PAYLOAD", timestamp, scope, previous, sha256().hexdigest(), digest.hexdigest())
-        key = signing_key(credentials.secret_key.encode(), timestamp[:8], REGION, "s3")
-        return SignedChunks(previous, (digest.digest(),), key.tag("\n".join(parts).encode()).hex())
+        key = derive_signing_key(credentials.secret_key.encode(), timestamp[:8], REGION, "s3")
+        return SignedChunks(previous, (digest.digest(),), key.compute_tag("\n".join(parts).encode()).hex())
 
     def permitted(self, *asked, **found):
         """Return a verdict that permits the request."""
@@ -107,7 +107,7 @@ class Service:
     def refused(self, *asked, **found):
         """Return the code of a verdict that refuses the request."""
         verdict = self.ask(*asked, **found)
-        assert isinstance(verdict, Denied), verdict
+        assert isinstance(verdict, DenialVerdict), verdict
         return verdict.code
 
 
@@ -121,13 +121,13 @@ def test_a_region_that_is_not_served_is_corrected(service):
     """Clients sign again for the one that the error names."""
     for target, record in (("/", b""), ("/bucket/a/key", service.record)):
         refused = service.ask("GET", target, region="US", record=record)
-        assert expected_region(ServiceError(refused.code, refused.message)) == REGION
+        assert extract_expected_region(ServiceError(refused.code, refused.message)) == REGION
 
 
 def test_what_follows_from_a_request_is_proven_and_nothing_else(service):
     """The proof names the customer, the service that acts for him, and his signed request."""
     (request,) = service.permitted("GET", "/bucket/a/key", data_keys=(DATA_KEY,)).key_requests
-    claims = verify(Mac(PROOF_KEY), request.proof, STORAGE, request.body, service.now)
+    claims = verify_proof(Mac(PROOF_KEY), request.proof, STORAGE, request.body, service.now)
     assert (claims.action, claims.principal) == ("Decrypt", f"arn:aws:iam::{OWNER}:root")
     assert claims.context["kms:viaservice"] == "s3.us-east-1.amazonaws.com"
     assert [len(one) for one in claims.chain] == [32]
@@ -220,7 +220,7 @@ def test_the_default_key_is_made_in_the_name_of_its_owner(service):
     """Whoever stores the first object; with a policy for the storage service alone."""
     user = service.user("writer", allow("s3:PutObject", "*"))
     (request,) = service.permitted("PUT", "/bucket/a/key", user, needs_default_key=True).key_requests
-    claims = verify(Mac(PROOF_KEY), request.proof, STORAGE, request.body, service.now)
+    claims = verify_proof(Mac(PROOF_KEY), request.proof, STORAGE, request.body, service.now)
     assert (claims.principal, claims.action, request.account) == (
         f"arn:aws:iam::{OWNER}:root",
         "Keystead.CreateKey",
@@ -305,7 +305,9 @@ def test_the_storage_service_cannot_change_a_policy_itself(service):
 def test_the_storage_service_cannot_move_a_new_bucket(service):
     """A body that asks for nothing else than the signature needs none of its own, as some clients send it."""
     unsigned = {"x-amz-content-sha256": "UNSIGNED-PAYLOAD"}
-    bodies = [document("CreateBucketConfiguration", {"LocationConstraint": one}) for one in (REGION, "eu-west-1")]
+    bodies = [
+        encode_document("CreateBucketConfiguration", {"LocationConstraint": one}) for one in (REGION, "eu-west-1")
+    ]
     here, elsewhere = (ask_with_payload(service, body, unsigned, "/new", "") for body in bodies)
     assert here.content == REGION
     assert elsewhere.code == "XAmzContentSHA256Mismatch"
@@ -350,9 +352,13 @@ def test_a_name_has_one_owner(service):
 
 def test_a_bucket_is_in_the_region_that_is_judged(service):
     """Clients of us-east-1 can make it elsewhere, unless a policy keeps them from that region."""
-    body = document("CreateBucketConfiguration", {"LocationConstraint": "eu-west-1"})
+    body = encode_document("CreateBucketConfiguration", {"LocationConstraint": "eu-west-1"})
     made = service.permitted("PUT", "/new", body=body, record=b"")
-    assert made.content == open_bucket(made.record, "new", service.credentials.keys.bucket_keys).region == "eu-west-1"
+    assert (
+        made.content
+        == open_bucket(made.record, "new", service.credentials.without_identities.bucket_keys).region
+        == "eu-west-1"
+    )
     here = {"StringEquals": {"aws:RequestedRegion": REGION}}
     user = service.user("regional", allow("s3:CreateBucket", "*", Condition=here))
     assert service.permitted("PUT", "/new", user, record=b"").content == REGION
@@ -360,7 +366,7 @@ def test_a_bucket_is_in_the_region_that_is_judged(service):
 
 
 def test_tags_of_a_new_bucket_need_their_own_permission(service):
-    body = document("CreateBucketConfiguration", {"Tags": {"Tag": {"Key": "team", "Value": "red"}}})
+    body = encode_document("CreateBucketConfiguration", {"Tags": {"Tag": {"Key": "team", "Value": "red"}}})
     user = service.user("maker", allow("s3:CreateBucket", "*"))
     assert service.refused("PUT", "/new", user, body=body, record=b"") == "AccessDenied"
     both = service.user("tagger", allow(["s3:CreateBucket", "s3:PutBucketTagging"], "*"))
@@ -523,14 +529,14 @@ def test_parts_have_the_access_control_list_of_their_upload(service):
 
 def test_parts_belong_under_the_key_that_a_policy_demands(service):
     """Whoever began the upload."""
-    for key, verdict in ((DATA_KEY.key_arn, PermittedRequest), (f"{DATA_KEY.key_arn[:-1]}0", Denied)):
+    for key, verdict in ((DATA_KEY.key_arn, PermittedRequest), (f"{DATA_KEY.key_arn[:-1]}0", DenialVerdict)):
         record = with_policy(service, {"StringNotEquals": {f"{ENCRYPTION}-aws-kms-key-id": key}})
         assert isinstance(service.ask("PUT", PART, record=record, data_keys=(DATA_KEY,)), verdict)
 
 
 def test_policies_may_demand_tls(service):
     """By its oldest version that the service accepts."""
-    for version, verdict in (("1.2", PermittedRequest), ("1.3", Denied)):
+    for version, verdict in (("1.2", PermittedRequest), ("1.3", DenialVerdict)):
         record = with_policy(service, {"NumericLessThan": {"s3:TlsVersion": version}})
         assert isinstance(service.ask("PUT", "/bucket/a", record=record), verdict)
 
@@ -568,6 +574,6 @@ def test_a_policy_is_about_its_bucket(service, resource, is_accepted):
     """A wildcard may cover others too, for which it means nothing."""
     body = json.dumps(allow("s3:*", resource, "Deny", Principal="*")).encode()
     verdict = service.ask("PUT", "/bucket?policy=", body=body)
-    assert isinstance(verdict, PermittedRequest if is_accepted else Denied)
+    assert isinstance(verdict, PermittedRequest if is_accepted else DenialVerdict)
     if is_accepted and resource != "arn:aws:s3:::bucket":
         assert service.refused("GET", "/bucket/a/1", record=verdict.record) == "AccessDenied"

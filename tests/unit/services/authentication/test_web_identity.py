@@ -7,7 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 from msgspec.structs import replace
 
-from keystead.core.identities.issuers import Issuer, put_issuer, read_key_set, remove_issuer
+from keystead.core.identities.issuers import Issuer, parse_key_set, put_issuer, remove_issuer
 from keystead.errors import PeerUnavailable
 from keystead.host.system import HostClock
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
@@ -43,7 +43,7 @@ class World(IdentityClients):
     def __init__(self) -> None:
         """Register both."""
         super().__init__()
-        keys = read_key_set(json.dumps(key_set()).encode())
+        keys = parse_key_set(json.dumps(key_set()).encode())
         self.issuer = Issuer(name=GITHUB, url=f"https://{GITHUB}", audiences=("keystead",), keys=keys)
         self.use(put_issuer((), self.issuer))
         self.iam = self.client("iam")
@@ -51,7 +51,7 @@ class World(IdentityClients):
 
     def use(self, issuers: tuple[Issuer, ...]) -> None:
         """Store other issuers."""
-        self.credentials.store(replace(self.credentials.stored, issuers=issuers))
+        self.credentials.store(replace(self.credentials.current, issuers=issuers))
 
     def take(self, shown: str | None = None, role: str = ARN, **parameters: Any) -> dict[str, Any]:
         """Take the role with a token."""
@@ -146,7 +146,7 @@ def test_a_trust_policy_may_deny_what_another_statement_allows(world: World) -> 
 
 def test_another_issuer_with_the_same_claims_is_not_the_one_that_is_trusted(world: World) -> None:
     """Trust policies name an issuer, not what it says of itself."""
-    keys = read_key_set(json.dumps(key_set(2)).encode())
+    keys = parse_key_set(json.dumps(key_set(2)).encode())
     other = replace(world.issuer, name="github.internal.example", keys=keys)
     world.use(put_issuer((world.issuer,), other))
     now = HostClock().now() // 1000
@@ -164,7 +164,7 @@ def test_a_token_with_a_new_key_waits_for_it(world: World) -> None:
 
     async def fetched(url: str) -> bool:
         sought.append(url)
-        new = read_key_set(json.dumps(key_set(2, kid="new")).encode())
+        new = parse_key_set(json.dumps(key_set(2, kid="new")).encode())
         world.use((replace(world.issuer, keys=new),))
         return True
 
@@ -172,9 +172,9 @@ def test_a_token_with_a_new_key_waits_for_it(world: World) -> None:
         raise PeerUnavailable("the provider is away")
 
     assert world.refused(shown)[0] == "InvalidIdentityToken"
-    world.requests.seek_key = away
+    world.requests.refresh_issuer_keys = away
     assert world.refused(shown)[0] == "IDPCommunicationError"
-    world.requests.seek_key = fetched
+    world.requests.refresh_issuer_keys = fetched
     world.take(shown)
     assert world.refused()[0] == "InvalidIdentityToken"  # its key is not the issuer's any more
     assert sought == [f"https://{GITHUB}"] * 2
@@ -196,9 +196,9 @@ def test_an_operator_ends_what_the_tokens_of_an_issuer_led_to(world: World, name
     got = world.take()["Credentials"]
     key = got["AccessKeyId"], got["SecretAccessKey"], got["SessionToken"]
     now = HostClock().now() + 1
-    world.credentials.end_sessions("other.example|", now, now)
+    world.credentials.revoke_sessions("other.example|", now, now)
     assert world.client("sts", key).get_caller_identity()
-    world.credentials.end_sessions(name, now, now)
+    world.credentials.revoke_sessions(name, now, now)
     with pytest.raises(ClientError, match="InvalidClientTokenId"):
         world.client("sts", key).get_caller_identity()
 

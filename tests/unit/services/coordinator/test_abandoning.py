@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 from keystead.core.domain import domain_token
-from keystead.core.domain.change_request import Abandon, AddDomainKey, RemoveMember
-from keystead.core.domain.installation import Decision, InstallationStage
-from keystead.core.protocols.coordination import Install, sign_submission
+from keystead.core.domain.change_request import AbandonToken, AddDomainKey, RemoveMember
+from keystead.core.domain.installation import InstallationStage, SubmissionDecision
+from keystead.core.protocols.coordination import InstallToken, sign_submission
 from keystead.errors import InstallationDenied, StateMismatch
-from keystead.transport.coordinator_client import abandon
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from keystead.transport.clients.coordinator_client import abandon_installation
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ModuleDomain
 
@@ -32,18 +32,20 @@ STEPS = [
 ]
 
 
-def abandoning(world: CoordinationWorld, request: Install, *lost: bytes) -> bytes:
+def abandoning(world: CoordinationWorld, request: InstallToken, *lost: bytes) -> bytes:
     """Return the quorum's request to abandon a token of version 1."""
-    return world.domain.approved(Abandon(domain_token.token_hash(request.token), tuple(sorted(lost))))
+    return world.domain.approved(AbandonToken(domain_token.hash_token(request.token), tuple(sorted(lost))))
 
 
 async def ask(world: CoordinationWorld, approved: bytes) -> int:
     """Ask the coordinator to abandon the token in flight."""
-    version: int = await world.operator.start(abandon(world.network.of(world.operator), "coordinator", approved))
+    version: int = await world.operator.start(
+        abandon_installation(world.network.of(world.operator), "coordinator", approved)
+    )
     return version
 
 
-async def half_promised(world: CoordinationWorld) -> Install:
+async def half_promised(world: CoordinationWorld) -> InstallToken:
     """Return a token in flight that only the first module has promised, while the second is down."""
     world.modules["module-2"].kill()
     request = world.request()
@@ -71,11 +73,11 @@ def test_another_token_is_installed_after_an_abandoned_one() -> None:
         await world.install(second)
         assert world.versions == [1, 1]
         assert world.published == {1: second.token}
-        (buried,) = await world.tokens.abandoned()
+        (buried,) = await world.tokens.list_abandoned()
         assert buried.token == first.token
-        assert world.tokens.submissions[domain_token.token_hash(first.token)].decision is Decision.ABANDONED
+        assert world.tokens.submissions[domain_token.hash_token(first.token)].decision is SubmissionDecision.ABANDONED
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.slow
@@ -105,19 +107,19 @@ def test_a_killed_coordinator_continues_to_abandon(step: int, moment: str) -> No
         await world.start_coordinator()
         if (await world.status()).version == 0:
             if InstallationStage.ACCEPTED in [
-                one.stage for one in await world.tokens.accepted() if one.token == first.token
+                one.stage for one in await world.tokens.list_accepted() if one.token == first.token
             ]:
                 await ask(world, approved)
-            while first.token in [one.token for one in await world.tokens.accepted()]:  # noqa: ASYNC110 - as in ``until``
+            while first.token in [one.token for one in await world.tokens.list_accepted()]:  # noqa: ASYNC110 - as in ``until``
                 await asyncio.sleep(0.1)
             await world.install(second)
         assert world.versions == [1, 1]
         assert world.published == {1: second.token}
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
-async def promised_by_all(world: CoordinationWorld) -> Install:
+async def promised_by_all(world: CoordinationWorld) -> InstallToken:
     """Return a token that both modules promised and neither has installed, because the coordinator died."""
     world.fatal = (4, "after")  # the step is that to SPREADING
     coordinator = await world.start_coordinator()
@@ -146,7 +148,7 @@ def test_a_token_that_may_be_installed_cannot_be_abandoned() -> None:
         await world.start_module(1)
         await world.until(lambda: world.versions == [1, 1])
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_token_without_the_promise_of_a_lost_member_can_be_abandoned() -> None:
@@ -158,7 +160,7 @@ def test_a_token_without_the_promise_of_a_lost_member_can_be_abandoned() -> None
         await ask(world, abandoning(world, first, world.hosts[1].module.identity.id))
         await world.until(lambda: "mark abandoned" in world.steps)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_token_that_turns_out_to_be_installed_is_installed_everywhere() -> None:
@@ -181,7 +183,7 @@ def test_a_token_that_turns_out_to_be_installed_is_installed_everywhere() -> Non
         await world.until(lambda: world.versions == [1, 1])
         await world.until(lambda: world.published == {1: request.token})
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_token_that_an_outdated_coordinator_abandoned_is_installed_everywhere() -> None:
@@ -202,9 +204,9 @@ def test_a_token_that_an_outdated_coordinator_abandoned_is_installed_everywhere(
         await world.start_module(0)
         await asking
         assert world.versions == [1, 1]
-        assert world.state.newest in world.admitted
+        assert world.state.newest_key_id in world.admitted
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_coordinator_finds_what_another_one_abandoned() -> None:
@@ -225,7 +227,7 @@ def test_a_coordinator_finds_what_another_one_abandoned() -> None:
         status = await world.status("other")
         assert (status.version, status.in_flight) == (1, None)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_only_the_token_in_flight_can_be_abandoned() -> None:
@@ -243,7 +245,7 @@ def test_only_the_token_in_flight_can_be_abandoned() -> None:
             await ask(world, world.domain.approved(AddDomainKey()))
         assert "save abandonment" not in world.steps
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_restored_coordinator_completes_a_forgotten_token() -> None:
@@ -263,10 +265,10 @@ def test_a_restored_coordinator_completes_a_forgotten_token() -> None:
         await world.install(world.request())
         assert world.versions == [2, 2]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
-def _rival(world: CoordinationWorld) -> Install:
+def _rival(world: CoordinationWorld) -> InstallToken:
     """Return a token of version 1 that no module has."""
     other = ModuleDomain(1, seed=77).found()
     token = other.propose(AddDomainKey())
@@ -285,7 +287,7 @@ def test_a_backup_from_the_middle_of_an_installation_is_completed() -> None:
         await world.install(request)
         assert world.versions == [1, 1]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_member_that_is_destroyed_during_an_installation_can_be_removed() -> None:
@@ -305,4 +307,4 @@ def test_a_member_that_is_destroyed_during_an_installation_can_be_removed() -> N
         assert sorted(world.published) == [1, 2]
         assert (await world.status()).in_flight is None
 
-    in_coordination(scenario, modules=3)
+    run_coordination_scenario(scenario, modules=3)

@@ -4,24 +4,24 @@ import asyncio
 
 import pytest
 
-from keystead.core.protocols.coordination import ModuleStatus, Status
-from keystead.core.protocols.module_session.messages import Alarm, Answer, ReadAlarm, Request
+from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
+from keystead.core.protocols.module_session.messages import ReadAlarm, Request, Response, TamperAlarmResponse
 from keystead.errors import PeerUnavailable
 from keystead.identifiers import DomainId, ModuleId
-from keystead.services.coordinator.monitoring import AlarmMonitor, RecordsAltered
+from keystead.services.coordinator.monitoring import AlarmMonitor, AlteredRecordsNotice
 from tests.simulators.loop import simulate
 
 MEMBER = ModuleId(bytes(16))
-STATUS = Status(DomainId(bytes(32)), 3, bytes(32), None, "", (ModuleStatus(MEMBER, "module-1", reachable=True),))
+STATUS = DomainStatus(DomainId(bytes(32)), 3, bytes(32), None, "", (ModuleStatus(MEMBER, "module-1", reachable=True),))
 
 
 class Module:
     """A module with a scripted alarm, or an unreachable one."""
 
     def __init__(self) -> None:
-        self.answer: Alarm | None = Alarm(MEMBER, bytes(16), 0, "")
+        self.answer: TamperAlarmResponse | None = TamperAlarmResponse(MEMBER, bytes(16), 0, "")
 
-    async def control(self, request: Request) -> Answer:
+    async def control(self, request: Request) -> Response:
         """Return the alarm."""
         assert request == ReadAlarm()
         if self.answer is None:
@@ -33,15 +33,15 @@ class Notified:
     """Records notices and figures."""
 
     def __init__(self) -> None:
-        self.notices: list[RecordsAltered] = []
+        self.notices: list[AlteredRecordsNotice] = []
         self.measured: list[tuple[str, int]] = []
 
-    def altered(self, member: str, refused: int) -> None:
+    def set_altered_count(self, member: str, refused: int) -> None:
         """Record the number."""
         self.measured.append((member, refused))
 
 
-def told(*answers: Alarm | None) -> Notified:
+def told(*answers: TamperAlarmResponse | None) -> Notified:
     """Return the notices for a module with these alarms, one every few seconds, beside an unreachable module."""
 
     async def scenario() -> None:
@@ -59,9 +59,11 @@ def told(*answers: Alarm | None) -> Notified:
     return notified
 
 
-def alarm(altered: int, start: int = 0, module: ModuleId = MEMBER) -> Alarm:
+def alarm(altered: int, start: int = 0, module: ModuleId = MEMBER) -> TamperAlarmResponse:
     """Return an alarm with this number of refused requests."""
-    return Alarm(module, bytes([start]) * 16, altered, "the metadata record does not open" if altered else "")
+    return TamperAlarmResponse(
+        module, bytes([start]) * 16, altered, "the metadata record does not open" if altered else ""
+    )
 
 
 @pytest.mark.parametrize(
@@ -75,18 +77,18 @@ def alarm(altered: int, start: int = 0, module: ModuleId = MEMBER) -> Alarm:
     ],
     ids=["nothing", "some", "more", "away meanwhile", "started again"],
 )
-def test_each_increase_is_reported_once(answers: tuple[Alarm | None, ...], counts: list[int]) -> None:
+def test_each_increase_is_reported_once(answers: tuple[TamperAlarmResponse | None, ...], counts: list[int]) -> None:
     """The metrics have the current number."""
     notified = told(*answers)
     assert [one.refused for one in notified.notices] == counts
     last = answers[-1]
     assert last is not None
-    assert notified.measured[-1] == ("module-1", last.altered)
+    assert notified.measured[-1] == ("module-1", last.tampered_record_count)
 
 
 def test_a_module_that_is_not_a_member_is_reported_by_id() -> None:
     """It has no name and no metrics."""
     notified = told(alarm(1, module=ModuleId(bytes([7]) * 16)))
     (notice,) = notified.notices
-    assert notice == RecordsAltered("records_altered", "", "07" * 16, 1, "the metadata record does not open")
+    assert notice == AlteredRecordsNotice("records_altered", "", "07" * 16, 1, "the metadata record does not open")
     assert notified.measured == []

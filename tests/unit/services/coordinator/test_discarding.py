@@ -5,14 +5,14 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamaged, DomainChange
+from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamagedKeys, DomainChange
 from keystead.core.keys.record import Change, KeyChange, KeyRecord, TokenChange
 from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import StateMismatch
 from keystead.identifiers import KeyId, key_arn
-from keystead.services.coordinator.domain_key_rotation.rotator import CHECK_INTERVAL
+from keystead.services.coordinator.domain_key_rotation.rotator import POLL_INTERVAL_SECONDS
 from keystead.services.coordinator.key_maintenance import DamageDiscarder
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.modules import ACCOUNT, REGION, FrontEnd
 from tests.unit.services.coordinator.domain_key_rotation.test_rotator import Rotating, rotating
 from tests.unit.services.coordinator.test_key_maintenance import Asked
@@ -31,14 +31,14 @@ class Damaged:
 
     def approved(self, change: DomainChange) -> bytes:
         """Return a signed request to change the installed state."""
-        current = self.world.hosts[0].module.membership.current
+        current = self.world.hosts[0].module.membership.installed_domain
         self.world.domain.founded = current.state, current.hash
         return self.world.domain.approved(change)
 
     async def keep(self, *, head: bool) -> KeyId:
         """Store a key with a damaged metadata record, or else a damaged key token."""
         key = self.front.create()
-        whole, newest = self.front.records[key], self.world.state.newest
+        whole, newest = self.front.records[key], self.world.state.newest_key_id
         record = KeyRecord(spoilt(whole.head), whole.tokens, {}) if head else replace(whole, tokens={1: b"damaged"})
         tokens = tuple([TokenChange(number, newest, token) for number, token in record.tokens.items()])
         change = KeyChange(key, ACCOUNT, REGION, b"", record.head, newest, tokens, record.attachments)
@@ -62,23 +62,23 @@ def test_a_blocked_rotation_continues_once_a_quorum_discards_the_damage() -> Non
         await rotation.order(RotationAction.BEGIN)
         await rotation.install(AddDomainKey())
         await rotation.at("resealing")
-        await asyncio.sleep(2 * CHECK_INTERVAL)
-        trouble = (await rotation.handler.status()).trouble
+        await asyncio.sleep(2 * POLL_INTERVAL_SECONDS)
+        trouble = (await rotation.handler.read_status()).trouble
         assert "modules refuse 2 records" in trouble
         assert f"discard-damaged {' '.join(sorted((token, head)))}" in trouble
         versions = {token: (1,), head: ()}
         named = tuple([DamagedKey(key_arn(REGION, ACCOUNT, key), versions[key]) for key in sorted(versions)])
-        approved = damaged.approved(DiscardDamaged(named))
+        approved = damaged.approved(DiscardDamagedKeys(named))
         for _ in range(2):
             await damaged.discarding.discard(approved)
         assert (await rotation.at("resealed")).trouble == ""
-        assert await world.keys.record(head) is None
-        record = await world.keys.record(token)
+        assert await world.keys.get_record(head) is None
+        record = await world.keys.get_record(token)
         assert record is not None
         assert record.tokens == {}
-        assert (await world.keys.count_under(old)).live == 0
+        assert (await world.keys.count_keys_under(old)).live == 0
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_only_a_quorums_request_to_discard_is_executed() -> None:
@@ -92,4 +92,4 @@ def test_only_a_quorums_request_to_discard_is_executed() -> None:
             await damaged.discarding.discard(damaged.approved(AddDomainKey()))
         assert [module.asked for module in damaged.modules] == [[], []]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)

@@ -2,16 +2,16 @@
 
 import asyncio
 
-from keystead.core.protocols.coordination import ModuleStatus, Status
-from keystead.core.protocols.module_session.messages import Answer, DiskSpace, ReadDiskSpace, Request
+from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
+from keystead.core.protocols.module_session.messages import DiskSpace, ReadDiskSpace, Request, Response
 from keystead.errors import PeerUnavailable
 from keystead.identifiers import DomainId, ModuleId
-from keystead.services.coordinator.disk_space import INTERVAL, DiskShort, SpaceMonitor
+from keystead.services.coordinator.disk_space import POLL_INTERVAL_SECONDS, DiskSpaceMonitor, LowDiskSpaceNotice
 from tests.simulators.loop import simulate
 from tests.simulators.modules import ModuleDomain
 
 MEMBER = ModuleId(bytes(16))
-STATUS = Status(DomainId(bytes(32)), 3, bytes(32), None, "", (ModuleStatus(MEMBER, "module-1", reachable=True),))
+STATUS = DomainStatus(DomainId(bytes(32)), 3, bytes(32), None, "", (ModuleStatus(MEMBER, "module-1", reachable=True),))
 DISK = 1000
 
 
@@ -20,9 +20,9 @@ class Monitored:
 
     def __init__(self) -> None:
         self.free: int | None = None
-        self.notices: list[DiskShort] = []
+        self.notices: list[LowDiskSpaceNotice] = []
 
-    async def control(self, request: Request) -> Answer:
+    async def control(self, request: Request) -> Response:
         assert request == ReadDiskSpace()
         if self.free is None:
             raise PeerUnavailable("away")
@@ -34,10 +34,10 @@ def told(*free: int | None) -> Monitored:
     monitored = Monitored()
 
     async def scenario() -> None:
-        monitor = SpaceMonitor([monitored], lambda: STATUS, monitored.notices.append)
+        monitor = DiskSpaceMonitor([monitored], lambda: STATUS, monitored.notices.append)
         running = asyncio.create_task(monitor.run())
         for monitored.free in free:
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
         running.cancel()
 
     simulate(scenario, 1)

@@ -7,7 +7,7 @@ from keystead.core.domain.change_request import RemoveOperator
 from keystead.core.domain.installation import ChainPosition, InstallationStage
 from keystead.persistence import engine
 from keystead.persistence.domain_directory import DomainDirectory
-from keystead.persistence.domain_tokens import RECORD
+from keystead.persistence.domain_tokens import UPSERT_SUBMISSION
 from keystead.services.coordinator import domain_rollback
 from tests.simulators.modules import ModuleDomain
 from tests.unit.persistence.test_domain_directory import disk_of
@@ -16,7 +16,7 @@ from tests.unit.persistence.test_domain_directory import disk_of
 def run_on_database(folder, script):
     async def main():
         await engine.upgrade(str(folder / "repository.sqlite"))
-        async with engine.opened(str(folder / "repository.sqlite")) as database:
+        async with engine.open_and_close(str(folder / "repository.sqlite")) as database:
             await script(database)
 
     asyncio.run(main())
@@ -24,7 +24,7 @@ def run_on_database(folder, script):
 
 async def store_installed(database, version, token):
     values = (token[-32:], version, bytes([version]), token, b"", 1, 0, InstallationStage.INSTALLED)
-    await database.write(lambda transaction: transaction.execute(RECORD, values))
+    await database.write(lambda transaction: transaction.execute(UPSERT_SUBMISSION, values))
 
 
 def test_a_removed_host_learns_of_its_removal_from_the_database(tmp_path):
@@ -33,10 +33,10 @@ def test_a_removed_host_learns_of_its_removal_from_the_database(tmp_path):
     documents = DomainDirectory(disk_of(domain), domain.state.domain_id)
 
     async def script(database):
-        assert await domain_rollback.is_listed(operator, documents, database)
+        assert await domain_rollback.is_operator_listed(operator, documents, database)
         domain.change(RemoveOperator(operator))
         await store_installed(database, domain.state.version, domain.tokens[-1])
-        assert not await domain_rollback.is_listed(operator, documents, database)
+        assert not await domain_rollback.is_operator_listed(operator, documents, database)
 
     run_on_database(tmp_path, script)
 

@@ -11,19 +11,19 @@ from msgspec.structs import replace
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddDomainKey, AddOperator
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.format_level import FRESH, NEWEST, nonce_with_level
+from keystead.core.format_level import NEWEST_LEVEL, NONCE_RANDOM_BYTES, build_nonce_with_level
 from keystead.core.ports import Buffer
 from keystead.core.protocols.coordination import AbandonInstallation, sign_submission
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, FormatLevelError, NeedsHigherLevel, ProcessesTooOld
 from keystead.primitives.openssh import dearmor
-from keystead.services.coordinator.format_levels import FormatLevels
+from keystead.services.coordinator.format_levels import FormatLevelManager
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
 from keystead.services.security_module.server import ModuleHandler
-from keystead.transport.connected_modules import ModuleClients
-from keystead.transport.coordinator_client import format_levels
-from keystead.transport.module_client import ModuleClient
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from keystead.transport.clients.coordinator_client import fetch_format_levels
+from keystead.transport.modules.connected_modules import ModuleClients
+from keystead.transport.modules.module_client import ModuleClient
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.simulated_host import SeededRandomness, SimProcess
 
 
@@ -32,7 +32,7 @@ class EarlierModule(ModuleHandler):
 
     def received(self, message: Buffer) -> None:
         """Handle the message as that version does."""
-        asked = message[0] == messages.CONTROL and isinstance(
+        asked = message[0] == messages.CONTROL_KIND and isinstance(
             messages.decode_call(message).request, messages.UseFormatLevel
         )
         super().received(message[:2] if asked else message)
@@ -63,7 +63,7 @@ class Upgrading:
         self.modules = ModuleClients(
             lambda address: ModuleClient(node, address, SeededRandomness(0, address)), [one.name for one in world.hosts]
         )
-        self.levels = FormatLevels(self.stored, self.modules, world.coordinator.ledger, world.report)
+        self.levels = FormatLevelManager(self.stored, self.modules, world.coordinator.ledger, world.report)
         self.permitted = [host.module.vault.permitted_level for host in world.hosts]
 
     async def begin(self) -> None:
@@ -77,15 +77,15 @@ class Upgrading:
         """Return once all modules are connected."""
         await self.world.until(lambda: all(module.greeting for module in self.modules))
 
-    async def raised(self, level: int = NEWEST) -> int:
+    async def raised(self, level: int = NEWEST_LEVEL) -> int:
         """Raise the level as an operator does, and return the level in force."""
-        return (await format_levels(self.world.network.of(self.world.operator), "levels", level)).level
+        return (await fetch_format_levels(self.world.network.of(self.world.operator), "levels", level)).level
 
     async def replace_module(self, number: int, handler: type[ModuleHandler]) -> None:
         """Start a module in another version."""
         host = self.world.hosts[number]
         self.world.modules[host.name].kill()
-        await self.world.until(lambda: self.modules.now[number].greeting is None)
+        await self.world.until(lambda: self.modules.current[number].greeting is None)
         host.start()
         process = self.world.modules[host.name] = SimProcess(host.name, self.world.loop)
         await self.world.network.of(process).listen(host.name, lambda: handler(host.module))
@@ -101,7 +101,7 @@ def upgrading(scenario: Callable[[Upgrading], Awaitable[None]]) -> None:
         await upgrade.begin()
         await scenario(upgrade)
 
-    in_coordination(response)
+    run_coordination_scenario(response)
 
 
 def test_an_earlier_module_keeps_the_level() -> None:
@@ -109,16 +109,16 @@ def test_an_earlier_module_keeps_the_level() -> None:
 
     async def scenario(upgrade: Upgrading) -> None:
         await upgrade.replace_module(1, EarlierModule)
-        await upgrade.levels.levels()
+        await upgrade.levels.read_status()
         await upgrade.connected()  # it closed the connection
-        told = await upgrade.levels.levels()
-        assert [(one.name, one.newest) for one in told.modules] == [("module-1", NEWEST), ("module-2", 1)]
-        assert upgrade.modules.now[1].greeting is not None, "it is asked only once"
+        told = await upgrade.levels.read_status()
+        assert [(one.name, one.newest) for one in told.modules] == [("module-1", NEWEST_LEVEL), ("module-2", 1)]
+        assert upgrade.modules.current[1].greeting is not None, "it is asked only once"
         with pytest.raises(ProcessesTooOld, match="module-2"):
             await upgrade.raised()
         assert upgrade.stored.now == 1
         await upgrade.replace_module(1, ModuleHandler)
-        assert await upgrade.raised() == NEWEST
+        assert await upgrade.raised() == NEWEST_LEVEL
 
     upgrading(scenario)
 
@@ -127,9 +127,9 @@ def test_a_module_that_does_not_answer_keeps_the_level() -> None:
     """Nobody knows which version will start there again."""
 
     async def scenario(upgrade: Upgrading) -> None:
-        await upgrade.levels.levels()
+        await upgrade.levels.read_status()
         upgrade.world.modules["module-1"].kill()
-        await upgrade.world.until(lambda: upgrade.modules.now[0].greeting is None)
+        await upgrade.world.until(lambda: upgrade.modules.current[0].greeting is None)
         with pytest.raises(ProcessesTooOld, match="module-1"):
             await upgrade.raised()
 
@@ -143,17 +143,17 @@ def test_an_earlier_front_end_keeps_the_level() -> None:
         world = upgrade.world
         await world.install(world.request())
         domain, randomness = world.domain, SeededRandomness(0, "nonces")
-        domain.founded = world.state, world.hosts[0].module.membership.current.hash
+        domain.founded = world.state, world.hosts[0].module.membership.installed_domain.hash
         session = domain.session("front-end")
         earlier, later = world.hosts[0].peer(), world.hosts[1].peer()
         earlier.attach(session, randomness.token(16))
-        later.attach(session, nonce_with_level(randomness.token(FRESH)))
+        later.attach(session, build_nonce_with_level(randomness.token(NONCE_RANDOM_BYTES)))
         with pytest.raises(ProcessesTooOld, match="front-end"):
             await upgrade.raised()
         earlier.handler.closed()
-        told = await upgrade.levels.levels()
-        assert [(one.name, one.newest) for one in told.services] == [("front-end", NEWEST)]
-        assert await upgrade.raised() == NEWEST
+        told = await upgrade.levels.read_status()
+        assert [(one.name, one.newest) for one in told.services] == [("front-end", NEWEST_LEVEL)]
+        assert await upgrade.raised() == NEWEST_LEVEL
 
     upgrading(scenario)
 
@@ -163,7 +163,7 @@ def test_a_level_that_the_coordinator_does_not_read_is_refused() -> None:
 
     async def scenario(upgrade: Upgrading) -> None:
         with pytest.raises(ProcessesTooOld):
-            await upgrade.raised(NEWEST + 1)
+            await upgrade.raised(NEWEST_LEVEL + 1)
 
     upgrading(scenario)
 
@@ -173,11 +173,11 @@ def test_modules_learn_the_level_again_after_a_restart() -> None:
 
     async def scenario(upgrade: Upgrading) -> None:
         running = asyncio.create_task(upgrade.levels.run())
-        upgrade.stored.now = NEWEST
+        upgrade.stored.now = NEWEST_LEVEL
         await upgrade.replace_module(0, ModuleHandler)
         permitted = upgrade.world.hosts[0].module.vault.permitted_level = type(upgrade.permitted[0])()
         await asyncio.sleep(1.5)
-        permitted.require(NEWEST)
+        permitted.require(NEWEST_LEVEL)
         running.cancel()
 
     upgrading(scenario)
@@ -189,14 +189,24 @@ def test_a_coordinator_without_a_repository_of_levels_refuses() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         with pytest.raises(FormatLevelError):
-            await format_levels(world.network.of(world.operator), "coordinator")
+            await fetch_format_levels(world.network.of(world.operator), "coordinator")
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def over_sha256(approved: change_request.ApprovedRequest, key: Path) -> change_request.ApprovedRequest:
     """Return the request with a signature as ``ssh-keygen -O hashalg=sha256`` makes it."""
-    command = ["ssh-keygen", "-Y", "sign", "-O", "hashalg=sha256", "-n", change_request.NAMESPACE, "-f", str(key)]
+    command = [
+        "ssh-keygen",
+        "-Y",
+        "sign",
+        "-O",
+        "hashalg=sha256",
+        "-n",
+        change_request.SSHSIG_NAMESPACE,
+        "-f",
+        str(key),
+    ]
     signed = subprocess.run(command, input=approved.request, capture_output=True, check=True).stdout
     (before,) = approved.signatures
     return change_request.ApprovedRequest(approved.request, (replace(before, signature=dearmor(signed.decode())),))
@@ -207,7 +217,7 @@ def test_links_wait_for_the_level() -> None:
 
     async def scenario(upgrade: Upgrading) -> None:
         domain = upgrade.world.domain
-        link = Operator.of("host-b", domain.keys["carrier"].public, frozenset({Permission.LINK}))
+        link = Operator.from_public_key("host-b", domain.keys["carrier"].public, frozenset({Permission.LINK}))
         with pytest.raises(NeedsHigherLevel, match="permission link"):
             await upgrade.levels.require_readable(AbandonInstallation(domain.approved(AddOperator(link))))
 
@@ -225,7 +235,7 @@ def test_signatures_that_earlier_versions_do_not_verify_wait_for_the_level(tmp_p
         approved = change_request.APPROVED_CODEC.decode(domain.approved(AddDomainKey()))
         unusual = change_request.APPROVED_CODEC.encode(over_sha256(approved, key))
         made = domain.hosts[0].call(messages.Propose(unusual))
-        assert isinstance(made, messages.Proposed), made
+        assert isinstance(made, messages.TokenResponse), made
         submission = sign_submission(made.token, domain.operators["officer"].id, domain.keys["officer"])
         for request in (submission, AbandonInstallation(unusual)):
             with pytest.raises(NeedsHigherLevel, match="SHA-256"):

@@ -28,7 +28,7 @@ class Module:
         self.changes = [Change((), (number,)) for number in range(1, changes + 1)]  # type: ignore[arg-type]
         self.asked: list[int] = []
 
-    async def control(self, request: messages.Request) -> messages.Answer:
+    async def control(self, request: messages.Request) -> messages.Response:
         """Return two changes at most."""
         assert isinstance(request, messages.ReadForwardedChanges)
         self.asked.append(request.after)
@@ -36,7 +36,7 @@ class Module:
             raise PeerUnavailable("away")
         found = tuple(self.changes[request.after : request.after + 2])
         answer = messages.ForwardedChanges(found, request.after + len(found))
-        signed = messages.signed_changes(bytes(16), request.after, answer)
+        signed = messages.encode_changes_for_signing(bytes(16), request.after, answer)
         return replace(answer, signature=self.signing.sign_ed25519(Label.FORWARDED_CHANGES, signed))
 
 

@@ -2,11 +2,11 @@
 
 import asyncio
 
-from keystead.core.domain.change_request import Abandon, AddDomainKey
-from keystead.core.protocols.module_session.messages import Promised, PromiseSuccessor
+from keystead.core.domain.change_request import AbandonToken, AddDomainKey
+from keystead.core.protocols.module_session.messages import PromiseResponse, PromiseSuccessor
 from keystead.primitives.digest import sha256
-from keystead.transport.coordinator_client import abandon
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from keystead.transport.clients.coordinator_client import abandon_installation
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 
 PATIENCE = 60.0
 """Seconds in virtual time."""
@@ -16,7 +16,7 @@ def hidden(world: CoordinationWorld, *numbers: int) -> bytes:
     """Return a token that these modules promised, and that exists nowhere else."""
     token = world.domain.propose(AddDomainKey())
     for number in numbers:
-        assert isinstance(world.hosts[number].call(PromiseSuccessor(token)), Promised)
+        assert isinstance(world.hosts[number].call(PromiseSuccessor(token)), PromiseResponse)
     return token
 
 
@@ -32,13 +32,13 @@ def test_a_token_that_only_modules_know_is_installed() -> None:
             await world.install(world.request())
         assert world.versions == [2, 2]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 async def given_up(world: CoordinationWorld, token: bytes) -> None:
     """Have a quorum abandon the token in flight."""
-    approved = world.domain.approved(Abandon(sha256(token), ()))
-    await world.operator.start(abandon(world.network.of(world.operator), "coordinator", approved))
+    approved = world.domain.approved(AbandonToken(sha256(token), ()))
+    await world.operator.start(abandon_installation(world.network.of(world.operator), "coordinator", approved))
 
 
 def test_a_quorum_resolves_promises_of_two_hidden_tokens() -> None:
@@ -49,13 +49,13 @@ def test_a_quorum_resolves_promises_of_two_hidden_tokens() -> None:
         await world.start_coordinator()
         async with asyncio.timeout(PATIENCE):
             await world.until(lambda: "save promise" in world.steps)
-            (first,) = [one.token for one in await world.tokens.accepted()]
+            (first,) = [one.token for one in await world.tokens.list_accepted()]
             await given_up(world, first)
             (second,) = tokens - {first}
             await world.until(lambda: world.published == {1: second})
         assert world.versions == [1, 1]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_competing_token_costs_one_more_quorum() -> None:
@@ -71,4 +71,4 @@ def test_a_competing_token_costs_one_more_quorum() -> None:
             await world.until(lambda: world.published == {1: rival})
         asking.cancel()
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)

@@ -6,7 +6,7 @@ import pytest
 
 from keystead.core.domain.change_request import AddHost, AddMember
 from keystead.core.domain.state import Permission
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
 from tests.simulators.modules import ModuleHost
 from tests.simulators.parties import person
@@ -59,9 +59,12 @@ def test_a_new_module_serves_once_the_change_is_installed() -> None:
         await world.start_module(2)
         assert newcomer.module.in_service
         await world.install(world.request())
-        assert newcomer.module.membership.current.keys.keys() == world.hosts[0].module.membership.current.keys.keys()
+        assert (
+            newcomer.module.membership.installed_domain.keys.keys()
+            == world.hosts[0].module.membership.installed_domain.keys.keys()
+        )
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
@@ -80,10 +83,10 @@ def test_all_modules_of_a_new_host_get_the_domain_keys(*, is_killed: bool) -> No
             asking.exception()
             await world.start_coordinator()
         await world.until(lambda: first.module.in_service and second.module.in_service)
-        held = [host.module.membership.current.keys.keys() for host in world.hosts]
+        held = [host.module.membership.installed_domain.keys.keys() for host in world.hosts]
         assert held == [held[0]] * 4
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.slow
@@ -104,7 +107,7 @@ def test_a_killed_coordinator_continues_the_hand_over(step: int, moment: str) ->
         assert (await world.install(request)).version == 2
         assert newcomer.module.in_service
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.parametrize("step", range(1, len(STEPS)))
@@ -125,7 +128,7 @@ def test_a_module_joins_although_the_database_is_lost(step: int) -> None:
         assert newcomer.module.in_service
         await world.install(world.request())
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.slow
@@ -145,7 +148,7 @@ def test_a_killed_module_continues_the_hand_over(step: int, victim: int) -> None
         assert (await asking).version == 2
         assert newcomer.module.in_service
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_new_module_waits_for_a_member_with_the_keys() -> None:
@@ -158,7 +161,7 @@ def test_a_new_module_waits_for_a_member_with_the_keys() -> None:
         for name in ("module-1", "module-2"):
             world.modules[name].kill()
         await asyncio.sleep(3)
-        assert newcomer.module.membership.current.keys == {}
+        assert newcomer.module.membership.installed_domain.keys == {}
         (found,) = [one for one in (await world.status()).modules if one.name == "module-3"]
         assert found.waited_for
         for number in (0, 1):
@@ -166,7 +169,7 @@ def test_a_new_module_waits_for_a_member_with_the_keys() -> None:
         await asking
         assert newcomer.module.in_service
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_new_module_with_keys_is_not_waited_for() -> None:
@@ -184,7 +187,7 @@ def test_a_new_module_with_keys_is_not_waited_for() -> None:
         await world.start_module(1)
         await asking
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_invalid_keys_from_one_member_do_not_block_the_change() -> None:
@@ -197,9 +200,9 @@ def test_invalid_keys_from_one_member_do_not_block_the_change() -> None:
         await world.until(lambda: "set stage SPREADING" in world.steps[-1:])
         world.modules["module-2"].kill()
         await asyncio.sleep(3)
-        assert newcomer.module.membership.current.keys == {}
+        assert newcomer.module.membership.installed_domain.keys == {}
         await world.start_module(1)
         await asking
         assert newcomer.module.in_service
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)

@@ -9,23 +9,23 @@ from typing import Any
 import pytest
 
 from keystead.core.domain.change_request import RemoveMember
-from keystead.core.keys.metadata import KeyVersion, decode
+from keystead.core.keys.metadata import KeyVersion, decode_metadata
 from keystead.core.keys.record import Change, KeyRecord
 from keystead.core.protocols.module_session.messages import (
-    Answer,
     AttestDue,
-    DueAttested,
-    DueRotated,
     EndDue,
+    ErrorResponse,
+    ExpiryStatementsResponse,
     Ingest,
-    Ingested,
-    Refused,
+    InstallationResponse,
     Request,
+    Response,
     RotateDue,
+    ScheduledRotationResponse,
 )
 from keystead.errors import ConflictError, FormatError, PeerUnavailable
 from keystead.identifiers import KeyId
-from keystead.services.coordinator.key_maintenance import KEYS_PER_PAGE, SWEEP_INTERVAL, KeySweeper
+from keystead.services.coordinator.key_maintenance import KEYS_PER_PAGE, SWEEP_INTERVAL_SECONDS, KeySweeper
 from tests.simulators.loop import simulate
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain, ModuleHost
@@ -42,15 +42,15 @@ class Asked:
     up: bool = True
     asked: list[Request] = field(default_factory=list)
 
-    async def control(self, request: Request) -> Answer:
+    async def control(self, request: Request) -> Response:
         """Send the request and let other tasks run."""
         await asyncio.sleep(0)
         self.asked.append(request)
         if not self.up:
             raise PeerUnavailable("down")
         answer = self.host.call(request)
-        if isinstance(answer, Refused):
-            raise answer.error()
+        if isinstance(answer, ErrorResponse):
+            raise answer.to_exception()
         return answer
 
 
@@ -71,7 +71,7 @@ class World:
 
     async def found(self) -> "World":
         """Make the repository accept records under the domain key."""
-        await self.repository.admit(self.domain.state.newest, 1)
+        await self.repository.admit(self.domain.state.newest_key_id, 1)
         return self
 
     async def do(self, operation: str, key: KeyId | None, **members: Any) -> dict[str, Any]:
@@ -94,7 +94,7 @@ class World:
 
     async def record(self, key: KeyId) -> KeyRecord:
         """Return the key's record."""
-        record = await self.repository.record(key)
+        record = await self.repository.get_record(key)
         assert record is not None
         return record
 
@@ -106,15 +106,17 @@ class World:
 
     async def versions(self, key: KeyId) -> tuple[KeyVersion, ...]:
         """Return the versions of a key."""
-        return decode(self.domain.hosts[0].module.vault.open_head((await self.record(key)).head)).versions
+        return decode_metadata(self.domain.hosts[0].module.vault.open_head((await self.record(key)).head)).versions
 
     async def marked(self, key: KeyId) -> bool:
         """Whether the key was deleted."""
-        return bool(decode(self.domain.hosts[0].module.vault.open_head((await self.record(key)).head)).shredded)
+        return bool(
+            decode_metadata(self.domain.hosts[0].module.vault.open_head((await self.record(key)).head)).shredded
+        )
 
     async def names(self) -> list[str]:
         """Return the alias names in the index."""
-        return [name for name, _ in await self.repository.page_of_aliases(ACCOUNT, REGION, "alias/", 100)]  # type: ignore[arg-type]
+        return [name for name, _ in await self.repository.list_aliases(ACCOUNT, REGION, "alias/", 100)]  # type: ignore[arg-type]
 
 
 def test_only_keys_that_are_due_are_deleted() -> None:
@@ -169,7 +171,7 @@ def test_a_removed_module_does_not_block_deletions() -> None:
         world.domain.clock.time += WEEK
         leaving = world.domain.hosts.pop()
         token = world.domain.propose(RemoveMember(leaving.member.id))
-        assert isinstance(leaving.call(Ingest(token, world.domain.promises(token))), Ingested)
+        assert isinstance(leaving.call(Ingest(token, world.domain.promises(token))), InstallationResponse)
         world.domain.install(token)
         world.modules.reverse()
         assert await world.sweep.sweep() == 1
@@ -249,22 +251,22 @@ def test_a_rotation_that_was_not_stored_is_repeated() -> None:
 class Other:
     """A connection that returns the same answer to every request."""
 
-    answers: dict[type[Request], Answer]
+    answers: dict[type[Request], Response]
 
-    async def control(self, request: Request) -> Answer:
+    async def control(self, request: Request) -> Response:
         """Return the answer."""
         return self.answers[type(request)]
 
 
 @pytest.mark.parametrize("asked", [AttestDue, RotateDue])
-@pytest.mark.parametrize("answer", [DueRotated(()), DueAttested(())])
-def test_an_unexpected_answer_is_refused(asked: type[Request], answer: Answer) -> None:
+@pytest.mark.parametrize("answer", [ScheduledRotationResponse(()), ExpiryStatementsResponse(())])
+def test_an_unexpected_answer_is_refused(asked: type[Request], answer: Response) -> None:
     """It has another type, or a wrong number of results."""
 
     async def scenario() -> None:
         world = await World().found()
         await world.key(scheduled=False)
-        module = Other({AttestDue: DueAttested((b"",)), asked: answer})
+        module = Other({AttestDue: ExpiryStatementsResponse((b"",)), asked: answer})
         with pytest.raises(FormatError, match="unexpected response"):
             await KeySweeper(world.repository, world.repository, [module], world.report).sweep()
 
@@ -282,17 +284,17 @@ def test_a_sweep_begins_every_hour_and_gives_way() -> None:
         now = asyncio.get_running_loop().time
 
         class Slow(Asked):
-            async def control(self, request: Request) -> Answer:
+            async def control(self, request: Request) -> Response:
                 times.append(now())
                 await asyncio.sleep(1)
                 return await super().control(request)
 
         sweeper = KeySweeper(world.repository, world.repository, [Slow(world.domain.hosts[0])], world.report)
         with suppress(TimeoutError):
-            await asyncio.wait_for(sweeper.run(), SWEEP_INTERVAL + 100)
+            await asyncio.wait_for(sweeper.run(), SWEEP_INTERVAL_SECONDS + 100)
         assert [round(one - times[0]) for one in times] == [0, 1, 6, 7, 3600, 3601, 3606, 3607]
 
-    simulate(scenario, seed=1, horizon=2 * SWEEP_INTERVAL)
+    simulate(scenario, seed=1, horizon=2 * SWEEP_INTERVAL_SECONDS)
 
 
 class Refusing:

@@ -6,27 +6,32 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.core.protocols.coordination import ModuleStatus, Status
+from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.errors import OperatorError
 from keystead.identifiers import DomainId, ModuleId
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.installation.delay_monitor import find_delay
-from keystead.services.coordinator.monitoring import Metrics, RecordsAltered, publish, webhooks_at
+from keystead.services.coordinator.monitoring import (
+    AlteredRecordsNotice,
+    DomainMetrics,
+    create_webhooks,
+    publish_notice,
+)
 
 MEMBERS = (
     ModuleStatus(ModuleId(bytes(16)), "module-1", reachable=True),
     ModuleStatus(ModuleId(bytes([1]) * 16), "module-2", reachable=False, waited_for=True),
     ModuleStatus(ModuleId(bytes([2]) * 16), "", reachable=True),
 )
-STATUS = Status(DomainId(bytes(32)), 3, bytes(32), 4, "accepted", MEMBERS, 0)
+STATUS = DomainStatus(DomainId(bytes(32)), 3, bytes(32), 4, "accepted", MEMBERS, 0)
 
 
 def test_metrics_say_what_is_installed_and_who_is_waited_for() -> None:
     """Members alone have samples, as long as they are members."""
-    metrics = Metrics()
+    metrics = DomainMetrics()
     assert not measured(metrics)
     metrics.observe(STATUS, find_delay(STATUS, 1, 0))
-    metrics.altered("module-1", 2)
+    metrics.set_altered_count("module-1", 2)
     assert measured(metrics) == {
         ("keystead_domain_version",): 3,
         ("keystead_installation_version",): 4,
@@ -49,7 +54,7 @@ def test_metrics_say_what_is_installed_and_who_is_waited_for() -> None:
     }
 
 
-def measured(metrics: Metrics) -> dict[tuple[str, ...], float]:
+def measured(metrics: DomainMetrics) -> dict[tuple[str, ...], float]:
     """Return the value of each sample by metric and labels."""
     return {(sample.metric, *sample.labels): sample.value for sample in metrics.samples()}
 
@@ -59,8 +64,8 @@ def test_a_notice_is_logged_and_posted() -> None:
     logged: list[tuple[str, dict[str, object]]] = []
     posted: list[bytes] = []
     webhook: Any = SimpleNamespace(send=posted.append)
-    notice = RecordsAltered("records_altered", "module-1", "00" * 16, 2, "the metadata record does not open")
-    publish(notice, lambda event, **fields: logged.append((event, fields)), [webhook, webhook])
+    notice = AlteredRecordsNotice("records_altered", "module-1", "00" * 16, 2, "the metadata record does not open")
+    publish_notice(notice, lambda event, **fields: logged.append((event, fields)), [webhook, webhook])
     ((event, fields),) = logged
     assert [msgspec.json.decode(one) for one in posted] == [{"event": event, **fields}] * 2
     assert (event, fields["refused"]) == ("records_altered", 2)
@@ -69,5 +74,5 @@ def test_a_notice_is_logged_and_posted() -> None:
 def test_a_receiver_beyond_this_host_without_https_is_refused_and_not_repeated() -> None:
     """A URL may hold a secret."""
     with pytest.raises(OperatorError, match="must use https") as refused:
-        webhooks_at(["http://hooks.example/secret"], SystemRandomness(), lambda *_, **__: None)
+        create_webhooks(["http://hooks.example/secret"], SystemRandomness(), lambda *_, **__: None)
     assert "secret" not in refused.value.problem

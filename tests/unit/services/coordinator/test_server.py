@@ -6,11 +6,17 @@ import pytest
 
 from keystead.core.domain.installation import Submission
 from keystead.core.ports import Buffer, Channel, ChannelHandler
-from keystead.core.protocols.coordination import ANSWERS, REQUESTS, AwaitInstallation, Install, ReadStatus
+from keystead.core.protocols.coordination import (
+    REQUEST_CODEC,
+    RESPONSE_CODEC,
+    AwaitInstallation,
+    InstallToken,
+    ReadStatus,
+)
 from keystead.errors import PeerUnavailable, Refusal, RepositoryUnavailable
-from keystead.services.coordinator.server import MAX_WAITING
-from keystead.transport.coordinator_client import DEADLINE, install, status
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from keystead.services.coordinator.server import MAX_QUEUED_REQUESTS
+from keystead.transport.clients.coordinator_client import RESPONSE_TIMEOUT_SECONDS, fetch_status, install_domain_token
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.simulated_host import SimProcess
 
 
@@ -59,7 +65,7 @@ async def connected(world: CoordinationWorld) -> tuple[Channel, Listening]:
     return await world.network.of(world.operator).connect("coordinator", handler), handler
 
 
-@pytest.mark.parametrize("message", [b"", b"garbage", REQUESTS.encode(ReadStatus()) + b"\x00"])
+@pytest.mark.parametrize("message", [b"", b"garbage", REQUEST_CODEC.encode(ReadStatus()) + b"\x00"])
 def test_an_invalid_request_closes_the_connection(message: bytes) -> None:
     """It gets no answer, and other connections are not affected."""
 
@@ -72,7 +78,7 @@ def test_an_invalid_request_closes_the_connection(message: bytes) -> None:
         assert handler.heard == []
         assert (await world.status()).version == 0
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_too_many_waiting_requests_close_the_connection() -> None:
@@ -81,11 +87,11 @@ def test_too_many_waiting_requests_close_the_connection() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         channel, handler = await connected(world)
-        for _ in range(MAX_WAITING + 2):
-            channel.send(REQUESTS.encode(AwaitInstallation(7)))
+        for _ in range(MAX_QUEUED_REQUESTS + 2):
+            channel.send(REQUEST_CODEC.encode(AwaitInstallation(7)))
         await world.until(lambda: handler.ended)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_an_unreachable_repository_is_reported() -> None:
@@ -94,18 +100,18 @@ def test_an_unreachable_repository_is_reported() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         request = world.request()
-        works = world.tokens.record
+        works = world.tokens.save_submission
 
         async def fails(submission: Submission) -> None:
             raise RepositoryUnavailable("the database failed (SQLITE_FULL)")
 
-        world.tokens.record = fails  # type: ignore[method-assign]
+        world.tokens.save_submission = fails  # type: ignore[method-assign]
         with pytest.raises(Refusal, match="SQLITE_FULL"):
             await world.install(request)
-        world.tokens.record = works  # type: ignore[method-assign]
+        world.tokens.save_submission = works  # type: ignore[method-assign]
         assert (await world.install(request)).version == 1
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 async def scripted(world: CoordinationWorld, answer: bytes | None, *, closes: bool = False) -> None:
@@ -118,11 +124,14 @@ async def scripted(world: CoordinationWorld, answer: bytes | None, *, closes: bo
     await process.start(listen())
 
 
-REQUEST = Install(b"token", b"o" * 16, b"signature")  # type: ignore[arg-type]
+REQUEST = InstallToken(b"token", b"o" * 16, b"signature")  # type: ignore[arg-type]
 ANSWERS_TO_NOTHING = {
     "no answer": (None, PeerUnavailable),
     "garbage": (b"garbage", Refusal),
-    "an answer to another request": (ANSWERS.encode(ANSWERS.decode(bytes.fromhex("930201c420" + "00" * 32))), Refusal),
+    "an answer to another request": (
+        RESPONSE_CODEC.encode(RESPONSE_CODEC.decode(bytes.fromhex("930201c420" + "00" * 32))),
+        Refusal,
+    ),
 }
 
 
@@ -134,12 +143,12 @@ def test_a_client_accepts_only_a_matching_answer(name: str) -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await scripted(world, answer)
         begun = world.loop.time()
-        for ask in (status, lambda network, address: install(network, address, REQUEST)):
+        for ask in (fetch_status, lambda network, address: install_domain_token(network, address, REQUEST)):
             with pytest.raises(error):
                 await ask(world.network.of(world.operator), "coordinator")
-        assert world.loop.time() - begun < 2 * DEADLINE + 1
+        assert world.loop.time() - begun < 2 * RESPONSE_TIMEOUT_SECONDS + 1
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_client_reports_a_lost_connection_at_once() -> None:
@@ -148,12 +157,12 @@ def test_a_client_reports_a_lost_connection_at_once() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         network = world.network.of(world.operator)
         with pytest.raises(PeerUnavailable):
-            await status(network, "coordinator")
+            await fetch_status(network, "coordinator")
         await scripted(world, None, closes=True)
         with pytest.raises(PeerUnavailable):
-            await status(network, "coordinator")
+            await fetch_status(network, "coordinator")
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_client_waits_for_a_coordinator_that_starts() -> None:
@@ -166,6 +175,6 @@ def test_a_client_waits_for_a_coordinator_that_starts() -> None:
         await world.start_coordinator()
         assert (await asking).version == 1
         with pytest.raises(PeerUnavailable):
-            await install(world.network.of(world.operator), "nowhere", request)
+            await install_domain_token(world.network.of(world.operator), "nowhere", request)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)

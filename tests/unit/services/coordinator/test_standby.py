@@ -10,10 +10,10 @@ from keystead.core.protocols import coordination
 from keystead.errors import PeerUnavailable
 from keystead.identifiers import DomainId
 from keystead.services.coordinator.standby import ForwardedConnection
-from keystead.transport.coordinator_client import status
+from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 
-STATUS = coordination.Status(DomainId(bytes(32)), 7, bytes(32), None, "", (), None, None)
+STATUS = coordination.DomainStatus(DomainId(bytes(32)), 7, bytes(32), None, "", (), None, None)
 
 
 class Leader(ChannelHandler):
@@ -25,8 +25,8 @@ class Leader(ChannelHandler):
 
     def received(self, message: Buffer) -> None:
         """Answer."""
-        assert isinstance(coordination.REQUESTS.decode(message), coordination.ReadStatus)
-        self.channel.send(coordination.ANSWERS.encode(STATUS))
+        assert isinstance(coordination.REQUEST_CODEC.decode(message), coordination.ReadStatus)
+        self.channel.send(coordination.RESPONSE_CODEC.encode(STATUS))
 
     def closed(self) -> None:
         """Nothing to do."""
@@ -43,11 +43,11 @@ def test_a_standby_passes_requests_on(tmp_path: Path) -> None:
             await network.listen(leading, Leader),
             await network.listen(waiting, lambda: ForwardedConnection(network, lambda: known[0])),
         ]
-        assert await status(network, waiting) == STATUS
+        assert await fetch_status(network, waiting) == STATUS
         for nobody in (None, f"unix:{tmp_path / 'nobody'}"):
             known[0] = nobody
             with pytest.raises(PeerUnavailable):
-                await status(network, waiting)
+                await fetch_status(network, waiting)
         for listener in listeners:
             await listener.close()
 

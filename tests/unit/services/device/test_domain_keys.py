@@ -13,7 +13,7 @@ from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveM
 from keystead.core.domain.offer import CODEC as OFFERS
 from keystead.core.domain.offer import sign_offer
 from keystead.core.domain.state import MemberRole, SlotKind
-from keystead.core.keys.record import KeyRecord, merged
+from keystead.core.keys.record import KeyRecord, apply_key_change
 from keystead.core.protocols import device
 from keystead.core.protocols.aws_json.extension import HAND_OVER_KEY, REKEY, SUSPEND_KEY
 from keystead.core.protocols.module_session import messages
@@ -24,9 +24,9 @@ from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
 from keystead.primitives.wrapping import wrap_for_device
 from keystead.services.security_module.vault import hsm_keys
-from tests.simulators.copied_domain import PLAIN, CopiedDomain
+from tests.simulators.copied_domain import SECRET_PLAINTEXT, CopiedDomain
 from tests.simulators.devices import DeviceDomain, DeviceHost
-from tests.simulators.modules import SHREDDABLE, FrontEnd, ModuleDomain
+from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd, ModuleDomain
 from tests.simulators.soft_hsm import UnreliableHsm, make_tokens
 
 CLASS = pkcs11.Attribute.CLASS
@@ -72,7 +72,7 @@ def test_a_domain_of_devices_lives_through_rotation_and_drop(domain: DeviceDomai
         host.start()
     life.begin_session()
     answer = life.execute("Decrypt", life.kept, CiphertextBlob=base64.b64encode(life.ciphertexts[life.kept]).decode())
-    assert base64.b64decode(answer["Plaintext"]) == PLAIN
+    assert base64.b64decode(answer["Plaintext"]) == SECRET_PLAINTEXT
     assert {holder.slot for holder in domain.state.holders} == {SlotKind.PKCS11}
 
 
@@ -111,12 +111,12 @@ def test_a_module_with_a_device_joins_one_without_and_replaces_it(hsm: Unreliabl
     assert newcomer.module.in_service
     domain.change(AddDomainKey())
     refused = newcomer.call(messages.Propose(domain.approved(AddDomainKey())))
-    assert isinstance(refused, messages.Refused)
-    assert isinstance(refused.error(), NotExportable)
+    assert isinstance(refused, messages.ErrorResponse)
+    assert isinstance(refused.to_exception(), NotExportable)
     domain.change(RemoveMember(domain.hosts[0].module.identity.id))
     del domain.hosts[0]
     domain.change(AddDomainKey())
-    assert domain.state.newest in newcomer.module.membership.current.keys
+    assert domain.state.newest_key_id in newcomer.module.membership.installed_domain.keys
     records, front_end = front_end.records, FrontEnd(domain)
     assert front_end.answer("DescribeKey", {"KeyId": key}, records[key])["KeyMetadata"]["KeyId"] == key
     domain.in_memory = ["module-3"]
@@ -124,8 +124,8 @@ def test_a_module_with_a_device_joins_one_without_and_replaces_it(hsm: Unreliabl
     for role in MemberRole:
         member = msgspec.structs.replace(outsider.member, role=role)
         answer = newcomer.call(messages.Propose(domain.approved(AddMember(member))))
-        assert isinstance(answer, messages.Refused)
-        assert isinstance(answer.error(), StateMismatch)
+        assert isinstance(answer, messages.ErrorResponse)
+        assert isinstance(answer.to_exception(), StateMismatch)
         assert "module-3" in answer.detail
 
 
@@ -138,13 +138,13 @@ def join(domain: DeviceDomain, newcomer: DeviceHost) -> None:
             if version
             else messages.AdoptGenesis(domain.genesis)
         )
-        assert isinstance(newcomer.call(delivery), messages.Ingested)
+        assert isinstance(newcomer.call(delivery), messages.InstallationResponse)
     domain.change(AddMember(newcomer.member))
     joined = newcomer.call(messages.Ingest(domain.tokens[-1], domain.promised[-1]))
-    assert isinstance(joined, messages.Ingested)
+    assert isinstance(joined, messages.InstallationResponse)
     exported = domain.hosts[0].call(messages.ExportRandomKey(joined.statement))
     assert isinstance(exported, messages.ExportedRandomKey), exported
-    assert isinstance(newcomer.call(messages.ImportRandomKey(exported.sealed)), messages.Ingested)
+    assert isinstance(newcomer.call(messages.ImportRandomKey(exported.sealed)), messages.InstallationResponse)
     domain.hosts.append(newcomer)
 
 
@@ -159,17 +159,17 @@ def test_a_module_that_was_taken_over_cannot_export_domain_keys(domain: DeviceDo
     """Neither to itself nor to anybody whom no quorum approved, nor as the renewed key of a member."""
     host = domain.at(0)
     opened = host.device.call(device.GenerateKey("key"))
-    assert isinstance(opened, device.KeyGenerated)
+    assert isinstance(opened, device.GenerateKeyResponse)
     stranger = host.device.call(device.WrapKey(opened.key, bytes(16)))
-    assert isinstance(stranger, device.Refused)
-    assert isinstance(stranger.error(), NotExportable)
+    assert isinstance(stranger, device.ErrorResponse)
+    assert isinstance(stranger.to_exception(), NotExportable)
     identity = host.module.identity
     own_key = identity.sealing.public + bytes(384)
     offer = sign_offer(
         domain.state.domain, domain.hash, b"", 1, own_key, SlotKind.PKCS11, identity.id, identity.signing
     )
     answer = host.call(messages.Propose(domain.approved(RenewHolder(OFFERS.encode(offer)))))
-    assert isinstance(answer, messages.Refused)
+    assert isinstance(answer, messages.ErrorResponse)
     assert "cannot change the key in the member's device" in answer.detail
 
 
@@ -177,7 +177,7 @@ def test_the_root_secret_is_not_wrapped(domain: DeviceDomain) -> None:
     """The connection ends instead."""
     host = domain.at(0)
     opened = host.device.call(device.OpenRootSecret(1))
-    assert isinstance(opened, device.Opened)
+    assert isinstance(opened, device.KeyHandleResponse)
     with pytest.raises(PeerUnavailable):
         host.device.call(device.WrapKey(opened.key, host.module.identity.id))
 
@@ -188,8 +188,8 @@ def test_a_wrapped_key_of_another_device_is_refused(domain: DeviceDomain) -> Non
     assert one is not None
     assert other is not None
     with pytest.raises(SealError):
-        one.unwrap(wrap_for_device(other.public_key, bytes(32)), "key").authenticate(b"")
-    assert one.unwrap(wrap_for_device(one.public_key, bytes(32)), "key").authenticate(b"")
+        one.unwrap(wrap_for_device(other.public_key, bytes(32)), "key").compute_hmac(b"")
+    assert one.unwrap(wrap_for_device(one.public_key, bytes(32)), "key").compute_hmac(b"")
 
 
 def test_without_its_device_a_module_leaves_the_service_and_returns(domain: DeviceDomain, hsm: UnreliableHsm) -> None:
@@ -204,10 +204,10 @@ def test_without_its_device_a_module_leaves_the_service_and_returns(domain: Devi
     assert "MechanismInvalid" in module.device_problem
     assert not module.in_service
     with pytest.raises(DeviceUnavailable):
-        module.require_service()
-    module.try_device()
+        module.require_in_service()
+    module.probe_device()
     assert not module.in_service
-    module.try_device()
+    module.probe_device()
     assert module.in_service
     front_end.peer = front_end.connect(0)
     assert front_end.submit(item)[0].code == ""
@@ -228,9 +228,9 @@ def test_closed_domain_keys_leave_the_device(domain: DeviceDomain) -> None:
     """Only the domain tokens have them then, wrapped."""
     host = domain.at(0)
     opened = host.device.call(device.GenerateKey("key"))
-    assert isinstance(opened, device.KeyGenerated)
+    assert isinstance(opened, device.GenerateKeyResponse)
     before = secrets(host)
-    assert host.device.call(device.CloseKey(opened.key)) == device.Done()
+    assert host.device.call(device.CloseKey(opened.key)) == device.SuccessResponse()
     assert secrets(host) == before - 1
     host.device.close()
     assert secrets(host) == 1
@@ -245,13 +245,13 @@ def test_a_key_that_cannot_be_wrapped_does_not_stay(domain: DeviceDomain, monkey
     host = domain.at(0)
     before = secrets(host)
     monkeypatch.setattr(host.device.token, "wrap", refuse)
-    assert isinstance(host.device.call(device.GenerateKey("key")), device.Refused)
+    assert isinstance(host.device.call(device.GenerateKey("key")), device.ErrorResponse)
     assert secrets(host) == before
 
 
 def secrets(host: DeviceHost) -> int:
     """Return the number of secrets that are in a module's device now."""
-    session = host.device.token._session()  # noqa: SLF001 - others do not see its objects
+    session = host.device.token._ensure_session()  # noqa: SLF001 - others do not see its objects
     return len(list(session.get_objects({pkcs11.Attribute.CLASS: pkcs11.ObjectClass.SECRET_KEY})))
 
 
@@ -265,7 +265,7 @@ def rewrap(domain: DeviceDomain, front_end: FrontEnd, key: KeyId) -> KeyRecord:
     """Have the first module rewrap a key under the newest domain key, and return the record."""
     change = domain.rewrapped(front_end.records[key]).change
     assert change is not None
-    front_end.records[key] = merged(front_end.records[key], change)
+    front_end.records[key] = apply_key_change(front_end.records[key], change)
     return front_end.records[key]
 
 
@@ -324,7 +324,7 @@ def test_data_of_a_key_in_devices_moves_to_a_new_one_there(domain: DeviceDomain)
 
 def test_a_device_has_few_keys_open(domain: DeviceDomain, hsm: UnreliableHsm, monkeypatch: pytest.MonkeyPatch) -> None:
     """The one that was used least recently is closed, and opens again when it is needed."""
-    monkeypatch.setattr(hsm_keys, "CAPACITY", 1)
+    monkeypatch.setattr(hsm_keys, "MAX_OPEN_KEYS", 1)
     front_end = FrontEnd(domain)
     keys = {front_end.create(**IN_HSMS) for _ in range(2)}
     for key in (*keys, *keys):
@@ -336,7 +336,7 @@ def test_an_account_with_many_keys_displaces_its_own(
     domain: DeviceDomain, hsm: UnreliableHsm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """However many keys it uses, those of others stay open."""
-    monkeypatch.setattr(hsm_keys, "CAPACITY", 3)
+    monkeypatch.setattr(hsm_keys, "MAX_OPEN_KEYS", 3)
     front_end = FrontEnd(domain)
     other = {"account": "444455556666", "principal": root_arn(AccountId("444455556666"))}
     created = front_end.single("CreateKey", json.dumps(IN_HSMS).encode(), **other)
@@ -359,8 +359,8 @@ def test_a_module_that_joins_gets_customers_keys_with_the_next_rotation(domain: 
     body = b'{"KeyId":"%s","Plaintext":"AAAA"}' % key.encode()
     work = pack_work([(newcomer.item("Encrypt", body, front_end.records[key]), newcomer.voucher.operator_key_token)])
     refused = newcomer.peer.exchange(newcomer.peer.connection.seal(encode_work(work)))
-    assert isinstance(refused, messages.Refused)
-    assert isinstance(refused.error(), NotInDevice)
+    assert isinstance(refused, messages.ErrorResponse)
+    assert isinstance(refused.to_exception(), NotInDevice)
     assert domain.hosts[2].module.in_service
     domain.change(AddDomainKey())
     assert FrontEnd(domain, 2).single("Encrypt", body, rewrap(domain, front_end, key)).code == ""
@@ -369,7 +369,7 @@ def test_a_module_that_joins_gets_customers_keys_with_the_next_rotation(domain: 
 def test_keys_in_devices_are_what_they_are(domain: DeviceDomain) -> None:
     """Their material cannot be taken away."""
     front_end = FrontEnd(domain)
-    key = front_end.create(**IN_HSMS, Policy=SHREDDABLE)
+    key = front_end.create(**IN_HSMS, Policy=SHREDDABLE_POLICY)
     public = base64.b64encode(bytes(400)).decode()
     for operation, members in ((SUSPEND_KEY, {"PublicKey": public}), (HAND_OVER_KEY, {})):
         outcome = front_end.single(operation, json.dumps({"KeyId": key, **members}).encode(), front_end.records[key])

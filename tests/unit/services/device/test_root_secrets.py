@@ -12,10 +12,10 @@ from keystead.core.domain.state import SlotKind
 from keystead.errors import DeviceUnavailable, NotKept, OperatorError
 from keystead.host.system import HostDisk
 from keystead.services.device.pin import PinFile
-from keystead.services.device.token import PAUSES, Token
+from keystead.services.device.token import BUSY_RETRY_DELAYS_SECONDS, Pkcs11Token
 from keystead.services.security_module.device import Device
 from keystead.services.security_module.state.device_slot import DeviceRootSlot
-from keystead.services.security_module.state.module_file import NAME, ModuleFile
+from keystead.services.security_module.state.module_file import FILE_NAME, ModuleFile
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.devices import DirectDevice
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
@@ -50,11 +50,13 @@ def restart(hsm: UnreliableHsm) -> None:
     pkcs11.lib(hsm.library).finalize()
 
 
-def token(hsm: UnreliableHsm, folder: Path, name: str = "one", *, label: str = "keys", pin: str = PASSWORD) -> Token:
+def token(
+    hsm: UnreliableHsm, folder: Path, name: str = "one", *, label: str = "keys", pin: str = PASSWORD
+) -> Pkcs11Token:
     """Return a module's keys in a token."""
     if not (folder / "pin").exists():
         (folder / "pin").write_text(f"{pin}\n")
-    return Token(hsm.library, label, PinFile(folder / "pin", HostDisk(folder)), name.encode())
+    return Pkcs11Token(hsm.library, label, PinFile(folder / "pin", HostDisk(folder)), name.encode())
 
 
 def test_an_old_file_does_not_open_after_a_renewal(hsm: UnreliableHsm, tmp_path: Path) -> None:
@@ -63,15 +65,15 @@ def test_an_old_file_does_not_open_after_a_renewal(hsm: UnreliableHsm, tmp_path:
     device = DirectDevice(token(hsm, tmp_path))
     file = ModuleFile(DeviceRootSlot(Device(device)), disk, DICE)
     file.save(CONTENT)
-    old = disk.read(NAME)
+    old = disk.read(FILE_NAME)
     assert old is not None
     device.close()
     opened = ModuleFile(DeviceRootSlot(Device(device)), disk, DICE).read()
     assert opened is not None
     assert bytes(opened.view) == CONTENT
     file.renew(CONTENT)
-    assert DeviceRootSlot(Device(device)).secrets().keys() == {2}
-    disk.write(NAME, old)
+    assert DeviceRootSlot(Device(device)).load_secrets().keys() == {2}
+    disk.write(FILE_NAME, old)
     with pytest.raises(OperatorError, match="its root slot is missing"):
         ModuleFile(DeviceRootSlot(Device(device)), disk, DICE)
 
@@ -81,7 +83,7 @@ def test_a_root_secret_cannot_be_read(hsm: UnreliableHsm, tmp_path: Path) -> Non
     device = token(hsm, tmp_path, "secret")
     device.create_root_secret(1)
     with pytest.raises(pkcs11.exceptions.AttributeSensitive):
-        device.root_secret(1)[Attribute.VALUE]
+        device.get_root_secret(1)[Attribute.VALUE]
     device.destroy_root_secret(1)
 
 
@@ -92,11 +94,11 @@ def test_modules_share_a_token(hsm: UnreliableHsm, tmp_path: Path) -> None:
     other = token(hsm, tmp_path, "two-")
     other.create_root_secret(1)
     other.destroy_root_secret(1)
-    assert other.root_secrets() == ()
+    assert other.list_root_secrets() == ()
     with pytest.raises(DeviceUnavailable, match="no root secret of generation 1"):
-        other.root_secret(1)
+        other.get_root_secret(1)
     restart(hsm)
-    assert token(hsm, tmp_path, "one-").root_secrets() == (1,)
+    assert token(hsm, tmp_path, "one-").list_root_secrets() == (1,)
 
 
 def test_a_module_says_that_its_keys_are_in_a_device(hsm: UnreliableHsm, tmp_path: Path) -> None:
@@ -112,23 +114,23 @@ def test_a_lost_session_is_opened_again(hsm: UnreliableHsm, tmp_path: Path) -> N
     """The module notices nothing."""
     device = DirectDevice(token(hsm, tmp_path, "lost"))
     secret = Device(device).create_root_secret(1)
-    before = secret.authenticate(b"message")
+    before = secret.compute_hmac(b"message")
     hsm.fail("C_SignInit", GONE)
-    assert secret.authenticate(b"message") == before
-    assert device.losses == 1
+    assert secret.compute_hmac(b"message") == before
+    assert device.disconnect_count == 1
 
 
 def test_a_busy_device_is_asked_again(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """For a moment. Then the module learns why it gets no answer."""
     device = DirectDevice(token(hsm, tmp_path, "busy"))
     secret = Device(device).create_root_secret(1)
-    before = secret.authenticate(b"message")
+    before = secret.compute_hmac(b"message")
     hsm.fail("C_SignInit", BUSY)
-    assert secret.authenticate(b"message") == before
+    assert secret.compute_hmac(b"message") == before
     assert device.token.problem == ""
-    hsm.fail("C_SignInit", BUSY, len(PAUSES) + 1)
+    hsm.fail("C_SignInit", BUSY, len(BUSY_RETRY_DELAYS_SECONDS) + 1)
     with pytest.raises(DeviceUnavailable, match="busy"):
-        secret.authenticate(b"message")
+        secret.compute_hmac(b"message")
     assert "busy" in device.token.problem
 
 
@@ -139,7 +141,7 @@ def test_a_device_without_the_mechanism_says_so(hsm: UnreliableHsm, tmp_path: Pa
     calls = hsm.calls("C_SignInit")
     hsm.fail("C_SignInit", REFUSED)
     with pytest.raises(DeviceUnavailable, match="MechanismInvalid"):
-        secret.authenticate(b"message")
+        secret.compute_hmac(b"message")
     assert hsm.calls("C_SignInit") == calls + 1
 
 
@@ -152,8 +154,8 @@ def test_devices_with_templates_of_their_own_keep_root_secrets(
     pin = f"kmsuser:{PASSWORD}" if manufacturer == "cloudhsm" else PASSWORD
     keys = token(hsm, tmp_path, manufacturer, pin=pin)
     secret = Device(DirectDevice(keys)).create_root_secret(1)
-    assert len(secret.authenticate(b"message")) == 64
-    key = keys.root_secret(1)
+    assert len(secret.compute_hmac(b"message")) == 64
+    key = keys.get_root_secret(1)
     used = (Attribute.ENCRYPT, Attribute.DECRYPT, Attribute.WRAP, Attribute.UNWRAP, Attribute.DERIVE)
     assert not any(key.get_attributes((*used, Attribute.EXTRACTABLE)).values())  # type: ignore[attr-defined]
     assert key[Attribute.SENSITIVE]  # type: ignore[index]
@@ -161,10 +163,10 @@ def test_devices_with_templates_of_their_own_keep_root_secrets(
 
 def test_a_key_goes_from_one_cloudhsm_to_another(hsm: UnreliableHsm, tmp_path: Path) -> None:
     """Which takes the same template for a key that was wrapped."""
-    hsm.be_cloudhsm()
+    hsm.emulate_cloudhsm()
     one, other = (token(hsm, tmp_path, label, label=label, pin=f"kmsuser:{PASSWORD}") for label in ("keys", "other"))
     key = one.generate("shared")
-    received = other.unwrap(one.wrap(key, other.public_key()), "shared")
+    received = other.unwrap(one.wrap(key, other.get_public_key()), "shared")
     assert other.authenticate(received, b"message") == one.authenticate(key, b"message")
 
 
@@ -174,7 +176,7 @@ def test_a_device_that_gives_a_secret_other_uses_keeps_none(hsm: UnreliableHsm, 
     hsm.fail("C_GenerateKey", UNKNOWN)
     with pytest.raises(DeviceUnavailable):
         keys.create_root_secret(1)
-    assert keys.root_secrets() == ()
+    assert keys.list_root_secrets() == ()
 
 
 def test_without_its_device_a_module_changes_nothing(hsm: UnreliableHsm, tmp_path: Path) -> None:
@@ -188,9 +190,9 @@ def test_without_its_device_a_module_changes_nothing(hsm: UnreliableHsm, tmp_pat
     with pytest.raises(DeviceUnavailable):
         file.renew(CONTENT)
     assert disk.snapshot() == before
-    assert slot.secrets().keys() == {1}
+    assert slot.load_secrets().keys() == {1}
     file.renew(CONTENT)
-    assert slot.secrets().keys() == {2}
+    assert slot.load_secrets().keys() == {2}
 
 
 def test_a_full_disk_leaves_the_former_root_secret(hsm: UnreliableHsm, tmp_path: Path) -> None:
@@ -199,10 +201,10 @@ def test_a_full_disk_leaves_the_former_root_secret(hsm: UnreliableHsm, tmp_path:
     slot = DeviceRootSlot(Device(DirectDevice(token(hsm, tmp_path, "full"))))
     file = ModuleFile(slot, disk, DICE)
     file.save(CONTENT)
-    disk.room = 0
+    disk.writes_until_full = 0
     with pytest.raises(NotKept):
         file.renew(CONTENT)
-    assert slot.secrets().keys() == {1}
+    assert slot.load_secrets().keys() == {1}
 
 
 def test_a_deletion_that_fails_is_made_up_for(hsm: UnreliableHsm, tmp_path: Path) -> None:
@@ -212,10 +214,10 @@ def test_a_deletion_that_fails_is_made_up_for(hsm: UnreliableHsm, tmp_path: Path
     file.save(CONTENT)
     hsm.fail("C_DestroyObject", REFUSED, 2)
     file.renew(CONTENT)
-    assert slot.secrets().keys() == {1, 2}
-    assert not file.erasure_complete
-    assert file.erasure_complete
-    assert slot.secrets().keys() == {2}
+    assert slot.load_secrets().keys() == {1, 2}
+    assert not file.is_erasure_complete
+    assert file.is_erasure_complete
+    assert slot.load_secrets().keys() == {2}
 
 
 def test_a_wrong_pin_is_tried_once(hsm: UnreliableHsm, tmp_path: Path) -> None:
@@ -238,13 +240,13 @@ def test_what_is_missing_is_named(hsm: UnreliableHsm, tmp_path: Path, monkeypatc
     with pytest.raises(OperatorError, match="no token with the label missing; there is keys, other"):
         token(hsm, tmp_path, label="missing").connect()
     with pytest.raises(OperatorError, match=r"cannot use the PKCS #11 library /nowhere\.so"):
-        Token("/nowhere.so", "keys", PinFile(tmp_path / "pin", HostDisk(tmp_path)), b"").connect()
+        Pkcs11Token("/nowhere.so", "keys", PinFile(tmp_path / "pin", HostDisk(tmp_path)), b"").connect()
     with pytest.raises(OperatorError, match="cannot read the PIN"):
-        Token(hsm.library, "keys", PinFile(tmp_path / "none", HostDisk(tmp_path)), b"").connect()
+        Pkcs11Token(hsm.library, "keys", PinFile(tmp_path / "none", HostDisk(tmp_path)), b"").connect()
     hsm.fail("C_OpenSession", GONE)
     with pytest.raises(OperatorError, match="does not answer: DeviceRemoved") as away:
         token(hsm, tmp_path).connect()
-    assert away.value.may_pass
+    assert away.value.is_transient
     (tmp_path / "empty").mkdir()
     (tmp_path / "empty.conf").write_text(f"directories.tokendir = {tmp_path / 'empty'}\n")
     monkeypatch.setitem(os.environ, "SOFTHSM2_CONF", str(tmp_path / "empty.conf"))

@@ -8,114 +8,116 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from keystead.core.audit.blocks import ACCOUNT_USES, NO_USE, AccountUses
-from keystead.core.audit.event_pages import FRESH
-from keystead.core.operations.access.events import EventsPermitted
+from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, EMPTY_ACCOUNT_END, AccountRecords
+from keystead.core.audit.event_pages import MAX_STATEMENT_AGE_MS
+from keystead.core.operations.access.events import EventsPermitResponse
 from keystead.core.protocols.event_lookup import (
-    ANSWERS,
-    FOREVER,
-    PERMITS,
-    STATEMENTS,
+    PERMIT_CODEC,
+    RESPONSE_CODEC,
+    STATEMENT_CODEC,
+    UNBOUNDED_END_MS,
     AccountStatement,
     EventPage,
     EventQuery,
     Permit,
     TrailEvents,
 )
-from keystead.core.protocols.proof import LIFETIME
-from keystead.core.request_ids import event_id
+from keystead.core.protocols.proof import PROOF_LIFETIME_MS
+from keystead.core.request_ids import derive_event_id
 from keystead.errors import FormatError, NotAMember, ProofExpired, Refusal, SignatureError
 from keystead.identifiers import ModuleId
-from keystead.key_requests.execution import Executed
-from keystead.services.frontend.stages.events import EventLookup
-from keystead.transport.event_readers import EventReaders
-from tests.simulators.event_lookup import ACCOUNT, OTHER, READER, Lookup
+from keystead.key_requests.execution import ExecutedRequest
+from keystead.services.frontend.stages.lookup_events import LookupEventsStage
+from keystead.transport.clients.event_reader_client import EventReaderClient
+from tests.simulators.event_lookup import ACCOUNT, READER_ADDRESS, SECOND_ACCOUNT, EventLookupHost
 from tests.simulators.parties import module
 
 Tamper = Callable[[TrailEvents], TrailEvents]
 
 
 @pytest.fixture
-def lookup(tmp_path: Path) -> Lookup:
+def lookup(tmp_path: Path) -> EventLookupHost:
     """Return a host on which two accounts have used keys."""
-    lookup = Lookup(tmp_path)
-    for account in (ACCOUNT, OTHER):
+    lookup = EventLookupHost(tmp_path)
+    for account in (ACCOUNT, SECOND_ACCOUNT):
         key = lookup.key(account)
         for _ in range(4):
             lookup.use("Encrypt", {"KeyId": key, "Plaintext": "QQ=="}, key, account=account)
-    lookup.look()
+    lookup.look_up()
     return lookup
 
 
-def permit(lookup: Lookup) -> bytes:
+def permit(lookup: EventLookupHost) -> bytes:
     """Return the permit that a front end gets for a customer's request."""
     _, executed = lookup.permit()
     return permitted(executed)
 
 
-def permitted(executed: Executed) -> bytes:
+def permitted(executed: ExecutedRequest) -> bytes:
     """Return the permit in a module's answer."""
-    return json.decode(executed.outcome.body, type=EventsPermitted).permit
+    return json.decode(executed.outcome.body, type=EventsPermitResponse).permit
 
 
-def read(lookup: Lookup, permit: bytes) -> tuple[TrailEvents, ...]:
+def read(lookup: EventLookupHost, permit: bytes) -> tuple[TrailEvents, ...]:
     """Return what the event reader answers to whoever has a permit."""
-    return ANSWERS.decode(asyncio.run(lookup.reader.answer(permit)))
+    return RESPONSE_CODEC.decode(asyncio.run(lookup.reader.handle_request(permit)))
 
 
-def uses(found: tuple[TrailEvents, ...]) -> list[AccountUses]:
+def uses(found: tuple[TrailEvents, ...]) -> list[AccountRecords]:
     """Return everything that an answer has."""
-    return [ACCOUNT_USES.decode(encoded) for trail in found for encoded in trail.uses]
+    return [ACCOUNT_RECORDS_CODEC.decode(encoded) for trail in found for encoded in trail.uses]
 
 
-def test_a_permit_opens_one_account(lookup: Lookup) -> None:
+def test_a_permit_opens_one_account(lookup: EventLookupHost) -> None:
     """Nothing in the answer is about another one."""
     found = read(lookup, permit(lookup))
     assert {one.account for one in uses(found)} == {ACCOUNT}
-    assert OTHER.encode() not in ANSWERS.encode(found)
+    assert SECOND_ACCOUNT.encode() not in RESPONSE_CODEC.encode(found)
 
 
-def forged(lookup: Lookup) -> dict[str, tuple[type[Refusal], bytes]]:
+def forged(lookup: EventLookupHost) -> dict[str, tuple[type[Refusal], bytes]]:
     """Return what a captured front end could show in place of a permit for another account."""
     own, host = permit(lookup), lookup.hosts["module-1"].module.identity
     now = lookup.domain.clock.now()
-    page, stranger = EventPage(EventQuery(OTHER, 0, FOREVER), "", 50), module("stranger")
-    statement = STATEMENTS.encode(AccountStatement(host.id, now + 1000, OTHER, NO_USE, 0), host.signing.sign_ed25519)
+    page, stranger = EventPage(EventQuery(SECOND_ACCOUNT, 0, UNBOUNDED_END_MS), "", 50), module("stranger")
+    statement = STATEMENT_CODEC.encode(
+        AccountStatement(host.id, now + 1000, SECOND_ACCOUNT, EMPTY_ACCOUNT_END, 0), host.signing.sign_ed25519
+    )
     return {
-        "altered": (SignatureError, own.replace(ACCOUNT.encode(), OTHER.encode())),
+        "altered": (SignatureError, own.replace(ACCOUNT.encode(), SECOND_ACCOUNT.encode())),
         "signed by a stranger": (
             NotAMember,
-            PERMITS.encode(Permit(stranger.id, now + 1000, page), stranger.signing.sign_ed25519),
+            PERMIT_CODEC.encode(Permit(stranger.id, now + 1000, page), stranger.signing.sign_ed25519),
         ),
         "signed by a stranger in the name of a module": (
             SignatureError,
-            PERMITS.encode(Permit(host.id, now + 1000, page), stranger.signing.sign_ed25519),
+            PERMIT_CODEC.encode(Permit(host.id, now + 1000, page), stranger.signing.sign_ed25519),
         ),
         "a module's signature of something else": (FormatError, statement),
         "nothing": (FormatError, b""),
     }
 
 
-def test_no_other_permit_is_accepted(lookup: Lookup) -> None:
+def test_no_other_permit_is_accepted(lookup: EventLookupHost) -> None:
     for error, shown in forged(lookup).values():
         with pytest.raises(error):
             read(lookup, shown)
 
 
-def test_a_permit_expires_with_the_proof_of_its_request(lookup: Lookup) -> None:
+def test_a_permit_expires_with_the_proof_of_its_request(lookup: EventLookupHost) -> None:
     own = permit(lookup)
-    lookup.domain.clock.time += LIFETIME - 1
+    lookup.domain.clock.time += PROOF_LIFETIME_MS - 1
     read(lookup, own)
     lookup.domain.clock.time += 1
     with pytest.raises(ProofExpired):
         read(lookup, own)
 
 
-def test_a_permit_is_as_narrow_as_the_request(lookup: Lookup) -> None:
+def test_a_permit_is_as_narrow_as_the_request(lookup: EventLookupHost) -> None:
     """It is for one page. With an attribute, not even other events of the same frame are shown."""
-    first = lookup.look(MaxResults=2)
+    first = lookup.look_up(MaxResults=2)
     _, executed = lookup.permit(MaxResults=2, NextToken=first["NextToken"])
-    shown = [event_id(use.id) for one in uses(read(lookup, permitted(executed))) for use in one.uses]
+    shown = [derive_event_id(use.id) for one in uses(read(lookup, permitted(executed))) for use in one.uses]
     assert len(shown) == 2
     assert not {*shown} & {event["EventId"] for event in first["Events"]}
     _, executed = lookup.permit(LookupAttributes=[{"AttributeKey": "EventName", "AttributeValue": "CreateKey"}])
@@ -137,9 +139,9 @@ def changed(one: TrailEvents) -> TrailEvents:
     """Replace who used a key in the newest event."""
     if not one.uses:
         return one
-    first = ACCOUNT_USES.decode(one.uses[0])
+    first = ACCOUNT_RECORDS_CODEC.decode(one.uses[0])
     denied = replace(first, uses=(replace(first.uses[0], code="AccessDeniedException"), *first.uses[1:]))
-    return replace(one, uses=(ACCOUNT_USES.encode(denied), *one.uses[1:]))
+    return replace(one, uses=(ACCOUNT_RECORDS_CODEC.encode(denied), *one.uses[1:]))
 
 
 LIES: dict[str, Tamper] = {
@@ -155,51 +157,53 @@ LIES: dict[str, Tamper] = {
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_a_reader_that_leaves_events_out_is_noticed(lookup: Lookup, lie: str) -> None:
+def test_a_reader_that_leaves_events_out_is_noticed(lookup: EventLookupHost, lie: str) -> None:
     """The answer names the module, as if it were away."""
-    assert not lookup.look()["ModulesAway"]
+    assert not lookup.look_up()["ModulesAway"]
     lookup.tamper = LIES[lie]
-    away = [one["ModuleId"] for one in lookup.look()["ModulesAway"]]
+    away = [one["ModuleId"] for one in lookup.look_up()["ModulesAway"]]
     assert lookup.hosts["module-1"].module.identity.id.hex() in away
     assert lookup.refused or lie == "the module is away"
 
 
-def test_a_reader_cannot_say_where_a_trail_ends(lookup: Lookup) -> None:
+def test_a_reader_cannot_say_where_a_trail_ends(lookup: EventLookupHost) -> None:
     """To hide the newest events, he would have to sign for the module."""
 
     def shortened(one: TrailEvents) -> TrailEvents:
         if not one.uses:
             return one
-        said = replace(STATEMENTS.decode(one.statement), end=ACCOUNT_USES.decode(one.uses[0]).before)
-        return replace(one, statement=STATEMENTS.encode(said, module("reader").signing.sign_ed25519), uses=one.uses[1:])
+        said = replace(STATEMENT_CODEC.decode(one.statement), end=ACCOUNT_RECORDS_CODEC.decode(one.uses[0]).before)
+        return replace(
+            one, statement=STATEMENT_CODEC.encode(said, module("reader").signing.sign_ed25519), uses=one.uses[1:]
+        )
 
     lookup.tamper = shortened
-    away = [one["ModuleId"] for one in lookup.look()["ModulesAway"]]
+    away = [one["ModuleId"] for one in lookup.look_up()["ModulesAway"]]
     assert away == [lookup.hosts["module-1"].module.identity.id.hex()]
 
 
-class Inventing(EventReaders):
+class Inventing(EventReaderClient):
     """The event readers of two hosts, of which the first is captured."""
 
-    async def ask(self, permit: bytes) -> list[TrailEvents]:
+    async def fetch_events(self, permit: bytes) -> list[TrailEvents]:
         """Return events of the other host that never happened, too."""
-        found = await super().ask(permit)
-        return [*[replace(changed(one), statement=b"", until=FOREVER) for one in found], *found]
+        found = await super().fetch_events(permit)
+        return [*[replace(changed(one), statement=b"", until=UNBOUNDED_END_MS) for one in found], *found]
 
 
-def test_a_reader_cannot_invent_events_of_another_host(lookup: Lookup) -> None:
+def test_a_reader_cannot_invent_events_of_another_host(lookup: EventLookupHost) -> None:
     """As long as the module there says itself what it did."""
-    before = [event["EventId"] for event in lookup.look()["Events"]]
+    before = [event["EventId"] for event in lookup.look_up()["Events"]]
     readers = Inventing(lookup)
-    readers.use([READER])
-    lookup.lookup = EventLookup(readers, lookup.domain, lookup.domain.clock, lookup.refused.append)
-    answer = lookup.look()
+    readers.use([READER_ADDRESS])
+    lookup.lookup = LookupEventsStage(readers, lookup.domain, lookup.domain.clock, lookup.refused.append)
+    answer = lookup.look_up()
     assert not answer["ModulesAway"]
     assert [event["EventId"] for event in answer["Events"][1:]] == before
     assert "AccessDenied" not in str(answer)
 
 
-def test_a_reader_cannot_keep_customers_reading(lookup: Lookup) -> None:
+def test_a_reader_cannot_keep_customers_reading(lookup: EventLookupHost) -> None:
     """Each page with an attribute goes back, too, although nothing proves that it has all events."""
     asked = {"LookupAttributes": [{"AttributeKey": "EventName", "AttributeValue": "Encrypt"}], "MaxResults": 2}
     pages: list[TrailEvents] = []
@@ -209,13 +213,13 @@ def test_a_reader_cannot_keep_customers_reading(lookup: Lookup) -> None:
         return next(page for page in pages if page.module == one.module)
 
     lookup.tamper = repeat
-    token = lookup.look(**asked)["NextToken"]
-    second = lookup.look(**asked, NextToken=token)
+    token = lookup.look_up(**asked)["NextToken"]
+    second = lookup.look_up(**asked, NextToken=token)
     assert (second["Events"], len(second["ModulesAway"])) == ([], 1)
     assert not lookup.refused  # the client could have made the token himself
 
 
-def test_an_old_statement_shows_its_age(lookup: Lookup) -> None:
+def test_an_old_statement_shows_its_age(lookup: EventLookupHost) -> None:
     """A reader that hides what came since can only pretend that the answer is old."""
     statements: dict[ModuleId, bytes] = {}
 
@@ -224,10 +228,10 @@ def test_an_old_statement_shows_its_age(lookup: Lookup) -> None:
         return one
 
     lookup.tamper = note
-    before = lookup.look()
+    before = lookup.look_up()
     lookup.key()
     lookup.tamper = lambda one: replace(one, statement=statements[one.module], uses=one.uses[2:])
-    answer = lookup.look()
+    answer = lookup.look_up()
     assert answer["CompleteUntil"] == before["CompleteUntil"] < lookup.domain.clock.time / 1000
-    lookup.domain.clock.time += FRESH
-    assert len(lookup.look()["ModulesAway"]) == 2
+    lookup.domain.clock.time += MAX_STATEMENT_AGE_MS
+    assert len(lookup.look_up()["ModulesAway"]) == 2

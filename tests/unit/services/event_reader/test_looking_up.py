@@ -9,45 +9,45 @@ from typing import Any
 import pytest
 
 from keystead.core.audit.archiving import Retention
-from keystead.core.format_level import NEWEST
+from keystead.core.format_level import NEWEST_LEVEL
 from keystead.core.protocols.aws_json.extension import LOOKUP_EVENTS
 from keystead.core.protocols.proof import AttachedClaims
 from keystead.errors import ServiceError
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
 from keystead.services.event_reader import server
-from keystead.services.event_reader.server import INTERVAL
-from tests.simulators.audit_trails import user
-from tests.simulators.event_lookup import ACCOUNT, OTHER, READER, Lookup
+from keystead.services.event_reader.server import POLL_INTERVAL_SECONDS
+from tests.simulators.audit_trails import make_user_claims
+from tests.simulators.event_lookup import ACCOUNT, READER_ADDRESS, SECOND_ACCOUNT, EventLookupHost
 from tests.simulators.loop import simulate
 from tests.simulators.modules import REGION
 
 
 @pytest.fixture
-def lookup(tmp_path: Path) -> Lookup:
+def lookup(tmp_path: Path) -> EventLookupHost:
     """Return a host with two modules that nobody has used."""
-    return Lookup(tmp_path)
+    return EventLookupHost(tmp_path)
 
 
-def encrypt(lookup: Lookup, key: KeyId, **more: Any) -> str:
+def encrypt(lookup: EventLookupHost, key: KeyId, **more: Any) -> str:
     """Encrypt something, and return the ciphertext."""
     return str(lookup.use("Encrypt", {"KeyId": key, "Plaintext": "QQ=="}, key, **more)["CiphertextBlob"])
 
 
-def test_an_account_sees_who_used_its_keys(lookup: Lookup) -> None:
+def test_an_account_sees_who_used_its_keys(lookup: EventLookupHost) -> None:
     """At every module, and newest first. Others see nothing of that."""
     key = lookup.key()
     encrypt(lookup, key, module=1)
     lookup.use("DescribeKey", {"KeyId": key}, key)
     assert lookup.names() == ["DescribeKey", "Encrypt", "CreateKey"]
-    assert lookup.names(OTHER) == []
+    assert lookup.names(SECOND_ACCOUNT) == []
 
 
-def test_an_event_is_what_cloudtrail_tells(lookup: Lookup) -> None:
+def test_an_event_is_what_cloudtrail_tells(lookup: EventLookupHost) -> None:
     """As auditors' tools read it. It does not have the number of all uses, which would tell how much others do."""
     key = lookup.key()
     before = lookup.domain.clock.time
     lookup.use("Encrypt", {"KeyId": key, "Plaintext": "QQ==", "EncryptionContext": {"a": "b"}}, key, module=1)
-    answer = lookup.look(MaxResults=2)
+    answer = lookup.look_up(MaxResults=2)
     event = next(one for one in answer["Events"] if one["EventName"] == "Encrypt")
     described = json.loads(event.pop("CloudTrailEvent"))
     arn = key_arn(REGION, ACCOUNT, key)
@@ -66,31 +66,33 @@ def test_an_event_is_what_cloudtrail_tells(lookup: Lookup) -> None:
     assert (described["managementEvent"], described["eventCategory"]) == (True, "Management")
 
 
-def test_the_owner_of_a_key_sees_what_others_do_with_it(lookup: Lookup) -> None:
+def test_the_owner_of_a_key_sees_what_others_do_with_it(lookup: EventLookupHost) -> None:
     """If he admits them. Both owners see that data went from one of their keys to the other."""
-    theirs, mine = lookup.key(OTHER), lookup.key()
-    arn = key_arn(REGION, OTHER, theirs)
+    theirs, mine = lookup.key(SECOND_ACCOUNT), lookup.key()
+    arn = key_arn(REGION, SECOND_ACCOUNT, theirs)
     assert lookup.use("Encrypt", {"KeyId": arn, "Plaintext": "QQ=="}, theirs)["error"] == "AccessDeniedException"
-    assert lookup.names(OTHER) == ["CreateKey"]
+    assert lookup.names(SECOND_ACCOUNT) == ["CreateKey"]
     assert lookup.names() == ["Encrypt", "CreateKey"]
     policy = {
         "Version": "2012-10-17",
-        "Statement": [{"Effect": "Allow", "Principal": {"AWS": [ACCOUNT, OTHER]}, "Action": "kms:*", "Resource": "*"}],
+        "Statement": [
+            {"Effect": "Allow", "Principal": {"AWS": [ACCOUNT, SECOND_ACCOUNT]}, "Action": "kms:*", "Resource": "*"}
+        ],
     }
-    lookup.use("PutKeyPolicy", {"KeyId": theirs, "Policy": json.dumps(policy)}, theirs, account=OTHER)
+    lookup.use("PutKeyPolicy", {"KeyId": theirs, "Policy": json.dumps(policy)}, theirs, account=SECOND_ACCOUNT)
     moved = {"CiphertextBlob": encrypt(lookup, mine), "DestinationKeyId": arn}
     assert lookup.use("ReEncrypt", moved, mine, theirs)["KeyId"] == arn
-    assert lookup.names(OTHER)[0] == lookup.names()[0] == "ReEncrypt"
-    (found,) = lookup.look(OTHER, LookupAttributes=[attribute("EventName", "ReEncrypt")])["Events"]
+    assert lookup.names(SECOND_ACCOUNT)[0] == lookup.names()[0] == "ReEncrypt"
+    (found,) = lookup.look_up(SECOND_ACCOUNT, LookupAttributes=[attribute("EventName", "ReEncrypt")])["Events"]
     event = json.loads(found["CloudTrailEvent"])
     assert event["userIdentity"] == {"type": "AWSAccount", "principalId": ACCOUNT, "accountId": ACCOUNT}
-    assert (event["recipientAccountId"], "Username" in found) == (OTHER, False)
+    assert (event["recipientAccountId"], "Username" in found) == (SECOND_ACCOUNT, False)
 
 
-def test_a_stranger_writes_nothing_into_the_events_of_a_key(lookup: Lookup) -> None:
+def test_a_stranger_writes_nothing_into_the_events_of_a_key(lookup: EventLookupHost) -> None:
     """Neither by a batch, whose items fail one by one, nor by a request that fails before the key is asked."""
-    theirs, mine = lookup.key(OTHER), lookup.key()
-    arn = key_arn(REGION, OTHER, theirs)
+    theirs, mine = lookup.key(SECOND_ACCOUNT), lookup.key()
+    arn = key_arn(REGION, SECOND_ACCOUNT, theirs)
     batch = {"KeyId": arn, "Items": [{"Plaintext": "QQ=="}] * 2}
     assert lookup.use("Keystead.EncryptBatch", batch, theirs)["Items"][0]["ErrorCode"] == "AccessDeniedException"
     policy = {"Statement": {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "*", "Resource": "*"}}
@@ -99,45 +101,50 @@ def test_a_stranger_writes_nothing_into_the_events_of_a_key(lookup: Lookup) -> N
     assert lookup.use("Keystead.ReKey", moved | {"OldKeyId": "none"}, theirs)["error"] == "NotFoundException"
     lookup.use("DisableKey", {"KeyId": mine}, mine)
     assert lookup.use("Keystead.ReKey", moved, mine, theirs)["error"] == "DisabledException"
-    assert lookup.names(OTHER) == ["CreateKey"]
+    assert lookup.names(SECOND_ACCOUNT) == ["CreateKey"]
 
 
-def test_an_owner_sees_a_batch_of_which_he_admits_a_part(lookup: Lookup) -> None:
-    allowed = {"Effect": "Allow", "Principal": {"AWS": OTHER}, "Action": "kms:*", "Resource": "*"}
+def test_an_owner_sees_a_batch_of_which_he_admits_a_part(lookup: EventLookupHost) -> None:
+    allowed = {"Effect": "Allow", "Principal": {"AWS": SECOND_ACCOUNT}, "Action": "kms:*", "Resource": "*"}
     limited = {"Principal": {"AWS": ACCOUNT}, "Condition": {"StringEquals": {"kms:EncryptionContext:team": "red"}}}
-    theirs = lookup.key(OTHER, Policy=json.dumps({"Statement": [allowed, allowed | limited]}))
+    theirs = lookup.key(SECOND_ACCOUNT, Policy=json.dumps({"Statement": [allowed, allowed | limited]}))
     items = [{"Plaintext": "QQ==", "EncryptionContext": {"team": team}} for team in ("blue", "red", "green")]
-    done = lookup.use("Keystead.EncryptBatch", {"KeyId": key_arn(REGION, OTHER, theirs), "Items": items}, theirs)
+    done = lookup.use(
+        "Keystead.EncryptBatch", {"KeyId": key_arn(REGION, SECOND_ACCOUNT, theirs), "Items": items}, theirs
+    )
     assert ["CiphertextBlob" in item for item in done["Items"]] == [False, True, False]
-    assert lookup.names(OTHER) == ["Keystead.EncryptBatch", "CreateKey"]
+    assert lookup.names(SECOND_ACCOUNT) == ["Keystead.EncryptBatch", "CreateKey"]
 
 
-def test_a_stranger_learns_nothing_of_a_key_from_his_own_events(lookup: Lookup) -> None:
+def test_a_stranger_learns_nothing_of_a_key_from_his_own_events(lookup: EventLookupHost) -> None:
     """The refusal did not tell him whether the alias exists, or which key has it."""
-    theirs = lookup.key(OTHER)
-    lookup.use("CreateAlias", {"AliasName": "alias/merger", "TargetKeyId": theirs}, theirs, account=OTHER)
-    guess = {"KeyId": alias_arn(REGION, OTHER, AliasName("alias/merger")), "Plaintext": "QQ=="}
+    theirs = lookup.key(SECOND_ACCOUNT)
+    lookup.use("CreateAlias", {"AliasName": "alias/merger", "TargetKeyId": theirs}, theirs, account=SECOND_ACCOUNT)
+    guess = {"KeyId": alias_arn(REGION, SECOND_ACCOUNT, AliasName("alias/merger")), "Plaintext": "QQ=="}
     assert lookup.use("Encrypt", guess, theirs)["error"] == "AccessDeniedException"
     assert lookup.names() == ["Encrypt"]
-    assert theirs not in json.dumps(lookup.look())
+    assert theirs not in json.dumps(lookup.look_up())
     assert lookup.names(LookupAttributes=[attribute("ResourceType", "AWS::KMS::Key")]) == []
 
 
-def test_nobody_controls_the_terminal_of_an_auditor(lookup: Lookup) -> None:
+def test_nobody_controls_the_terminal_of_an_auditor(lookup: EventLookupHost) -> None:
     """Others write the encryption contexts that he reads."""
     key = lookup.key()
     context = {"\u009b2J": "\u202e"}
     lookup.use("Encrypt", {"KeyId": key, "Plaintext": "QQ==", "EncryptionContext": context}, key)
-    event = next(one for one in lookup.look()["Events"] if one["EventName"] == "Encrypt")
+    event = next(one for one in lookup.look_up()["Events"] if one["EventName"] == "Encrypt")
     assert event["CloudTrailEvent"].isprintable()
     assert json.loads(event["CloudTrailEvent"])["requestParameters"]["encryptionContext"] == context
 
 
 @pytest.mark.parametrize(("action", "code"), [("keystead:LookupEvents", ""), ("kms:*", "AccessDeniedException")])
-def test_a_user_needs_a_permission_of_its_own(lookup: Lookup, action: str, code: str) -> None:
+def test_a_user_needs_a_permission_of_its_own(lookup: EventLookupHost, action: str, code: str) -> None:
     """Whoever may use every key may not see what others do."""
     policy = json.dumps({"Statement": [{"Effect": "Allow", "Action": action, "Resource": "*"}]})
-    caller = {"principal": user("ada").principal, "attached": AttachedClaims("AIDAEXAMPLE", "", (policy,), "", ())}
+    caller = {
+        "principal": make_user_claims("ada").principal,
+        "attached": AttachedClaims("AIDAEXAMPLE", "", (policy,), "", ()),
+    }
     assert lookup.front_ends[0].single(LOOKUP_EVENTS, b"{}", **caller).code == code
 
 
@@ -146,11 +153,11 @@ def attribute(key: str, value: str) -> dict[str, str]:
     return {"AttributeKey": key, "AttributeValue": value}
 
 
-def test_events_are_found_by_each_attribute(lookup: Lookup) -> None:
+def test_events_are_found_by_each_attribute(lookup: EventLookupHost) -> None:
     key, other = lookup.key(), lookup.key()
     encrypt(lookup, key)
     encrypt(lookup, other, module=1)
-    newest = next(one for one in lookup.look()["Events"] if one["EventName"] == "Encrypt")
+    newest = next(one for one in lookup.look_up()["Events"] if one["EventName"] == "Encrypt")
     found = {
         ("EventName", "Encrypt"): ["Encrypt", "Encrypt"],
         ("ReadOnly", "false"): ["CreateKey", "CreateKey"],
@@ -166,7 +173,7 @@ def test_events_are_found_by_each_attribute(lookup: Lookup) -> None:
     assert {one: lookup.names(LookupAttributes=[attribute(*one)]) for one in found} == found
 
 
-def test_a_time_span_includes_its_seconds(lookup: Lookup) -> None:
+def test_a_time_span_includes_its_seconds(lookup: EventLookupHost) -> None:
     key = lookup.key()
     times = []
     for _ in range(4):
@@ -178,22 +185,22 @@ def test_a_time_span_includes_its_seconds(lookup: Lookup) -> None:
     assert len(lookup.names(StartTime=times[3])) == 1
     assert lookup.names(EndTime=times[0] - 2) == []
     with pytest.raises(AssertionError, match="InvalidTimeRangeException"):
-        lookup.look(StartTime=times[1], EndTime=times[0])
+        lookup.look_up(StartTime=times[1], EndTime=times[0])
 
 
 @pytest.mark.parametrize("asked", [{}, {"LookupAttributes": [attribute("EventName", "Encrypt")]}], ids=["all", "some"])
-def test_pages_have_every_event_once(lookup: Lookup, asked: dict[str, Any]) -> None:
+def test_pages_have_every_event_once(lookup: EventLookupHost, asked: dict[str, Any]) -> None:
     """Although events come in between, and several are in one block."""
     key = lookup.key()
     for number in range(20):
         encrypt(lookup, key, module=number % 2, after=number % 3)
     front_end, body = lookup.front_ends[0], json.dumps({"KeyId": key, "Plaintext": "QQ=="}).encode()
     front_end.submit(*[front_end.item("Encrypt", body, front_end.records[key]) for _ in range(5)])
-    whole = [one["EventId"] for one in lookup.look(**asked)["Events"] if one["EventName"] != LOOKUP_EVENTS]
+    whole = [one["EventId"] for one in lookup.look_up(**asked)["Events"] if one["EventName"] != LOOKUP_EVENTS]
     assert len(set(whole)) == 25 + (not asked)
     found, token = list[str](), None
     while token is not None or not found:
-        page = lookup.look(MaxResults=4, **asked, **({"NextToken": token} if token else {}))
+        page = lookup.look_up(MaxResults=4, **asked, **({"NextToken": token} if token else {}))
         assert len(page["Events"]) <= 4
         found += [one["EventId"] for one in page["Events"] if one["EventName"] != LOOKUP_EVENTS]
         token = page.get("NextToken")
@@ -201,41 +208,41 @@ def test_pages_have_every_event_once(lookup: Lookup, asked: dict[str, Any]) -> N
     assert found == whole
 
 
-def test_a_token_belongs_to_its_request(lookup: Lookup) -> None:
+def test_a_token_belongs_to_its_request(lookup: EventLookupHost) -> None:
     key = lookup.key()
     encrypt(lookup, key)
-    token = lookup.look(MaxResults=1)["NextToken"]
+    token = lookup.look_up(MaxResults=1)["NextToken"]
     for members in ({"NextToken": token, "StartTime": 1}, {"NextToken": token[:-1]}, {"NextToken": "x"}):
         with pytest.raises(ServiceError, match="InvalidNextTokenException"):
-            lookup.look(**members)
+            lookup.look_up(**members)
     with pytest.raises(ServiceError, match="InvalidNextTokenException"):
-        lookup.look(OTHER, NextToken=token)
+        lookup.look_up(SECOND_ACCOUNT, NextToken=token)
 
 
-def test_a_module_that_is_away_is_named(lookup: Lookup) -> None:
+def test_a_module_that_is_away_is_named(lookup: EventLookupHost) -> None:
     """With the time up to which its events are known."""
     key = lookup.key()
     encrypt(lookup, key, module=1)
-    answer = lookup.look()
+    answer = lookup.look_up()
     now = lookup.domain.clock.time
     assert (answer["ModulesAway"], answer["CompleteUntil"]) == ([], now / 1000)
     assert "CompleteSince" not in answer
     module = lookup.hosts["module-2"].module.identity.id.hex()
     with lookup.without("module-2"):
         encrypt(lookup, key, module=1)
-        answer = lookup.look()
+        answer = lookup.look_up()
         assert answer["ModulesAway"] == [{"ModuleId": module, "CompleteUntil": now / 1000}]
         assert answer["CompleteUntil"] == lookup.domain.clock.time / 1000
     assert lookup.names() == ["Encrypt", "Encrypt", "CreateKey"]
-    with lookup.without(READER), pytest.raises(Exception, match="no event reader answers"):
-        lookup.look()
+    with lookup.without(READER_ADDRESS), pytest.raises(Exception, match="no event reader answers"):
+        lookup.look_up()
 
 
-def test_the_index_is_built_again(lookup: Lookup) -> None:
+def test_the_index_is_built_again(lookup: EventLookupHost) -> None:
     """After it was deleted or damaged, and when a module has lost its trail."""
     key = lookup.key()
     encrypt(lookup, key)
-    lookup.look()
+    lookup.look_up()
     for content in (b"", b"damaged" * 1000, None):
         lookup.index.close()
         if content is not None:
@@ -251,7 +258,7 @@ def test_the_index_is_built_again(lookup: Lookup) -> None:
     assert [event for event, _ in lookup.reports] == ["events_indexed_again"]
 
 
-def test_a_module_is_followed_while_it_runs(lookup: Lookup) -> None:
+def test_a_module_is_followed_while_it_runs(lookup: EventLookupHost) -> None:
     """The index is not behind because somebody has removed a module, only if one does not answer."""
     clock = lookup.domain.clock
 
@@ -259,7 +266,7 @@ def test_a_module_is_followed_while_it_runs(lookup: Lookup) -> None:
         module = lookup.hosts.pop(hidden, None)
         clock.time += 3_600_000
         with lookup.without(silent):
-            await asyncio.sleep(2 * INTERVAL)
+            await asyncio.sleep(2 * POLL_INTERVAL_SECONDS)
             (sample,) = lookup.reader.samples()
         if module is not None:
             lookup.hosts[hidden] = module
@@ -267,7 +274,7 @@ def test_a_module_is_followed_while_it_runs(lookup: Lookup) -> None:
 
     async def observe() -> list[float]:
         running = asyncio.ensure_future(lookup.reader.run())
-        await asyncio.sleep(INTERVAL)
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
         found = [await behind_after_an_hour(), await behind_after_an_hour(hidden="module-2")]
         found += [await behind_after_an_hour(), await behind_after_an_hour(silent="module-2")]
         running.cancel()
@@ -276,17 +283,17 @@ def test_a_module_is_followed_while_it_runs(lookup: Lookup) -> None:
     assert simulate(observe) == [0, 0, 0, 3600]
 
 
-def test_an_answer_is_never_too_long(lookup: Lookup, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_answer_is_never_too_long(lookup: EventLookupHost, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever may use a key cannot hide that with long batches: the customer is told what is missing."""
     key = lookup.key()
     for number in range(3):
         encrypt(lookup, key, module=number % 2)
-    monkeypatch.setattr(server, "LIMIT", 1500)
-    answer = lookup.look()
+    monkeypatch.setattr(server, "MAX_MESSAGE_BYTES", 1500)
+    answer = lookup.look_up()
     assert [len(answer["ModulesAway"]), {one["EventName"] for one in answer["Events"]}] == [1, {"Encrypt"}]
 
 
-def test_a_full_disk_loses_nothing(lookup: Lookup, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_loses_nothing(lookup: EventLookupHost, monkeypatch: pytest.MonkeyPatch) -> None:
     """The index goes on where it ends, although the reader has read further. The module is away meanwhile."""
     key = lookup.key()
     assert lookup.names() == ["CreateKey"]
@@ -297,17 +304,17 @@ def test_a_full_disk_loses_nothing(lookup: Lookup, monkeypatch: pytest.MonkeyPat
     with monkeypatch.context() as patched:
         patched.setattr(lookup.index, "add", full)
         encrypt(lookup, key)
-        answer = lookup.look()
+        answer = lookup.look_up()
         assert len(answer["ModulesAway"]) == 1
     assert lookup.names() == ["Encrypt", "CreateKey"]
 
 
-def test_a_damaged_index_is_made_anew_while_the_reader_runs(lookup: Lookup) -> None:
+def test_a_damaged_index_is_made_anew_while_the_reader_runs(lookup: EventLookupHost) -> None:
     """A disk can damage it behind its first page, which says that all is well."""
     key = lookup.key()
     for number in range(200):
         encrypt(lookup, key, module=number % 2)
-    lookup.look()
+    lookup.look_up()
     lookup.index.close()
     file = lookup.folder / "events.sqlite"
     file.write_bytes(file.read_bytes()[:4096] + b"damaged!" * 20_000)
@@ -316,7 +323,7 @@ def test_a_damaged_index_is_made_anew_while_the_reader_runs(lookup: Lookup) -> N
 
     async def follow() -> None:
         running = asyncio.ensure_future(lookup.reader.run())
-        await asyncio.sleep(3 * INTERVAL)
+        await asyncio.sleep(3 * POLL_INTERVAL_SECONDS)
         running.cancel()
 
     simulate(follow)
@@ -326,44 +333,44 @@ def test_a_damaged_index_is_made_anew_while_the_reader_runs(lookup: Lookup) -> N
     assert not lookup.reports
 
 
-def test_archived_events_stay_in_the_index(lookup: Lookup) -> None:
+def test_archived_events_stay_in_the_index(lookup: EventLookupHost) -> None:
     """They are missing only if it has to be built again, and then the answer says so."""
     key = lookup.key()
     for _ in range(2):
         encrypt(lookup, key)
-        lookup.hosts["module-1"].module.trail.finish_older(lookup.domain.clock.time + 1)
+        lookup.hosts["module-1"].module.trail.finish_part_if_older(lookup.domain.clock.time + 1)
     encrypt(lookup, key)
     assert lookup.names() == ["Encrypt"] * 3 + ["CreateKey"]
     log, last = lookup.hosts["module-1"].log, lookup.domain.clock.time
     log.remove(1)
     log.remove(2)
     assert lookup.names() == ["Encrypt"] * 3 + ["CreateKey"]
-    assert "CompleteSince" not in lookup.look()
+    assert "CompleteSince" not in lookup.look_up()
     lookup.index.close()
     for path in lookup.folder.iterdir():
         path.unlink()
     lookup.start_reader()
     assert lookup.names() == ["Encrypt"]
-    assert lookup.look()["CompleteSince"] == last / 1000
+    assert lookup.look_up()["CompleteSince"] == last / 1000
 
 
-def test_a_new_installation_misses_nothing(lookup: Lookup) -> None:
+def test_a_new_installation_misses_nothing(lookup: EventLookupHost) -> None:
     """Its first events are in the old form, until the coordinator has told the modules the format level."""
     begin_in_old_form(lookup)
     encrypt(lookup, lookup.key(), module=1)
     with pytest.raises(AssertionError, match="UnsupportedOperationException"):
-        lookup.look()
+        lookup.look_up()
     finish_upgrade(lookup)
     assert lookup.names() == ["Encrypt", "CreateKey"]
     lookup.index.close()
     lookup.start_reader()
     encrypt(lookup, lookup.key())
     assert lookup.names() == ["Encrypt", "CreateKey", "Encrypt", "CreateKey"]
-    assert not {"CompleteSince"} & lookup.look().keys()
+    assert not {"CompleteSince"} & lookup.look_up().keys()
     assert not lookup.reports
 
 
-def test_an_upgraded_installation_says_since_when_it_is_complete(lookup: Lookup) -> None:
+def test_an_upgraded_installation_says_since_when_it_is_complete(lookup: EventLookupHost) -> None:
     begin_in_old_form(lookup)
     for _ in range(2):
         key = lookup.key()
@@ -373,12 +380,12 @@ def test_an_upgraded_installation_says_since_when_it_is_complete(lookup: Lookup)
     before = lookup.domain.clock.time
     finish_upgrade(lookup)
     encrypt(lookup, key)
-    answer = lookup.look()
+    answer = lookup.look_up()
     assert [one["EventName"] for one in answer["Events"]] == [LOOKUP_EVENTS, "Encrypt"]
     assert answer["CompleteSince"] == (before + 1) / 1000
 
 
-def begin_in_old_form(lookup: Lookup) -> None:
+def begin_in_old_form(lookup: EventLookupHost) -> None:
     """Have both modules begin a trail below format level 3."""
     for host in lookup.hosts.values():
         host.level = 2
@@ -387,23 +394,23 @@ def begin_in_old_form(lookup: Lookup) -> None:
     lookup.front_ends = lookup.sessions()
 
 
-def finish_upgrade(lookup: Lookup) -> None:
+def finish_upgrade(lookup: EventLookupHost) -> None:
     """Have a coordinator tell the modules the newest format level."""
     for host in lookup.hosts.values():
-        host.module.vault.permitted_level.use(NEWEST)
+        host.module.vault.permitted_level.raise_to(NEWEST_LEVEL)
 
 
-def test_the_oldest_events_go_first(lookup: Lookup) -> None:
+def test_the_oldest_events_go_first(lookup: EventLookupHost) -> None:
     """The answer says since when it is complete."""
     key = lookup.key()
     for _ in range(3):
         encrypt(lookup, key)
-    lookup.look()
+    lookup.look_up()
     usage = lookup.index.usage()
-    assert Retention(0, 1.0).is_over(usage, lookup.domain.clock.time)
+    assert Retention(0, 1.0).has_expired(usage, lookup.domain.clock.time)
     before = lookup.domain.clock.time
     lookup.index.remove_oldest()
     encrypt(lookup, key)
-    answer = lookup.look()
+    answer = lookup.look_up()
     assert [one["EventName"] for one in answer["Events"]] == [LOOKUP_EVENTS, "Encrypt"]
     assert answer["CompleteSince"] == (before + 1) / 1000

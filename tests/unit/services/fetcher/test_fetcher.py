@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from keystead.errors import FormatError, PeerUnavailable
-from keystead.services.fetcher.issuers import Issuers
-from keystead.services.fetcher.server import Fetching
+from keystead.services.fetcher.issuers import IssuerClient
+from keystead.services.fetcher.server import KeySetServer
+from keystead.transport.clients.fetcher_client import fetch_key_set
 from keystead.transport.exchange import RequestConnection
-from keystead.transport.fetcher_client import fetch_key_set
 from keystead.transport.unix import UnixNetwork
-from tests.certificates import for_localhost
+from tests.certificates import create_localhost_certificate
 from tests.simulators.identity_provider import IdentityProvider
 from tests.simulators.simulated_host import SettableClock
 from tests.simulators.web_tokens import key_set
@@ -24,7 +24,7 @@ from tests.simulators.web_tokens import key_set
 
 @pytest.fixture(scope="module")
 def certificate(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
-    return for_localhost(tmp_path_factory.mktemp("tls"))
+    return create_localhost_certificate(tmp_path_factory.mktemp("tls"))
 
 
 @pytest.fixture
@@ -35,14 +35,14 @@ def provider(certificate: tuple[Path, Path]) -> Iterator[IdentityProvider]:
 
 
 @pytest.fixture
-def issuers(provider: IdentityProvider, certificate: tuple[Path, Path]) -> Issuers:
+def issuers(provider: IdentityProvider, certificate: tuple[Path, Path]) -> IssuerClient:
     """Return what may ask the provider, and trusts its certificate."""
     tls = ssl.create_default_context(cafile=str(certificate[0]))
-    return Issuers([provider.url.removeprefix("https://").upper()], tls, time.monotonic)
+    return IssuerClient([provider.url.removeprefix("https://").upper()], tls, time.monotonic)
 
 
-def test_the_issuer_says_where_its_keys_are(provider: IdentityProvider, issuers: Issuers) -> None:
-    assert json.loads(issuers.key_set(provider.url)) == key_set()
+def test_the_issuer_says_where_its_keys_are(provider: IdentityProvider, issuers: IssuerClient) -> None:
+    assert json.loads(issuers.fetch_key_set(provider.url)) == key_set()
     assert provider.asked == ["/.well-known/openid-configuration", "/keys"]
 
 
@@ -61,7 +61,7 @@ def test_the_issuer_says_where_its_keys_are(provider: IdentityProvider, issuers:
     ],
 )
 def test_an_issuer_leads_nowhere_else(
-    provider: IdentityProvider, issuers: Issuers, changes: dict[str, Any], message: str
+    provider: IdentityProvider, issuers: IssuerClient, changes: dict[str, Any], message: str
 ) -> None:
     """Neither to another host nor to the whole memory of this one."""
     uri = changes.get("jwks_uri")
@@ -69,7 +69,7 @@ def test_an_issuer_leads_nowhere_else(
         changes = {"jwks_uri": provider.url + uri}
     provider.changes = changes
     with pytest.raises(PeerUnavailable, match=message):
-        issuers.key_set(provider.url)
+        issuers.fetch_key_set(provider.url)
 
 
 def test_only_listed_hosts_with_valid_certificates_are_asked(provider: IdentityProvider) -> None:
@@ -77,20 +77,20 @@ def test_only_listed_hosts_with_valid_certificates_are_asked(provider: IdentityP
     host = provider.url.removeprefix("https://")
     for hosts, message in ([], "not at a host in hosts"), ([host], "certificate"):
         with pytest.raises(PeerUnavailable, match=message):
-            Issuers(hosts, ssl.create_default_context(), time.monotonic).key_set(provider.url)
+            IssuerClient(hosts, ssl.create_default_context(), time.monotonic).fetch_key_set(provider.url)
     assert provider.asked == []
 
 
 def test_the_authentication_service_gets_keys_or_the_reason(
-    provider: IdentityProvider, issuers: Issuers, tmp_path: Path
+    provider: IdentityProvider, issuers: IssuerClient, tmp_path: Path
 ) -> None:
     """The reason is in the monitoring report until the next attempt, or until nobody needs the keys any more."""
     clock, told = SettableClock(), list[str]()
-    fetching = Fetching(issuers.key_set, told.append, clock)
+    fetching = KeySetServer(issuers.fetch_key_set, told.append, clock)
     address = f"unix:{tmp_path / 'socket'}"
 
     async def script() -> None:
-        listener = await UnixNetwork().listen(address, lambda: RequestConnection(fetching.answer, print))
+        listener = await UnixNetwork().listen(address, lambda: RequestConnection(fetching.handle_request, print))
         try:
             assert json.loads(await fetch_key_set(UnixNetwork(), address, provider.url)) == key_set()
             assert fetching.problem == ""
@@ -101,7 +101,7 @@ def test_the_authentication_service_gets_keys_or_the_reason(
             clock.time += 120_000
             assert fetching.problem == ""
             with pytest.raises(FormatError):
-                await fetching.answer(b"")
+                await fetching.handle_request(b"")
         finally:
             await listener.close()
 

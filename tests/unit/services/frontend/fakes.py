@@ -10,22 +10,22 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.keys.record import POLICY, Change, KeyChange, KeyRecord, Owner, TokenChange
-from keystead.core.operations.table import QUOTAS
+from keystead.core.keys.record import POLICY_ATTACHMENT, Change, KeyChange, KeyOwner, KeyRecord, TokenChange
+from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.protocols.authentication import AuthenticatedRequest, AuthenticationRequest
-from keystead.core.protocols.module_session.work import Item, Outcome
+from keystead.core.protocols.module_session.work import Outcome, WorkItem
 from keystead.core.protocols.proof import Claims
-from keystead.core.request_ids import RequestIds
+from keystead.core.request_ids import RequestIdGenerator
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, OperatorId, Region, root_arn
-from keystead.key_requests.admission import Admission
-from keystead.key_requests.execution import Execution, KeyStoreRequests
+from keystead.key_requests.admission import AdmissionController
+from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.ports import Standbys
 from keystead.key_requests.records_cache import RecordsCache
-from keystead.services.frontend.application import Application
+from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
-from keystead.transport.shared_stamps import SharedStamps
-from tests.simulators.front_end import NoKeyStores, request_of, response_to
+from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
+from tests.simulators.front_end import NoKeyStores, call_application, make_http_request
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.proofs import ClaimsProver
 from tests.simulators.simulated_host import SettableClock
@@ -48,7 +48,7 @@ CLAIMS = Claims(
     context={},
 )
 PROOF = ClaimsProver(bytes(32)).prove(CLAIMS)
-TYPE = "application/x-amz-json-1.1"
+CONTENT_TYPE = "application/x-amz-json-1.1"
 
 
 class CountingRandomness:
@@ -67,7 +67,7 @@ class CountingRandomness:
         buffer[:] = self.token(len(buffer))
 
 
-def stating(**claims: Any) -> bytes:
+def make_proof(**claims: Any) -> bytes:
     """Return a proof whose claims differ from those of ``PROOF``."""
     return ClaimsProver(bytes(32)).prove(replace(CLAIMS, id=bytes(range(16)), **claims))
 
@@ -96,7 +96,9 @@ class FakeAuthentication:
         if self.error is not None:
             raise self.error
         return (
-            replace(self.authenticated, proof=stating(existing=self.existing)) if request.named else self.authenticated
+            replace(self.authenticated, proof=make_proof(existing_principals=self.existing))
+            if request.named_principals
+            else self.authenticated
         )
 
 
@@ -104,12 +106,12 @@ class FakeModules:
     """Returns the outcome that the test configures for each item, and records the items."""
 
     def __init__(self) -> None:
-        self.asked: list[Item] = []
+        self.asked: list[WorkItem] = []
         self.vouchers: list[bytes] = []
         self.shown: list[bytes] = []
-        self.answer: Callable[[Item], Outcome] = lambda item: done(item, b"{}")
+        self.answer: Callable[[WorkItem], Outcome] = lambda item: make_success(item, b"{}")
 
-    async def submit(self, item: Item, voucher: bytes, digest: bytes = b"") -> Outcome:
+    async def submit(self, item: WorkItem, voucher: bytes, digest: bytes = b"") -> Outcome:
         """Return the item's outcome."""
         assert digest in {b"", sha256(item.body).digest()}
         return self._outcome(item, voucher)
@@ -118,7 +120,7 @@ class FakeModules:
         """Record the announced metadata."""
         self.shown += heads
 
-    def _outcome(self, item: Item, voucher: bytes) -> Outcome:
+    def _outcome(self, item: WorkItem, voucher: bytes) -> Outcome:
         self.asked.append(item)
         self.vouchers.append(voucher)
         return self.answer(item)
@@ -133,12 +135,12 @@ class WatchedRepository(MemoryKeyRepository):
         self.error: Exception | None = None
         self.before_write: Callable[[], Awaitable[None]] | None = None
 
-    async def record(self, key_id: KeyId, owner: Owner | None = None) -> KeyRecord | None:
+    async def get_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
         """Count and read."""
         self.reads += 1
         if self.error is not None:
             raise self.error
-        return await super().record(key_id, owner)
+        return await super().get_record(key_id, owner)
 
     async def apply(self, change: Change, **_: bool) -> None:
         """Run ``before_write``, then write."""
@@ -149,29 +151,29 @@ class WatchedRepository(MemoryKeyRepository):
         await super().apply(change)
 
 
-def done(item: Item, body: bytes, change: Change | None = None) -> Outcome:
+def make_success(item: WorkItem, body: bytes, change: Change | None = None) -> Outcome:
     """Return the outcome of a successful item."""
     return Outcome(sha256(item.body).digest(), "", None, body, change)
 
 
-def failed(item: Item, code: str, message: str | None = None) -> Outcome:
+def make_failure(item: WorkItem, code: str, message: str | None = None) -> Outcome:
     """Return the outcome of a failed item."""
     return Outcome(sha256(item.body).digest(), code, message, b"")
 
 
-def first_state(key_id: KeyId = KEY) -> KeyChange:
+def make_new_key(key_id: KeyId = KEY) -> KeyChange:
     """A new key of three versions."""
     tokens = tuple(TokenChange(number, DOMAIN_KEY, b"token %d" % number) for number in (1, 2, 3))
-    return KeyChange(key_id, ACCOUNT, REGION, b"", b"head 0", DOMAIN_KEY, tokens, {POLICY: b"policy"})
+    return KeyChange(key_id, ACCOUNT, REGION, b"", b"head 0", DOMAIN_KEY, tokens, {POLICY_ATTACHMENT: b"policy"})
 
 
-def next_state(record: KeyRecord, head: bytes, key_id: KeyId = KEY) -> KeyChange:
+def make_key_update(record: KeyRecord, head: bytes, key_id: KeyId = KEY) -> KeyChange:
     """Return a change that replaces the record that a module received."""
     return KeyChange(key_id, ACCOUNT, REGION, sha256(record.head).digest(), head, DOMAIN_KEY)
 
 
 @dataclass
-class Answer:
+class ClientResponse:
     """The response that the client received."""
 
     status: int
@@ -195,23 +197,23 @@ class FrontEnd:
     clock: SettableClock = field(default_factory=SettableClock)
     modules_answer: bool = True
     standbys: Standbys | None = None
-    rates: Mapping[str, float] = field(default_factory=lambda: dict.fromkeys(QUOTAS, inf))
+    rates: Mapping[str, float] = field(default_factory=lambda: dict.fromkeys(REQUEST_QUOTAS, inf))
 
     def __post_init__(self) -> None:
         randomness = CountingRandomness()
-        cache = RecordsCache(self.repository, self.clock, SharedStamps(randomness), self.standbys)
-        modules = KeyStoreRequests(self.modules, NoKeyStores())
-        admission = Admission(self.clock, self.rates)
+        cache = RecordsCache(self.repository, self.clock, InvalidationStamps(randomness), self.standbys)
+        modules = KeyStoreRelay(self.modules, NoKeyStores())
+        admission = AdmissionController(self.clock, self.rates)
         locator = RecordLocator(self.repository, cache)
-        execution = Execution(locator, cache, modules, self.repository, admission, randomness)
+        execution = RequestExecutor(locator, cache, modules, self.repository, admission, randomness)
         health = HealthCheck([self.answers], self.authentication.vouches, [self.repository], self.clock)
         self.reported: list[tuple[str, str]] = []
-        self.application = Application(
+        self.application = KmsApplication(
             self.authentication,
             admission,
             dict.fromkeys((REGION, OTHER_REGION), execution),
             health,
-            RequestIds(randomness),
+            RequestIdGenerator(randomness),
             lambda request_id, kind: self.reported.append((request_id, kind)),
         )
 
@@ -222,7 +224,7 @@ class FrontEnd:
     async def with_key(self) -> None:
         """Store one key."""
         await self.repository.admit(DOMAIN_KEY, 1)
-        await self.repository.apply(Change((first_state(),)))
+        await self.repository.apply(Change((make_new_key(),)))
 
     async def call(
         self,
@@ -232,15 +234,17 @@ class FrontEnd:
         method: str = "POST",
         path: str = "/",
         headers: dict[str, str] | None = None,
-    ) -> Answer:
+    ) -> ClientResponse:
         """Send one request to the application and return its response."""
-        given = {"X-Amz-Target": f"TrentService.{operation}", "Content-Type": TYPE} if headers is None else headers
-        request = request_of(given, body, method=method, path=path, secure=True)
-        answer = await response_to(self.application, request)
-        return Answer(answer.status, answer.headers, answer.body)
+        given = (
+            {"X-Amz-Target": f"TrentService.{operation}", "Content-Type": CONTENT_TYPE} if headers is None else headers
+        )
+        request = make_http_request(given, body, method=method, path=path, secure=True)
+        answer = await call_application(self.application, request)
+        return ClientResponse(answer.status, answer.headers, answer.body)
 
 
-def run(script: Callable[[FrontEnd], Awaitable[None]]) -> FrontEnd:
+def run_with_front_end(script: Callable[[FrontEnd], Awaitable[None]]) -> FrontEnd:
     """Run the script with a front end that has one key."""
     front_end = FrontEnd()
 

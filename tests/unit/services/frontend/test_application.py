@@ -11,8 +11,8 @@ import pytest
 from botocore.exceptions import ClientError
 from msgspec import structs
 
-from keystead.core.keys.record import ALIASES, POLICY, AliasChange, Change, KeyRecord, TokenChange
-from keystead.core.protocols.module_session.work import NOT_READY, OUTDATED, Item, Outcome
+from keystead.core.keys.record import ALIASES_ATTACHMENT, POLICY_ATTACHMENT, AliasChange, Change, KeyRecord, TokenChange
+from keystead.core.protocols.module_session.work import NOT_READY_CODE, OUTDATED_CODE, Outcome, WorkItem
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import (
     ConflictError,
@@ -24,24 +24,24 @@ from keystead.errors import (
     ServiceError,
 )
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
-from keystead.key_requests.execution import MAX_WAITING
-from tests.simulators.front_end import together
-from tests.simulators.http_server import serving
+from keystead.key_requests.execution import MAX_WAITING_REQUESTS_PER_ACCOUNT
+from tests.simulators.front_end import join_headers
+from tests.simulators.http_server import run_http_server
 from tests.simulators.loop import simulate
 from tests.unit.services.frontend.fakes import (
     ACCOUNT,
+    CONTENT_TYPE,
     DOMAIN_KEY,
     KEY,
     PROOF,
     REGION,
-    TYPE,
     FrontEnd,
-    done,
-    failed,
-    first_state,
-    next_state,
-    run,
-    stating,
+    make_failure,
+    make_key_update,
+    make_new_key,
+    make_proof,
+    make_success,
+    run_with_front_end,
 )
 
 ENCRYPT = json.dumps({"KeyId": KEY, "Plaintext": "aGVsbG8="}).encode()
@@ -63,14 +63,14 @@ def test_the_module_gets_what_was_sent_and_the_client_what_the_module_answered()
     """Request and response bodies pass unchanged; the record carries only the newest token."""
 
     async def script(front_end: FrontEnd) -> None:
-        front_end.modules.answer = lambda item: done(item, b'{"CiphertextBlob":"AQ=="}')
+        front_end.modules.answer = lambda item: make_success(item, b'{"CiphertextBlob":"AQ=="}')
         answer = await front_end.call("Encrypt", ENCRYPT + b" ")
         assert (answer.status, answer.body) == (200, b'{"CiphertextBlob":"AQ=="}')
-        record = KeyRecord(b"head 0", {3: b"token 3"}, {POLICY: b"policy"})
-        assert front_end.modules.asked == [Item(PROOF, ENCRYPT + b" ", (record,))]
+        record = KeyRecord(b"head 0", {3: b"token 3"}, {POLICY_ATTACHMENT: b"policy"})
+        assert front_end.modules.asked == [WorkItem(PROOF, ENCRYPT + b" ", (record,))]
         assert front_end.modules.vouchers == [b"voucher"]
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_an_answer_carries_the_headers_that_clients_know() -> None:
@@ -79,11 +79,11 @@ def test_an_answer_carries_the_headers_that_clients_know() -> None:
     async def script(front_end: FrontEnd) -> None:
         for body in (ENCRYPT, b"no JSON"):
             answer = await front_end.call("Encrypt", body)
-            assert answer.headers["Content-Type"] == TYPE
+            assert answer.headers["Content-Type"] == CONTENT_TYPE
             assert answer.headers["Cache-Control"] == "no-cache, no-store, must-revalidate, private"
             assert (answer.headers["Expires"], answer.headers["Pragma"]) == ("0", "no-cache")
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_an_authentic_request_has_the_id_of_its_proof() -> None:
@@ -91,14 +91,14 @@ def test_an_authentic_request_has_the_id_of_its_proof() -> None:
 
     async def script(front_end: FrontEnd) -> None:
         answers = [await front_end.call("Encrypt", body) for body in (ENCRYPT, b"no JSON")]
-        front_end.modules.answer = lambda item: failed(item, "DisabledException")
+        front_end.modules.answer = lambda item: make_failure(item, "DisabledException")
         answers.append(await front_end.call("Encrypt", ENCRYPT))
         assert {answer.headers["x-amzn-RequestId"] for answer in answers} == {"00000000-0000-0000-0000-000000000000"}
         front_end.authentication.error = ServiceError("InvalidSignatureException")
         refused = [(await front_end.call("Encrypt", ENCRYPT)).headers["x-amzn-RequestId"] for _ in range(2)]
         assert len({bytes(16).hex(), *refused}) == 3
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_the_authentication_service_is_told_what_was_received() -> None:
@@ -108,11 +108,11 @@ def test_the_authentication_service_is_told_what_was_received() -> None:
         await front_end.call("Encrypt", ENCRYPT)
         (request,) = front_end.authentication.asked
         assert (request.query, request.names) == (b"", b"x-amz-target;content-type")
-        assert request.values == (b"TrentService.Encrypt", TYPE.encode())
+        assert request.values == (b"TrentService.Encrypt", CONTENT_TYPE.encode())
         assert request.body_digest == sha256(ENCRYPT).digest()
         assert (request.source, request.secure) == ("192.0.2.7", True)
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_whom_a_policy_names_is_asked_about_before_a_module_is_asked() -> None:
@@ -122,13 +122,13 @@ def test_whom_a_policy_names_is_asked_about_before_a_module_is_asked() -> None:
     async def script(front_end: FrontEnd) -> None:
         answer = await front_end.call("CreateKey", json.dumps({"Policy": policy}).encode())
         first, second = front_end.authentication.asked
-        assert (first.named, second) == ((), structs.replace(first, named=(ACCOUNT, STRANGER)))
-        assert [item.proof for item in front_end.modules.asked] == [stating(existing={})]
+        assert (first.named_principals, second) == ((), structs.replace(first, named_principals=(ACCOUNT, STRANGER)))
+        assert [item.proof for item in front_end.modules.asked] == [make_proof(existing_principals={})]
         assert answer.headers["x-amzn-RequestId"] == "00010203-0405-0607-0809-0a0b0c0d0e0f"
         await front_end.call("CreateKey")
         assert len(front_end.authentication.asked) == 3
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_whom_an_answer_names_by_unique_id_is_asked_for() -> None:
@@ -147,38 +147,38 @@ def test_whom_an_answer_names_by_unique_id_is_asked_for() -> None:
 
     async def script(front_end: FrontEnd) -> None:
         front_end.authentication.existing = {ALICE: alice}
-        front_end.modules.answer = lambda item: done(item, json.dumps({"Policy": kept(alice, gone)}).encode())
+        front_end.modules.answer = lambda item: make_success(item, json.dumps({"Policy": kept(alice, gone)}).encode())
         for _ in range(2):
             answer = await front_end.call("GetKeyPolicy", DESCRIBE)
             assert json.loads(answer.body) == {"Policy": kept(ALICE, gone)}
-            assert front_end.authentication.asked[-1].named == (alice, gone)
-        front_end.modules.answer = lambda item: done(item, b'{ "Policy": "{}" }')
+            assert front_end.authentication.asked[-1].named_principals == (alice, gone)
+        front_end.modules.answer = lambda item: make_success(item, b'{ "Policy": "{}" }')
         assert (await front_end.call("GetKeyPolicy", DESCRIBE)).body == b'{ "Policy": "{}" }'
         assert len(front_end.authentication.asked) == 5
 
-    run(script)
+    run_with_front_end(script)
 
 
 NOT_FOR_US: dict[str, tuple[dict[str, Any], str]] = {
     "an operation that no model has": ({"operation": "Frobnicate"}, "UnknownOperationException"),
     "a target of another service": (
-        {"operation": "", "headers": {"X-Amz-Target": "DynamoDB.GetItem", "Content-Type": TYPE}},
+        {"operation": "", "headers": {"X-Amz-Target": "DynamoDB.GetItem", "Content-Type": CONTENT_TYPE}},
         "UnknownOperationException",
     ),
     "an operation of AWS KMS under our own prefix": (
-        {"operation": "", "headers": {"X-Amz-Target": "Keystead.ListKeys", "Content-Type": TYPE}},
+        {"operation": "", "headers": {"X-Amz-Target": "Keystead.ListKeys", "Content-Type": CONTENT_TYPE}},
         "UnknownOperationException",
     ),
     "an operation of ours under the prefix of AWS KMS": ({"operation": "ShredKey"}, "UnknownOperationException"),
     "our own under both prefixes": ({"operation": "Keystead.ShredKey"}, "UnknownOperationException"),
-    "no target": ({"operation": "", "headers": {"Content-Type": TYPE}}, "UnknownOperationException"),
+    "no target": ({"operation": "", "headers": {"Content-Type": CONTENT_TYPE}}, "UnknownOperationException"),
     "a target that is no text": (
-        {"operation": "", "headers": {"X-Amz-Target": "TrentService.\u00e9", "Content-Type": TYPE}},
+        {"operation": "", "headers": {"X-Amz-Target": "TrentService.\u00e9", "Content-Type": CONTENT_TYPE}},
         "UnknownOperationException",
     ),
     "another method": ({"operation": "Encrypt", "method": "GET"}, "UnknownOperationException"),
     "another method where health is told": (
-        {"operation": "", "path": "/healthz", "headers": {"Content-Type": TYPE}},
+        {"operation": "", "path": "/healthz", "headers": {"Content-Type": CONTENT_TYPE}},
         "UnknownOperationException",
     ),
     "another path without a target": (
@@ -207,7 +207,7 @@ def test_what_is_no_request_of_the_service_goes_no_further(request_: dict[str, A
         assert front_end.authentication.asked == []
         assert front_end.modules.asked == []
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_content_type_may_have_parameters_and_capitals() -> None:
@@ -218,7 +218,7 @@ def test_a_content_type_may_have_parameters_and_capitals() -> None:
         headers = {"X-Amz-Target": "TrentService.Encrypt", "Content-Type": content_type}
         assert (await front_end.call("", ENCRYPT, headers=headers)).status == 200
 
-    run(script)
+    run_with_front_end(script)
 
 
 UNUSABLE: dict[str, tuple[str, bytes, str]] = {
@@ -240,7 +240,7 @@ def test_a_request_that_no_module_needs_to_see_is_answered(operation: str, body:
         assert len(front_end.authentication.asked) == 1
         assert front_end.modules.asked == []
 
-    run(script)
+    run_with_front_end(script)
 
 
 @pytest.mark.parametrize("operation", ["DescribeKey", "DisableKey"])
@@ -253,7 +253,7 @@ def test_a_key_under_the_name_of_another_account_is_one_that_is_not_there(operat
 
     async def script(front_end: FrontEnd) -> None:
         own = front_end.authentication.authenticated
-        stranger = structs.replace(own, account=STRANGER, proof=stating(account=STRANGER))
+        stranger = structs.replace(own, account=STRANGER, proof=make_proof(account=STRANGER))
         for _ in ("not used", "just used"):
             front_end.modules.asked.clear()
             for key in (KEY, OTHER):
@@ -266,7 +266,7 @@ def test_a_key_under_the_name_of_another_account_is_one_that_is_not_there(operat
             await front_end.call("Encrypt", ENCRYPT)
             await front_end.call("Decrypt", ciphertext_of(3))
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_key_of_another_account_is_used_by_its_arn_and_by_a_ciphertext() -> None:
@@ -283,7 +283,7 @@ def test_a_key_of_another_account_is_used_by_its_arn_and_by_a_ciphertext() -> No
         assert [item.keys[0].head for item in front_end.modules.asked] == [b"head 0"] * 4
         assert front_end.repository.reads <= 2  # of four
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_who_is_not_authentic_learns_nothing_about_keys() -> None:
@@ -295,21 +295,21 @@ def test_who_is_not_authentic_learns_nothing_about_keys() -> None:
         assert answer.error == (400, "InvalidSignatureException", "does not match")
         assert front_end.repository.reads == 0
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_an_error_of_the_module_is_the_answer() -> None:
     """With its status; without a message the answer has none."""
 
     async def script(front_end: FrontEnd) -> None:
-        front_end.modules.answer = lambda item: failed(item, "DisabledException", "is disabled")
+        front_end.modules.answer = lambda item: make_failure(item, "DisabledException", "is disabled")
         assert (await front_end.call("Encrypt", ENCRYPT)).error == (400, "DisabledException", "is disabled")
-        front_end.modules.answer = lambda item: failed(item, "InvalidCiphertextException")
+        front_end.modules.answer = lambda item: make_failure(item, "InvalidCiphertextException")
         assert (await front_end.call("Encrypt", ENCRYPT)).error == (400, "InvalidCiphertextException", None)
-        front_end.modules.answer = lambda item: failed(item, "AccessDeniedException")
+        front_end.modules.answer = lambda item: make_failure(item, "AccessDeniedException")
         assert (await front_end.call("GetKeyPolicy", DESCRIBE)).error == (400, "AccessDeniedException", None)
 
-    run(script)
+    run_with_front_end(script)
 
 
 TROUBLE: dict[str, tuple[str, Exception, str]] = {
@@ -325,7 +325,7 @@ TROUBLE: dict[str, tuple[str, Exception, str]] = {
 def test_trouble_of_ours_is_told_without_detail(where: str, error: Exception, code: str) -> None:
     """A server fault that clients retry; the operator learns the request's id and the kind of the failure."""
 
-    def raising(_item: Item) -> Outcome:
+    def raising(_item: WorkItem) -> Outcome:
         raise error
 
     async def script(front_end: FrontEnd) -> None:
@@ -340,7 +340,7 @@ def test_trouble_of_ours_is_told_without_detail(where: str, error: Exception, co
         reported = [(answer.headers["x-amzn-RequestId"], type(error).__name__)]
         assert front_end.reported == (reported if code == "KMSInternalException" else [])
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_region_whose_modules_are_not_known_here_is_trouble_of_ours() -> None:
@@ -352,7 +352,7 @@ def test_a_region_whose_modules_are_not_known_here_is_trouble_of_ours() -> None:
         )
         assert (await front_end.call("Encrypt", ENCRYPT)).error[:2] == (500, "DependencyTimeoutException")
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_records_are_kept_for_a_second() -> None:
@@ -360,9 +360,9 @@ def test_records_are_kept_for_a_second() -> None:
 
     async def script(front_end: FrontEnd) -> None:
         await front_end.call("Encrypt", ENCRYPT)
-        record = await front_end.repository.record(KEY)
+        record = await front_end.repository.get_record(KEY)
         assert record is not None
-        await front_end.repository.apply(Change((next_state(record, b"head 1"),)))
+        await front_end.repository.apply(Change((make_key_update(record, b"head 1"),)))
         front_end.repository.reads = 0
         front_end.clock.time += 1_000
         await front_end.call("Encrypt", ENCRYPT)
@@ -371,7 +371,7 @@ def test_records_are_kept_for_a_second() -> None:
         await front_end.call("Encrypt", ENCRYPT)
         assert (front_end.repository.reads, front_end.modules.asked[-1].keys[0].head) == (1, b"head 1")
 
-    run(script)
+    run_with_front_end(script)
 
 
 @pytest.mark.parametrize(("operation", "keys"), [("Decrypt", 1), ("ReEncrypt", 2)])
@@ -380,9 +380,9 @@ def test_a_version_that_a_kept_record_lacks_is_looked_up(operation: str, keys: i
 
     async def script(front_end: FrontEnd) -> None:
         await front_end.call("Encrypt", ENCRYPT)
-        record = await front_end.repository.record(KEY)
+        record = await front_end.repository.get_record(KEY)
         assert record is not None
-        rotated = structs.replace(next_state(record, b"head 1"), tokens=(TokenChange(4, DOMAIN_KEY, b"token 4"),))
+        rotated = structs.replace(make_key_update(record, b"head 1"), tokens=(TokenChange(4, DOMAIN_KEY, b"token 4"),))
         await front_end.repository.apply(Change((rotated,)))
         for version, reads, tokens in ((3, 0, {3: b"token 3"}), (4, 1, {4: b"token 4"}), (5, 1, {})):
             front_end.repository.reads = 0
@@ -391,7 +391,7 @@ def test_a_version_that_a_kept_record_lacks_is_looked_up(operation: str, keys: i
             assert [item.keys[0].tokens for item in front_end.modules.asked] == [tokens]
             assert front_end.repository.reads == reads * keys
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_that_a_key_is_not_there_is_not_kept() -> None:
@@ -402,43 +402,45 @@ def test_that_a_key_is_not_there_is_not_kept() -> None:
         await front_end.repository.apply(Change((), (AliasChange(ACCOUNT, REGION, ALIAS, KEY, None),)))
         assert (await front_end.call("DescribeKey", NAMED)).status == 200
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_front_end_reads_its_own_writes() -> None:
     """After its change neither the record nor the alias from before is used, within the second or not."""
 
     async def script(front_end: FrontEnd) -> None:
-        aliases = Change((first_state(OTHER),), (AliasChange(ACCOUNT, REGION, ALIAS, KEY, None),))
+        aliases = Change((make_new_key(OTHER),), (AliasChange(ACCOUNT, REGION, ALIAS, KEY, None),))
         await front_end.repository.apply(aliases)
         await front_end.call("DescribeKey", NAMED)
         move = Change(
-            (next_state(front_end.modules.asked[-1].keys[0], b"head 1"),),
+            (make_key_update(front_end.modules.asked[-1].keys[0], b"head 1"),),
             (AliasChange(ACCOUNT, REGION, ALIAS, OTHER, KEY),),
         )
-        front_end.modules.answer = lambda item: done(item, b"", move)
+        front_end.modules.answer = lambda item: make_success(item, b"", move)
         body = json.dumps({"AliasName": ALIAS, "TargetKeyId": OTHER}).encode()
         assert (await front_end.call("UpdateAlias", body)).status == 200
-        front_end.modules.answer = lambda item: done(item, b"{}")
+        front_end.modules.answer = lambda item: make_success(item, b"{}")
         await front_end.call("DescribeKey", DESCRIBE)
         assert front_end.modules.asked[-1].keys[0].head == b"head 1"
         await front_end.call("DescribeKey", NAMED)
         assert front_end.modules.asked[-1].keys[0].head == b"head 0"
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_change_is_durable_before_the_client_is_answered() -> None:
     """The module's change is stored before the client is answered."""
 
     async def script(front_end: FrontEnd) -> None:
-        front_end.modules.answer = lambda item: done(item, b"", Change((next_state(item.keys[0], b"head 1"),)))
+        front_end.modules.answer = lambda item: make_success(
+            item, b"", Change((make_key_update(item.keys[0], b"head 1"),))
+        )
         assert (await front_end.call("DisableKey", DESCRIBE)).status == 200
-        record = await front_end.repository.record(KEY)
+        record = await front_end.repository.get_record(KEY)
         assert record is not None
         assert record.head == b"head 1"
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_use_is_noted_before_the_client_is_answered() -> None:
@@ -446,13 +448,15 @@ def test_a_use_is_noted_before_the_client_is_answered() -> None:
 
     async def script(front_end: FrontEnd) -> None:
         await front_end.call("Encrypt", ENCRYPT)
-        front_end.modules.answer = lambda item: done(item, b"{}", Change((next_state(item.keys[0], b"head 1"),)))
+        front_end.modules.answer = lambda item: make_success(
+            item, b"{}", Change((make_key_update(item.keys[0], b"head 1"),))
+        )
         assert (await front_end.call("Encrypt", ENCRYPT)).status == 200
-        front_end.modules.answer = lambda item: done(item, b"{}")
+        front_end.modules.answer = lambda item: make_success(item, b"{}")
         assert (await front_end.call("Encrypt", ENCRYPT)).status == 200
         assert [item.keys[0].head for item in front_end.modules.asked] == [b"head 0", b"head 0", b"head 1"]
 
-    run(script)
+    run_with_front_end(script)
 
 
 @pytest.mark.parametrize("error", [ConflictError("late"), FencedError("fenced"), RepositoryUnavailable("full")])
@@ -464,14 +468,16 @@ def test_a_use_that_cannot_be_noted_is_answered_and_not_made_again(error: Except
             raise error
 
         front_end.repository.before_write = in_vain
-        front_end.modules.answer = lambda item: done(item, b"{}", Change((next_state(item.keys[0], b"head 1"),)))
+        front_end.modules.answer = lambda item: make_success(
+            item, b"{}", Change((make_key_update(item.keys[0], b"head 1"),))
+        )
         assert (await front_end.call("Encrypt", ENCRYPT)).status == 200
         assert len(front_end.modules.asked) == 1
-        record = await front_end.repository.record(KEY)
+        record = await front_end.repository.get_record(KEY)
         assert record is not None
         assert record.head == b"head 0"
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_change_that_comes_second_is_made_again_from_the_first() -> None:
@@ -480,22 +486,22 @@ def test_a_change_that_comes_second_is_made_again_from_the_first() -> None:
     async def script(front_end: FrontEnd) -> None:
         async def another_first() -> None:
             front_end.repository.before_write = None
-            record = await front_end.repository.record(KEY)
+            record = await front_end.repository.get_record(KEY)
             assert record is not None
-            await front_end.repository.apply(Change((next_state(record, b"head 1"),)))
+            await front_end.repository.apply(Change((make_key_update(record, b"head 1"),)))
 
         front_end.repository.before_write = another_first
-        front_end.modules.answer = lambda item: done(
-            item, b"", Change((next_state(item.keys[0], item.keys[0].head + b" and mine"),))
+        front_end.modules.answer = lambda item: make_success(
+            item, b"", Change((make_key_update(item.keys[0], item.keys[0].head + b" and mine"),))
         )
         assert (await front_end.call("DisableKey", DESCRIBE)).status == 200
-        record = await front_end.repository.record(KEY)
+        record = await front_end.repository.get_record(KEY)
         assert record is not None
         assert record.head == b"head 1 and mine"
         first, second = front_end.modules.asked
         assert (first.body, first.proof) == (second.body, second.proof)
 
-    run(script)
+    run_with_front_end(script)
 
 
 @pytest.mark.parametrize("error", [ConflictError("always"), FencedError("always")])
@@ -507,11 +513,13 @@ def test_a_change_that_always_comes_second_ends_in_throttling(error: Exception) 
             raise error
 
         front_end.repository.before_write = in_vain
-        front_end.modules.answer = lambda item: done(item, b"", Change((next_state(item.keys[0], b"head 1"),)))
+        front_end.modules.answer = lambda item: make_success(
+            item, b"", Change((make_key_update(item.keys[0], b"head 1"),))
+        )
         assert (await front_end.call("DisableKey", DESCRIBE)).error[:2] == (400, "ThrottlingException")
         assert len(front_end.modules.asked) == 8
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_name_that_is_taken_meanwhile_exists_already() -> None:
@@ -520,7 +528,7 @@ def test_a_name_that_is_taken_meanwhile_exists_already() -> None:
     async def script(front_end: FrontEnd) -> None:
         await front_end.repository.apply(Change((), (AliasChange(ACCOUNT, REGION, ALIAS, KEY, None),)))
         change = AliasChange(ACCOUNT, REGION, ALIAS, KEY, None)
-        front_end.modules.answer = lambda item: done(item, b"", Change((), (change,)))
+        front_end.modules.answer = lambda item: make_success(item, b"", Change((), (change,)))
         body = json.dumps({"AliasName": ALIAS, "TargetKeyId": KEY}).encode()
         answer = await front_end.call("CreateAlias", body)
         assert answer.error == (
@@ -529,7 +537,7 @@ def test_a_name_that_is_taken_meanwhile_exists_already() -> None:
             f"An alias with the name arn:aws:kms:{REGION}:{ACCOUNT}:{ALIAS} already exists",
         )
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_key_more_than_the_account_may_have_is_not_made() -> None:
@@ -537,22 +545,24 @@ def test_a_key_more_than_the_account_may_have_is_not_made() -> None:
 
     async def script(front_end: FrontEnd) -> None:
         front_end.repository.error = QuotaExceeded("no more")
-        front_end.modules.answer = lambda item: done(item, b"{}", Change((first_state(KeyId(f"mrk-{'0' * 32}")),)))
+        front_end.modules.answer = lambda item: make_success(
+            item, b"{}", Change((make_new_key(KeyId(f"mrk-{'0' * 32}")),))
+        )
         answer = await front_end.call("CreateKey")
         message = "The request was rejected because a length constraint or quota was exceeded."
         assert answer.error == (400, "LimitExceededException", message)
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_proof_that_makes_the_same_key_twice_fails_closed() -> None:
     """The second new key of the same id is not written and not confirmed."""
 
     async def script(front_end: FrontEnd) -> None:
-        front_end.modules.answer = lambda item: done(item, b"{}", Change((first_state(),)))
+        front_end.modules.answer = lambda item: make_success(item, b"{}", Change((make_new_key(),)))
         assert (await front_end.call("CreateKey")).error[:2] == (500, "KMSInternalException")
 
-    run(script)
+    run_with_front_end(script)
 
 
 @pytest.mark.parametrize(
@@ -565,25 +575,25 @@ def test_what_may_be_the_fault_of_a_kept_record_is_tried_with_a_fresh_one(
 
     async def script(front_end: FrontEnd) -> None:
         await front_end.call("Encrypt", ENCRYPT)
-        front_end.modules.answer = lambda item: failed(item, code)
+        front_end.modules.answer = lambda item: make_failure(item, code)
         front_end.modules.asked.clear()
         front_end.repository.reads = 0
         assert (await front_end.call("Encrypt", ENCRYPT)).error[:2] == (status, code)
         assert (len(front_end.modules.asked), front_end.repository.reads) == (1 + tried_again, tried_again)
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_module_that_knows_a_newer_record_is_shown_what_is_stored_now() -> None:
     """Though the one that it refused was read for this very request."""
 
     async def script(front_end: FrontEnd) -> None:
-        answers = iter((OUTDATED, ""))
-        front_end.modules.answer = lambda item: failed(item, next(answers))
+        answers = iter((OUTDATED_CODE, ""))
+        front_end.modules.answer = lambda item: make_failure(item, next(answers))
         assert (await front_end.call("Encrypt", ENCRYPT)).status == 200
         assert front_end.repository.reads == 2
 
-    run(script)
+    run_with_front_end(script)
 
 
 @pytest.mark.parametrize(("operation", "body"), [("Encrypt", ENCRYPT), ("CreateKey", b"{}")])
@@ -594,11 +604,11 @@ def test_who_needs_what_a_module_has_to_prepare_waits_for_it(operation: str, bod
         front_end = FrontEnd()
         await front_end.with_key()
         await front_end.call("Encrypt", ENCRYPT)
-        answer, codes = front_end.modules.answer, iter((NOT_READY,) * 5)
+        answer, codes = front_end.modules.answer, iter((NOT_READY_CODE,) * 5)
 
-        def later(item: Item) -> Outcome:
+        def later(item: WorkItem) -> Outcome:
             code = next(codes, "") if item.body == body else ""
-            return failed(item, code) if code else answer(item)
+            return make_failure(item, code) if code else answer(item)
 
         front_end.modules.answer = later
         waiting = asyncio.create_task(front_end.call(operation, body))
@@ -615,8 +625,11 @@ def test_nobody_waits_without_end_and_not_all_of_an_account() -> None:
 
     async def story() -> None:
         front_end = FrontEnd()
-        front_end.modules.answer = lambda item: failed(item, NOT_READY)
-        every = [asyncio.create_task(front_end.call("GenerateRandom", b"{}")) for _ in range(MAX_WAITING + 1)]
+        front_end.modules.answer = lambda item: make_failure(item, NOT_READY_CODE)
+        every = [
+            asyncio.create_task(front_end.call("GenerateRandom", b"{}"))
+            for _ in range(MAX_WAITING_REQUESTS_PER_ACCOUNT + 1)
+        ]
         first, _ = await asyncio.wait(every, return_when=asyncio.FIRST_COMPLETED)
         assert len(first) == 1
         assert {(await one).error[:2] for one in every} == {(400, "ThrottlingException")}
@@ -629,10 +642,10 @@ def test_what_needs_a_key_store_is_not_answered_without_it() -> None:
 
     async def script(front_end: FrontEnd) -> None:
         await front_end.call("Encrypt", ENCRYPT)
-        front_end.modules.answer = lambda item: structs.replace(done(item, b""), key_store_request=b"request")
+        front_end.modules.answer = lambda item: structs.replace(make_success(item, b""), key_store_request=b"request")
         assert (await front_end.call("Encrypt", ENCRYPT)).error[:2] == (500, "DependencyTimeoutException")
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_grant_token_has_the_key_read_anew() -> None:
@@ -646,7 +659,7 @@ def test_a_grant_token_has_the_key_read_anew() -> None:
         await front_end.call("Encrypt", json.dumps(json.loads(ENCRYPT) | {"GrantTokens": ["token"]}).encode())
         assert front_end.repository.reads == 1
 
-    run(script)
+    run_with_front_end(script)
 
 
 @pytest.mark.parametrize(("operation", "body"), [("Encrypt", ENCRYPT), ("ListKeys", b"{}"), ("GenerateRandom", b"{}")])
@@ -654,11 +667,11 @@ def test_what_a_module_refuses_of_fresh_records_is_refused(operation: str, body:
     """Nothing newer could be shown, so nothing is tried again."""
 
     async def script(front_end: FrontEnd) -> None:
-        front_end.modules.answer = lambda item: failed(item, "KMSInternalException")
+        front_end.modules.answer = lambda item: make_failure(item, "KMSInternalException")
         assert (await front_end.call(operation, body)).error[:2] == (500, "KMSInternalException")
         assert len(front_end.modules.asked) == 1
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_page_has_one_more_than_is_shown() -> None:
@@ -667,16 +680,16 @@ def test_a_page_has_one_more_than_is_shown() -> None:
     async def script(front_end: FrontEnd) -> None:
         names = [AliasName(f"alias/{replication_message}") for replication_message in "abc"]
         aliases = tuple(AliasChange(ACCOUNT, REGION, name, KEY, None) for name in names)
-        await front_end.repository.apply(Change((first_state(OTHER),), aliases))
+        await front_end.repository.apply(Change((make_new_key(OTHER),), aliases))
         await front_end.call("ListKeys", b'{"Limit":1}')
         assert [key.tokens for key in front_end.modules.asked[-1].keys] == [{}, {}]
         assert not front_end.modules.asked[-1].names
         await front_end.call("ListAliases", b'{"Limit":1}')
         assert front_end.modules.asked[-1].names == ("alias/a", "alias/b")
         assert len(front_end.modules.asked[-1].keys) == 2
-        assert all(set(key.attachments) <= {ALIASES} for key in front_end.modules.asked[-1].keys)
+        assert all(set(key.attachments) <= {ALIASES_ATTACHMENT} for key in front_end.modules.asked[-1].keys)
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_health_is_good_when_keys_can_be_used() -> None:
@@ -702,7 +715,7 @@ def test_health_is_good_when_keys_can_be_used() -> None:
         front_end.repository.error = RepositoryUnavailable("gone")
         assert await look() == (503, {"modules": True, "authentication": True, "repository": False})
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_a_front_end_that_cannot_serve_sends_its_clients_away() -> None:
@@ -720,7 +733,7 @@ def test_a_front_end_that_cannot_serve_sends_its_clients_away() -> None:
         front_end.modules_answer = True
         assert not await is_closed_after_a_check()
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_probes_tell_a_process_that_works_from_one_that_can_serve() -> None:
@@ -731,7 +744,7 @@ def test_probes_tell_a_process_that_works_from_one_that_can_serve() -> None:
         for path, status in (("/livez", 200), ("/readyz", 503), ("/healthz", 503), ("/health", 400)):
             assert (await front_end.call("", b"", method="GET", path=path, headers={})).status == status, path
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_who_asks_for_health_all_the_time_keeps_nobody_busy() -> None:
@@ -749,7 +762,7 @@ def test_who_asks_for_health_all_the_time_keeps_nobody_busy() -> None:
         front_end.clock.time += 1
         assert await look() == 503
 
-    run(script)
+    run_with_front_end(script)
 
 
 def _client(port: int) -> Any:
@@ -766,13 +779,13 @@ def test_boto3_understands_what_comes_over_http() -> None:
     """Answers, errors and empty answers, through the real server."""
     front_end = FrontEnd()
     answers = {
-        b"TrentService.Encrypt": lambda item: done(item, b'{"CiphertextBlob":"AQID","KeyId":"k"}'),
-        b"TrentService.DisableKey": lambda item: done(item, b""),
-        b"TrentService.EnableKey": lambda item: failed(item, "KMSInvalidStateException", "is pending deletion."),
+        b"TrentService.Encrypt": lambda item: make_success(item, b'{"CiphertextBlob":"AQID","KeyId":"k"}'),
+        b"TrentService.DisableKey": lambda item: make_success(item, b""),
+        b"TrentService.EnableKey": lambda item: make_failure(item, "KMSInvalidStateException", "is pending deletion."),
     }
 
-    def answer(item: Item) -> Outcome:
-        headers = together(front_end.authentication.asked[-1])
+    def answer(item: WorkItem) -> Outcome:
+        headers = join_headers(front_end.authentication.asked[-1])
         return answers[headers[b"x-amz-target"]](item)
 
     def use(port: int) -> None:
@@ -789,7 +802,7 @@ def test_boto3_understands_what_comes_over_http() -> None:
     async def script() -> None:
         await front_end.with_key()
         front_end.modules.answer = answer
-        async with serving(front_end.application) as port:
+        async with run_http_server(front_end.application) as port:
             await asyncio.to_thread(use, port)
 
     asyncio.run(script())
@@ -803,9 +816,12 @@ def test_what_a_client_says_about_its_address_is_not_believed() -> None:
 
     async def script() -> None:
         await front_end.with_key()
-        async with serving(front_end.application) as port:
+        async with run_http_server(front_end.application) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
-            head = f"X-Amz-Target: TrentService.Encrypt\r\nContent-Type: {TYPE}\r\nContent-Length: {len(ENCRYPT)}\r\n"
+            head = (
+                f"X-Amz-Target: TrentService.Encrypt\r\nContent-Type: {CONTENT_TYPE}\r\nContent-Length: "
+                f"{len(ENCRYPT)}\r\n"
+            )
             forged = "X-Forwarded-For: 203.0.113.9\r\nX-Forwarded-Proto: https\r\nConnection: close\r\n\r\n"
             writer.write(f"POST / HTTP/1.1\r\nHost: a\r\n{head}{forged}".encode() + ENCRYPT)
             assert (await reader.read()).startswith(b"HTTP/1.1 200 ")

@@ -2,10 +2,10 @@
 
 import asyncio
 
-from keystead.core.protocols.key_store_requests import BINDINGS, KeyBinding, KeyStoreResponse, signed_response
+from keystead.core.protocols.key_store_requests import BINDINGS_CODEC, KeyBinding, KeyStoreResponse, sign_response
 from keystead.core.protocols.module_session import messages
 from keystead.errors import PeerUnavailable
-from keystead.services.frontend.bound_keys import INTERVAL, BoundKeys
+from keystead.services.frontend.bound_keys import PAGE_INTERVAL_SECONDS, BoundKeyReporter
 from tests.simulators.loop import simulate
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -20,7 +20,7 @@ class KeyStoreService:
         self.down = False
         self.told: list[tuple[tuple[KeyBinding, bytes], ...]] = []
 
-    async def control(self, request: messages.Request) -> messages.Answer:
+    async def control(self, request: messages.Request) -> messages.Response:
         """Take down what a module is asked, in its place."""
         assert isinstance(request, messages.ReportBoundKeys)
         self.told.append(request.keys)
@@ -30,8 +30,8 @@ class KeyStoreService:
         """Ask for keys."""
         if self.down:
             raise PeerUnavailable("the key store service is down")
-        answer = KeyStoreResponse(request=request, content=BINDINGS.encode(self.wanted))
-        return signed_response(answer, person("key stores").key.sign_ed25519)
+        answer = KeyStoreResponse(request=request, content=BINDINGS_CODEC.encode(self.wanted))
+        return sign_response(answer, person("key stores").key.sign_ed25519)
 
 
 def test_it_is_told_what_the_repository_has() -> None:
@@ -46,14 +46,14 @@ def test_it_is_told_what_the_repository_has() -> None:
     reports: list[str] = []
 
     async def story() -> None:
-        await repository.admit(domain.state.newest, 1)
+        await repository.admit(domain.state.newest_key_id, 1)
         await repository.apply(created)
-        telling = asyncio.create_task(BoundKeys(repository, service, service, reports.append).run())
-        await asyncio.sleep(2.5 * INTERVAL)
+        telling = asyncio.create_task(BoundKeyReporter(repository, service, service, reports.append).run())
+        await asyncio.sleep(2.5 * PAGE_INTERVAL_SECONDS)
         service.down = True
-        await asyncio.sleep(3 * INTERVAL)
+        await asyncio.sleep(3 * PAGE_INTERVAL_SECONDS)
         service.down = False
-        await asyncio.sleep(2 * INTERVAL)
+        await asyncio.sleep(2 * PAGE_INTERVAL_SECONDS)
         telling.cancel()
 
     simulate(story, 1)

@@ -6,14 +6,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.identities.operations.sts import caller_identity
-from keystead.core.protocols.aws_query.rendering import error_body, render
-from keystead.core.protocols.proof import read_claims
+from keystead.core.identities.operations.caller_identity import render_caller_identity
+from keystead.core.protocols.aws_query.rendering import render_error, render_response
+from keystead.core.protocols.proof import read_unverified_claims
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.identifiers import root_arn
 from keystead.services.frontend.caller_identity import check_operation
 from tests.simulators.proofs import ClaimsProver
-from tests.unit.services.frontend.fakes import ACCOUNT, PROOF, Answer, FrontEnd, run
+from tests.unit.services.frontend.fakes import ACCOUNT, PROOF, ClientResponse, FrontEnd, run_with_front_end
 
 BODY = b"Action=GetCallerIdentity&Version=2011-06-15"
 FORM = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
@@ -22,10 +22,10 @@ UNKNOWN = "UnknownOperationException"
 ACTION, VERSION = BODY.split(b"&")
 
 
-def refusal(answer: Answer, code: str, message: str) -> None:
+def refusal(answer: ClientResponse, code: str, message: str) -> None:
     """Fail unless the answer is this error, with an id of its own."""
     request_id = answer.headers["x-amzn-RequestId"]
-    assert answer.body == error_body("sts", code, message, request_id)
+    assert answer.body == render_error("sts", code, message, request_id)
     assert request_id != ID
 
 
@@ -36,19 +36,19 @@ def test_the_proof_says_who_asks(context: dict[str, str], user_id: str) -> None:
     """A root user's id is the number of the account. No module is asked."""
 
     async def script(front_end: FrontEnd) -> None:
-        proof = ClaimsProver(bytes(32)).prove(replace(read_claims(PROOF), context=context))
+        proof = ClaimsProver(bytes(32)).prove(replace(read_unverified_claims(PROOF), context=context))
         front_end.authentication.authenticated = replace(front_end.authentication.authenticated, proof=proof)
         answer = await front_end.call("", BODY, headers=FORM)
         assert (answer.status, answer.headers) == (200, {"Content-Type": "text/xml", "x-amzn-RequestId": ID})
-        assert answer.body == render(
-            "sts", "GetCallerIdentity", caller_identity(root_arn(ACCOUNT), user_id, ACCOUNT), ID
+        assert answer.body == render_response(
+            "sts", "GetCallerIdentity", render_caller_identity(root_arn(ACCOUNT), user_id, ACCOUNT), ID
         )
         (judged,) = front_end.authentication.asked
         assert (judged.names, judged.body_digest) == (b"content-type", sha256(BODY).digest())
         assert (judged.source, judged.secure) == ("192.0.2.7", True)
         assert front_end.modules.asked == []
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_who_is_not_authentic_is_told_in_xml() -> None:
@@ -66,7 +66,7 @@ def test_who_is_not_authentic_is_told_in_xml() -> None:
         assert answer.status == 500
         assert front_end.reported == [(answer.headers["x-amzn-RequestId"], "FormatError")]
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_no_other_operation_of_sts_is_there() -> None:
@@ -78,7 +78,7 @@ def test_no_other_operation_of_sts_is_there() -> None:
         refusal(answer, "InvalidAction", "GetCallerIdentity is the only AWS STS operation at this endpoint.")
         assert front_end.authentication.asked == []
 
-    run(script)
+    run_with_front_end(script)
 
 
 def test_get_caller_identity_is_asked_by_its_parameters() -> None:
@@ -123,4 +123,4 @@ def test_what_is_not_of_the_query_protocol_is_answered_in_json(request_: dict[st
         assert (await front_end.call("", BODY, **request_)).error == (400, UNKNOWN, None)
         assert front_end.authentication.asked == []
 
-    run(script)
+    run_with_front_end(script)

@@ -7,26 +7,26 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.clocks import HostAnswer, offset
+from keystead.core.clocks import HostClockReport, estimate_offset
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.domain.domain_token import token_hash
-from keystead.core.domain.installation import ChainPosition, Decision, InstallationStage, Submission
+from keystead.core.domain.domain_token import hash_token
+from keystead.core.domain.installation import ChainPosition, InstallationStage, Submission, SubmissionDecision
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.domain_key_rotation.rotation import Cause, Rotation, RotationStage
-from keystead.core.operations.domain_description import RotationBacklog, hosts_of, rate_of
+from keystead.core.domain_description import RotationBacklog, describe_hosts, estimate_rewrap_rate
+from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationStage
 from keystead.core.policy.document import PolicyKind
 from keystead.core.protocols.aws_json.extension import DESCRIBE_DOMAIN
-from keystead.key_requests.execution import Executed
+from keystead.key_requests.execution import ExecutedRequest
 from keystead.persistence.domain_progress import SqlDomainProgress
 from keystead.persistence.domain_tokens import SqlTokenRepository
-from keystead.persistence.engine import opened
+from keystead.persistence.engine import open_and_close
 from keystead.persistence.key_writer import SqlDomainKeyFence
 from keystead.persistence.rotations import SqlRotationRepository
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.frontend.stages.domain import DomainDescription
+from keystead.services.frontend.stages.describe_domain import DescribeDomainStage
 from tests.simulators.loop import simulate
 from tests.simulators.modules import FrontEnd, ModuleDomain
-from tests.unit.core.policy.world import ALICE, ROOT, attached, decide, request, statement
+from tests.unit.core.policy.world import ALICE, ROOT, compile_attached_policy, decide, request, statement
 from tests.unit.persistence.conftest import database, repository, server  # noqa: F401 - fixtures
 
 ACTION = "keystead:DescribeDomain"
@@ -34,11 +34,11 @@ OF_OPERATORS = json.dumps({"Statement": {"Effect": "Allow", "Action": ["*", ACTI
 
 
 def of_account(*statements):
-    return attached(*statements, kind=PolicyKind.ACCOUNT)
+    return compile_attached_policy(*statements, kind=PolicyKind.ACCOUNT)
 
 
 NAMED = of_account(statement(Action=["*", "Keystead:describedomain"]))
-OWN = attached(statement(Action=ACTION))
+OWN = compile_attached_policy(statement(Action=ACTION))
 
 
 @pytest.mark.parametrize(
@@ -57,7 +57,7 @@ OWN = attached(statement(Action=ACTION))
         (ROOT, (NAMED,), "allowed"),
         (ALICE, (NAMED,), "IDENTITY"),
         (ALICE, (NAMED, OWN), "allowed"),
-        (ALICE, (NAMED, OWN, attached(statement("Deny", Action="*"))), "explicit"),
+        (ALICE, (NAMED, OWN, compile_attached_policy(statement("Deny", Action="*"))), "explicit"),
     ],
 )
 def test_operators_must_allow_it_to_the_account_by_name(caller, policies, outcome):
@@ -76,15 +76,15 @@ async def described(domain, progress, policies=(OF_OPERATORS,)):
         return {domain.hosts[0].member.id}
 
     outcome = FrontEnd(domain).single(DESCRIBE_DOMAIN, b"{}", account_policies=policies)
-    stage = DomainDescription(domain, progress, modules, dict, domain.clock, "9.9")
-    outcome = (await stage.complete(None, Executed(outcome))).outcome
+    stage = DescribeDomainStage(domain, progress, modules, dict, domain.clock, "9.9")
+    outcome = (await stage.complete(None, ExecutedRequest(outcome))).outcome
     return json.loads(bytes(outcome.body)) if outcome.body else outcome.code
 
 
 @asynccontextmanager
 async def installed(name, domain):
     """Return a repository in which a coordinator has recorded the domain's first version."""
-    async with opened(name) as stored:
+    async with open_and_close(name) as stored:
         tokens = SqlTokenRepository(stored)
         first = await accept(tokens, domain.tokens[0], 1, domain.state.domain)
         for host in domain.hosts:
@@ -94,14 +94,14 @@ async def installed(name, domain):
 
 
 async def accept(tokens, token, version, predecessor):
-    position = ChainPosition(version, token_hash(token))
-    await tokens.record(
+    position = ChainPosition(version, hash_token(token))
+    await tokens.save_submission(
         Submission(
             token=token,
             position=position,
             predecessor=predecessor,
             submitter=bytes(16),
-            decision=Decision.ACCEPTED,
+            decision=SubmissionDecision.ACCEPTED,
             decided=version * 1000,
         )
     )
@@ -137,8 +137,10 @@ def test_a_rotation_a_backup_and_a_damaged_token(domain, repository):  # noqa: F
     async def scenario():
         async with installed(repository, domain) as stored:
             await accept(SqlTokenRepository(stored), b"damaged", 2, domain.hash)
-            await SqlDomainKeyFence(stored).admit(domain.state.newest, 0)
-            rotation = Rotation(number=1, cause=Cause.AGE, begun=0, old=(domain.state.newest,), paused=True)
+            await SqlDomainKeyFence(stored).admit(domain.state.newest_key_id, 0)
+            rotation = Rotation(
+                number=1, cause=RotationCause.AGE, begun=0, old=(domain.state.newest_key_id,), paused=True
+            )
             await SqlRotationRepository(stored).begin(rotation)
             backup = "INSERT INTO backups (id, taken, version, domain_keys) VALUES (?, 5000, 1, ?)"
             await stored.write(lambda transaction: transaction.execute(backup, (b"b" * 16, b"a key long gone.")))
@@ -158,23 +160,23 @@ class Rewrapping:
 
     def __init__(self, domain):
         self.clock = domain.clock
-        self.now = Rotation(number=1, cause=Cause.ORDER, begun=0, old=(), stage=RotationStage.RESEALING)
+        self.now = Rotation(number=1, cause=RotationCause.ORDER, begun=0, old=(), stage=RotationStage.RESEALING)
 
-    async def rotation(self):
+    async def read_last_rotation(self):
         self.clock.time += 2000
         self.now = replace(self.now, rewrapped=self.now.rewrapped + 600)
         return self.now
 
-    async def backlog(self, rotation):
+    async def read_backlog(self, rotation):
         return RotationBacklog(3001)
 
-    async def versions(self, most):
+    async def list_versions(self, limit):
         return []
 
-    async def installed(self):
+    async def read_installed_versions(self):
         return {}
 
-    async def last_backup(self):
+    async def read_last_backup(self):
         return None
 
 
@@ -186,16 +188,29 @@ def test_rate_and_time_left_are_measured(domain):
 
 @pytest.mark.parametrize(("stored", "ago", "rate"), [(0, 5, 10), (96, 0, 10), (7, 0, 7), (0, 61, 0)])
 def test_bursts_of_a_throttled_rotation_are_not_its_rate(stored, ago, rate):
-    before = Rotation(number=1, cause=Cause.ORDER, begun=0, old=(), limit=10)
-    assert rate_of(before, replace(before, rewrapped=stored, last_rewrap=1000), 1.0, 1000 + ago * 1000) == rate
+    before = Rotation(number=1, cause=RotationCause.ORDER, begun=0, old=(), limit=10)
+    assert (
+        estimate_rewrap_rate(before, replace(before, rewrapped=stored, last_rewrap=1000), 1.0, 1000 + ago * 1000)
+        == rate
+    )
 
 
 def test_hosts_are_the_links_that_the_domain_lists(domain):
     keys = {name: OperatorKey.generate(domain.randomness, name).public for name in "abcd"}
-    links = tuple(Operator.of(name, key, frozenset({Permission.LINK})) for name, key in keys.items())
+    links = tuple(Operator.from_public_key(name, key, frozenset({Permission.LINK})) for name, key in keys.items())
     state = replace(domain.state, operators=domain.state.operators + links)
-    right = offset(0, 0, 0)
-    others = {"b": HostAnswer(right, is_ready=True), "c": HostAnswer(right, is_ready=False), "d": None, "gone": None}
-    assert [host.status for host in hosts_of(state, others)] == ["SERVING", "SERVING", "NOT_SERVING", "UNREACHABLE"]
-    assert {host.status for host in hosts_of(state, {})} == {"UNKNOWN"}
-    assert hosts_of(domain.state, {}) == []
+    right = estimate_offset(0, 0, 0)
+    others = {
+        "b": HostClockReport(right, is_ready=True),
+        "c": HostClockReport(right, is_ready=False),
+        "d": None,
+        "gone": None,
+    }
+    assert [host.status for host in describe_hosts(state, others)] == [
+        "SERVING",
+        "SERVING",
+        "NOT_SERVING",
+        "UNREACHABLE",
+    ]
+    assert {host.status for host in describe_hosts(state, {})} == {"UNKNOWN"}
+    assert describe_hosts(domain.state, {}) == []

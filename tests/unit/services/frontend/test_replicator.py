@@ -7,15 +7,15 @@ from msgspec.structs import replace
 
 from keystead.core.keys.record import Change
 from keystead.core.protocols.module_session.messages import (
-    Answer,
-    PendingReplicationFound,
-    ReplicationApplied,
-    ReplicationWritten,
+    ApplyReplicationResponse,
+    PendingReplicationResponse,
     Request,
+    Response,
     WriteReplication,
+    WriteReplicationResponse,
 )
 from keystead.identifiers import Region
-from keystead.services.frontend.replicator import MAX_ROUNDS, RETRY_INTERVAL, Replicator
+from keystead.services.frontend.replicator import MAX_ROUNDS, RETRY_INTERVAL_SECONDS, Replicator
 from tests.simulators.loop import simulate
 from tests.simulators.regions import FAR, NEAR, Regions
 
@@ -32,10 +32,10 @@ def test_letters_go_out_by_themselves_and_wait_for_a_region_that_is_down() -> No
 
     async def scenario() -> None:
         running = asyncio.create_task(Replicator(regions.access, complaints.append).run())
-        await asyncio.sleep(5 * RETRY_INTERVAL)
+        await asyncio.sleep(5 * RETRY_INTERVAL_SECONDS)
         versions.append(len((await near.opened_now(key)).metadata.versions))
         far.down = False
-        await asyncio.sleep(3 * RETRY_INTERVAL)
+        await asyncio.sleep(3 * RETRY_INTERVAL_SECONDS)
         versions.append(len((await far.opened_now(key)).metadata.versions))
         running.cancel()
 
@@ -49,15 +49,15 @@ def test_the_primary_key_lists_a_replica_as_soon_as_it_is_made(*, down: bool) ->
     """The client is answered then, and soon in any case if the regions do not reach each other."""
     regions = Regions()
     key = regions.replicated()
-    regions.is_carrying = True
+    regions.waits_for_replication = True
     listed: list[str] = []
 
     async def scenario() -> None:
         running = asyncio.create_task(regions.replicator.run())
         regions.of[NEAR].control_is_down = down
-        made = await regions.called(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
+        made = await regions.call_async(NEAR, "ReplicateKey", KeyId=key, ReplicaRegion=FAR)
         assert made.content["ReplicaKeyMetadata"]["KeyState"] == "Creating"
-        told = await regions.called(NEAR, "DescribeKey", KeyId=key)
+        told = await regions.call_async(NEAR, "DescribeKey", KeyId=key)
         listed.extend(one["Region"] for one in told.content["KeyMetadata"]["MultiRegionConfiguration"]["ReplicaKeys"])
         running.cancel()
 
@@ -68,17 +68,17 @@ def test_the_primary_key_lists_a_replica_as_soon_as_it_is_made(*, down: bool) ->
 class Captured:
     """Modules with the same answer to every replication message."""
 
-    def __init__(self, answer: Answer, reader: Region = FAR) -> None:
+    def __init__(self, answer: Response, reader: Region = FAR) -> None:
         self.answer = answer
         self.reader = reader
         self.asked = 0
 
-    async def control(self, request: Request) -> Answer:
+    async def control(self, request: Request) -> Response:
         """Always return a replication message."""
         self.asked += 1
         assert self.asked < 10 * MAX_ROUNDS**2, "it goes on for ever"
         return (
-            ReplicationWritten(None, {self.reader: b"a letter"})
+            WriteReplicationResponse(None, {self.reader: b"a letter"})
             if isinstance(request, WriteReplication)
             else self.answer
         )
@@ -95,25 +95,29 @@ def captured_by(captured: Captured) -> Regions:
     return regions
 
 
-@pytest.mark.parametrize("answer", [ReplicationApplied(None, b"another letter"), ReplicationApplied(Change(()), b"")])
-def test_modules_that_are_never_done_keep_no_other_key_waiting(answer: ReplicationApplied) -> None:
+@pytest.mark.parametrize(
+    "answer", [ApplyReplicationResponse(None, b"another letter"), ApplyReplicationResponse(Change(()), b"")]
+)
+def test_modules_that_are_never_done_keep_no_other_key_waiting(answer: ApplyReplicationResponse) -> None:
     """Their key is due again later, like one of a region that is down."""
     assert not captured_by(Captured(answer)).settle()
 
 
 def test_a_letter_for_a_region_that_is_not_known_here_is_complained_of() -> None:
     """The key is due again, as that region may be configured later."""
-    regions = captured_by(Captured(ReplicationApplied(None, b""), Region("us-east-1")))
+    regions = captured_by(Captured(ApplyReplicationResponse(None, b""), Region("us-east-1")))
     assert not regions.settle()
     assert regions.complaints == ["PeerUnavailable: no modules of us-east-1 are known here"]
 
 
 @pytest.mark.parametrize(
-    "answer", [PendingReplicationFound(()), ReplicationApplied(None, b"")], ids=["too little", "something else"]
+    "answer",
+    [PendingReplicationResponse(()), ApplyReplicationResponse(None, b"")],
+    ids=["too little", "something else"],
 )
-def test_who_does_not_say_which_keys_have_news_is_asked_again(answer: Answer) -> None:
+def test_who_does_not_say_which_keys_have_news_is_asked_again(answer: Response) -> None:
     """An interrupted replication is still due."""
     complaints: list[str] = []
     replicator = Replicator(captured_by(Captured(answer)).access, complaints.append)
-    assert not asyncio.run(replicator.find_unsettled())
+    assert not asyncio.run(replicator.find_pending())
     assert complaints == ["FormatError: unexpected response from the module to FindPendingReplication"]

@@ -3,10 +3,10 @@
 import pytest
 
 from keystead.core import metrics
-from keystead.core.metrics import BOUNDS, Sample
+from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, Sample
 from keystead.errors import PeerUnavailable, ServiceError
 from keystead.services.frontend.request_meter import RequestMeter
-from tests.unit.services.frontend.fakes import KEY, TYPE, FrontEnd, failed, run
+from tests.unit.services.frontend.fakes import CONTENT_TYPE, KEY, FrontEnd, make_failure, run_with_front_end
 
 ENCRYPT = f'{{"KeyId":"{KEY}","Plaintext":"aGVsbG8="}}'.encode()
 
@@ -26,15 +26,15 @@ def test_each_request_is_counted_by_operation_and_outcome() -> None:
         await front_end.call("Encrypt", ENCRYPT)
         await front_end.call("Encrypt", ENCRYPT)
         await front_end.call("Encrypt", b"no JSON")
-        front_end.modules.answer = lambda item: failed(item, "ThrottlingException")
+        front_end.modules.answer = lambda item: make_failure(item, "ThrottlingException")
         await front_end.call("Encrypt", ENCRYPT)
         front_end.authentication.error = PeerUnavailable("gone")
         await front_end.call("Decrypt")
         await front_end.call("MakeCoffee")
-        await front_end.call("", headers={"Content-Type": TYPE})
+        await front_end.call("", headers={"Content-Type": CONTENT_TYPE})
         await front_end.call("", method="GET", path="/healthz", headers={})
 
-    run(script)
+    run_with_front_end(script)
     (meter,) = meters
     assert counted(meter, metrics.REQUESTS) == {
         ("Encrypt", "success"): 2,
@@ -63,20 +63,23 @@ def test_who_asks_for_his_identity_is_counted() -> None:
         front_end.authentication.error = ServiceError("InvalidSignatureException")
         await front_end.call("", body, headers=headers)
 
-    run(script)
+    run_with_front_end(script)
     assert counted(meters[0], metrics.REQUESTS) == {
         ("GetCallerIdentity", "success"): 1,
         ("GetCallerIdentity", "client_error"): 1,
     }
 
 
-@pytest.mark.parametrize(("seconds", "bucket"), [(0.0, 0), (BOUNDS[0], 0), (0.002, 2), (BOUNDS[-1], 11), (60.0, 12)])
+@pytest.mark.parametrize(
+    ("seconds", "bucket"),
+    [(0.0, 0), (BUCKET_BOUNDS_SECONDS[0], 0), (0.002, 2), (BUCKET_BOUNDS_SECONDS[-1], 11), (60.0, 12)],
+)
 def test_a_duration_is_in_the_bucket_whose_bound_it_does_not_exceed(seconds: float, bucket: int) -> None:
     """The last bucket has no bound."""
     meter = RequestMeter(lambda: seconds)
-    meter.count("Encrypt", "", 0.0)
+    meter.record_request("Encrypt", "", 0.0)
     (sample,) = [one for one in meter.samples() if one.metric == metrics.REQUEST_DURATION.name]
-    counts = [0] * (len(BOUNDS) + 1)
+    counts = [0] * (len(BUCKET_BOUNDS_SECONDS) + 1)
     counts[bucket] = 1
     assert sample == Sample(metrics.REQUEST_DURATION.name, ("Encrypt",), seconds, tuple(counts))
 
@@ -85,5 +88,5 @@ def test_errors_that_no_model_has_share_a_label() -> None:
     """A compromised peer could invent one for each request, and fill the memory of two processes."""
     meter = RequestMeter()
     for number in range(3):
-        meter.count("Encrypt", f"Invented{number}", meter.now())
+        meter.record_request("Encrypt", f"Invented{number}", meter.now())
     assert counted(meter, metrics.REQUEST_ERRORS) == {("unknown",): 3}

@@ -12,25 +12,33 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.sdk.trace.sampling import ALWAYS_ON, ParentBased
 from opentelemetry.trace import StatusCode
 
-from keystead.bootstrap.traces import traced
+from keystead.bootstrap.runtime.tracing import build_traced_application
 from keystead.core.keys.record import Change
 from keystead.errors import PeerUnavailable, ServiceError
-from keystead.services.frontend.application import Application
+from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.tracing import TracedApplication
-from tests.unit.services.frontend.fakes import ACCOUNT, KEY, TYPE, FrontEnd, done, next_state, run
+from tests.unit.services.frontend.fakes import (
+    ACCOUNT,
+    CONTENT_TYPE,
+    KEY,
+    FrontEnd,
+    make_key_update,
+    make_success,
+    run_with_front_end,
+)
 
 ENCRYPT = json.dumps({"KeyId": KEY, "Plaintext": "aGVsbG8="}).encode()
 TRACE = "0af7651916cd43dd8448eb211c80319c"
 
 
-def maker(front_end: FrontEnd) -> Callable[[Callable[[Any], Any]], Application]:
+def maker(front_end: FrontEnd) -> Callable[[Callable[[Any], Any]], KmsApplication]:
     """Return what makes the front end's application again, with wrapped parts."""
     parts = vars(front_end.application)
 
-    def make(wrap: Callable[[Any], Any]) -> Application:
-        executions = {region: execution.wrapped(wrap) for region, execution in parts["_executions"].items()}
+    def make(wrap: Callable[[Any], Any]) -> KmsApplication:
+        executions = {region: execution.wrap_dependencies(wrap) for region, execution in parts["_executions"].items()}
         others = [parts[name] for name in ("_health_check", "_request_ids", "_report")]
-        return Application(wrap(parts["_authentication"]), parts["_admission"], executions, *others)
+        return KmsApplication(wrap(parts["_authentication"]), parts["_admission"], executions, *others)
 
     return make
 
@@ -45,7 +53,7 @@ def spans(script: Callable[[FrontEnd], Awaitable[None]]) -> list[ReadableSpan]:
         front_end.application = TracedApplication(maker(front_end), provider.get_tracer("test"))
         await script(front_end)
 
-    run(with_traces)
+    run_with_front_end(with_traces)
     return list(exporter.get_finished_spans())
 
 
@@ -53,8 +61,10 @@ def test_a_request_has_a_span_with_its_stages() -> None:
     """Within the trace of the caller, and without any value of the request."""
 
     async def script(front_end: FrontEnd) -> None:
-        headers = {"X-Amz-Target": "TrentService.DisableKey", "Content-Type": TYPE}
-        front_end.modules.answer = lambda item: done(item, b"", Change((next_state(item.keys[0], b"head 1"),)))
+        headers = {"X-Amz-Target": "TrentService.DisableKey", "Content-Type": CONTENT_TYPE}
+        front_end.modules.answer = lambda item: make_success(
+            item, b"", Change((make_key_update(item.keys[0], b"head 1"),))
+        )
         body = json.dumps({"KeyId": KEY}).encode()
         traceparent = f"00-{TRACE}-b7ad6b7169203331-01"
         assert (await front_end.call("", body, headers=headers | {"traceparent": traceparent})).status == 200
@@ -103,7 +113,7 @@ def test_what_is_not_sampled_or_no_operation_has_no_span() -> None:
     """It is served all the same."""
 
     async def script(front_end: FrontEnd) -> None:
-        headers = {"X-Amz-Target": "TrentService.Encrypt", "Content-Type": TYPE}
+        headers = {"X-Amz-Target": "TrentService.Encrypt", "Content-Type": CONTENT_TYPE}
         unsampled = headers | {"traceparent": f"00-{TRACE}-b7ad6b7169203331-00"}
         assert (await front_end.call("", ENCRYPT, headers=unsampled)).status == 200
         assert (await front_end.call("MakeCoffee", ENCRYPT)).status == 400
@@ -129,5 +139,5 @@ def test_the_environment_decides_about_traces(
     """If OpenTelemetry is not installed, requests are served without traces, and the log says so."""
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", None)
     reported: list[str] = []
-    assert type(traced(maker(FrontEnd()), environment, reported.append)) is Application
+    assert type(build_traced_application(maker(FrontEnd()), environment, reported.append)) is KmsApplication
     assert len(reported) == is_traced

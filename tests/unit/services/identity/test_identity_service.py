@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 
 from keystead.core.domain.state import Permission
-from keystead.core.protocols.authentication import IdentityAnswer
-from keystead.core.request_ids import RequestIds
-from keystead.services.authentication.server import FrontEndConnection
-from keystead.services.identity.application import REJECTIONS, Application
+from keystead.core.protocols.authentication import IdentityResponse
+from keystead.core.request_ids import RequestIdGenerator
+from keystead.services.authentication.server import ClientConnection
+from keystead.services.identity.application import HTTP_REJECTIONS, Application
+from keystead.transport.clients.identity_client import IdentityClient
 from keystead.transport.http.parsing import Rejection
-from keystead.transport.identity_client import IdentityClient
-from keystead.transport.session_keeper import OperatorIdentity
-from tests.simulators.front_end import request_of, response_to
+from keystead.transport.modules.session_keeper import OperatorIdentity
+from tests.simulators.front_end import call_application, make_http_request
 from tests.simulators.parties import person
 from tests.simulators.simulated_host import SeededRandomness, SettableClock
 from tests.unit.services.authentication.joined_services import Wire
@@ -33,12 +33,12 @@ class Answering:
         self.asked: list[Any] = []
         self.is_silent = False
 
-    async def answer(self, request, _now):
+    async def handle(self, request, _now):
         """Answer with the name of the service."""
         self.asked.append(request)
         if self.is_silent:
             await asyncio.Event().wait()
-        return IdentityAnswer(request.number, 200, b"\1" * 16, self.name)
+        return IdentityResponse(request.number, 200, b"\1" * 16, self.name)
 
 
 class World:
@@ -51,18 +51,20 @@ class World:
         state: Any = SimpleNamespace(operator=self.operators.get)
         self.services = {name: Answering(name) for name in ("near", "far")}
         for name, answering in self.services.items():
-            self.wire.services[name] = lambda answering=answering: FrontEndConnection(
+            self.wire.services[name] = lambda answering=answering: ClientConnection(
                 *[None] * 3, lambda: state, None, SettableClock(), DICE, answering
             )
         self.client = IdentityClient(
             self.wire, OperatorIdentity(operator=one.operator.id, key=one.key), "near", ["far"]
         )
         self.is_listed = True
-        self.application = Application(self.client, lambda: self.is_listed, SettableClock(), RequestIds(DICE), names)
+        self.application = Application(
+            self.client, lambda: self.is_listed, SettableClock(), RequestIdGenerator(DICE), names
+        )
 
     async def ask(self, body=BODY, headers=FORM, **given):
         """Return the response to a client."""
-        return await response_to(self.application, request_of(headers, body, **given))
+        return await call_application(self.application, make_http_request(headers, body, **given))
 
 
 def test_a_request_is_passed_on_as_received_and_so_is_its_answer():
@@ -143,9 +145,9 @@ def test_its_health_tells_what_is_missing():
 
 def test_who_breaks_the_rules_of_http_is_told_in_xml():
     """Clients could not read JSON here."""
-    assert REJECTIONS.keys() == set(Rejection)
-    assert b"<Type>Receiver</Type><Code>ServiceUnavailable</Code>" in REJECTIONS[Rejection.TOO_BUSY]
-    assert b"<Type>Sender</Type><Code>RequestTimeout</Code>" in REJECTIONS[Rejection.TOO_SLOW]
+    assert HTTP_REJECTIONS.keys() == set(Rejection)
+    assert b"<Type>Receiver</Type><Code>ServiceUnavailable</Code>" in HTTP_REJECTIONS[Rejection.TOO_BUSY]
+    assert b"<Type>Sender</Type><Code>RequestTimeout</Code>" in HTTP_REJECTIONS[Rejection.TOO_SLOW]
 
 
 @pytest.mark.parametrize(

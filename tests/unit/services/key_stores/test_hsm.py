@@ -10,15 +10,21 @@ import pkcs11
 import pytest
 from msgspec import structs
 
-from keystead.core.key_stores.store import CLUSTER, Failure, KeyStore, KeyStoreError
+from keystead.core.key_stores.store import CLOUDHSM_STORE_TYPE, KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
 from keystead.core.tokens.ciphertext_blob import OuterLayer
 from keystead.errors import ServiceError
-from keystead.services.key_stores.hsm import Cluster, Clusters
+from keystead.services.key_stores.hsm import ClusterConfig, HsmBackend
 from tests.simulators.soft_hsm import PASSWORD, UnreliableHsm, make_tokens
 
 STORE = KeyStore(
-    id="cks-1", account="111122223333", name="hsm", type=CLUSTER, created=1, cluster="payments", password=PASSWORD
+    id="cks-1",
+    account="111122223333",
+    name="hsm",
+    type=CLOUDHSM_STORE_TYPE,
+    created=1,
+    cluster="payments",
+    password=PASSWORD,
 )
 OTHER = structs.replace(STORE, id="cks-2", cluster="copy")
 MESSAGE = b"a ciphertext blob"
@@ -47,8 +53,8 @@ def request(content: bytes = b"") -> KeyStoreRequest:
 def test_a_cluster_that_is_no_longer_configured_has_no_token() -> None:
     """Its key stores still exist."""
     with pytest.raises(KeyStoreError) as caught:
-        asyncio.run(Clusters({}).random(STORE, 1))
-    assert caught.value.codes is Failure.NO_TOKEN.value
+        asyncio.run(HsmBackend({}).generate_random(STORE, 1))
+    assert caught.value.codes is KeyStoreFailure.NO_TOKEN.value
 
 
 @pytest.fixture(scope="module")
@@ -66,13 +72,15 @@ class Hsm:
 
     def __init__(self, faults: UnreliableHsm, **options: object) -> None:
         self.faults = faults
-        self.clusters = Clusters({name: Cluster(faults.library, name, **options) for name in ("payments", "copy")})
+        self.clusters = HsmBackend(
+            {name: ClusterConfig(faults.library, name, **options) for name in ("payments", "copy")}
+        )
         self._runner = asyncio.Runner()
 
     def connect(self, store: KeyStore = STORE) -> None:
         """Connect a key store, and generate its key."""
-        self._runner.run(self.clusters.reach(store, request()))
-        self._runner.run(self.clusters.place(store, request()))
+        self._runner.run(self.clusters.connect(store, request()))
+        self._runner.run(self.clusters.provision_key(store, request()))
 
     def encrypt(self, store: KeyStore = STORE) -> bytes:
         """Encrypt the message."""
@@ -84,7 +92,7 @@ class Hsm:
 
     def disconnect(self) -> None:
         """Disconnect the key store."""
-        self._runner.run(self.clusters.leave(STORE))
+        self._runner.run(self.clusters.disconnect(STORE))
 
     def close(self) -> None:
         """Finalize the library."""
@@ -103,11 +111,11 @@ def hsm(compiled: UnreliableHsm) -> Iterator[Hsm]:
     hsm.close()
 
 
-def failure(ask: object, *arguments: object) -> Failure:
+def failure(ask: object, *arguments: object) -> KeyStoreFailure:
     """Return the failure of a request."""
     with pytest.raises(KeyStoreError) as caught:
         ask(*arguments)
-    return Failure(caught.value.codes)
+    return KeyStoreFailure(caught.value.codes)
 
 
 LOST = {
@@ -142,7 +150,7 @@ def test_an_unreachable_hsm_is_unavailable_until_it_returns(hsm: Hsm, function: 
     """Clients can retry; nothing needs a restart or a new ConnectCustomKeyStore."""
     sealed = hsm.encrypt()
     hsm.faults.fail(function, LOST["CKR_DEVICE_ERROR"], times=100)
-    assert failure(hsm.decrypt, sealed) is Failure.HSM_UNAVAILABLE
+    assert failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_UNAVAILABLE
     hsm.faults.recover()
     assert hsm.decrypt(sealed) == MESSAGE
 
@@ -161,7 +169,7 @@ def test_a_busy_hsm_does_not_make_a_ciphertext_invalid(hsm: Hsm, value: int) -> 
     """The next attempt succeeds, in the same session."""
     sealed = hsm.encrypt()
     hsm.faults.fail("C_Decrypt", value)
-    assert failure(hsm.decrypt, sealed) is Failure.HSM_UNAVAILABLE
+    assert failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_UNAVAILABLE
     assert hsm.decrypt(sealed) == MESSAGE
     assert hsm.faults.calls("C_Login") == 1
 
@@ -171,10 +179,10 @@ def test_an_unspecific_hsm_error_does_not_make_a_ciphertext_invalid(hsm: Hsm) ->
     """SoftHSM returns the same value for a wrong tag. A forbidden operation has its own failure."""
     sealed = hsm.encrypt()
     hsm.faults.fail("C_Decrypt", NO_WORD_FOR_IT, times=100)
-    assert failure(hsm.decrypt, sealed) is Failure.HSM_UNAVAILABLE
+    assert failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_UNAVAILABLE
     hsm.faults.recover()
     hsm.faults.fail("C_DecryptInit", 0x70, times=100)  # CKR_MECHANISM_INVALID
-    assert failure(hsm.decrypt, sealed) is Failure.HSM_FAILED
+    assert failure(hsm.decrypt, sealed) is KeyStoreFailure.HSM_FAILED
 
 
 @pytest.mark.slow
@@ -196,16 +204,16 @@ def test_an_altered_ciphertext_is_invalid(hsm: Hsm, value: int) -> None:
 
 
 REFUSED = {
-    "CKR_PIN_INCORRECT": (0xA0, Failure.WRONG_PASSWORD),
-    "CKR_PIN_EXPIRED": (0xA3, Failure.WRONG_PASSWORD),
-    "CKR_PIN_LOCKED": (0xA4, Failure.LOCKED_OUT),
-    "CKR_USER_PIN_NOT_INITIALIZED": (0x102, Failure.NO_USER),
+    "CKR_PIN_INCORRECT": (0xA0, KeyStoreFailure.WRONG_PASSWORD),
+    "CKR_PIN_EXPIRED": (0xA3, KeyStoreFailure.WRONG_PASSWORD),
+    "CKR_PIN_LOCKED": (0xA4, KeyStoreFailure.LOCKED_OUT),
+    "CKR_USER_PIN_NOT_INITIALIZED": (0x102, KeyStoreFailure.NO_USER),
 }
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("value", "told"), REFUSED.values(), ids=REFUSED)
-def test_a_refused_password_is_not_retried(hsm: Hsm, value: int, told: Failure) -> None:
+def test_a_refused_password_is_not_retried(hsm: Hsm, value: int, told: KeyStoreFailure) -> None:
     """The HSM would lock the user out. Only ConnectCustomKeyStore tries again."""
     hsm.faults.fail("C_Encrypt", LOST["CKR_DEVICE_ERROR"])
     hsm.faults.fail("C_Login", value)
@@ -233,8 +241,8 @@ def test_key_stores_can_share_a_library(hsm: Hsm) -> None:
 def test_aws_cloudhsm_expects_a_user_name_and_generates_vectors(compiled: UnreliableHsm) -> None:
     """Each ciphertext has the HSM's vector, and decrypts."""
     compiled.recover()
-    compiled.be_cloudhsm()
-    hsm = Hsm(compiled, user="kmsuser", makes_vectors=True)
+    compiled.emulate_cloudhsm()
+    hsm = Hsm(compiled, user="kmsuser", generates_ivs=True)
     hsm.connect()
     sealed = [hsm.encrypt() for _ in range(2)]
     assert [hsm.decrypt(one) for one in sealed] == [MESSAGE] * 2
@@ -246,7 +254,7 @@ def test_aws_cloudhsm_expects_a_user_name_and_generates_vectors(compiled: Unreli
 def test_a_vector_of_zeros_is_refused(compiled: UnreliableHsm) -> None:
     """An HSM that is wrongly configured to generate vectors would reuse the same one."""
     compiled.recover()
-    hsm = Hsm(compiled, makes_vectors=True)
+    hsm = Hsm(compiled, generates_ivs=True)
     hsm.connect()
-    assert failure(hsm.encrypt) is Failure.HSM_FAILED
+    assert failure(hsm.encrypt) is KeyStoreFailure.HSM_FAILED
     hsm.close()

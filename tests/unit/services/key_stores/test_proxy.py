@@ -14,13 +14,13 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from keystead.core.key_stores.store import EXTERNAL, Failure, KeyStore, KeyStoreError
+from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
 from keystead.core.tokens.ciphertext_blob import OuterLayer
 from keystead.primitives.digest import sha256
-from keystead.services.key_stores.proxy import Proxies
+from keystead.services.key_stores.proxy import XksBackend
 from keystead.transport.http.client import DEFAULT_MAX_RESPONSE_BYTES
-from tests.certificates import for_localhost
+from tests.certificates import create_localhost_certificate
 from tests.simulators.operations import REGION
 from tests.simulators.simulated_host import SettableClock
 from tests.simulators.xks_proxy import ACCESS_KEY, PATH, SECRET, Proxy, running_proxy
@@ -29,7 +29,7 @@ STORE = KeyStore(
     id="cks-1",
     account="111122223333",
     name="external",
-    type=EXTERNAL,
+    type=EXTERNAL_STORE_TYPE,
     created=1,
     endpoint="https://localhost",
     path=PATH,
@@ -47,21 +47,21 @@ def proxy(tmp_path: Path) -> Iterator[Proxy]:
         yield proxy
 
 
-def proxies(proxy: Proxy, timeout: float = 30.0) -> Proxies:
+def proxies(proxy: Proxy, timeout: float = 30.0) -> XksBackend:
     """Return a client that trusts the proxy's certificate."""
     tls = ssl.create_default_context(cadata=proxy.certificate.read_text())
     addresses = {"localhost": ("127.0.0.1", proxy.port), "127.0.0.1": ("127.0.0.1", proxy.port)}
-    return Proxies(addresses, tls, timeout, SettableClock())
+    return XksBackend(addresses, tls, timeout, SettableClock())
 
 
-def encrypted(client: Proxies, store: KeyStore = STORE) -> bytes:
+def encrypted(client: XksBackend, store: KeyStore = STORE) -> bytes:
     """Return the outer layer from a proxy, and close the connection."""
 
     async def script() -> bytes:
         try:
             return await client.encrypt(store, request("encrypt", INNER))
         finally:
-            await client.leave(store)
+            await client.disconnect(store)
 
     return asyncio.run(script())
 
@@ -89,7 +89,7 @@ def test_a_proxy_decrypts_what_it_encrypted(proxy: Proxy) -> None:
 
     async def script() -> None:
         client = proxies(proxy)
-        assert await client.place(STORE, request("place")) == "payments"
+        assert await client.provision_key(STORE, request("place")) == "payments"
         layer = await client.encrypt(STORE, request("encrypt", INNER))
         assert await client.decrypt(STORE, request("decrypt", layer)) == INNER
         (idle,) = client._idle["https://localhost"]  # noqa: SLF001 - the proxy's end of it is closed
@@ -98,8 +98,8 @@ def test_a_proxy_decrypts_what_it_encrypted(proxy: Proxy) -> None:
         other = structs.replace(request("decrypt", layer), resource="another key")
         with pytest.raises(KeyStoreError) as caught:
             await client.decrypt(STORE, other)
-        assert caught.value.codes is Failure.WRONG_CIPHERTEXT.value
-        await client.leave(STORE)
+        assert caught.value.codes is KeyStoreFailure.WRONG_CIPHERTEXT.value
+        await client.disconnect(STORE)
 
     asyncio.run(script())
 
@@ -118,13 +118,13 @@ def test_a_connection_that_was_closed_while_idle_fails_no_request(proxy: Proxy) 
     async def script() -> None:
         client = proxies(proxy)
         proxy.after_answer = part
-        await client.place(STORE, request("place"))
+        await client.provision_key(STORE, request("place"))
         (idle,) = client._idle["https://localhost"]  # noqa: SLF001 - nothing else shows it
         assert idle.sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
         is_read.set()
         assert is_said.wait(10)
-        assert await client.place(STORE, request("place")) == "payments"
-        await client.leave(STORE)
+        assert await client.provision_key(STORE, request("place")) == "payments"
+        await client.disconnect(STORE)
 
     asyncio.run(script())
 
@@ -144,18 +144,18 @@ def test_a_vanished_host_costs_one_request(proxy: Proxy) -> None:
     async def script() -> None:
         client = proxies(proxy)
         proxy.answering = meet
-        await asyncio.gather(*(client.place(STORE, request("place")) for _ in range(2)))
+        await asyncio.gather(*(client.provision_key(STORE, request("place")) for _ in range(2)))
         idle = list(client._idle["https://localhost"])  # noqa: SLF001 - the connections whose other end vanishes
         for connection in idle:
             connection.sock.settimeout(0.01)
         proxy.answering = vanish
         with pytest.raises(KeyStoreError) as caught:
-            await client.place(STORE, request("place"))
-        assert caught.value.codes is Failure.LATE.value
+            await client.provision_key(STORE, request("place"))
+        assert caught.value.codes is KeyStoreFailure.LATE.value
         assert [connection.sock for connection in idle] == [None, None]
         is_over.set()
-        assert await client.place(STORE, request("place")) == "payments"
-        await client.leave(STORE)
+        assert await client.provision_key(STORE, request("place")) == "payments"
+        await client.disconnect(STORE)
 
     asyncio.run(script())
 
@@ -172,16 +172,16 @@ def test_a_request_is_retried_once_on_a_new_connection(proxy: Proxy) -> None:
 
     async def script() -> None:
         client = proxies(proxy)
-        await client.place(STORE, request("place"))
+        await client.provision_key(STORE, request("place"))
         proxy.answering = lose_one
-        assert await client.place(STORE, request("place")) == "payments"
+        assert await client.provision_key(STORE, request("place")) == "payments"
         assert len(proxy.asked) == 3
         proxy.answering = lose
         with pytest.raises(KeyStoreError) as caught:
-            await client.place(STORE, request("place"))
-        assert caught.value.codes is Failure.UNREACHABLE.value
+            await client.provision_key(STORE, request("place"))
+        assert caught.value.codes is KeyStoreFailure.UNREACHABLE.value
         assert len(proxy.asked) == 5
-        await client.leave(STORE)
+        await client.disconnect(STORE)
 
     asyncio.run(script())
 
@@ -206,30 +206,30 @@ def _with(**changed: str) -> Callable[[Proxy], None]:
     return _of(answering=answer)
 
 
-FAILURES: dict[str, tuple[Callable[[Proxy], None], dict[str, str], Failure]] = {
-    "a name that is not in its certificate": (_of(), {"endpoint": "https://127.0.0.1"}, Failure.NO_TLS),
-    "a host that is not configured": (_of(), {"endpoint": "https://metadata.internal"}, Failure.UNREACHABLE),
-    "another secret": (_of(secret="x"), {}, Failure.NOT_AUTHENTIC),
-    "an unknown key": (_of(keys={}), {}, Failure.NO_SUCH_KEY),
-    "a disabled key": (_of(disabled={"payments"}), {}, Failure.KEY_DISABLED),
-    "an unknown path": (_of(), {"path": "/kms/xks/v1"}, Failure.WRONG_PATH),
-    "too many requests": (_of(refusing="ThrottlingException"), {}, Failure.BUSY),
-    "an unknown error": (_of(refusing="SurpriseException"), {}, Failure.UNREADABLE),
-    "a list instead of an object": (_of(answering=lambda _: []), {}, Failure.UNREADABLE),
-    "a vector of another size": (_with(initializationVector="AAAA"), {}, Failure.UNREADABLE),
-    "a tag of another size": (_with(authenticationTag="AAAA"), {}, Failure.UNREADABLE),
-    "metadata that is too long": (_with(ciphertextMetadata="AAAA" * 7), {}, Failure.UNREADABLE),
+FAILURES: dict[str, tuple[Callable[[Proxy], None], dict[str, str], KeyStoreFailure]] = {
+    "a name that is not in its certificate": (_of(), {"endpoint": "https://127.0.0.1"}, KeyStoreFailure.NO_TLS),
+    "a host that is not configured": (_of(), {"endpoint": "https://metadata.internal"}, KeyStoreFailure.UNREACHABLE),
+    "another secret": (_of(secret="x"), {}, KeyStoreFailure.NOT_AUTHENTIC),
+    "an unknown key": (_of(keys={}), {}, KeyStoreFailure.NO_SUCH_KEY),
+    "a disabled key": (_of(disabled={"payments"}), {}, KeyStoreFailure.KEY_DISABLED),
+    "an unknown path": (_of(), {"path": "/kms/xks/v1"}, KeyStoreFailure.WRONG_PATH),
+    "too many requests": (_of(refusing="ThrottlingException"), {}, KeyStoreFailure.BUSY),
+    "an unknown error": (_of(refusing="SurpriseException"), {}, KeyStoreFailure.UNREADABLE),
+    "a list instead of an object": (_of(answering=lambda _: []), {}, KeyStoreFailure.UNREADABLE),
+    "a vector of another size": (_with(initializationVector="AAAA"), {}, KeyStoreFailure.UNREADABLE),
+    "a tag of another size": (_with(authenticationTag="AAAA"), {}, KeyStoreFailure.UNREADABLE),
+    "metadata that is too long": (_with(ciphertextMetadata="AAAA" * 7), {}, KeyStoreFailure.UNREADABLE),
     "a bit flipped in transit": (
         _of(answering=lambda one: one | {"authenticationTag": "A" * 22 + "=="}),
         {},
-        Failure.UNREADABLE,
+        KeyStoreFailure.UNREADABLE,
     ),
 }
 
 
 @pytest.mark.parametrize(("change", "place", "failure"), FAILURES.values(), ids=FAILURES)
 def test_each_failure_of_a_proxy_is_classified(
-    proxy: Proxy, change: Callable[[Proxy], None], place: dict[str, str], failure: Failure
+    proxy: Proxy, change: Callable[[Proxy], None], place: dict[str, str], failure: KeyStoreFailure
 ) -> None:
     """Whatever a proxy returns."""
     change(proxy)
@@ -238,23 +238,23 @@ def test_each_failure_of_a_proxy_is_classified(
     assert caught.value.codes is failure.value
 
 
-UNFIT: dict[str, tuple[dict[str, Any], Failure]] = {
-    "one of another spec": ({"keySpec": "RSA_2048"}, Failure.KEY_UNSUITED),
-    "one that only encrypts": ({"keyUsage": ["ENCRYPT"]}, Failure.KEY_UNSUITED),
-    "one that is disabled": ({"keyStatus": "DISABLED"}, Failure.KEY_DISABLED),
+UNFIT: dict[str, tuple[dict[str, Any], KeyStoreFailure]] = {
+    "one of another spec": ({"keySpec": "RSA_2048"}, KeyStoreFailure.KEY_UNSUITED),
+    "one that only encrypts": ({"keyUsage": ["ENCRYPT"]}, KeyStoreFailure.KEY_UNSUITED),
+    "one that is disabled": ({"keyStatus": "DISABLED"}, KeyStoreFailure.KEY_DISABLED),
 }
 
 
 @pytest.mark.parametrize(("told", "failure"), UNFIT.values(), ids=UNFIT)
-def test_an_unsuitable_external_key_is_not_bound(proxy: Proxy, told: dict[str, Any], failure: Failure) -> None:
+def test_an_unsuitable_external_key_is_not_bound(proxy: Proxy, told: dict[str, Any], failure: KeyStoreFailure) -> None:
     """By the key metadata that the proxy returns."""
 
     async def script() -> None:
         client = proxies(proxy)
         try:
-            await client.place(STORE, request("place"))
+            await client.provision_key(STORE, request("place"))
         finally:
-            await client.leave(STORE)
+            await client.disconnect(STORE)
 
     proxy.answering = lambda answer: answer | told
     with pytest.raises(KeyStoreError) as caught:
@@ -266,10 +266,10 @@ def test_a_slow_proxy_times_out(tmp_path: Path) -> None:
     """It accepts the connection, and never responds."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         addresses = {"localhost": ("127.0.0.1", silent.getsockname()[1])}
-        client = Proxies(addresses, ssl.create_default_context(), 0.02, SettableClock())
+        client = XksBackend(addresses, ssl.create_default_context(), 0.02, SettableClock())
         with pytest.raises(KeyStoreError) as caught:
             encrypted(client)
-    assert caught.value.codes is Failure.LATE.value
+    assert caught.value.codes is KeyStoreFailure.LATE.value
 
 
 @pytest.mark.parametrize(
@@ -283,7 +283,7 @@ def test_a_slow_proxy_times_out(tmp_path: Path) -> None:
 )
 def test_a_malformed_http_response_is_abandoned(tmp_path: Path, sent: bytes) -> None:
     """Otherwise a thread would read and buffer it without end. The connection is closed."""
-    certificate, private = for_localhost(tmp_path)
+    certificate, private = create_localhost_certificate(tmp_path)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, private)
 
@@ -299,8 +299,8 @@ def test_a_malformed_http_response_is_abandoned(tmp_path: Path, sent: bytes) -> 
         addresses = {"localhost": ("127.0.0.1", listener.getsockname()[1])}
         trusted = ssl.create_default_context(cadata=certificate.read_text())
         with pytest.raises(KeyStoreError) as caught:
-            encrypted(Proxies(addresses, trusted, 30.0, SettableClock()))
-        assert caught.value.codes is Failure.UNREADABLE.value
+            encrypted(XksBackend(addresses, trusted, 30.0, SettableClock()))
+        assert caught.value.codes is KeyStoreFailure.UNREADABLE.value
         server.join(10)
         assert not server.is_alive()
 
@@ -320,7 +320,7 @@ def test_missing_ciphertext_metadata_is_omitted_from_decrypt(proxy: Proxy) -> No
         client = proxies(proxy)
         layer = await client.encrypt(STORE, request("encrypt", INNER))
         assert await client.decrypt(STORE, request("decrypt", layer)) == INNER
-        await client.leave(STORE)
+        await client.disconnect(STORE)
 
     asyncio.run(script())
     assert "ciphertextMetadata" not in proxy.asked[-1][1]

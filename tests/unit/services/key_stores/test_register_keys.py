@@ -7,50 +7,58 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
-from keystead.core.identities.sealing_keys import Purpose
-from keystead.core.key_stores.store import EXTERNAL, KeyStore
+from keystead.core.identities.store import SealingKeyPurpose
+from keystead.core.key_stores.store import EXTERNAL_STORE_TYPE, KeyStore
 from keystead.core.protocols import authentication
 from keystead.errors import KeysteadError, OperatorError, PeerUnavailable, SealError
 from keystead.identifiers import AccountId
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.secret import Secret
-from keystead.services.key_stores.register import Register
-from keystead.services.key_stores.sharing import open_shared_register, take_over
-from keystead.transport.key_store_keys_client import KeyStoreKeysClient
+from keystead.services.key_stores.registry import KeyStoreRegistry
+from keystead.services.key_stores.sharing import open_shared_registry, pull_shared_registry
+from keystead.transport.clients.registry_keys_client import RegistryKeysClient
 from tests.simulators.parties import person
-from tests.simulators.simulated_host import START, MemoryDisk
-from tests.unit.services.authentication.joined_services import DICE, Database, Domain, Host, Wire
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk
+from tests.unit.services.authentication.joined_services import SEEDED_RANDOMNESS, Database, Domain, Host, Wire
 
 
 def store(name):
     """Return a key store with a password."""
-    return KeyStore(id=f"cks-{name}", account=AccountId("111122223333"), name=name, type=EXTERNAL, created=START)
+    return KeyStore(
+        id=f"cks-{name}",
+        account=AccountId("111122223333"),
+        name=name,
+        type=EXTERNAL_STORE_TYPE,
+        created=DEFAULT_TIME_MS,
+    )
 
 
 class Service:
     """The key store service of a host. ``versed`` is False for one of version 0.2, which has a key of its own."""
 
     def __init__(self, host, database, *, versed=True):
-        self.client = KeyStoreKeysClient(host.wire, host.name, host.key_stores, lambda: host.domain.state, DICE)
+        self.client = RegistryKeysClient(
+            host.wire, host.name, host.key_stores, lambda: host.domain.state, SEEDED_RANDOMNESS
+        )
         self.database = database
         self.versed = versed
-        self.disk = MemoryDisk(DICE)
+        self.disk = MemoryDisk(SEEDED_RANDOMNESS)
 
     async def keys(self):
         """Return the keys from the authentication service."""
-        given = await self.client.ask() if self.versed else ()
+        given = await self.client.fetch_keys() if self.versed else ()
         return [Secret.from_buffer(bytearray(one.secret)) for one in given]
 
     async def start(self):
         """Return the register that it works with once it has the lease."""
-        register = await open_shared_register(self.disk, self.database, self.keys, DICE)
+        register = await open_shared_registry(self.disk, self.database, self.keys, SEEDED_RANDOMNESS)
         await self.look(register)
         return register
 
     async def look(self, register):
         """Follow the keys."""
         register.use_keys(await self.keys())
-        await register.until_shared()
+        await register.wait_until_shared()
 
 
 class Hosts:
@@ -60,7 +68,7 @@ class Hosts:
         self.wire, self.users, self.domain = Wire(), Database(), Domain()
         self.shared = Database()
         self.first, self.second = (Host(name, self.domain, self.users, self.wire) for name in ("a", "b"))
-        self.domain.have(self.first.person, self.second.person)
+        self.domain.set_operators(self.first.person, self.second.person)
         self.first.start().follow()
         asyncio.run(self.second.join("a"))
 
@@ -81,7 +89,7 @@ def test_another_host_opens_the_key_stores():
     async def scenario():
         register = await hosts.service(hosts.first).start()
         register.put(store("payments"))
-        await register.until_shared()
+        await register.wait_until_shared()
         before = hosts.shared.row
         with pytest.raises(OperatorError, match="cannot read the shared key stores"):
             await hosts.service(hosts.second, versed=False).start()
@@ -97,13 +105,13 @@ def test_key_stores_that_hosts_share_are_not_replaced_by_those_of_one():
 
     async def scenario():
         own = hosts.service(hosts.second)
-        register = Register(own.disk, DICE)
+        register = KeyStoreRegistry(own.disk, SEEDED_RANDOMNESS)
         for name in ("one", "two", "three"):
             register.use_keys(await own.keys())
             register.put(store(name))
         first = await hosts.service(hosts.first).start()
         first.put(store("payments"))
-        await first.until_shared()
+        await first.wait_until_shared()
         assert names(await own.start()) == {"payments"}
 
     asyncio.run(scenario())
@@ -117,7 +125,7 @@ def test_key_stores_of_version_0_2_get_a_key_that_all_hosts_have():
         service = hosts.service(hosts.first, versed=False)
         register = await service.start()
         register.put(store("payments"))
-        await register.until_shared()
+        await register.wait_until_shared()
         other = hosts.service(hosts.second)
         with pytest.raises(OperatorError):
             await other.start()
@@ -136,20 +144,20 @@ def test_a_host_that_left_opens_nothing_new():
         service, other = hosts.service(hosts.first), hosts.service(hosts.second)
         register = await service.start()
         register.put(store("payments"))
-        await register.until_shared()
+        await register.wait_until_shared()
         await other.start()
         backup = deepcopy(service.disk)
         hosts.second.domain = Domain(hosts.first.person, hosts.second.person)  # it follows no further
-        hosts.domain.have(hosts.first.person)
+        hosts.domain.set_operators(hosts.first.person)
         assert hosts.first.follow()
         await service.look(register)
         register.put(store("salaries"))
-        await register.until_shared()
+        await register.wait_until_shared()
         with pytest.raises(SealError):
-            await take_over(Register(other.disk, DICE).file, hosts.shared, other.keys)
+            await pull_shared_registry(KeyStoreRegistry(other.disk, SEEDED_RANDOMNESS).file, hosts.shared, other.keys)
         for disk in (other.disk, backup):
-            assert names(Register(disk, DICE)) == {"payments"}
-        assert names(Register(service.disk, DICE)) == {"payments", "salaries"}
+            assert names(KeyStoreRegistry(disk, SEEDED_RANDOMNESS)) == {"payments"}
+        assert names(KeyStoreRegistry(service.disk, SEEDED_RANDOMNESS)) == {"payments", "salaries"}
 
     asyncio.run(scenario())
 
@@ -161,9 +169,9 @@ def test_a_service_that_was_away_for_several_keys_comes_back():
     async def scenario():
         register = await hosts.service(hosts.first).start()
         register.put(store("payments"))
-        await register.until_shared()
+        await register.wait_until_shared()
         for now in range(3):
-            hosts.first.credentials.replace_keys(Purpose, START + now)
+            hosts.first.credentials.replace_keys(SealingKeyPurpose, DEFAULT_TIME_MS + now)
         replacement = hosts.service(hosts.first)  # the disk is lost
         assert names(await replacement.start()) == {"payments"}
 
@@ -179,14 +187,14 @@ def test_no_host_goes_back_to_a_former_key():
         former = await service.keys()
         register = await service.start()
         register.put(store("payments"))
-        hosts.first.credentials.replace_keys([Purpose.KEY_STORES], START)
+        hosts.first.credentials.replace_keys([SealingKeyPurpose.KEY_STORES], DEFAULT_TIME_MS)
         await service.look(register)
         (newest, *_) = await service.keys()
         for _ in range(30):
             register.use_keys(former)
-            assert register.file.rests_under(newest)
+            assert register.file.is_sealed_under(newest)
         register.use_keys(former)
-        assert register.file.rests_under(former[0])
+        assert register.file.is_sealed_under(former[0])
 
     asyncio.run(scenario())
 
@@ -199,11 +207,11 @@ def test_what_a_stranger_writes_to_the_database_can_be_removed():
         service = hosts.service(hosts.first)
         register = await service.start()
         register.put(store("payments"))
-        await register.until_shared()
+        await register.wait_until_shared()
         of_stranger = await false.service(false.first).start()
         for name in ("one", "two", "three"):
             of_stranger.put(store(name))
-            await of_stranger.until_shared()
+            await of_stranger.wait_until_shared()
         hosts.shared.row = false.shared.row
         for one in (service, hosts.service(hosts.second)):
             with pytest.raises(OperatorError):
@@ -241,10 +249,10 @@ class DyingDisk(MemoryDisk):
 @pytest.mark.parametrize("is_keyed", [False, True])
 def test_a_new_key_loses_nothing_wherever_the_process_is_killed(is_keyed):
     """And the next start completes the replacement."""
-    keys = [Secret.from_buffer(bytearray(DICE.token(32))) for _ in range(2)]
+    keys = [Secret.from_buffer(bytearray(SEEDED_RANDOMNESS.token(32))) for _ in range(2)]
     for steps in range(6):
-        disk = DyingDisk(DICE)
-        register = Register(disk, DICE)
+        disk = DyingDisk(SEEDED_RANDOMNESS)
+        register = KeyStoreRegistry(disk, SEEDED_RANDOMNESS)
         if is_keyed:
             register.use_keys(keys[1:])
         register.put(store("payments"))
@@ -252,11 +260,11 @@ def test_a_new_key_loses_nothing_wherever_the_process_is_killed(is_keyed):
         with pytest.raises(KeyboardInterrupt):
             register.use_keys(keys)
         disk.left = 1_000
-        again = Register(disk, DICE)
+        again = KeyStoreRegistry(disk, SEEDED_RANDOMNESS)
         assert names(again) == {"payments"}
         again.use_keys(keys)
-        assert names(Register(disk, DICE)) == {"payments"}
-        assert again.file.rests_under(keys[0])
+        assert names(KeyStoreRegistry(disk, SEEDED_RANDOMNESS)) == {"payments"}
+        assert again.file.is_sealed_under(keys[0])
         assert sum(disk.read(f"key-stores.{end}") is not None for end in ("key", "key-2")) == 1
 
 
@@ -265,9 +273,9 @@ def test_nobody_else_gets_the_keys():
     hosts = Hosts()
 
     def is_refused(key):
-        client = KeyStoreKeysClient(hosts.wire, "a", key, lambda: hosts.domain.state, DICE)
+        client = RegistryKeysClient(hosts.wire, "a", key, lambda: hosts.domain.state, SEEDED_RANDOMNESS)
         with pytest.raises(PeerUnavailable):
-            asyncio.run(client.ask())
+            asyncio.run(client.fetch_keys())
 
     is_refused(person("stranger").key)
     is_refused(hosts.second.key_stores)
@@ -276,7 +284,7 @@ def test_nobody_else_gets_the_keys():
     def relayed(to, message):
         if to == "back":
             return message
-        other = RecipientKey.generate(DICE).public
+        other = RecipientKey.generate(SEEDED_RANDOMNESS).public
         return authentication.encode(replace(authentication.decode_at_service(message), recipient=other))
 
     hosts.wire.relayed = relayed

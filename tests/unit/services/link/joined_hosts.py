@@ -13,17 +13,17 @@ from keystead.core.domain.change_request import DomainChange
 from keystead.core.domain.quorum import Rules
 from keystead.core.domain.state import Permission
 from keystead.core.protocols import links
-from keystead.persistence.domain_directory import Documents, DomainDirectory, publish_genesis
+from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments, publish_genesis
 from keystead.primitives.openssh import OperatorKey
-from keystead.services.link.documents import DomainDocuments
+from keystead.services.link.documents import DocumentSynchronizer
 from keystead.services.link.hosts import KnownHosts
 from keystead.services.link.peers import Peer, PeerAddress, RemoteService
-from keystead.services.link.readiness import Readiness
-from keystead.services.link.server import PATIENCE, LinkServer
-from keystead.services.link.trust import Trust
+from keystead.services.link.readiness import ReadinessTracker
+from keystead.services.link.server import HANDSHAKE_TIMEOUT_SECONDS, LinkServer
+from keystead.services.link.trust import LinkAuthenticator
 from keystead.transport.unix import BoundSocket
 from tests.simulators.modules import publish
-from tests.simulators.parties import Parties, k_of, person
+from tests.simulators.parties import Parties, make_quorum_rule, person
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness, SettableClock
 
 ADA = person("ada")
@@ -33,12 +33,12 @@ FRONT_END = person("front-end", Permission.SERVE)
 
 
 @cache
-def founded(seed: int) -> Parties:
+def make_founded_domain(seed: int) -> Parties:
     """Return a domain with all of these operators."""
-    return Parties([ADA, FRONT_END, *LINKS.values()], ["module-1"], Rules(k_of(1, ADA)), seed)
+    return Parties([ADA, FRONT_END, *LINKS.values()], ["module-1"], Rules(make_quorum_rule(1, ADA)), seed)
 
 
-def run(main: Coroutine[Any, Any, None]) -> None:
+def run_on_uvloop(main: Coroutine[Any, Any, None]) -> None:
     """Run a coroutine on the event loop that services use."""
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(main)
@@ -56,7 +56,7 @@ class Events:
         self.events.append((event, fields))
         self._written.set()
 
-    def rarely(self, _level: str, event: str, /, **fields: object) -> None:
+    def log_throttled(self, _level: str, event: str, /, **fields: object) -> None:
         """Record an event."""
         self.info(event, **fields)
 
@@ -74,7 +74,7 @@ class Domain:
     """A domain that changes while links run."""
 
     def __init__(self, seed: int = 0) -> None:
-        self.parties = founded(seed).copy()
+        self.parties = make_founded_domain(seed).copy()
         self.versions: list[tuple[bytes, tuple[bytes, ...]]] = []
 
     def change(self, change: DomainChange) -> None:
@@ -99,7 +99,7 @@ class Host:
         folder: Path,
         offers: Mapping[str, str] | None = None,
         key: OperatorKey | None = None,
-        patience: float = PATIENCE,
+        patience: float = HANDSHAKE_TIMEOUT_SECONDS,
     ) -> None:
         self.name = name
         self.folder = folder
@@ -108,18 +108,22 @@ class Host:
         publish_genesis(self.disk, domain.parties.genesis)
         domain.publish(self.disk)
         directory = DomainDirectory(self.disk, domain.parties.state.domain_id)
-        self.trust = Trust(key or LINKS[name].key, directory.state)
-        self.documents = DomainDocuments(directory, Documents(self.disk), self.trust.use, self.log, KnownHosts({}))
+        self.trust = LinkAuthenticator(key or LINKS[name].key, directory.state)
+        self.documents = DocumentSynchronizer(
+            directory, DomainDocuments(self.disk), self.trust.use, self.log, KnownHosts({})
+        )
         self.listen(socket.create_server(("127.0.0.1", 0)), offers or {}, patience)
         self.services: list[RemoteService] = []
         self.tasks = [asyncio.create_task(self.documents.run())]
 
-    def listen(self, listener: socket.socket, offers: Mapping[str, str], patience: float = PATIENCE) -> None:
+    def listen(
+        self, listener: socket.socket, offers: Mapping[str, str], patience: float = HANDSHAKE_TIMEOUT_SECONDS
+    ) -> None:
         """Serve other links."""
         self.listener = listener
         self.address = listener.getsockname()
         self.clock = SettableClock()
-        self.readiness = Readiness(self.clock)
+        self.readiness = ReadinessTracker(self.clock)
         self.server = LinkServer(listener, self.trust, offers, self.documents, self.readiness, self.log, patience)
 
     def peer(self, other: "Host", name: str = "") -> Peer:
@@ -143,8 +147,8 @@ class Host:
         for task in self.tasks:
             task.cancel()
         await self.server.close()
-        for one in self.services:
-            await one.close()
+        for service in self.services:
+            await service.close()
         self.trust.close()
         await asyncio.gather(*self.tasks, return_exceptions=True)
 
@@ -178,7 +182,7 @@ async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
         await writer.drain()
 
 
-def opening(message: links.Opening) -> bytes:
+def encode_opening(message: links.Opening) -> bytes:
     """Return the first message of a connection."""
-    encoded = links.OPENINGS.encode(message)
+    encoded = links.OPENING_CODEC.encode(message)
     return len(encoded).to_bytes(4, "big") + encoded

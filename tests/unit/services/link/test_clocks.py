@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from keystead.core import metrics
-from keystead.core.protocols.monitoring import Report
+from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import RepositoryUnavailable
 from keystead.services.frontend import clock_comparison
-from keystead.services.frontend.clock_comparison import ClockComparison
+from keystead.services.frontend.clock_comparison import ClockMonitor
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.simulated_host import SettableClock
-from tests.unit.services.link.joined_hosts import NAMES, Domain, Host, run
+from tests.unit.services.link.joined_hosts import NAMES, Domain, Host, run_on_uvloop
 
 MINUTE = 60_000
 
@@ -29,7 +29,7 @@ class FrontEnd:
         self._own_link = f"unix:{host.folder}/{host.name}.front-ends"
         self._host = host
         self._database = database
-        self.clocks = ClockComparison(UnixNetwork(), host.clock, self._read_database)
+        self.clocks = ClockMonitor(UnixNetwork(), host.clock, self._read_database)
         self.clocks.use(others, self._own_link)
         self._compared = asyncio.Event()
 
@@ -52,7 +52,7 @@ class FrontEnd:
 
     async def _is_ready(self) -> bool:
         self._compared.set()
-        return self.is_working and self.clocks.is_right()
+        return self.is_working and self.clocks.is_clock_acceptable()
 
     async def _read_database(self) -> int:
         if not self._database.time:
@@ -82,38 +82,38 @@ async def three_hosts(folder: Path, database: SettableClock) -> AsyncIterator[li
 
 def test_a_host_with_a_wrong_clock_is_not_ready_while_others_can_serve(tmp_path: Path, monkeypatch) -> None:
     """It serves again when its clock is right, and when no other host can."""
-    monkeypatch.setattr(clock_comparison, "INTERVAL", 0.01)
+    monkeypatch.setattr(clock_comparison, "COMPARISON_INTERVAL_SECONDS", 0.01)
     database = SettableClock()
 
     async def main() -> None:
         async with three_hosts(tmp_path, database) as (first, second, third):
             wrong = third._host.clock  # noqa: SLF001 - the host of the test
             wrong.time += 10 * MINUTE
-            await third.until(lambda: not third.clocks.is_right())
+            await third.until(lambda: not third.clocks.is_clock_acceptable())
             offsets = {one.labels: one.value for one in third.clocks.samples() if "offset" in one.metric}
             assert offsets == {("host-a",): -600, ("host-b",): -600, (): -600}
-            await first.until(lambda: first.clocks.outliers() == {"host-c"})
-            assert third.clocks.outliers() == set()  # its own clock may be wrong
+            await first.until(lambda: first.clocks.find_outliers() == {"host-c"})
+            assert third.clocks.find_outliers() == set()  # its own clock may be wrong
 
             first.is_working = second.is_working = False
-            await third.until(third.clocks.is_right)
+            await third.until(third.clocks.is_clock_acceptable)
             second.is_working = True
-            await third.until(lambda: not third.clocks.is_right())
+            await third.until(lambda: not third.clocks.is_clock_acceptable())
             database.time, stopped = 0, database.time
-            await third.until(third.clocks.is_right)
+            await third.until(third.clocks.is_clock_acceptable)
             database.time = stopped
-            await third.until(lambda: not third.clocks.is_right())
+            await third.until(lambda: not third.clocks.is_clock_acceptable())
             wrong.time = stopped
-            await third.until(third.clocks.is_right)
-            assert first.clocks.is_right()
-            assert second.clocks.is_right()
+            await third.until(third.clocks.is_clock_acceptable)
+            assert first.clocks.is_clock_acceptable()
+            assert second.clocks.is_clock_acceptable()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_hosts_learn_whether_others_serve_and_when_their_certificates_expire(tmp_path: Path, monkeypatch) -> None:
     """Also after a certificate was renewed."""
-    monkeypatch.setattr(clock_comparison, "INTERVAL", 0.01)
+    monkeypatch.setattr(clock_comparison, "COMPARISON_INTERVAL_SECONDS", 0.01)
 
     async def main() -> None:
         async with three_hosts(tmp_path, SettableClock()) as (first, second, _):
@@ -127,22 +127,22 @@ def test_hosts_learn_whether_others_serve_and_when_their_certificates_expire(tmp
             await until_told(metrics.HOST_CERTIFICATE_EXPIRES.sample(2_000, "host-b"))
             second.is_working = False
             await until_told(metrics.HOST_READY.sample(0, "host-b"))
-            assert first.clocks.hosts()["host-b"].certificate_expires is None
+            assert first.clocks.get_host_reports()["host-b"].certificate_expires is None
 
-    run(main())
+    run_on_uvloop(main())
 
 
 @pytest.mark.parametrize("time", [float("nan"), float("inf"), -1.0, 1e300])
 def test_a_link_that_tells_no_time_is_not_believed(tmp_path: Path, time: float) -> None:
     """Nor one of an older version, which closes the connection."""
 
-    async def report() -> Report:
-        return Report("", (metrics.HOST_TIME.sample(time),))
+    async def report() -> MonitoringReport:
+        return MonitoringReport("", (metrics.HOST_TIME.sample(time),))
 
     async def main() -> None:
         address = f"unix:{tmp_path}/clock"
         listener = await UnixNetwork().listen(address, lambda: ReportSender(report))
-        clocks = ClockComparison(UnixNetwork(), SettableClock(), None)
+        clocks = ClockMonitor(UnixNetwork(), SettableClock(), None)
         clocks.use({"host-b": address, "host-c": f"unix:{tmp_path}/nowhere"}, "")
         is_compared = asyncio.Event()
 
@@ -156,4 +156,4 @@ def test_a_link_that_tells_no_time_is_not_believed(tmp_path: Path, time: float) 
         running.cancel()
         await listener.close()
 
-    run(main())
+    run_on_uvloop(main())

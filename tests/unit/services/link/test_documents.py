@@ -10,11 +10,11 @@ from keystead.core.domain.change_request import AddDomainKey, AddOperator, Remov
 from keystead.core.domain.state import Operator, Permission
 from keystead.core.protocols import links
 from keystead.errors import FormatError
-from keystead.persistence.domain_directory import Documents, DomainDirectory
-from keystead.services.link.documents import MOST_EXCHANGES, DocumentExchange
+from keystead.persistence.domain_directory import DomainDirectory, DomainDocuments
+from keystead.services.link.documents import MAX_EXCHANGES_PER_HOST, DocumentExchange
 from tests.simulators.modules import publish
 from tests.simulators.parties import person
-from tests.unit.services.link.joined_hosts import LINKS, Domain, Host, run
+from tests.unit.services.link.joined_hosts import LINKS, Domain, Host, run_on_uvloop
 
 
 @asynccontextmanager
@@ -38,7 +38,7 @@ def changed(*changes) -> Domain:
 
 def test_a_host_that_is_behind_fetches_every_version(tmp_path: Path) -> None:
     """Whichever end connected. The other roles of the host can verify what was written."""
-    newcomer = Operator.of("newcomer", person("newcomer").key.public, frozenset({Permission.LINK}))
+    newcomer = Operator.from_public_key("newcomer", person("newcomer").key.public, frozenset({Permission.LINK}))
     domain = changed(AddDomainKey(), AddOperator(newcomer), AddDomainKey())
 
     async def main() -> None:
@@ -48,9 +48,9 @@ def test_a_host_that_is_behind_fetches_every_version(tmp_path: Path) -> None:
             for behind in (first, third):
                 await behind.log.until("documents_fetched", host="host-b", version=3)
                 assert DomainDirectory(behind.disk, domain.parties.state.domain_id).state == domain.parties.state
-                assert behind.trust.client("newcomer")
+                assert behind.trust.get_client_context("newcomer")
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_a_change_travels(tmp_path: Path) -> None:
@@ -65,10 +65,10 @@ def test_a_change_travels(tmp_path: Path) -> None:
             await second.log.until("host_connected")
             domain.change(AddDomainKey())
             domain.publish(first.disk)
-            await first.documents.look()
+            await first.documents.refresh()
             await third.log.until("documents_fetched", version=1)
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_a_removed_link_is_refused(tmp_path: Path) -> None:
@@ -81,11 +81,11 @@ def test_a_removed_link_is_refused(tmp_path: Path) -> None:
             await first.log.until("host_connected")
             domain.change(RemoveOperator(LINKS["host-a"].operator.id))
             domain.publish(second.disk)
-            await second.documents.look()
+            await second.documents.refresh()
             await first.log.until("host_refused", host="host-b")
             assert first.documents.newest.version == 0
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_documents_that_a_module_would_refuse_are_not_written(tmp_path: Path) -> None:
@@ -96,13 +96,13 @@ def test_documents_that_a_module_would_refuse_are_not_written(tmp_path: Path) ->
     async def main() -> None:
         async with hosts(tmp_path, Domain(), Domain()) as (first, second):
             publish(second.disk, 1, token, [])
-            second.documents.newest = links.Newest(1, domain.parties.hash)
+            second.documents.newest = links.NewestVersion(1, domain.parties.hash)
             first.exchange_documents(second)
             refused = await first.log.until("documents_refused", host="host-b", version=1)
             assert refused["reason"] == "PromiseMissing"
-            assert Documents(first.disk).token(1) is None
+            assert DomainDocuments(first.disk).token(1) is None
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_two_tokens_of_one_version_are_an_alarm(tmp_path: Path) -> None:
@@ -116,7 +116,7 @@ def test_two_tokens_of_one_version_are_an_alarm(tmp_path: Path) -> None:
                 await first.log.until("domain_forked", host="host-b", newest=len(ours))
                 await second.log.until("domain_forked", host="host-a", newest=len(theirs))
 
-        run(main())
+        run_on_uvloop(main())
 
 
 def test_a_valid_token_is_not_replaced(tmp_path: Path) -> None:
@@ -128,9 +128,9 @@ def test_a_valid_token_is_not_replaced(tmp_path: Path) -> None:
             ours.publish(first.disk)
             first.exchange_documents(second)
             await first.log.until("domain_forked", newest=1)
-            assert Documents(first.disk).token(1) == ours.versions[0][0]
+            assert DomainDocuments(first.disk).token(1) == ours.versions[0][0]
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_links_of_two_domains_compare_nothing(tmp_path: Path) -> None:
@@ -142,7 +142,7 @@ def test_links_of_two_domains_compare_nothing(tmp_path: Path) -> None:
             assert (await second.log.until("link_refused"))["reason"] == "it belongs to another domain"
             await first.log.until("host_refused")
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_of_too_many_exchanges_with_a_host_the_oldest_ends(tmp_path: Path) -> None:
@@ -159,19 +159,19 @@ def test_of_too_many_exchanges_with_a_host_the_oldest_ends(tmp_path: Path) -> No
 
     async def main() -> None:
         async with hosts(tmp_path, Domain()) as (first,):
-            wires = [Wire() for _ in range(MOST_EXCHANGES + 2)]
+            wires = [Wire() for _ in range(MAX_EXCHANGES_PER_HOST + 2)]
             for wire in wires:
                 exchange = DocumentExchange(first.documents, "host-b", accepted=True)
                 exchange.opened(wire)
-            assert [wire.closed for wire in wires] == [True, True, *[False] * MOST_EXCHANGES]
+            assert [wire.closed for wire in wires] == [True, True, *[False] * MAX_EXCHANGES_PER_HOST]
             exchange.received(b"nonsense")
             assert wires[-1].closed
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_a_message_has_a_limited_number_of_parts() -> None:
     """Each costs a file to read, or a signature to verify."""
-    for message in ([2, 8, [bytes(16)] * (links.MOST_MEMBERS + 1)], [3, 8, b"", [b""] * (links.MOST_MEMBERS + 1)]):
+    for message in ([2, 8, [bytes(16)] * (links.MAX_MEMBERS + 1)], [3, 8, b"", [b""] * (links.MAX_MEMBERS + 1)]):
         with pytest.raises(FormatError):
-            links.MESSAGES.decode(msgspec.msgpack.encode(message))
+            links.MESSAGE_CODEC.decode(msgspec.msgpack.encode(message))

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.protocols.links import HOSTS_LEVEL, MESSAGES, MOST_HOSTS, HostAddress, Hosts
+from keystead.core.protocols.links import HOST_LIST_FORMAT_LEVEL, MAX_HOSTS, MESSAGE_CODEC, HostAddress, HostList
 from keystead.errors import FormatError
 from keystead.persistence.domain_directory import publish_format_level
 from keystead.services.link.hosts import KnownHosts
-from tests.unit.services.link.joined_hosts import Domain, Host, run
+from tests.unit.services.link.joined_hosts import Domain, Host, run_on_uvloop
 
 A, B, C = (HostAddress(f"host-{one}.example:7601", ("module-1",)) for one in "abc")
 MOVED = HostAddress("192.0.2.7:7601", ("module-1", "module-2"))
@@ -25,49 +25,49 @@ def test_a_host_knows_its_own_address_best() -> None:
     """Others tell what they know of it, which may be old."""
     known = KnownHosts({"host-b": B})
     known.own = A
-    known.hear("host-c", Hosts(C, (("host-b", MOVED),)))
-    assert known.others(listed) == {"host-b": B, "host-c": C}
-    known.hear("host-b", Hosts(MOVED, ()))
-    assert known.told() == Hosts(A, (("host-b", MOVED), ("host-c", C)))
+    known.merge_announcement("host-c", HostList(C, (("host-b", MOVED),)))
+    assert known.select_listed_hosts(listed) == {"host-b": B, "host-c": C}
+    known.merge_announcement("host-b", HostList(MOVED, ()))
+    assert known.build_announcement() == HostList(A, (("host-b", MOVED), ("host-c", C)))
 
 
 def test_an_operator_corrects_an_address() -> None:
     """What he named before, and a host has corrected since, does not come back by itself."""
     known = KnownHosts({"host-b": MOVED})
-    known.name({"host-b": B})
-    known.name({"host-b": B, "host-c": C})
-    assert known.others(listed) == {"host-b": MOVED, "host-c": C}
-    known.name({"host-b": A, "host-c": C})
-    assert known.others(listed) == {"host-b": A, "host-c": C}
+    known.apply_configured({"host-b": B})
+    known.apply_configured({"host-b": B, "host-c": C})
+    assert known.select_listed_hosts(listed) == {"host-b": MOVED, "host-c": C}
+    known.apply_configured({"host-b": A, "host-c": C})
+    assert known.select_listed_hosts(listed) == {"host-b": A, "host-c": C}
 
 
 def test_only_hosts_that_the_domain_lists_are_used() -> None:
     """A removed one is forgotten without a command on each host."""
-    assert KnownHosts({"host-b": B, "host-c": C}).others({"host-c"}.__contains__) == {"host-c": C}
+    assert KnownHosts({"host-b": B, "host-c": C}).select_listed_hosts({"host-c"}.__contains__) == {"host-c": C}
 
 
 def test_a_host_is_where_the_operator_says_until_it_speaks_for_itself() -> None:
     """A captured link may have told a false address before the host joined."""
     known = KnownHosts({})
-    known.name({"host-b": B})
-    known.hear("host-b", Hosts(B, (("host-c", MOVED), ("host-d", MOVED))))
-    known.name({"host-b": B, "host-c": C})
-    assert known.others(listed) == {"host-b": B, "host-c": C, "host-d": MOVED}
-    known.hear("host-d", Hosts(A, ()))
-    known.name({"host-b": B, "host-c": C, "host-d": MOVED})
-    assert known.others(listed)["host-d"] == A
+    known.apply_configured({"host-b": B})
+    known.merge_announcement("host-b", HostList(B, (("host-c", MOVED), ("host-d", MOVED))))
+    known.apply_configured({"host-b": B, "host-c": C})
+    assert known.select_listed_hosts(listed) == {"host-b": B, "host-c": C, "host-d": MOVED}
+    known.merge_announcement("host-d", HostList(A, ()))
+    known.apply_configured({"host-b": B, "host-c": C, "host-d": MOVED})
+    assert known.select_listed_hosts(listed)["host-d"] == A
 
 
 def test_invented_hosts_leave_room_for_those_of_the_domain() -> None:
     """A captured link can tell as many names as a message has."""
     known = KnownHosts({"host-b": B})
-    known.hear("host-b", Hosts(B, tuple((f"a-{number}", MOVED) for number in range(MOST_HOSTS))))
-    known.others({"host-b", "host-c"}.__contains__)
-    known.hear("host-d", Hosts(A, (("host-c", C),)))
-    assert known.others({"host-b", "host-c"}.__contains__) == {"host-b": B, "host-c": C}
-    told = known.told().others
+    known.merge_announcement("host-b", HostList(B, tuple((f"a-{number}", MOVED) for number in range(MAX_HOSTS))))
+    known.select_listed_hosts({"host-b", "host-c"}.__contains__)
+    known.merge_announcement("host-d", HostList(A, (("host-c", C),)))
+    assert known.select_listed_hosts({"host-b", "host-c"}.__contains__) == {"host-b": B, "host-c": C}
+    told = known.build_announcement().others
     assert told[:2] == (("host-b", B), ("host-c", C))
-    assert len(told) == MOST_HOSTS
+    assert len(told) == MAX_HOSTS
 
 
 @pytest.mark.parametrize(
@@ -82,10 +82,10 @@ def test_invented_hosts_leave_room_for_those_of_the_domain() -> None:
 def test_no_link_can_tell_what_stops_others(told: HostAddress) -> None:
     """What a link cannot use would end it at each start. What an operator named is not told, as others refuse it."""
     with pytest.raises(FormatError):
-        MESSAGES.decode(MESSAGES.encode(Hosts(told, ())))
+        MESSAGE_CODEC.decode(MESSAGE_CODEC.encode(HostList(told, ())))
     known = KnownHosts({"host-b": told, "host-c": C})
     known.own = told
-    assert known.told() == Hosts(None, (("host-c", C),))
+    assert known.build_announcement() == HostList(None, (("host-c", C),))
 
 
 class AttentiveHosts(KnownHosts):
@@ -95,10 +95,10 @@ class AttentiveHosts(KnownHosts):
         super().__init__({})
         self.heard = asyncio.Queue[str]()
 
-    def hear(self, sender: str, told: Hosts) -> None:
+    def merge_announcement(self, sender: str, announcement: HostList) -> None:
         """Queue the names."""
-        super().hear(sender, told)
-        for name, _ in told.others:
+        super().merge_announcement(sender, announcement)
+        for name, _ in announcement.others:
             self.heard.put_nowait(name)
 
     async def until(self, name: str) -> None:
@@ -117,16 +117,16 @@ def test_a_host_in_between_tells_two_others_of_each_other(tmp_path: Path) -> Non
         for host, own, told in zip(hosts, (A, B, C), known, strict=True):
             told.own = own
             host.documents.hosts = told
-            publish_format_level(host.disk, HOSTS_LEVEL)
+            publish_format_level(host.disk, HOST_LIST_FORMAT_LEVEL)
         for host in (hosts[0], hosts[2]):
             host.exchange_documents(hosts[1])
         await known[0].until("host-c")
         await known[2].until("host-a")
-        assert known[0].others(listed)["host-c"] == C
+        assert known[0].select_listed_hosts(listed)["host-c"] == C
         for host in hosts:
             await host.close()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_older_links_are_told_nothing(tmp_path: Path) -> None:
@@ -137,13 +137,13 @@ def test_older_links_are_told_nothing(tmp_path: Path) -> None:
         first, second = (Host(domain, name, tmp_path) for name in ("host-a", "host-b"))
         for host, own in ((first, A), (second, B)):
             host.documents.hosts.own = own
-            publish_format_level(host.disk, HOSTS_LEVEL - 1)
+            publish_format_level(host.disk, HOST_LIST_FORMAT_LEVEL - 1)
         first.exchange_documents(second)
         domain.change(AddDomainKey())
         domain.publish(second.disk)
         await first.log.until("documents_fetched")  # sent later than the addresses would be
-        assert first.documents.hosts.others(listed) == {}
+        assert first.documents.hosts.select_listed_hosts(listed) == {}
         for host in (first, second):
             await host.close()
 
-    run(main())
+    run_on_uvloop(main())

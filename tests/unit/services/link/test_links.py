@@ -14,20 +14,30 @@ from cryptography.x509.oid import NameOID
 
 from keystead.core.domain.change_request import AddOperator, RemoveOperator
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.protocols.links import Forward
+from keystead.core.protocols.links import OpenForwarding
 from keystead.errors import PeerUnavailable
-from keystead.persistence.domain_directory import Documents
+from keystead.persistence.domain_directory import DomainDocuments
 from keystead.primitives import operator_certificates
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.link import server, trust
-from keystead.services.link.forwarding import LINGER, End, end_with_silence
+from keystead.services.link.forwarding import LINGER_SECONDS, ForwardingEnd, enable_dead_peer_detection
 from keystead.services.link.peers import Peer, PeerAddress, Peers
 from keystead.transport.unix import BoundSocket
-from tests.certificates import for_localhost
+from tests.certificates import create_localhost_certificate
 from tests.simulators.loop import simulate
 from tests.simulators.parties import person
 from tests.simulators.simulated_host import SeededRandomness
-from tests.unit.services.link.joined_hosts import ADA, FRONT_END, LINKS, Domain, Host, Service, echo, opening, run
+from tests.unit.services.link.joined_hosts import (
+    ADA,
+    FRONT_END,
+    LINKS,
+    Domain,
+    Host,
+    Service,
+    echo,
+    encode_opening,
+    run_on_uvloop,
+)
 
 MODULE = "module-1"
 LARGE = bytes(range(256)) * 16_384
@@ -67,7 +77,7 @@ async def heard_by_stranger(address: tuple[str, int], context: ssl.SSLContext) -
     """Return what a link answers to somebody who asks for a service with this TLS context; empty if it closes."""
     with suppress(OSError):
         reader, writer = await asyncio.open_connection(*address, ssl=context, server_hostname="")
-        writer.write(opening(Forward(MODULE)) + b"hello")
+        writer.write(encode_opening(OpenForwarding(MODULE)) + b"hello")
         try:
             return await reader.read(5)
         finally:
@@ -84,7 +94,7 @@ def test_a_service_of_another_host_is_reached_at_a_local_socket(tmp_path: Path) 
             messages = [LARGE, LARGE[::-1], b"short"]
             assert await asyncio.gather(*[heard(path, one) for one in messages]) == messages
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_when_one_end_closes_the_other_one_does(tmp_path: Path) -> None:
@@ -107,7 +117,7 @@ def test_when_one_end_closes_the_other_one_does(tmp_path: Path) -> None:
             await first.close()
             await second.close()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_only_what_is_offered_is_reached(tmp_path: Path) -> None:
@@ -119,7 +129,7 @@ def test_only_what_is_offered_is_reached(tmp_path: Path) -> None:
             assert await second.log.until("service_not_offered") == {"host": "host-a"}
             assert service.connections == 0
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_a_stranger_gets_nothing(tmp_path: Path) -> None:
@@ -127,7 +137,7 @@ def test_a_stranger_gets_nothing(tmp_path: Path) -> None:
 
     async def main() -> None:
         async with joined(tmp_path) as (domain, first, second, service):
-            certificate, key = for_localhost(tmp_path)
+            certificate, key = create_localhost_certificate(tmp_path)
             contexts = []
             for with_certificate in (False, True):
                 context = ssl.create_default_context(cafile=certificate)
@@ -137,17 +147,19 @@ def test_a_stranger_gets_nothing(tmp_path: Path) -> None:
                     context.load_cert_chain(certificate, key)
                 contexts.append(context)
             state = domain.parties.state
-            contexts += [trust.Trust(one.key, state).client("host-b") for one in (STRANGER, FRONT_END)]
+            contexts += [
+                trust.LinkAuthenticator(one.key, state).get_client_context("host-b") for one in (STRANGER, FRONT_END)
+            ]
             for context in contexts:
                 assert await heard_by_stranger(second.address, context) == b""
             assert service.connections == 0
-            listed = first.trust.client("host-b")
+            listed = first.trust.get_client_context("host-b")
             reader, writer = await asyncio.open_connection(*second.address, ssl=listed, server_hostname="")
-            writer.write(opening(Forward(MODULE)) + b"hello")
+            writer.write(encode_opening(OpenForwarding(MODULE)) + b"hello")
             assert await reader.readexactly(5) == b"hello"
             writer.close()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_a_link_cannot_stand_in_for_another(tmp_path: Path) -> None:
@@ -156,12 +168,12 @@ def test_a_link_cannot_stand_in_for_another(tmp_path: Path) -> None:
     async def main() -> None:
         async with joined(tmp_path) as (_, first, second, service):
             with pytest.raises(PeerUnavailable):
-                await first.peer(second, "host-c").connect(Forward(MODULE))
+                await first.peer(second, "host-c").connect(OpenForwarding(MODULE))
             with pytest.raises(PeerUnavailable, match="lists no operator front-end"):
-                await first.peer(second, "front-end").connect(Forward(MODULE))
+                await first.peer(second, "front-end").connect(OpenForwarding(MODULE))
             assert service.connections == 0
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def certified(guest: OperatorKey, issuer: OperatorKey) -> bytes:
@@ -172,13 +184,13 @@ def certified(guest: OperatorKey, issuer: OperatorKey) -> bytes:
         x509.CertificateBuilder()
         .issuer_name(names[0])
         .subject_name(names[1])
-        .public_key(guest.private.public_key())
+        .public_key(guest.private_key.public_key())
         .serial_number(1)
         .not_valid_before(begin)
         .not_valid_after(begin + dt.timedelta(days=36500))
-        .sign(issuer.private, None)
+        .sign(issuer.private_key, None)
     )
-    private = guest.private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    private = guest.private_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return private + signed.public_bytes(Encoding.PEM)
 
 
@@ -189,26 +201,26 @@ def test_a_listed_key_cannot_let_others_in(tmp_path: Path) -> None:
 
     async def main() -> None:
         async with joined(tmp_path) as (_, first, second, service):
-            context = first.trust.client("host-b")
+            context = first.trust.get_client_context("host-b")
             context.load_cert_chain(file)
             assert await heard_by_stranger(second.address, context) == b""
             assert "not a link of this domain" in str((await second.log.until("link_refused"))["reason"])
             assert service.connections == 0
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_a_host_cannot_name_another_in_its_place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Not even one of the domain."""
     chain = certified(LINKS["host-b"].key, LINKS["host-c"].key)
-    monkeypatch.setattr(operator_certificates, "certified", lambda _: chain)
+    monkeypatch.setattr(operator_certificates, "create_certificate_with_key", lambda _: chain)
 
     async def main() -> None:
         async with joined(tmp_path) as (_, first, second, _):
             with pytest.raises(PeerUnavailable, match="not the expected one"):
-                await first.peer(second, "host-c").connect(Forward(MODULE))
+                await first.peer(second, "host-c").connect(OpenForwarding(MODULE))
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_connections_are_as_safe_as_they_can_be(tmp_path: Path) -> None:
@@ -216,9 +228,9 @@ def test_connections_are_as_safe_as_they_can_be(tmp_path: Path) -> None:
 
     async def main() -> None:
         async with joined(tmp_path) as (_, first, second, service):
-            context = first.trust.client("host-b")
+            context = first.trust.get_client_context("host-b")
             reader, writer = await asyncio.open_connection(*second.address, ssl=context, server_hostname="")
-            writer.write(opening(Forward(MODULE)) + b"hello")
+            writer.write(encode_opening(OpenForwarding(MODULE)) + b"hello")
             assert await reader.readexactly(5) == b"hello"
             tls = writer.get_extra_info("ssl_object")
             assert tls.version() == "TLSv1.3"
@@ -228,7 +240,7 @@ def test_connections_are_as_safe_as_they_can_be(tmp_path: Path) -> None:
             assert await heard_by_stranger(second.address, context) == b""
             assert service.connections == 1
 
-    run(main())
+    run_on_uvloop(main())
 
 
 @pytest.mark.parametrize("removed", ["host-a", "host-b"])
@@ -243,11 +255,11 @@ def test_either_end_closes_connections_with_a_removed_link(tmp_path: Path, remov
             domain.change(RemoveOperator(LINKS[removed].operator.id))
             informed = second if removed == "host-a" else first
             domain.publish(informed.disk)
-            await informed.documents.look()
+            await informed.documents.refresh()
             assert await reader.read() == b""
             writer.close()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_the_domain_decides_at_once_who_is_connected(tmp_path: Path) -> None:
@@ -258,15 +270,17 @@ def test_the_domain_decides_at_once_who_is_connected(tmp_path: Path) -> None:
             path = first.want(second, MODULE)
             assert await heard(path, b"hello") == b"hello"
             domain.change(RemoveOperator(LINKS["host-a"].operator.id))
-            domain.change(AddOperator(Operator.of("host-d", STRANGER.key.public, frozenset({Permission.LINK}))))
+            domain.change(
+                AddOperator(Operator.from_public_key("host-d", STRANGER.key.public, frozenset({Permission.LINK})))
+            )
             domain.publish(second.disk)
-            await second.documents.look()
+            await second.documents.refresh()
             assert await heard(path, b"again") == b""
             newcomer = Host(domain, "host-d", tmp_path, key=STRANGER.key)
             assert await heard(newcomer.want(second, MODULE), b"hello") == b"hello"
             await newcomer.close()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_a_new_host_is_reached_while_the_domain_adds_it(tmp_path: Path) -> None:
@@ -274,24 +288,24 @@ def test_a_new_host_is_reached_while_the_domain_adds_it(tmp_path: Path) -> None:
 
     async def main() -> None:
         async with joined(tmp_path) as (domain, first, _, _):
-            added = AddOperator(Operator.of("host-d", STRANGER.key.public, frozenset({Permission.LINK})))
-            documents = Documents(first.disk)
+            added = AddOperator(Operator.from_public_key("host-d", STRANGER.key.public, frozenset({Permission.LINK})))
+            documents = DomainDocuments(first.disk)
             documents.begin(domain.parties.token(domain.parties.request(added), ADA))
-            await first.documents.look()
-            assert first.trust.client("host-d")
-            assert first.trust.client("host-b")
+            await first.documents.refresh()
+            assert first.trust.get_client_context("host-d")
+            assert first.trust.get_client_context("host-b")
             documents.withdraw()
-            await first.documents.look()
+            await first.documents.refresh()
             with pytest.raises(PeerUnavailable):
-                first.trust.client("host-d")
+                first.trust.get_client_context("host-d")
 
-    run(main())
+    run_on_uvloop(main())
 
 
 @pytest.mark.parametrize(
     "first_message",
     [
-        opening(Forward(MODULE))[:-1] + b"\n",
+        encode_opening(OpenForwarding(MODULE))[:-1] + b"\n",
         (97).to_bytes(4, "big"),
         bytes(4),
         b"\0\0\0\3\x92\1\xa0",
@@ -304,7 +318,7 @@ def test_anything_but_an_opening_ends_the_connection(tmp_path: Path, first_messa
 
     async def main() -> None:
         async with joined(tmp_path) as (_, first, second, service):
-            context = first.trust.client("host-b")
+            context = first.trust.get_client_context("host-b")
             reader, writer = await asyncio.open_connection(*second.address, ssl=context, server_hostname="")
             writer.write(first_message)
             with suppress(ConnectionError):
@@ -312,7 +326,7 @@ def test_anything_but_an_opening_ends_the_connection(tmp_path: Path, first_messa
             writer.close()
             assert service.connections == 0
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_who_says_nothing_is_disconnected(tmp_path: Path) -> None:
@@ -323,18 +337,18 @@ def test_who_says_nothing_is_disconnected(tmp_path: Path) -> None:
             reader, writer = await asyncio.open_connection(*second.address)
             assert await reader.read() == b""
             writer.close()
-            context = first.trust.client("host-b")
+            context = first.trust.get_client_context("host-b")
             reader, writer = await asyncio.open_connection(*second.address, ssl=context, server_hostname="")
             with suppress(ConnectionError):
                 assert await reader.read() == b""
             writer.close()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_strangers_keep_no_link_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Of those who do not finish their handshake, the newest replaces the oldest."""
-    monkeypatch.setattr(server, "MOST_HANDSHAKES", 2)
+    monkeypatch.setattr(server, "MAX_CONCURRENT_HANDSHAKES", 2)
 
     async def main() -> None:
         async with joined(tmp_path) as (_, first, second, _):
@@ -344,12 +358,12 @@ def test_strangers_keep_no_link_out(tmp_path: Path, monkeypatch: pytest.MonkeyPa
             for _, writer in strangers:
                 writer.close()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_one_link_has_a_limited_number_of_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A captured link cannot take all of them; one that closes makes room."""
-    monkeypatch.setattr(trust, "MOST_CONNECTIONS", 2)
+    monkeypatch.setattr(trust, "MAX_CONNECTIONS_PER_LINK", 2)
 
     async def main() -> None:
         async with joined(tmp_path) as (domain, first, second, _):
@@ -366,7 +380,7 @@ def test_one_link_has_a_limited_number_of_connections(tmp_path: Path, monkeypatc
                 writer.close()
             await other.close()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_a_host_that_vanishes_is_noticed_by_the_kernel(tmp_path: Path) -> None:
@@ -380,14 +394,14 @@ def test_a_host_that_vanishes_is_noticed_by_the_kernel(tmp_path: Path) -> None:
 
     async def main() -> None:
         async with joined(tmp_path) as (_, first, second, _):
-            end = await first.peer(second).connect(Forward(MODULE))
+            end = await first.peer(second).connect(OpenForwarding(MODULE))
             for one in (end.transport.get_extra_info("socket"), second.listener):
                 assert {option: one.getsockopt(*option) for option in expected} == expected
             end.abort()
 
-    run(main())
+    run_on_uvloop(main())
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        end_with_silence(listener)
+        enable_dead_peer_detection(listener)
         with socket.create_connection(listener.getsockname()), listener.accept()[0] as accepted:
             assert {option: accepted.getsockopt(*option) for option in expected} == expected
 
@@ -404,7 +418,7 @@ def test_a_host_without_a_link_is_told_at_once(tmp_path: Path) -> None:
             second.listen(socket.create_server(second.address), {MODULE: service.address})
             assert await heard(path, b"hello") == b"hello"
 
-    run(main())
+    run_on_uvloop(main())
 
 
 def test_hosts_are_joined_and_parted_while_the_process_runs(tmp_path: Path) -> None:
@@ -436,7 +450,7 @@ def test_hosts_are_joined_and_parted_while_the_process_runs(tmp_path: Path) -> N
             assert await reader.readexactly(5) == b"again"
             writer.close()
 
-    run(main())
+    run_on_uvloop(main())
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "a..b", "x" * 64])
@@ -447,9 +461,9 @@ def test_an_address_that_leads_nowhere_is_told(tmp_path: Path, host: str) -> Non
         async with joined(tmp_path) as (_, first, _, _):
             peer = Peer(PeerAddress("host-b", host, 1), first.trust, first.log)
             with pytest.raises(PeerUnavailable, match=r"cannot be reached: \w"):
-                await peer.connect(Forward(MODULE))
+                await peer.connect(OpenForwarding(MODULE))
 
-    run(main())
+    run_on_uvloop(main())
 
 
 class Wire(asyncio.Transport):
@@ -483,7 +497,7 @@ class Wire(asyncio.Transport):
 
 def test_a_slow_reader_makes_the_other_end_wait() -> None:
     """So a connection uses a limited amount of memory, in both directions."""
-    wires, ends = (Wire(), Wire()), (End(), End())
+    wires, ends = (Wire(), Wire()), (ForwardingEnd(), ForwardingEnd())
     for wire, end in zip(wires, ends, strict=True):
         end.connection_made(wire)
     ends[0].data_received(b"early")
@@ -503,13 +517,13 @@ def test_what_was_sent_before_the_end_still_arrives_unless_nobody_takes_it() -> 
     """The other connection is closed in order, and cut off after a while."""
 
     async def main() -> None:
-        wires, ends = (Wire(), Wire()), (End(), End())
+        wires, ends = (Wire(), Wire()), (ForwardingEnd(), ForwardingEnd())
         for wire, end in zip(wires, ends, strict=True):
             end.connection_made(wire)
         ends[0].join(ends[1])
         ends[0].connection_lost(None)
         assert (wires[1].is_closed, wires[1].is_aborted) == (True, False)
-        await asyncio.sleep(LINGER + 1)
+        await asyncio.sleep(LINGER_SECONDS + 1)
         assert wires[1].is_aborted
 
     simulate(main)

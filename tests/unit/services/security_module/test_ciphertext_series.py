@@ -132,9 +132,9 @@ def test_earlier_versions_get_ciphertexts_that_they_read(customer: Customer) -> 
     """They serve beside newer ones until an upgrade is finished, and in other regions for longer."""
     customer.vault.permitted_level = PermittedLevel()
     assert [CiphertextBlob.decode(blob).number for blob in customer.batch()] == [None] * 4
-    customer.vault.permitted_level.use(1)
+    customer.vault.permitted_level.raise_to(1)
     assert [CiphertextBlob.decode(blob).number for blob in customer.batch()] == [None] * 4
-    customer.vault.permitted_level.use(2)
+    customer.vault.permitted_level.raise_to(2)
     assert [CiphertextBlob.decode(blob).number for blob in customer.batch()] == [0, 1, 2, 3]
     everywhere = customer.front_end.create(MultiRegion=True)
     assert [CiphertextBlob.decode(blob).number for blob in customer.batch(everywhere)] == [None] * 4

@@ -8,9 +8,9 @@ from keystead.core.protocols.module_session.messages import (
     AttestDue,
     DiscardDamage,
     EndDue,
+    ErrorResponse,
     FindDamage,
     FindPendingReplication,
-    Refused,
     ReportBoundKeys,
     Request,
     RotateDue,
@@ -55,5 +55,5 @@ def test_a_module_that_cannot_open_records_refuses_maintenance(
     """Otherwise the coordinator would believe that nothing is due."""
     for host in idle:
         answer = host.call(request_)
-        assert isinstance(answer, Refused)
+        assert isinstance(answer, ErrorResponse)
         assert answer.number == NotAMember.number

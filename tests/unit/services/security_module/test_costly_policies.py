@@ -6,19 +6,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.keys.attachments import KeyGrant, write_grants
-from keystead.core.keys.metadata import decode, encode
-from keystead.core.keys.record import GRANTS, KeyRecord, attachment_digest
-from keystead.core.policy.budget import AHEAD, RATE, STEPS, Budget
-from keystead.core.policy.document import MAX_SIZE
-from keystead.core.protocols.module_session.work import MAX_ITEMS
+from keystead.core.keys.attachments import KeyGrant, encode_grants
+from keystead.core.keys.metadata import decode_metadata, encode_metadata
+from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyRecord, compute_attachment_digest
+from keystead.core.policy.budget import MAX_BURST_MS, MAX_EVALUATION_STEPS, STEPS_PER_MS, Budget
+from keystead.core.policy.document import MAX_POLICY_BYTES
+from keystead.core.protocols.module_session.work import MAX_ITEMS_PER_FRAME
 from keystead.identifiers import KeyId, root_arn
 from tests.simulators.modules import ACCOUNT, FrontEnd, ModuleDomain
 
 pytestmark = pytest.mark.slow
 
 OTHER = "444455556666"
-MOST = 2 * STEPS + AHEAD * RATE
+MOST = 2 * MAX_EVALUATION_STEPS + MAX_BURST_MS * STEPS_PER_MS
 """Steps of one account in a frame: its share, and what was begun before that was taken."""
 
 
@@ -45,8 +45,8 @@ def spent(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 def _page(front_end: FrontEnd) -> list[KeyRecord]:
     """Return the records of a thousand keys that the module has not seen."""
     vault = front_end.domain.hosts[0].module.vault
-    metadata = decode(vault.open_head(front_end.records[front_end.create()].head))
-    heads = [encode(replace(metadata, key_id=f"{number:08x}{metadata.key_id[8:]}")) for number in range(1_000)]
+    metadata = decode_metadata(vault.open_head(front_end.records[front_end.create()].head))
+    heads = [encode_metadata(replace(metadata, key_id=f"{number:08x}{metadata.key_id[8:]}")) for number in range(1_000)]
     return [KeyRecord(vault.seal_head(one).head, {}, {}) for one in heads]
 
 
@@ -58,7 +58,7 @@ def test_expensive_policies_are_throttled(spent: list[int]) -> None:
     key = KeyId(front_end.answer("CreateKey", {"Policy": policy})["KeyMetadata"]["KeyId"])
     front_end.domain.clock.time += 1_000
     costly = []
-    for place in range(MAX_ITEMS - 2):  # no two alike, for then one is judged for both
+    for place in range(MAX_ITEMS_PER_FRAME - 2):  # no two alike, for then one is judged for both
         names = {f"name-{place}-{number}": "" for number in range(100)}
         body = json.dumps({"KeyId": key, "Plaintext": "eA==", "EncryptionContext": names}).encode()
         costly.append(front_end.item("Encrypt", body, front_end.records[key]))
@@ -79,10 +79,10 @@ def test_policies_are_parsed_quickly(spent: list[int], text: str) -> None:
     """An ARN as long as a whole policy is refused early or parsed at once."""
     front_end = FrontEnd(ModuleDomain(1).with_key())
     policy = _policy(Resource="arn:aws:kms:a:b:@")
-    policy = policy.replace("@", text * ((MAX_SIZE - len(policy)) // len(text)))
+    policy = policy.replace("@", text * ((MAX_POLICY_BYTES - len(policy)) // len(text)))
     body = json.dumps({"Policy": policy}).encode()
     spent.clear()
-    outcomes = front_end.submit(*[front_end.item("CreateKey", body) for _ in range(MAX_ITEMS)])
+    outcomes = front_end.submit(*[front_end.item("CreateKey", body) for _ in range(MAX_ITEMS_PER_FRAME)])
     assert {outcome.code for outcome in outcomes} <= {"", "LimitExceededException", "ThrottlingException"}
     assert sum(spent) < MOST
 
@@ -93,12 +93,17 @@ def test_listing_many_grants_is_throttled(spent: list[int]) -> None:
     key = front_end.create()
     vault = front_end.domain.hosts[0].module.vault
     grant = KeyGrant("0" * 64, 1, ACCOUNT, root_arn(ACCOUNT), root_arn(ACCOUNT), ("Encrypt",), None, "")
-    many = write_grants(tuple([replace(grant, grant_id=f"{number:064x}") for number in range(3_000)]))
-    metadata = replace(decode(vault.open_head(front_end.records[key].head)), grants=attachment_digest(many))
-    record = KeyRecord(vault.seal_head(encode(metadata)).head, {}, {GRANTS: many})
+    many = encode_grants(tuple([replace(grant, grant_id=f"{number:064x}") for number in range(3_000)]))
+    metadata = replace(
+        decode_metadata(vault.open_head(front_end.records[key].head)), grants=compute_attachment_digest(many)
+    )
+    record = KeyRecord(vault.seal_head(encode_metadata(metadata)).head, {}, {GRANTS_ATTACHMENT: many})
     body = json.dumps({"RetiringPrincipal": root_arn(ACCOUNT)}).encode()
     spent.clear()
-    codes = [one.code for one in front_end.submit(*[front_end.item("ListRetirableGrants", body, record)] * MAX_ITEMS)]
+    codes = [
+        one.code
+        for one in front_end.submit(*[front_end.item("ListRetirableGrants", body, record)] * MAX_ITEMS_PER_FRAME)
+    ]
     assert (codes[0], codes[-1]) == ("", "ThrottlingException")
     assert sum(spent) < MOST
 
@@ -128,5 +133,5 @@ def test_listing_many_keys_is_throttled(spent: list[int]) -> None:
     assert (codes[0], codes[-1]) == ("", "ThrottlingException")
     assert sum(spent) < MOST
     opened = pages[codes.count("") - 1]
-    again = front_end.submit(*[front_end.item("ListKeys", b'{"Limit":1000}', *opened)] * MAX_ITEMS)
+    again = front_end.submit(*[front_end.item("ListKeys", b'{"Limit":1000}', *opened)] * MAX_ITEMS_PER_FRAME)
     assert {one.code for one in again} == {""}

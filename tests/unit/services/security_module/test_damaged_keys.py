@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamaged, RetireDomainKey
+from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamagedKeys, RetireDomainKey
 from keystead.core.format_level import PermittedLevel
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.aws_json.extension import REINSTATE_KEY, SUSPEND_KEY
 from keystead.core.protocols.module_session.messages import (
-    Answer,
-    DamageDiscarded,
-    DamageFound,
     DiscardDamage,
+    DiscardDamageResponse,
+    ErrorResponse,
     FindDamage,
-    Refused,
+    FindDamageResponse,
+    Response,
     UseFormatLevel,
 )
 from keystead.errors import (
@@ -33,7 +33,7 @@ from keystead.errors import (
 from keystead.identifiers import key_arn
 from keystead.primitives import private_keys
 from tests.simulators.fixed_rsa_keys import check_once, private_key, public_key
-from tests.simulators.modules import ACCOUNT, REGION, SHREDDABLE, FrontEnd, ModuleDomain
+from tests.simulators.modules import ACCOUNT, REGION, SHREDDABLE_POLICY, FrontEnd, ModuleDomain
 
 PLAIN = "YXR0YWNrIGF0IGRhd24="
 
@@ -44,7 +44,7 @@ class Keeping:
     def __init__(self) -> None:
         self.domain = ModuleDomain(2).with_key()
         self.front = FrontEnd(self.domain)
-        self.key = self.front.create(Policy=SHREDDABLE)
+        self.key = self.front.create(Policy=SHREDDABLE_POLICY)
         self.arn = key_arn(REGION, ACCOUNT, self.key)
         self.blobs = [self.encrypted()]
         self.do("RotateKeyOnDemand")
@@ -68,21 +68,21 @@ class Keeping:
 
     def refusal(self) -> int:
         """Return why the record cannot be rewrapped; 0 if it can."""
-        return self.domain.rewrapped(self.record).refused
+        return self.domain.rewrapped(self.record).refusal_number
 
-    def found(self, host: int = 0) -> Answer:
+    def found(self, host: int = 0) -> Response:
         """Ask a module what is damaged."""
         return self.domain.hosts[host].call(FindDamage(replace(self.record, attachments={})))
 
     def approved(self, *versions: int, key: str = "", signer: str = "officer") -> bytes:
         """Return a signed request."""
-        return self.domain.approved(DiscardDamaged((DamagedKey(key or self.arn, versions),)), signer)
+        return self.domain.approved(DiscardDamagedKeys((DamagedKey(key or self.arn, versions),)), signer)
 
-    def discard(self, approved: bytes, key: str = "") -> Answer:
+    def discard(self, approved: bytes, key: str = "") -> Response:
         """Remove the damage, and store the changed record."""
         record = replace(self.record, attachments={})
         answer = self.domain.hosts[0].call(DiscardDamage(approved, key or self.arn, record))
-        if isinstance(answer, DamageDiscarded) and answer.change is not None:
+        if isinstance(answer, DiscardDamageResponse) and answer.change is not None:
             self.front.apply(answer.change)
         return answer
 
@@ -107,8 +107,8 @@ def keeping() -> Keeping:
 def test_a_rotation_continues_without_the_damaged_version(keeping: Keeping) -> None:
     """The other version works as before. A request for the lost one gets an error."""
     assert keeping.refusal() == RecordError.number
-    assert keeping.found() == DamageFound(keeping.arn, (1,))
-    assert isinstance(keeping.discard(keeping.approved(1)), DamageDiscarded)
+    assert keeping.found() == FindDamageResponse(keeping.arn, (1,))
+    assert isinstance(keeping.discard(keeping.approved(1)), DiscardDamageResponse)
     assert keeping.record.tokens.keys() == {2}
     for _ in range(2):
         keeping.domain.change(AddDomainKey())
@@ -116,7 +116,7 @@ def test_a_rotation_continues_without_the_damaged_version(keeping: Keeping) -> N
         assert keeping.do("Decrypt", CiphertextBlob=keeping.blobs[1])["Plaintext"] == PLAIN
     outcome = keeping.front.single("Decrypt", f'{{"CiphertextBlob": "{keeping.blobs[0]}"}}'.encode(), keeping.record)
     assert outcome.code == "KMSInvalidStateException"
-    assert keeping.found() == DamageFound(keeping.arn, ())
+    assert keeping.found() == FindDamageResponse(keeping.arn, ())
 
 
 def moved(keeping: Keeping) -> FrontEnd:
@@ -136,12 +136,12 @@ def moved(keeping: Keeping) -> FrontEnd:
 def test_a_record_without_a_version_needs_a_new_format_level(keeping: Keeping) -> None:
     """Version 0.1.0 would take it for an altered record."""
     keeping.domain.hosts[0].module.vault.permitted_level = before = PermittedLevel()
-    before.use(1)
+    before.raise_to(1)
     refused = keeping.discard(keeping.approved(1))
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, ErrorResponse)
     assert refused.number == NeedsHigherLevel.number
     keeping.domain.hosts[0].call(UseFormatLevel(2))
-    assert isinstance(keeping.discard(keeping.approved(1)), DamageDiscarded)
+    assert isinstance(keeping.discard(keeping.approved(1)), DiscardDamageResponse)
 
 
 def test_a_lost_newest_version_is_replaced(keeping: Keeping) -> None:
@@ -158,47 +158,47 @@ def test_a_lost_newest_version_is_replaced(keeping: Keeping) -> None:
 def test_intact_parts_are_kept(keeping: Keeping) -> None:
     """The coordinator may have reported false damage, or a backup was restored."""
     keeping.front.records[keeping.key] = keeping.whole
-    assert keeping.discard(keeping.approved(1, 2)) == DamageDiscarded(None)
-    assert keeping.discard(keeping.approved()) == DamageDiscarded(None)
+    assert keeping.discard(keeping.approved(1, 2)) == DiscardDamageResponse(None)
+    assert keeping.discard(keeping.approved()) == DiscardDamageResponse(None)
 
 
 def test_a_key_without_its_metadata_is_lost(keeping: Keeping) -> None:
     """The quorum must have approved the loss of the whole key."""
     keeping.front.records[keeping.key] = lost_head(keeping.whole)
-    assert keeping.found() == DamageFound(None)
-    assert keeping.discard(keeping.approved()) == DamageDiscarded(None, is_lost=True)
+    assert keeping.found() == FindDamageResponse(None)
+    assert keeping.discard(keeping.approved()) == DiscardDamageResponse(None, is_lost=True)
     answer = keeping.discard(keeping.approved(1, 2))
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, ErrorResponse)
     assert answer.number == StateMismatch.number
 
 
-def _another_key(keeping: Keeping) -> Answer:
+def _another_key(keeping: Keeping) -> Response:
     other = key_arn(REGION, ACCOUNT, keeping.front.create())
     return keeping.discard(keeping.approved(1, key=other))
 
 
-def _the_record_of_another(keeping: Keeping) -> Answer:
+def _the_record_of_another(keeping: Keeping) -> Response:
     other = key_arn(REGION, ACCOUNT, keeping.front.create())
     return keeping.discard(keeping.approved(1, key=other), other)
 
 
-def _of_another_state(keeping: Keeping) -> Answer:
+def _of_another_state(keeping: Keeping) -> Response:
     approved = keeping.approved(1)
     keeping.domain.change(AddDomainKey())
     return keeping.discard(approved)
 
 
-def _too_late(keeping: Keeping) -> Answer:
+def _too_late(keeping: Keeping) -> Response:
     approved = keeping.approved(1)
     keeping.domain.clock.time += 3_600_001
     return keeping.discard(approved)
 
 
-def _under_a_retired_domain_key(keeping: Keeping) -> Answer:
-    old = keeping.domain.state.newest
+def _under_a_retired_domain_key(keeping: Keeping) -> Response:
+    old = keeping.domain.state.newest_key_id
     keeping.domain.change(AddDomainKey())
     keeping.domain.change(RetireDomainKey(old))
-    assert keeping.found() == Refused(RetiredKey.number, "sealed under a domain key that is retired")
+    assert keeping.found() == ErrorResponse(RetiredKey.number, "sealed under a domain key that is retired")
     return keeping.discard(keeping.approved())
 
 
@@ -216,12 +216,12 @@ def _under_a_retired_domain_key(keeping: Keeping) -> Answer:
     ],
 )
 def test_nothing_is_removed_without_a_quorum(
-    keeping: Keeping, attempt: Callable[[Keeping], Answer], refusal: type[Refusal]
+    keeping: Keeping, attempt: Callable[[Keeping], Response], refusal: type[Refusal]
 ) -> None:
     """Nor with an expired request, for another key, or because the domain key is retired."""
     before = keeping.record
     answer = attempt(keeping)
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, ErrorResponse)
     assert answer.number == refusal.number
     assert keeping.record == before
 
@@ -240,7 +240,7 @@ def test_tokens_of_a_shredded_key_are_not_rewrapped(keeping: Keeping) -> None:
 
 def test_a_key_without_a_lost_version_can_be_suspended(keeping: Keeping, monkeypatch: pytest.MonkeyPatch) -> None:
     """And reinstated."""
-    monkeypatch.setattr(private_keys, "check", check_once)
+    monkeypatch.setattr(private_keys, "validate_material", check_once)
     keeping.discard(keeping.approved(1))
     keeping.do(SUSPEND_KEY, PublicKey=base64.b64encode(public_key()).decode())
     keeping.do(REINSTATE_KEY, PrivateKey=base64.b64encode(private_key()).decode())

@@ -9,7 +9,7 @@ from keystead.core.domain import holders as destruction
 from keystead.core.domain import release as followed
 from keystead.core.domain.change_request import (
     APPROVED_CODEC,
-    Abandon,
+    AbandonToken,
     AddDomainKey,
     AddMember,
     ApprovedRequest,
@@ -20,9 +20,9 @@ from keystead.core.domain.change_request import (
     RenewHolder,
 )
 from keystead.core.domain.release import AbandonmentProof
-from keystead.core.domain.state import Fate, MemberRole
+from keystead.core.domain.state import HolderStatus, MemberRole
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.messages import Answer, Refused, Request
+from keystead.core.protocols.module_session.messages import ErrorResponse, Request, Response
 from keystead.errors import (
     Abandoned,
     NoDomain,
@@ -49,13 +49,13 @@ MOST_WRITES = 12
 def refused(host: ModuleHost, request: Request, error: type[Refusal]) -> bool:
     """Whether the module refuses with this error."""
     answer = host.call(request)
-    return isinstance(answer, Refused) and answer.number == error.number
+    return isinstance(answer, ErrorResponse) and answer.number == error.number
 
 
-def granted(host: ModuleHost, request: Request) -> Answer:
+def granted(host: ModuleHost, request: Request) -> Response:
     """Return the answer, which must not be a refusal."""
     answer = host.call(request)
-    assert not isinstance(answer, Refused), answer
+    assert not isinstance(answer, ErrorResponse), answer
     return answer
 
 
@@ -71,7 +71,7 @@ def test_a_dropped_domain_key_is_unrecoverable() -> None:
     before = [(host.module.identity, host.disk.snapshot()) for host in domain.hosts]
     earlier = domain.propose(AddDomainKey())
     token = dropping(domain)
-    old = domain.hosts[0].module.membership.current.keys[domain.state.domain_keys[0].id]  # type: ignore[index]
+    old = domain.hosts[0].module.membership.installed_domain.keys[domain.state.domain_keys[0].id]  # type: ignore[index]
     domain.install(token)
     assert len(domain.state.domain_keys) == len(domain.state.dropped) == 1
     with pytest.raises(ValueError, match="released"):
@@ -84,7 +84,7 @@ def test_a_dropped_domain_key_is_unrecoverable() -> None:
         (package,) = [one for one in body.packages if one.member == renewed.id]
         with pytest.raises(SealError):
             renewed.sealing.open(
-                domain_token.package_info(domain.state.domain_id, body.state.version, renewed.id),
+                domain_token.build_package_info(domain.state.domain_id, body.state.version, renewed.id),
                 package.sealed_random_key,
             )
         former = {name: content for name, content in disk.items() if name.startswith("root-slot")}
@@ -92,9 +92,9 @@ def test_a_dropped_domain_key_is_unrecoverable() -> None:
         assert len(former) == len(now) == 1
         assert former.keys().isdisjoint(now)
         with pytest.raises(ValueError, match="released"):
-            identity.sealing.secret().view[0]
+            identity.sealing.get_secret().view[0]
         host.start()
-        assert host.module.membership.current.state == domain.state
+        assert host.module.membership.installed_domain.state == domain.state
 
 
 def test_an_offer_is_made_once_for_each_predecessor() -> None:
@@ -115,10 +115,10 @@ def test_an_offer_is_made_once_for_each_predecessor() -> None:
 def test_an_offer_is_for_one_change() -> None:
     """Another change gets a new offer, unless a token that is sealed to the first may still be installed."""
     domain = ModuleDomain().with_key()
-    host, old = domain.hosts[0], domain.state.newest
+    host, old = domain.hosts[0], domain.state.newest_key_id
     first, second = granted(host, messages.MakeOffer()), granted(host, messages.MakeOffer(old))
-    assert isinstance(first, messages.Offered)
-    assert isinstance(second, messages.Offered)
+    assert isinstance(first, messages.OfferResponse)
+    assert isinstance(second, messages.OfferResponse)
     assert offer.CODEC.decode(first.offer).sealing != offer.CODEC.decode(second.offer).sealing
     assert refused(host, messages.PromiseSuccessor(domain.propose(RenewHolder(first.offer))), OfferMissing)
     _promise(host, domain.propose(AddDomainKey()))
@@ -132,7 +132,7 @@ def test_a_recovery_member_keeps_its_first_offer() -> None:
     domain.recovery = {domain.hosts[1].name}
     domain.with_key()
     granted(domain.hosts[1], messages.MakeOffer())
-    assert refused(domain.hosts[1], messages.MakeOffer(domain.state.newest), PromiseBroken)
+    assert refused(domain.hosts[1], messages.MakeOffer(domain.state.newest_key_id), PromiseBroken)
 
 
 def test_only_members_make_offers() -> None:
@@ -153,7 +153,7 @@ def test_a_key_is_dropped_only_after_its_retirement() -> None:
     early = domain.propose(DropDomainKey(old, domain.offers(old), ()))
     assert refused(host, messages.PromiseSuccessor(early), TooEarly)
     domain.clock.time += 1
-    assert isinstance(granted(host, messages.PromiseSuccessor(early)), messages.Promised)
+    assert isinstance(granted(host, messages.PromiseSuccessor(early)), messages.PromiseResponse)
 
 
 def test_reinstating_a_key_resets_its_retirement() -> None:
@@ -175,7 +175,7 @@ def test_a_token_for_a_lost_sealing_key_is_not_promised() -> None:
     before = host.disk.snapshot()
     token = dropping(domain)
     state_store = open_state_store(FileRootSlot(host.disk, host.randomness), host.disk, host.randomness)
-    state_store.offered = None
+    state_store.offered_key = None
     state_store.create()
     host.start()
     assert before.keys() == host.disk.snapshot().keys()
@@ -197,8 +197,8 @@ def test_a_power_cut_at_any_write_of_a_renewal_loses_nothing(write: int) -> None
     assert len([name for name in host.disk.snapshot() if name.startswith("root-slot")]) == 1
     granted(host, messages.Ingest(token, promises))
     host.start()
-    assert host.module.membership.current.state.dropped
-    assert len(host.module.membership.current.keys) == 1
+    assert host.module.membership.installed_domain.state.dropped
+    assert len(host.module.membership.installed_domain.keys) == 1
     domain.hosts[1].call(messages.Ingest(token, promises))
 
 
@@ -225,13 +225,13 @@ def _remove(domain: ModuleDomain, leaving: ModuleHost) -> None:
     promises = tuple(_promise(host, token) for host in staying)
     for host in domain.hosts:
         granted(host, messages.Ingest(token, promises))
-    current = staying[0].module.membership.current
+    current = staying[0].module.membership.installed_domain
     domain.founded = current.state, current.hash
 
 
 def _promise(host: ModuleHost, token: bytes) -> bytes:
     answer = granted(host, messages.PromiseSuccessor(token))
-    assert isinstance(answer, messages.Promised)
+    assert isinstance(answer, messages.PromiseResponse)
     return answer.promise
 
 
@@ -243,28 +243,31 @@ def test_a_removed_module_destroys_its_key_and_attests() -> None:
     _remove(domain, leaving)
     before = leaving.module.identity
     answer = granted(leaving, messages.AttestDestruction())
-    assert isinstance(answer, messages.Attested)
+    assert isinstance(answer, messages.DestructionResponse)
     assert destruction.verify_attestation(domain.state.domain, answer.attestation) == (before.id, domain.state.version)
     after = leaving.module.identity
     assert after.sealing.public != before.sealing.public
     with pytest.raises(ValueError, match="released"):
-        before.sealing.secret().view[0]
+        before.sealing.get_secret().view[0]
     leaving.start()
     assert leaving.module.identity.sealing.public == after.sealing.public
     granted(leaving, messages.AttestDestruction())
     assert leaving.module.identity.sealing.public == after.sealing.public
     domain.hosts.remove(leaving)
     domain.change(RecordDestruction(answer.attestation))
-    assert [one.fate for one in domain.state.holders if one.module == before.id] == [Fate.DESTROYED]
+    assert [one.fate for one in domain.state.holders if one.module == before.id] == [HolderStatus.DESTROYED]
     token = domain.propose(AddMember(leaving.member))
     promises = domain.promises(token)
     _catch_up(leaving, domain)
     for host in (*domain.hosts, leaving):
         granted(host, messages.Ingest(token, promises))
-    handed = granted(domain.hosts[0], messages.ExportRandomKey(leaving.module.membership.statement()))
+    handed = granted(domain.hosts[0], messages.ExportRandomKey(leaving.module.membership.sign_installation_statement()))
     assert isinstance(handed, messages.ExportedRandomKey)
     granted(leaving, messages.ImportRandomKey(handed.sealed))
-    assert leaving.module.membership.current.keys.keys() == domain.hosts[0].module.membership.current.keys.keys()
+    assert (
+        leaving.module.membership.installed_domain.keys.keys()
+        == domain.hosts[0].module.membership.installed_domain.keys.keys()
+    )
 
 
 def test_a_recovery_member_attests_and_keeps_its_key() -> None:
@@ -274,7 +277,7 @@ def test_a_recovery_member_attests_and_keeps_its_key() -> None:
     domain.with_key()
     host = domain.hosts[1]
     before = host.module.identity
-    assert isinstance(granted(host, messages.AttestDestruction()), messages.Attested)
+    assert isinstance(granted(host, messages.AttestDestruction()), messages.DestructionResponse)
     assert host.module.identity is before
 
 
@@ -287,7 +290,9 @@ def test_a_new_member_waits_for_the_domain_keys() -> None:
     granted(host, messages.AdoptGenesis(domain.genesis))
     for token, promises in zip(domain.tokens, domain.promised, strict=True):
         granted(host, messages.Ingest(token, promises))
-    assert refused(host, messages.ExportRandomKey(domain.hosts[0].module.membership.statement()), NotAMember)
+    assert refused(
+        host, messages.ExportRandomKey(domain.hosts[0].module.membership.sign_installation_statement()), NotAMember
+    )
     assert refused(host, messages.Propose(domain.approved(AddDomainKey())), NoDomain)
     assert refused(host, messages.PromiseSuccessor(domain.tokens[-1]), NotAMember)
 
@@ -314,7 +319,7 @@ def test_domain_keys_are_handed_only_to_members_with_the_same_token() -> None:
     domain = ModuleDomain().with_key()
     one, other = domain.hosts
     assert refused(one, messages.ExportRandomKey(stranger_says(domain, domain.hash)), NotAMember)
-    earlier = other.module.membership.statement()
+    earlier = other.module.membership.sign_installation_statement()
     granted(one, messages.ExportRandomKey(earlier))
     domain.change(AddDomainKey())
     assert refused(one, messages.ExportRandomKey(earlier), NotAMember)
@@ -326,12 +331,12 @@ def test_a_single_sealing_key_can_be_renewed() -> None:
     mine = domain.hosts[1].module.identity
     theirs = domain.hosts[0].module.identity
     answer = granted(domain.hosts[1], messages.MakeOffer())
-    assert isinstance(answer, messages.Offered)
+    assert isinstance(answer, messages.OfferResponse)
     domain.change(RenewHolder(answer.offer))
     assert domain.hosts[0].module.identity.sealing is theirs.sealing
     assert domain.hosts[1].module.identity.sealing is not mine.sealing
     fates = {one.sealing: one.fate for one in domain.state.holders}
-    assert fates[sha256(mine.sealing.public)] is Fate.RENEWED
+    assert fates[sha256(mine.sealing.public)] is HolderStatus.RENEWED
 
 
 def test_a_recovery_member_serves_no_requests() -> None:
@@ -341,20 +346,20 @@ def test_a_recovery_member_serves_no_requests() -> None:
     domain.with_key()
     host = domain.hosts[1]
     assert domain.state.members_by_id[host.module.identity.id].role is MemberRole.RECOVERY
-    assert host.module.membership.current.keys
+    assert host.module.membership.installed_domain.keys
     with pytest.raises(AssertionError, match=f"number={NoDomain.number}"):
         domain.session("front-end", 1)
 
 
 def abandoned(domain: ModuleDomain, token: bytes, *lost: bytes) -> bytes:
     """Return the quorum's request to abandon a token."""
-    return domain.approved(Abandon(domain_token.token_hash(token), tuple(sorted(lost))))
+    return domain.approved(AbandonToken(domain_token.hash_token(token), tuple(sorted(lost))))
 
 
 def released(host: ModuleHost, request: bytes) -> bytes:
     """Return the module's release."""
     answer = granted(host, messages.ReleaseSuccessor(request))
-    assert isinstance(answer, messages.Released)
+    assert isinstance(answer, messages.ReleaseResponse)
     return answer.release
 
 
@@ -375,7 +380,7 @@ def test_one_release_frees_the_others_from_their_promise() -> None:
     assert release.CODEC.decode(mine).had_promised
     assert refused(one, messages.PromiseSuccessor(second, AbandonmentProof(first, request, (mine,))), PromiseBroken)
     abandonment_proof = AbandonmentProof(first, request, (released(other, request),))
-    assert isinstance(granted(one, messages.PromiseSuccessor(second, abandonment_proof)), messages.Promised)
+    assert isinstance(granted(one, messages.PromiseSuccessor(second, abandonment_proof)), messages.PromiseResponse)
     one.start()
     for host in domain.hosts:
         assert refused(host, messages.PromiseSuccessor(first), Abandoned)
@@ -493,17 +498,21 @@ def test_a_released_token_that_was_installed_is_followed() -> None:
     first, _ = rivals(domain)
     promises = domain.promises(first)
     answer = granted(three, messages.Ingest(first, promises))
-    assert isinstance(answer, messages.Ingested)
+    assert isinstance(answer, messages.InstallationResponse)
     request = abandoned(domain, first)
     assert refused(three, messages.ReleaseSuccessor(request), WrongPredecessor)
     released(one, request)
     released(two, abandoned(domain, first, three.member.id))
-    for statement in (b"", two.module.membership.statement(), stranger_says(domain, domain_token.token_hash(first))):
+    for statement in (
+        b"",
+        two.module.membership.sign_installation_statement(),
+        stranger_says(domain, domain_token.hash_token(first)),
+    ):
         assert refused(one, messages.Ingest(first, promises, statement), Abandoned)
     assert refused(two, messages.Ingest(first, promises, answer.statement), Abandoned)
     granted(one, messages.Ingest(first, promises, answer.statement))
     own = granted(one, messages.Ingest(first, promises))
-    assert isinstance(own, messages.Ingested)
+    assert isinstance(own, messages.InstallationResponse)
     granted(two, messages.Ingest(first, promises, own.statement))
 
 
@@ -529,13 +538,13 @@ def test_a_majority_can_remove_a_member() -> None:
     token = domain.propose(RemoveMember(three.member.id))
     promises = (_promise(one, token), _promise(two, token))
     granted(three, messages.Ingest(token, promises))
-    assert not three.module.membership.current.keys
+    assert not three.module.membership.installed_domain.keys
     pair = ModuleDomain(2).with_key()
     first, second = pair.hosts
     token = pair.propose(RemoveMember(second.member.id))
     mine = _promise(first, token)
     answer = first.call(messages.Ingest(token, (mine,)))
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, ErrorResponse)
     granted(first, messages.Ingest(token, (mine, _promise(second, token))))
 
 
@@ -547,7 +556,7 @@ def test_a_removed_member_installs_its_removal() -> None:
     token = domain.propose(RemoveMember(three.member.id))
     promises = (_promise(one, token), _promise(two, token))
     granted(three, messages.Ingest(token, promises))
-    assert not three.module.membership.current.keys
+    assert not three.module.membership.installed_domain.keys
 
 
 def test_a_member_that_was_declared_lost_refuses_an_abandoned_token() -> None:

@@ -33,5 +33,5 @@ def test_repeated_refusals_are_logged_once() -> None:
     waiting = ModuleHost("module-3", domain, 1)
     for _ in range(20):
         answer = waiting.call(messages.Negotiate(b"hello"))
-        assert isinstance(answer, messages.Refused)
+        assert isinstance(answer, messages.ErrorResponse)
     assert len(waiting.event_log.events("call refused")) == 1

@@ -10,8 +10,8 @@ import pytest
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_request import (
     APPROVED_CODEC,
-    KINDS,
-    Abandon,
+    REQUEST_KINDS,
+    AbandonToken,
     AddDomainKey,
     AddHost,
     AddMember,
@@ -22,11 +22,11 @@ from keystead.core.domain.change_request import (
     ChangeRequest,
     ChangeRules,
     DamagedKey,
-    DiscardDamaged,
+    DiscardDamagedKeys,
     DomainChange,
     DropDomainKey,
     RecordDestruction,
-    Recover,
+    RecoverDomain,
     ReinstateDomainKey,
     RemoveHost,
     RemoveMember,
@@ -34,12 +34,12 @@ from keystead.core.domain.change_request import (
     RenewHolder,
     RetireDomainKey,
 )
-from keystead.core.domain.placement import Party, Placement
-from keystead.core.domain.quorum import ROUTINE, KOfOperators, KOfRules, RequestKind, RoutineRule, Rules
+from keystead.core.domain.placement import PartyAttributes, Placement
+from keystead.core.domain.quorum import ROUTINE_KINDS, KOfOperators, KOfRules, RequestKind, RoutineRule, Rules
 from keystead.core.domain.state import Operator, Parameters, Permission
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.messages import Answer, Refused
+from keystead.core.protocols.module_session.messages import ErrorResponse, Response
 from keystead.errors import (
     NotPermitted,
     QuorumNotMet,
@@ -61,7 +61,7 @@ SIGNERS = (*OFFICERS, *AUDITORS)
 SUBSETS = [frozenset(one) for one in chain.from_iterable(combinations(SIGNERS, size) for size in range(6))]
 REMOVED, STRANGER = "removed", "stranger"
 DAMAGED = DamagedKey("arn:aws:kms:eu-central-1:111122223333:key/11111111-1111-8111-8111-111111111111", ())
-FOLLOWED = messages.Proposed | messages.Released | messages.DamageDiscarded
+FOLLOWED = messages.TokenResponse | messages.ReleaseResponse | messages.DiscardDamageResponse
 
 
 class Commanded:
@@ -72,7 +72,7 @@ class Commanded:
         for name in (*SIGNERS[1:], REMOVED, STRANGER):
             key = OperatorKey.generate(domain.randomness, name)
             domain.keys[name] = key
-            domain.operators[name] = Operator.of(name, key.public, frozenset({Permission.GOVERN}))
+            domain.operators[name] = Operator.from_public_key(name, key.public, frozenset({Permission.GOVERN}))
         for name in (*SIGNERS[1:], REMOVED):
             domain.change(AddOperator(domain.operators[name]))
         domain.change(RemoveOperator(domain.operators[REMOVED].id))
@@ -82,12 +82,12 @@ class Commanded:
         domain.change(RetireDomainKey(self.key(0)))
         self._leave()
         self.newcomer = ModuleHost("newcomer", domain, 11).member
-        self.link = Operator.of("host-b", domain.keys[STRANGER].public, frozenset({Permission.LINK}))
+        self.link = Operator.from_public_key("host-b", domain.keys[STRANGER].public, frozenset({Permission.LINK}))
         self.change_rules()
         self.renewal = domain.offers()[0]
         self.offers = domain.offers(self.key(0))
         attested = self.left.call(messages.AttestDestruction())
-        assert isinstance(attested, messages.Attested)
+        assert isinstance(attested, messages.DestructionResponse)
         self.attestation = attested.attestation
 
     def key(self, number: int) -> DomainKeyId:
@@ -101,7 +101,7 @@ class Commanded:
     def rules(self, routine: int) -> Rules:
         """Return a nested constitutional rule, and a count of officers for each routine change."""
         constitution = KOfRules(2, (self.k_of(2, OFFICERS), self.k_of(1, AUDITORS)))
-        own = tuple(RoutineRule(kind, self.k_of(routine, OFFICERS)) for kind in sorted(ROUTINE))
+        own = tuple(RoutineRule(kind, self.k_of(routine, OFFICERS)) for kind in sorted(ROUTINE_KINDS))
         return Rules(constitution, own)
 
     def change_rules(self) -> None:
@@ -110,7 +110,7 @@ class Commanded:
         proposed = host.call(
             messages.Propose(self.domain.approved(ChangeRules(self.rules(1)), "officer", "ben", "dan"))
         )
-        assert isinstance(proposed, messages.Proposed)
+        assert isinstance(proposed, messages.TokenResponse)
         self.domain.install(proposed.token)
 
     def _leave(self) -> None:
@@ -118,7 +118,7 @@ class Commanded:
         token = domain.propose(RemoveMember(self.left.module.identity.id))
         domain.hosts.remove(self.left)
         promises = domain.promises(token)
-        assert isinstance(self.left.call(messages.Ingest(token, promises)), messages.Ingested)
+        assert isinstance(self.left.call(messages.Ingest(token, promises)), messages.InstallationResponse)
         domain.install(token)
 
     def request(self, change: DomainChange, **changed: object) -> bytes:
@@ -133,18 +133,20 @@ class Commanded:
         }
         return change_request.CODEC.encode(ChangeRequest(**fields | changed))  # type: ignore[arg-type]
 
-    def answer(self, request: bytes, *signers: str, signed: bytes | None = None) -> Answer:
+    def answer(self, request: bytes, *signers: str, signed: bytes | None = None) -> Response:
         """Return the module's answer to a request with these signatures.
 
         ``signed`` is the request that they cover, if it is another one.
         """
         operators, keys = self.domain.operators, self.domain.keys
-        signatures = [change_request.sign(signed or request, operators[name].id, keys[name]) for name in signers]
+        signatures = [
+            change_request.sign_request(signed or request, operators[name].id, keys[name]) for name in signers
+        ]
         approved = APPROVED_CODEC.encode(ApprovedRequest(request, tuple(signatures)))
         change, ask = change_request.CODEC.decode(request).change, messages.Propose(approved)
-        if isinstance(change, Abandon):
+        if isinstance(change, AbandonToken):
             ask = messages.ReleaseSuccessor(approved)
-        elif isinstance(change, DiscardDamaged):
+        elif isinstance(change, DiscardDamagedKeys):
             ask = messages.DiscardDamage(approved, DAMAGED.key, KeyRecord(b"", {}, {}))
         return self.domain.hosts[0].call(ask)
 
@@ -158,20 +160,20 @@ COMMANDS: dict[RequestKind, Callable[[Commanded], DomainChange]] = {
     RequestKind.CHANGE_RULES: lambda one: ChangeRules(one.rules(2)),
     RequestKind.RETIRE_DOMAIN_KEY: lambda one: RetireDomainKey(one.key(1)),
     RequestKind.DROP_DOMAIN_KEY: lambda one: DropDomainKey(one.key(0), one.offers, ()),
-    RequestKind.ABANDON: lambda _: Abandon(domain_token.token_hash(b"a token"), ()),
-    RequestKind.RECOVER: lambda one: Recover(one.domain.state.members[:2]),
+    RequestKind.ABANDON: lambda _: AbandonToken(domain_token.hash_token(b"a token"), ()),
+    RequestKind.RECOVER: lambda one: RecoverDomain(one.domain.state.members[:2]),
     RequestKind.REINSTATE_DOMAIN_KEY: lambda one: ReinstateDomainKey(one.key(0)),
     RequestKind.RENEW_HOLDER: lambda one: RenewHolder(one.renewal),
     RequestKind.RECORD_DESTRUCTION: lambda one: RecordDestruction(one.attestation),
     RequestKind.CHANGE_PARAMETERS: lambda _: ChangeParameters(Parameters(1)),
     RequestKind.ADD_HOST: lambda one: AddHost(one.newcomer, (one.link,)),
     RequestKind.CHANGE_PLACEMENT: lambda one: ChangePlacement(
-        Placement(parties=(Party(one.domain.hosts[0].module.identity.id, ("place=frankfurt",)),))
+        Placement(parties=(PartyAttributes(one.domain.hosts[0].module.identity.id, ("place=frankfurt",)),))
     ),
     RequestKind.REMOVE_HOST: lambda one: RemoveHost(
         (one.domain.hosts[1].module.identity.id,), (one.domain.operators["carrier"].id,)
     ),
-    RequestKind.DISCARD_DAMAGED: lambda _: DiscardDamaged((DAMAGED,)),
+    RequestKind.DISCARD_DAMAGED: lambda _: DiscardDamagedKeys((DAMAGED,)),
 }
 SEVERAL = ("officer", "ben", "dan")
 """Enough for every kind."""
@@ -186,12 +188,12 @@ def commanded() -> Commanded:
 def suffices(kind: RequestKind, signers: frozenset[str]) -> bool:
     """Whether these signers suffice, calculated independently of the code under test."""
     officers, auditors = len(signers & set(OFFICERS)), len(signers & set(AUDITORS))
-    return officers >= 1 if kind in ROUTINE else officers >= 2 and auditors >= 1
+    return officers >= 1 if kind in ROUTINE_KINDS else officers >= 2 and auditors >= 1
 
 
 def test_every_kind_of_change_is_tested() -> None:
     """Add new kinds here too."""
-    assert set(COMMANDS) == set(RequestKind) == set(KINDS.values())
+    assert set(COMMANDS) == set(RequestKind) == set(REQUEST_KINDS.values())
 
 
 @pytest.mark.parametrize("kind", RequestKind, ids=lambda kind: kind.name)
@@ -204,11 +206,11 @@ def test_exactly_the_sufficient_sets_of_signers_are_accepted(kind: RequestKind) 
         if suffices(kind, signers):
             assert isinstance(answer, FOLLOWED), (signers, answer)
         else:
-            assert isinstance(answer, Refused), signers
+            assert isinstance(answer, ErrorResponse), signers
             assert answer.number == QuorumNotMet.number, signers
 
 
-WRONG: dict[str, tuple[type[Refusal], Callable[[Commanded, DomainChange], Answer]]] = {
+WRONG: dict[str, tuple[type[Refusal], Callable[[Commanded, DomainChange], Response]]] = {
     "nobody signed": (QuorumNotMet, lambda one, change: one.answer(one.request(change))),
     "one auditor signed five times": (QuorumNotMet, lambda one, change: one.answer(one.request(change), *["dan"] * 5)),
     "a stranger signed too": (UnknownOperator, lambda one, change: one.answer(one.request(change), *SEVERAL, STRANGER)),
@@ -246,7 +248,7 @@ def test_a_wrong_signature_invalidates_a_request(kind: RequestKind, name: str) -
     domain = commanded()
     error, ask = WRONG[name]
     answer = ask(domain, COMMANDS[kind](domain))
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, ErrorResponse)
     assert answer.number == error.number, answer
 
 
@@ -254,9 +256,9 @@ def test_a_duplicate_signature_counts_once() -> None:
     """It does not invalidate the request."""
     domain = commanded()
     request = domain.request(AddOperator(domain.domain.operators[STRANGER]))
-    assert isinstance(domain.answer(request, *SEVERAL, "ben"), messages.Proposed)
+    assert isinstance(domain.answer(request, *SEVERAL, "ben"), messages.TokenResponse)
     short = domain.answer(request, "ben", "ben", "dan")
-    assert isinstance(short, Refused)
+    assert isinstance(short, ErrorResponse)
     assert short.number == QuorumNotMet.number
 
 
@@ -265,12 +267,14 @@ def test_a_module_accepts_only_the_next_version() -> None:
     domain = ModuleDomain(1).with_key()
     host = domain.hosts[0]
     installed = host.module.membership
-    at = msgspec.structs.replace(installed.current, state=msgspec.structs.replace(domain.state, version=192_427))
+    at = msgspec.structs.replace(
+        installed.installed_domain, state=msgspec.structs.replace(domain.state, version=192_427)
+    )
     earlier = domain.propose(AddDomainKey())
     installed._current = at  # noqa: SLF001 - no domain was changed so often
     token = domain.propose(AddDomainKey())
     body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(token).body)
     assert (body.state.version, body.predecessor) == (192_428, at.hash)
     answer = host.call(messages.PromiseSuccessor(earlier))
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, ErrorResponse)
     assert "version 2 does not follow version 192427" in answer.detail

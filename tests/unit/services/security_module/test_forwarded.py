@@ -45,7 +45,7 @@ class Forwarding:
         assert isinstance(answer, messages.ForwardedChanges)
         if answer.changes:
             host = self.domain.hosts[0]
-            signed = messages.signed_changes(host.module.incarnation, after, answer)
+            signed = messages.encode_changes_for_signing(host.module.incarnation, after, answer)
             verify_ed25519(host.member.ed25519, Label.FORWARDED_CHANGES, signed, answer.signature)
         return answer.changes, answer.last
 
@@ -75,7 +75,7 @@ def test_uses_by_a_service_are_remembered_until_they_are_newer(forwarding: Forwa
 
 def test_one_customer_cannot_fill_the_memory(forwarding: Forwarding, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oldest changes are dropped."""
-    monkeypatch.setattr(forwarded, "MOST", 2)
+    monkeypatch.setattr(forwarded, "MAX_QUEUED_CHANGES", 2)
     keys = [forwarding.front_end.create() for _ in range(3)]
     forwarding.wait()
     for key in keys:

@@ -4,10 +4,10 @@ import base64
 
 from keystead.core.protocols.aws_json.extension import CONFIRM_HANDOVER, HAND_OVER_KEY, REINSTATE_KEY
 from keystead.core.tokens import key_token
-from keystead.core.tokens.handover import SEALED_KEY
+from keystead.core.tokens.handover import SEALED_KEY_CODEC
 from keystead.primitives.digest import sha256
 from tests.simulators.attacker import Attacker
-from tests.simulators.copied_domain import PLAIN, CopiedDomain
+from tests.simulators.copied_domain import SECRET_PLAINTEXT, CopiedDomain
 
 
 class HandingOver(CopiedDomain):
@@ -23,7 +23,7 @@ class HandingOver(CopiedDomain):
 
     def renew(self) -> None:
         """Replace the domain key."""
-        before = self.domain.state.newest
+        before = self.domain.state.newest_key_id
         self.rotate()
         self.drop(before)
 
@@ -32,11 +32,11 @@ class HandingOver(CopiedDomain):
         attacker: Attacker = self.attacker()
         account, region = "111122223333", self.domain.region
         for sealed_key in sealed_keys:
-            for version in SEALED_KEY.decode(sealed_key).versions:
-                binding = key_token.binding(account, region, self.closed, version.number, "ENCRYPT_DECRYPT")  # type: ignore[arg-type]
+            for version in SEALED_KEY_CODEC.decode(sealed_key).versions:
+                binding = key_token.build_binding(account, region, self.closed, version.number, "ENCRYPT_DECRYPT")  # type: ignore[arg-type]
                 attacker.locked.add((self.closed, binding, version.sealed))
         attacker.attack()
-        assert attacker.decrypts(self.ciphertexts[self.kept]) == PLAIN
+        assert attacker.decrypts(self.ciphertexts[self.kept]) == SECRET_PLAINTEXT
         return attacker.decrypts(self.ciphertexts[self.closed])
 
 
@@ -45,12 +45,12 @@ def test_the_service_and_the_owner_each_have_a_half() -> None:
     life = HandingOver()
     sealed_key = life.hand_over()
     life.renew()
-    assert life.opened() == PLAIN
+    assert life.opened() == SECRET_PLAINTEXT
     life.confirm(sealed_key)
-    assert life.opened() == PLAIN
+    assert life.opened() == SECRET_PLAINTEXT
     life.renew()
     assert life.opened() is None
-    assert life.opened(sealed_key) == PLAIN
+    assert life.opened(sealed_key) == SECRET_PLAINTEXT
     thief = Attacker()
     thief.take_records(life.records)
     thief.attack()
@@ -58,4 +58,4 @@ def test_the_service_and_the_owner_each_have_a_half() -> None:
     returned = base64.b64encode(sealed_key).decode()
     assert life.execute(REINSTATE_KEY, life.closed, SealedKey=returned)["KeyState"] == "Enabled"
     blob = base64.b64encode(life.ciphertexts[life.closed]).decode()
-    assert base64.b64decode(life.execute("Decrypt", life.closed, CiphertextBlob=blob)["Plaintext"]) == PLAIN
+    assert base64.b64decode(life.execute("Decrypt", life.closed, CiphertextBlob=blob)["Plaintext"]) == SECRET_PLAINTEXT

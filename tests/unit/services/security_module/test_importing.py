@@ -14,29 +14,41 @@ from cryptography.x509 import ObjectIdentifier
 
 from keystead.core.domain.change_request import AddDomainKey, RetireDomainKey
 from keystead.core.format_level import PermittedLevel
-from keystead.core.keys.metadata import KeyMetadata, decode
+from keystead.core.keys.metadata import KeyMetadata, decode_metadata
 from keystead.core.keys.record import Change, KeyRecord
-from keystead.core.protocols.module_session.messages import Attached, AttestDue, DueAttested, DueEnded, EndDue, Refused
-from keystead.core.protocols.module_session.rewrapping import RestingKey, RewrappedKey, decode_rewrapped, encode_rewrap
-from keystead.core.protocols.module_session.work import NOT_READY, Outcome
-from keystead.core.tokens.envelope import named_domain_key
+from keystead.core.protocols.module_session.messages import (
+    AttachResponse,
+    AttestDue,
+    EndDue,
+    ErrorResponse,
+    ExpiryStatementsResponse,
+    ScheduledDeletionResponse,
+)
+from keystead.core.protocols.module_session.rewrapping import (
+    RewrappedKey,
+    WrappedKeyRecord,
+    decode_rewrap_response,
+    encode_rewrap_request,
+)
+from keystead.core.protocols.module_session.work import NOT_READY_CODE, Outcome
+from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import EndNotDue, FormatError, NotAgreed
 from keystead.identifiers import KeyId
 from keystead.primitives import private_keys
 from keystead.primitives.labels import Label
-from keystead.primitives.secret import Arena, memory
+from keystead.primitives.secret import Arena, get_arena
 from keystead.services.security_module.vault.vault import DomainVault, parse_imported_material
 from tests.simulators.fixed_rsa_keys import private_key
-from tests.simulators.importing import HYBRID_256, OAEP_256, wrap
-from tests.simulators.modules import SHREDDABLE, FrontEnd, ModuleDomain
-from tests.simulators.simulated_host import START
+from tests.simulators.key_import import HYBRID_256, OAEP_256, wrap_key_material
+from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd, ModuleDomain
+from tests.simulators.simulated_host import DEFAULT_TIME_MS
 
 FIRST = b"the first material of the key..."
 SECOND = b"the second material of the key.."
 PLAIN = b64encode(b"attack at dawn").decode()
 DAY = 86_400_000
 FOREVER: dict[str, Any] = {"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
-TO_COME: dict[str, Any] = {"ValidTo": (START + DAY) / 1000}
+TO_COME: dict[str, Any] = {"ValidTo": (DEFAULT_TIME_MS + DAY) / 1000}
 
 
 @sequence
@@ -77,7 +89,7 @@ class Importing:
     def __init__(self, seed: int = 0) -> None:
         self.domain = ModuleDomain(2, seed).with_key()
         self.sit()
-        created = self.front_ends[0].answer("CreateKey", {"Origin": "EXTERNAL", "Policy": SHREDDABLE})
+        created = self.front_ends[0].answer("CreateKey", {"Origin": "EXTERNAL", "Policy": SHREDDABLE_POLICY})
         self.key = KeyId(created["KeyMetadata"]["KeyId"])
 
     def sit(self, records: dict[KeyId, KeyRecord] | None = None) -> None:
@@ -107,7 +119,7 @@ class Importing:
 
     def key_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
-        return decode(self.vault.open_head(self.record.head))
+        return decode_metadata(self.vault.open_head(self.record.head))
 
     def single(self, operation: str, members: dict[str, Any], host: int = 0) -> Outcome:
         """Perform an operation on the key at one module."""
@@ -124,7 +136,7 @@ class Importing:
         """Return material that is wrapped with one module's parameters."""
         asked = {"WrappingAlgorithm": algorithm, "WrappingKeySpec": "RSA_2048"}
         given = self.answer("GetParametersForImport", asked, host)
-        sent = wrap(b64decode(given["PublicKey"]), algorithm, material)
+        sent = wrap_key_material(b64decode(given["PublicKey"]), algorithm, material)
         return {"ImportToken": given["ImportToken"], "EncryptedKeyMaterial": b64encode(sent).decode()}
 
     def put(self, material: bytes = FIRST, **members: Any) -> None:
@@ -142,24 +154,26 @@ class Importing:
     def due(self, host: int) -> bytes:
         """Return a module's statement on whether the key is due."""
         answer = self.domain.hosts[host].call(AttestDue((self.record.head,)))
-        assert isinstance(answer, DueAttested)
+        assert isinstance(answer, ExpiryStatementsResponse)
         return answer.statements[0]
 
-    def end(self, statement: bytes, host: int = 1) -> Change | Refused:
+    def end(self, statement: bytes, host: int = 1) -> Change | ErrorResponse:
         """Ask a module to remove expired material."""
         answer = self.domain.hosts[host].call(EndDue(self.record.head, {}, statement))
-        if isinstance(answer, Refused):
+        if isinstance(answer, ErrorResponse):
             return answer
-        assert isinstance(answer, DueEnded)
+        assert isinstance(answer, ScheduledDeletionResponse)
         return answer.change
 
     def rewrap(self) -> RewrappedKey:
         """Rewrap the key at the first module, and store it."""
         peer = self.domain.hosts[0].peer()
-        assert isinstance(peer.attach(self.domain.session("carrier"), self.domain.randomness.token(16)), Attached)
-        answer = peer.exchange(peer.connection.seal(encode_rewrap((RestingKey(self.record.head, self.record.tokens),))))
+        assert isinstance(peer.attach(self.domain.session("carrier"), self.domain.randomness.token(16)), AttachResponse)
+        answer = peer.exchange(
+            peer.connection.seal(encode_rewrap_request((WrappedKeyRecord(self.record.head, self.record.tokens),)))
+        )
         assert isinstance(answer, bytes), answer
-        (outcome,) = decode_rewrapped(answer).outcomes
+        (outcome,) = decode_rewrap_response(answer).outcomes
         if outcome.change is not None:
             self.front_ends[0].apply(Change((outcome.change,)))
         return outcome
@@ -202,7 +216,7 @@ def test_a_ciphertext_from_elsewhere_decrypts(importing: Importing) -> None:
 def test_an_import_token_expires_with_its_domain_key(importing: Importing) -> None:
     """It works under an older active domain key, but not under a retired one."""
     sent = importing.wrapped() | FOREVER
-    old = importing.domain.state.newest
+    old = importing.domain.state.newest_key_id
     importing.change(AddDomainKey())
     importing.answer("ImportKeyMaterial", sent, 1)
     importing.rewrap()
@@ -252,13 +266,13 @@ def test_a_retried_import_does_not_check_the_rsa_key_again(
 ) -> None:
     """The check can take longer than the front end waits."""
     checked: list[str] = []
-    check = private_keys.check
+    check = private_keys.validate_material
 
     def counted(spec: str, material: bytes) -> None:
         checked.append(spec)
         check(spec, material)
 
-    monkeypatch.setattr(private_keys, "check", counted)
+    monkeypatch.setattr(private_keys, "validate_material", counted)
     made = {"Origin": "EXTERNAL", "KeySpec": "RSA_3072", "KeyUsage": "SIGN_VERIFY"}
     importing.key = KeyId(importing.front_ends[0].answer("CreateKey", made)["KeyMetadata"]["KeyId"])
     sent = importing.wrapped(private_key(), HYBRID_256) | FOREVER
@@ -269,7 +283,7 @@ def test_a_retried_import_does_not_check_the_rsa_key_again(
 
 def test_no_secret_outlives_the_import(importing: Importing) -> None:
     """All memory of the arena is returned and wiped, also after a failed import."""
-    arena = memory()
+    arena = get_arena()
     sent = importing.wrapped() | FOREVER
     importing.answer("ImportKeyMaterial", sent, 1)
     several = (
@@ -307,8 +321,8 @@ def test_two_members_remove_expired_material(importing: Importing) -> None:
     after = importing.key_metadata()
     assert importing.record.tokens == {}
     assert (after.generation, after.shredded, after.recent) == (before.generation + 1, 0, before.recent)
-    assert (after.newest.material_id, after.newest.expires) == (before.newest.material_id, 0)
-    assert after.newest.removed_from == importing.domain.state.newest
+    assert (after.newest_version.material_id, after.newest_version.expires) == (before.newest_version.material_id, 0)
+    assert after.newest_version.removed_from == importing.domain.state.newest_key_id
     assert importing.due(0) == b""
     assert importing.answer("DescribeKey", {})["KeyMetadata"]["KeyState"] == "PendingImport"
     importing.put()
@@ -322,11 +336,11 @@ def test_one_clock_alone_removes_no_material(importing: Importing) -> None:
     early = importing.due(0)
     for statement in (b"", importing.due(1)):
         refused = importing.end(statement)
-        assert isinstance(refused, Refused)
+        assert isinstance(refused, ErrorResponse)
         assert refused.number == NotAgreed.number
     importing.domain.clock.time -= 1
     refused = importing.end(early)
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, ErrorResponse)
     assert refused.number == EndNotDue.number
 
 
@@ -353,8 +367,8 @@ def test_versions_and_pending_material_are_rewrapped(importing: Importing) -> No
     outcome = importing.rewrap()
     assert outcome.change is not None
     assert sorted(token.version for token in outcome.change.tokens) == [0, 1]
-    newest = importing.domain.state.newest
-    assert {named_domain_key(token) for token in importing.record.tokens.values()} == {newest}
+    newest = importing.domain.state.newest_key_id
+    assert {read_domain_key_id(token) for token in importing.record.tokens.values()} == {newest}
     importing.answer("RotateKeyOnDemand", {})
     assert importing.decrypts(blob)
     assert importing.decrypts(importing.encrypt())
@@ -372,12 +386,12 @@ def test_shredding_remembers_the_first_domain_key_of_pending_material(importing:
     """Copies of its token may exist."""
     importing.put()
     importing.put(SECOND, ImportType="NEW_KEY_MATERIAL", **FOREVER)
-    old = importing.domain.state.newest
+    old = importing.domain.state.newest_key_id
     importing.change(AddDomainKey())
     importing.answer("RotateKeyOnDemand", {})
-    newest = importing.key_metadata().newest
+    newest = importing.key_metadata().newest_version
     assert newest.domain_key == old
-    assert named_domain_key(importing.record.tokens[2]) == importing.domain.state.newest
+    assert read_domain_key_id(importing.record.tokens[2]) == importing.domain.state.newest_key_id
 
 
 def test_shredding_awaits_the_domain_keys_of_removed_material(importing: Importing) -> None:
@@ -392,7 +406,7 @@ def test_shredding_awaits_the_domain_keys_of_removed_material(importing: Importi
     assert told["AwaitedDomainKeys"] == sorted(one.id.hex() for one in between)
     (material,) = told["Materials"]
     assert material["DomainKeyId"] == between[-1].id.hex()
-    assert material["KeyMaterialId"] == importing.key_metadata().newest.material_id.hex()
+    assert material["KeyMaterialId"] == importing.key_metadata().newest_version.material_id.hex()
 
 
 @pytest.mark.parametrize("how", ["deleted", "expired"])
@@ -426,14 +440,14 @@ def test_metadata_keeps_the_form_that_earlier_versions_read(importing: Importing
     assert pending is not None
     delete = {"KeyMaterialId": pending.material_id.hex()}
     importing.vault.permitted_level = PermittedLevel()
-    assert importing.single("DeleteImportedKeyMaterial", delete).code == NOT_READY
-    importing.vault.permitted_level.use(1)
+    assert importing.single("DeleteImportedKeyMaterial", delete).code == NOT_READY_CODE
+    importing.vault.permitted_level.raise_to(1)
     refused = importing.single("DeleteImportedKeyMaterial", delete)
     assert refused.code == "UnsupportedOperationException"
     assert "keystead upgrade finish" in str(refused.message)
     importing.answer("UpdateKeyDescription", {"Description": "still the first form"})
     assert importing.key_metadata().format == 1
-    importing.vault.permitted_level.use(2)
+    importing.vault.permitted_level.raise_to(2)
     importing.answer("DeleteImportedKeyMaterial", delete)
     assert importing.key_metadata().format == 2
     importing.vault.permitted_level = PermittedLevel()  # the stored form proves that the level was raised

@@ -7,14 +7,20 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.keys.ending import CODEC
-from keystead.core.keys.metadata import GRAIN, KeyMetadata, decode
-from keystead.core.keys.record import ALIASES, Change, KeyRecord
+from keystead.core.keys.metadata import LAST_USED_RESOLUTION_MS, KeyMetadata, decode_metadata
+from keystead.core.keys.record import ALIASES_ATTACHMENT, Change, KeyRecord
+from keystead.core.keys.scheduled_deletion import DUE_STATEMENT_CODEC
 from keystead.core.protocols.aws_json.extension import PUT_SHREDDING_RULE
-from keystead.core.protocols.module_session.messages import AttestDue, DueAttested, DueEnded, EndDue, Refused
+from keystead.core.protocols.module_session.messages import (
+    AttestDue,
+    EndDue,
+    ErrorResponse,
+    ExpiryStatementsResponse,
+    ScheduledDeletionResponse,
+)
 from keystead.errors import EndNotDue, FormatError, NotAgreed, RecordError, Refusal, SignatureError
 from keystead.identifiers import KeyId
-from tests.simulators.modules import SHREDDABLE, FrontEnd, ModuleDomain
+from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd, ModuleDomain
 
 WEEK = 7 * 86_400_000
 
@@ -46,29 +52,29 @@ class Scheduled:
 
     def key_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
-        return decode(self.domain.hosts[0].module.vault.open_head(self.record.head))
+        return decode_metadata(self.domain.hosts[0].module.vault.open_head(self.record.head))
 
     def statement(self, host: int = 0) -> bytes:
         """Return a module's statement on the key."""
         answer = self.domain.hosts[host].call(AttestDue((self.record.head,)))
-        assert isinstance(answer, DueAttested)
+        assert isinstance(answer, ExpiryStatementsResponse)
         (statement,) = answer.statements
         return statement
 
-    def end(self, statement: bytes, host: int = 1, **changed: Any) -> Change | Refused:
+    def end(self, statement: bytes, host: int = 1, **changed: Any) -> Change | ErrorResponse:
         """Ask a module to end the key."""
-        attachments = {ALIASES: self.record.attachments[ALIASES]}
+        attachments = {ALIASES_ATTACHMENT: self.record.attachments[ALIASES_ATTACHMENT]}
         request = replace(EndDue(self.record.head, attachments, statement), **changed)
         answer = self.domain.hosts[host].call(request)
-        if isinstance(answer, Refused):
+        if isinstance(answer, ErrorResponse):
             return answer
-        assert isinstance(answer, DueEnded)
+        assert isinstance(answer, ScheduledDeletionResponse)
         return answer.change
 
     def refuses(self, error: type[Refusal], statement: bytes, host: int = 1, **changed: Any) -> bool:
         """Whether the module refuses with this error."""
         answer = self.end(statement, host, **changed)
-        return isinstance(answer, Refused) and answer.number == error.number
+        return isinstance(answer, ErrorResponse) and answer.number == error.number
 
 
 @pytest.fixture
@@ -95,7 +101,7 @@ def test_two_members_end_a_key_whose_deletion_is_due(due: Scheduled) -> None:
         0,
         before.generation + 1,
     )
-    assert after.aliases == b"" == due.record.attachments[ALIASES]
+    assert after.aliases == b"" == due.record.attachments[ALIASES_ATTACHMENT]
     assert (after.versions, after.policy, after.recent) == (before.versions, before.policy, before.recent)
     assert due.statement() == b""
     assert due.refuses(EndNotDue, b"")
@@ -131,26 +137,26 @@ def test_a_statement_is_valid_for_one_state_of_a_key(due: Scheduled) -> None:
     assert due.refuses(SignatureError, statement[:-1] + bytes((statement[-1] ^ 1,)))
     assert due.refuses(RecordError, statement, attachments={})
     assert due.refuses(RecordError, statement, head=due.record.head[:-1])
-    given = CODEC.decode(statement)
+    given = DUE_STATEMENT_CODEC.decode(statement)
     for other in (replace(given, head=bytes(32)), replace(given, member=bytes(16)), replace(given, domain=bytes(32))):
-        assert due.refuses(NotAgreed, CODEC.encode(other))
-    assert due.refuses(SignatureError, CODEC.encode(replace(given, due=given.due - 1)))
+        assert due.refuses(NotAgreed, DUE_STATEMENT_CODEC.encode(other))
+    assert due.refuses(SignatureError, DUE_STATEMENT_CODEC.encode(replace(given, due=given.due - 1)))
 
 
 def test_two_members_end_a_key_by_its_rule() -> None:
     """At the age that its rule says. A key that was used meanwhile does not count as unused."""
     scheduled = Scheduled()
     scheduled.do("CancelKeyDeletion", KeyId=scheduled.key)
-    scheduled.do("PutKeyPolicy", KeyId=scheduled.key, Policy=SHREDDABLE)
+    scheduled.do("PutKeyPolicy", KeyId=scheduled.key, Policy=SHREDDABLE_POLICY)
     scheduled.do("EnableKey", KeyId=scheduled.key)
     scheduled.do(PUT_SHREDDING_RULE, KeyId=scheduled.key, UnusedInDays=7)
     unused = scheduled.record
-    scheduled.domain.clock.time += GRAIN
+    scheduled.domain.clock.time += LAST_USED_RESOLUTION_MS
     scheduled.begin_session()
     scheduled.do("Encrypt", KeyId=scheduled.key, Plaintext="AA==")
     scheduled.domain.clock.time += WEEK
     assert scheduled.statement() == b""
-    scheduled.domain.clock.time += GRAIN
+    scheduled.domain.clock.time += LAST_USED_RESOLUTION_MS
     statement = scheduled.statement()
     assert scheduled.refuses(NotAgreed, statement, head=unused.head)
     change = scheduled.end(statement)
@@ -172,4 +178,4 @@ def test_ending_a_key_seals_it_under_the_newest_domain_key(due: Scheduled) -> No
     due.domain.change(AddDomainKey())
     change = due.end(due.statement())
     assert isinstance(change, Change)
-    assert change.keys[0].head_domain_key == due.domain.state.newest
+    assert change.keys[0].head_domain_key == due.domain.state.newest_key_id

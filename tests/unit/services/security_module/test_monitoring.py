@@ -2,13 +2,13 @@
 
 from msgspec import structs
 
-from keystead.core.keys.record import POLICY
-from keystead.core.protocols.monitoring import Report
-from keystead.services.security_module.monitoring import report
+from keystead.core.keys.record import POLICY_ATTACHMENT
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.services.security_module.monitoring import build_report
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
 
 
-def values(found: Report) -> dict[tuple[str, ...], float]:
+def values(found: MonitoringReport) -> dict[tuple[str, ...], float]:
     """Return the value of each sample by metric and labels."""
     return {(sample.metric.removeprefix("keystead_"), *sample.labels): sample.value for sample in found.samples}
 
@@ -20,11 +20,11 @@ def test_a_module_reports_what_it_did_and_refused() -> None:
     key = front_end.create()
     request, record = {"KeyId": key, "Plaintext": "AAAA"}, front_end.records[key]
     front_end.answer("Encrypt", request, record)
-    altered = structs.replace(record, attachments={**record.attachments, POLICY: b"{}"})
+    altered = structs.replace(record, attachments={**record.attachments, POLICY_ATTACHMENT: b"{}"})
     body = f'{{"KeyId":"{key}","Plaintext":"AAAA"}}'.encode()
     assert front_end.submit(front_end.item("Encrypt", body, altered))[0].code == "KMSInternalException"
     module.sign_trail()
-    found = report(module)
+    found = build_report(module)
     measured = values(found)
     assert found.problem == ""
     assert (measured["module_requests_total", "CreateKey"], measured["module_requests_total", "Encrypt"]) == (1, 2)
@@ -39,4 +39,4 @@ def test_a_module_reports_what_it_did_and_refused() -> None:
 def test_a_module_that_is_no_member_is_not_ready() -> None:
     """It runs, and waits to be added to its domain."""
     waiting = ModuleHost("module-3", ModuleDomain(2).with_key(), 1)
-    assert "not an active member" in report(waiting.module).problem
+    assert "not an active member" in build_report(waiting.module).problem

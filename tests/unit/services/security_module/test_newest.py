@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.work import OUTDATED
+from keystead.core.protocols.module_session.work import OUTDATED_CODE
 from keystead.errors import ServiceError
 from keystead.identifiers import KeyId
 from keystead.services.security_module.requests import records as newest
-from keystead.services.security_module.requests.records import ROLLBACK_GRACE, UNCONFIRMED_CHANGE_MS, RollbackGuard
+from keystead.services.security_module.requests.records import ROLLBACK_GRACE_MS, UNCONFIRMED_CHANGE_MS, RollbackGuard
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
 from tests.unit.core.keys.test_metadata import METADATA
 
@@ -43,8 +43,8 @@ class Owner:
     def altered(self, host: int = 0) -> int:
         """Return the module's count of altered records."""
         answer = self.domain.hosts[host].call(messages.ReadAlarm())
-        assert isinstance(answer, messages.Alarm)
-        return answer.altered
+        assert isinstance(answer, messages.TamperAlarmResponse)
+        return answer.tampered_record_count
 
 
 def test_a_recently_replaced_record_is_requested_again() -> None:
@@ -52,7 +52,7 @@ def test_a_recently_replaced_record_is_requested_again() -> None:
     owner = Owner()
     owner.front_end.show(owner.record.head)
     size = sum(map(len, owner.domain.hosts[0].log.files.values()))
-    assert owner.encrypted(owner.enabled) == OUTDATED
+    assert owner.encrypted(owner.enabled) == OUTDATED_CODE
     assert sum(map(len, owner.domain.hosts[0].log.files.values())) == size
     assert owner.altered() == 0
 
@@ -63,7 +63,7 @@ def test_a_record_that_was_replaced_long_ago_raises_an_alarm() -> None:
     owner.front_end.show(owner.record.head)
     for _ in range(2):
         assert owner.encrypted(owner.record) == "DisabledException"
-        owner.domain.clock.time += ROLLBACK_GRACE // 2 + 1
+        owner.domain.clock.time += ROLLBACK_GRACE_MS // 2 + 1
     assert owner.encrypted(owner.enabled) == INTERNAL
     assert owner.altered() == 1
 
@@ -72,7 +72,7 @@ def test_a_change_that_was_never_committed_does_not_block_the_stored_record() ->
     """A primary that is cut off shows a change whose commit timed out, and the next primary does not have it."""
     owner = Owner()
     assert owner.encrypted(owner.record) == "DisabledException"
-    owner.domain.clock.time += 2 * ROLLBACK_GRACE
+    owner.domain.clock.time += 2 * ROLLBACK_GRACE_MS
     assert owner.encrypted(owner.enabled) == ""
     assert owner.altered() == 0
 
@@ -84,7 +84,7 @@ def test_a_record_that_is_still_stored_long_after_its_change_counts_without_an_a
     owner.domain.clock.time += 2 * UNCONFIRMED_CHANGE_MS
     owner.front_end = FrontEnd(owner.domain)
     assert owner.encrypted(disabled) == "DisabledException"
-    assert owner.encrypted(owner.enabled) == OUTDATED
+    assert owner.encrypted(owner.enabled) == OUTDATED_CODE
 
 
 def test_a_page_lists_keys_that_changed_since_it_was_read() -> None:
@@ -97,9 +97,9 @@ def test_a_page_lists_keys_that_changed_since_it_was_read() -> None:
         owner.front_end.item("ListKeys", b"{}", *page), owner.front_end.item("Encrypt", owner.body, owner.enabled)
     )
     assert [one["KeyId"] for one in json.loads(bytes(listing.body))["Keys"]] == keys
-    assert encryption.code == OUTDATED
+    assert encryption.code == OUTDATED_CODE
     described = owner.front_end.single("DescribeKey", json.dumps({"KeyId": owner.key}).encode(), owner.enabled)
-    assert described.code == OUTDATED
+    assert described.code == OUTDATED_CODE
 
 
 def test_modules_remember_records_that_they_have_seen() -> None:
@@ -108,7 +108,7 @@ def test_modules_remember_records_that_they_have_seen() -> None:
     assert owner.encrypted(owner.enabled, host=1) == ""
     FrontEnd(owner.domain, 1).show(owner.record.head, owner.enabled.head, b"no head")
     assert owner.altered(host=1) == 0
-    assert owner.encrypted(owner.enabled, host=1) == OUTDATED
+    assert owner.encrypted(owner.enabled, host=1) == OUTDATED_CODE
 
 
 def test_an_outdated_key_is_not_rotated() -> None:
@@ -122,11 +122,11 @@ def test_an_outdated_key_is_not_rotated() -> None:
     assert not owner.front_end.single("DisableKey", body, enabled).code
     owner.domain.clock.time += 400 * DAY
     rotated = host.call(messages.RotateDue((enabled.head,)))
-    assert isinstance(rotated, messages.DueRotated)
+    assert isinstance(rotated, messages.ScheduledRotationResponse)
     assert rotated.changes[0] is not None
     FrontEnd(owner.domain).show(owner.front_end.records[due].head)
     rotated = host.call(messages.RotateDue((enabled.head,)))
-    assert isinstance(rotated, messages.DueRotated)
+    assert isinstance(rotated, messages.ScheduledRotationResponse)
     assert rotated.changes == (None,)
 
 
@@ -142,38 +142,38 @@ def test_an_outdated_key_is_not_deleted() -> None:
     (statement,) = _attested(witness, scheduled)
     assert statement
     ending = messages.EndDue(scheduled.head, {}, statement)
-    assert isinstance(other.call(ending), messages.DueEnded)
+    assert isinstance(other.call(ending), messages.ScheduledDeletionResponse)
     for host in range(2):
         FrontEnd(owner.domain, host).show(owner.record.head)
-    assert isinstance(other.call(ending), messages.Refused)
+    assert isinstance(other.call(ending), messages.ErrorResponse)
     assert _attested(witness, scheduled) == (b"",)
 
 
 def test_a_sweep_does_not_evict_keys_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
     """The coordinator's sweep shows every key."""
-    monkeypatch.setattr(newest, "MAX_GENERATIONS", 1)
+    monkeypatch.setattr(newest, "MAX_TRACKED_KEYS", 1)
     owner = Owner()
     host = owner.domain.hosts[0]
     other = owner.front_end.create()
     owner.front_end.show(owner.record.head)
-    owner.domain.clock.time += ROLLBACK_GRACE // 2
+    owner.domain.clock.time += ROLLBACK_GRACE_MS // 2
     for request in (messages.AttestDue, messages.RotateDue):
         host.call(request((owner.front_end.records[other].head,)))
-    assert owner.encrypted(owner.enabled) == OUTDATED
+    assert owner.encrypted(owner.enabled) == OUTDATED_CODE
 
 
 def _attested(host: ModuleHost, record: KeyRecord) -> tuple[bytes, ...]:
     answer = host.call(messages.AttestDue((record.head,)))
-    assert isinstance(answer, messages.DueAttested)
+    assert isinstance(answer, messages.ExpiryStatementsResponse)
     return answer.statements
 
 
 def test_the_least_recently_seen_key_is_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     """So memory use is bounded."""
-    monkeypatch.setattr(newest, "MAX_GENERATIONS", 2)
+    monkeypatch.setattr(newest, "MAX_TRACKED_KEYS", 2)
     known = RollbackGuard()
     for key in ("used", "unused", "used", "new"):
         known.check(replace(METADATA, key_id=KeyId(key), generation=2), 0, is_committed=True)
     known.check(replace(METADATA, key_id=KeyId("unused"), generation=1), 0, is_committed=True)
-    with pytest.raises(ServiceError, match=OUTDATED):
+    with pytest.raises(ServiceError, match=OUTDATED_CODE):
         known.check(replace(METADATA, key_id=KeyId("new"), generation=1), 0)

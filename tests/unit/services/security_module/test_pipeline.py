@@ -12,12 +12,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.core.domain.change_request import RemoveOperator
-from keystead.core.keys.record import PUBLIC_KEY, KeyRecord
+from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, KeyRecord
 from keystead.core.operations.context import OperationResult
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.messages import Alarm, ReadAlarm
-from keystead.core.protocols.module_session.work import Item, Outcome
-from keystead.core.protocols.proof import LIFETIME, encoded, standing_of, standing_part
+from keystead.core.protocols.module_session.messages import ReadAlarm, TamperAlarmResponse
+from keystead.core.protocols.module_session.work import Outcome, WorkItem
+from keystead.core.protocols.proof import (
+    PROOF_LIFETIME_MS,
+    decode_shared_claims,
+    encode_shared_claims,
+    get_encoded_shared_claims,
+)
 from keystead.errors import DeviceUnavailable, FormatError, KeysteadError
 from keystead.identifiers import KeyId, key_arn
 from keystead.primitives.digest import sha256
@@ -62,10 +67,10 @@ class Service:
         """Return the types of logged refusals."""
         return [event["kind"] for event in self.domain.hosts[0].event_log.events("items refused")]
 
-    def alarm(self) -> Alarm:
+    def alarm(self) -> TamperAlarmResponse:
         """Return the module's report of altered records."""
         answer = self.domain.hosts[0].peer().call(ReadAlarm())
-        assert isinstance(answer, Alarm)
+        assert isinstance(answer, TamperAlarmResponse)
         return answer
 
 
@@ -111,7 +116,7 @@ def test_a_copy_of_the_repository_decrypts_nothing(service: Service) -> None:
     attacker.take_records([service.record])
     attacker.attack()
     assert attacker.decrypts(sealed) is None
-    (domain_key,) = service.domain.hosts[0].module.membership.current.keys.values()
+    (domain_key,) = service.domain.hosts[0].module.membership.installed_domain.keys.values()
     attacker.keys.add(bytes(domain_key.view))
     attacker.attack()
     assert attacker.materials.keys() == {service.key}
@@ -145,52 +150,52 @@ def test_an_account_s_policy_applies_to_the_next_request(service: Service) -> No
     assert "because no service control policy allows the kms:Encrypt action" in str(outcomes[2].message)
 
 
-def _expired(service: Service) -> Item:
+def _expired(service: Service) -> WorkItem:
     item = service.front_end.item("Encrypt", service.body, service.record)
-    service.domain.clock.time += LIFETIME
+    service.domain.clock.time += PROOF_LIFETIME_MS
     return item
 
 
-def _forged(service: Service, action: str = "Encrypt", body: bytes = b"") -> Item:
+def _forged(service: Service, action: str = "Encrypt", body: bytes = b"") -> WorkItem:
     body = body or service.body
     proof = ClaimsProver(bytes(32)).prove(service.front_end.claims(action, body))
-    return Item(proof, body, (service.record,))
+    return WorkItem(proof, body, (service.record,))
 
 
-def _other_audience(service: Service) -> Item:
+def _other_audience(service: Service) -> WorkItem:
     audience = service.domain.operators["other-front-end"].id
     return service.front_end.item("Encrypt", service.body, service.record, audience=audience)
 
 
-def _other_body(service: Service) -> Item:
+def _other_body(service: Service) -> WorkItem:
     item = service.front_end.item("Encrypt", service.body, service.record)
     return msgspec.structs.replace(item, body=service.body.replace(b'"Plaintext"', b'"Plaintext" '))
 
 
-def _swapped_record(service: Service) -> Item:
+def _swapped_record(service: Service) -> WorkItem:
     return service.front_end.item("Encrypt", service.body, service.front_end.records[service.other])
 
 
-def _swapped_token(service: Service) -> Item:
+def _swapped_token(service: Service) -> WorkItem:
     other = service.front_end.records[service.other]
     return service.front_end.item("Encrypt", service.body, msgspec.structs.replace(service.record, tokens=other.tokens))
 
 
-def _changed_head(service: Service) -> Item:
+def _changed_head(service: Service) -> WorkItem:
     head = service.record.head
     return service.front_end.item(
         "Encrypt", service.body, msgspec.structs.replace(service.record, head=head[:-1] + bytes((head[-1] ^ 1,)))
     )
 
 
-def _changed_policy(service: Service) -> Item:
+def _changed_policy(service: Service) -> WorkItem:
     attachments = service.record.attachments | {"policy": b"{}"}
     return service.front_end.item(
         "Encrypt", service.body, msgspec.structs.replace(service.record, attachments=attachments)
     )
 
 
-def _swapped_public_key(service: Service) -> Item:
+def _swapped_public_key(service: Service) -> WorkItem:
     """Verify a signature of another key with that key's public key."""
     front_end = service.front_end
     mine, other = (front_end.create(KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY") for _ in range(2))
@@ -198,39 +203,41 @@ def _swapped_public_key(service: Service) -> Item:
     signed = front_end.answer("Sign", {"KeyId": other} | message, front_end.records[other])
     body = json.dumps({"KeyId": mine, "Signature": signed["Signature"]} | message).encode()
     record = front_end.records[mine]
-    attachments = record.attachments | {PUBLIC_KEY: front_end.records[other].attachments[PUBLIC_KEY]}
+    attachments = record.attachments | {
+        PUBLIC_KEY_ATTACHMENT: front_end.records[other].attachments[PUBLIC_KEY_ATTACHMENT]
+    }
     return front_end.item("Verify", body, msgspec.structs.replace(record, attachments=attachments))
 
 
-def _no_policy(service: Service) -> Item:
+def _no_policy(service: Service) -> WorkItem:
     return service.front_end.item("Encrypt", service.body, msgspec.structs.replace(service.record, attachments={}))
 
 
-def _no_token(service: Service) -> Item:
+def _no_token(service: Service) -> WorkItem:
     return service.front_end.item("Encrypt", service.body, msgspec.structs.replace(service.record, tokens={}))
 
 
-def _no_record(service: Service) -> Item:
+def _no_record(service: Service) -> WorkItem:
     return service.front_end.item("Encrypt", service.body)
 
 
-def _record_too_many(service: Service) -> Item:
+def _record_too_many(service: Service) -> WorkItem:
     return service.front_end.item("Encrypt", service.body, service.record, service.front_end.records[service.other])
 
 
-def _strange_principal(service: Service) -> Item:
+def _strange_principal(service: Service) -> WorkItem:
     return service.front_end.item("Encrypt", service.body, service.record, principal="nobody")
 
 
-def _without_account_policies(service: Service) -> Item:
+def _without_account_policies(service: Service) -> WorkItem:
     policy = '{"Statement": {"Effect": "Deny", "Action": "*", "Resource": "*"}}'
     item = service.front_end.item("Encrypt", service.body, service.record, account_policies=(policy,))
-    standing = standing_part(item.proof)
-    unlimited = encoded(msgspec.structs.replace(standing_of(standing), account_policies=()))
+    standing = get_encoded_shared_claims(item.proof)
+    unlimited = encode_shared_claims(msgspec.structs.replace(decode_shared_claims(standing), account_policies=()))
     return msgspec.structs.replace(item, proof=item.proof.replace(standing, unlimited))
 
 
-HOSTILE: dict[str, tuple[Callable[[Service], Item], str]] = {
+HOSTILE: dict[str, tuple[Callable[[Service], WorkItem], str]] = {
     "expired proof": (_expired, "ProofExpired"),
     "forged proof": (_forged, "ProofForged"),
     "proof without the account's policies": (_without_account_policies, "ProofForged"),
@@ -260,7 +267,7 @@ def test_a_malicious_request_fails_alone(name: str, service: Service) -> None:
     assert outcomes[1] == Outcome(sha256(hostile.body), INTERNAL, None, b"")
     assert service.refusals() == [kind]
     alarm = service.alarm()
-    assert (alarm.altered, bool(alarm.reason)) == ((1, True) if kind == "RecordError" else (0, False))
+    assert (alarm.tampered_record_count, bool(alarm.reason)) == ((1, True) if kind == "RecordError" else (0, False))
 
 
 def test_a_moved_alias_raises_no_alarm(service: Service) -> None:
@@ -270,7 +277,7 @@ def test_a_moved_alias_raises_no_alarm(service: Service) -> None:
     )
     assert service.front_end.submit(item)[0].code == INTERNAL
     assert service.refusals() == ["AliasMoved"]
-    assert service.alarm().altered == 0
+    assert service.alarm().tampered_record_count == 0
 
 
 def test_only_the_proven_action_is_executed(service: Service) -> None:
@@ -361,8 +368,8 @@ def test_a_replayed_change_is_refused(service: Service) -> None:
     body = json.dumps({"KeyId": service.key, "Description": "once"}).encode()
     claims = service.front_end.claims("UpdateKeyDescription", body)
     proof = service.front_end.prover.prove(claims)
-    assert service.front_end.submit(Item(proof, body, (service.record,)))[0].code == ""
-    assert service.front_end.submit(Item(proof, body, (service.record,)))[0].code == INTERNAL
+    assert service.front_end.submit(WorkItem(proof, body, (service.record,)))[0].code == ""
+    assert service.front_end.submit(WorkItem(proof, body, (service.record,)))[0].code == INTERNAL
     assert service.refusals() == ["ProofReplayed"]
 
 
@@ -375,7 +382,7 @@ def test_an_unexpected_error_fails_one_request(service: Service) -> None:
     def fail(size: int) -> bytearray:
         raise Broken(SECRET.decode())
 
-    service.domain.hosts[0].module.vault.generate = fail  # type: ignore[method-assign]
+    service.domain.hosts[0].module.vault.generate_random = fail  # type: ignore[method-assign]
     body = json.dumps({"KeyId": service.key, "KeySpec": "AES_256"}).encode()
     good = service.front_end.item("Encrypt", service.body, service.record)
     outcomes = service.front_end.submit(service.front_end.item("GenerateDataKey", body, service.record), good)
@@ -435,7 +442,7 @@ def test_a_cached_record_is_useless_without_its_domain_key(service: Service) -> 
     """Its key token does not open."""
     record = service.record
     assert service.front_end.single("Encrypt", service.body, record).code == ""
-    service.domain.hosts[0].module.domain_keys.hold({}, None, frozenset())
+    service.domain.hosts[0].module.domain_keys.replace_keys({}, None, frozenset())
     assert service.front_end.single("Encrypt", service.body, record).code == INTERNAL
     body = json.dumps({"KeyId": service.key, "Description": "new"}).encode()
     assert service.front_end.single("UpdateKeyDescription", body, record).code == INTERNAL
@@ -485,7 +492,7 @@ def test_a_private_key_is_prepared_once_per_frame(service: Service, monkeypatch:
 def test_answers_of_a_frame_that_fails_are_wiped(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the device with the keys is lost, another module executes the frame. The plaintext must not stay in this."""
     answers: list[Outcome] = []
-    encode = stages.encode_answer
+    encode = stages.encode_response
 
     def encode_one(request: bytes, done: OperationResult) -> Outcome:
         if answers:
@@ -493,7 +500,7 @@ def test_answers_of_a_frame_that_fails_are_wiped(service: Service, monkeypatch: 
         answers.append(encode(request, done))
         return answers[0]
 
-    monkeypatch.setattr("keystead.services.security_module.requests.frame.encode_answer", encode_one)
+    monkeypatch.setattr("keystead.services.security_module.requests.frame.encode_response", encode_one)
     body = json.dumps({"KeyId": service.key, "KeySpec": "AES_256"}).encode()
     item = service.front_end.item("GenerateDataKey", body, service.record)
     with pytest.raises(AssertionError):
@@ -508,10 +515,10 @@ def test_arbitrary_content_is_refused_or_fails_alone(content: bytes, garbage: by
     executor = SHARED.domain.hosts[0].module.executor
     audience, now = SHARED.session.operator, SHARED.domain.clock.now()
     with pytest.raises(FormatError):
-        executor.work(b"\x01" + content, audience, now)
+        executor.execute_frame(b"\x01" + content, audience, now)
     record = KeyRecord(garbage, {1: garbage}, {"policy": garbage})
     items = (
-        Item(garbage, garbage, (record,)),
+        WorkItem(garbage, garbage, (record,)),
         SHARED.item("Encrypt", garbage, record),
         SHARED.item("Encrypt", SHARED_BODY, record),
     )

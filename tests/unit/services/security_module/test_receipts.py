@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RemoveMember, RetireDomainKey
 from keystead.core.keys import receipt as receipts
-from keystead.core.keys.metadata import MultiRegion, decode, encode
+from keystead.core.keys.metadata import MultiRegion, decode_metadata, encode_metadata
 from keystead.core.keys.receipt import ReceiptBody
-from keystead.core.keys.record import merged
-from keystead.core.protocols.module_session.messages import ReceiptSigned
+from keystead.core.keys.record import apply_key_change
+from keystead.core.protocols.module_session.messages import ReceiptResponse
 from keystead.errors import (
     NotPermitted,
     NotShredded,
@@ -24,10 +24,10 @@ from keystead.errors import (
 from keystead.identifiers import KeyId, Region
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
-from tests.simulators.importing import OAEP_256, wrap
+from tests.simulators.key_import import OAEP_256, wrap_key_material
 from tests.simulators.memory_root_slots import MemorySlotDomain
-from tests.simulators.modules import SHREDDABLE, FrontEnd, ModuleDomain
-from tests.simulators.shredded_key import ShreddedKey, receipt_of, signed, states_of
+from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd, ModuleDomain
+from tests.simulators.shredded_key import ShreddedKey, collect_receipt, request_receipt_signature, verify_domain_states
 from tests.simulators.simulated_host import SeededRandomness
 
 
@@ -42,7 +42,7 @@ def test_a_receipt_lists_the_key_and_every_holder(story: ShreddedKey) -> None:
     body = receipts.verify_receipt(story.receipt(), story.states())
     assert body.key_id == story.key
     assert [(one.version, [key.id for key in one.domain_keys]) for one in body.materials] == [(1, [story.old])]
-    assert body.outstanding == ()
+    assert body.outstanding_holders == ()
     assert [(one.slot.name, one.fate.name) for one in body.holders] == [("FILE", "RENEWED")] * 2
 
 
@@ -65,7 +65,7 @@ def test_no_byte_of_a_receipt_may_change(story: ShreddedKey) -> None:
         altered = encoded[:position] + bytes((encoded[position] ^ 1,)) + encoded[position + 1 :]
         with pytest.raises(Refusal):
             receipts.verify_receipt(altered, states)
-    receipt = receipts.CODEC.decode(encoded)
+    receipt = receipts.RECEIPT_CODEC.decode(encoded)
     with pytest.raises(SignatureError, match="every active member"):
         receipts.verify_receipt(receipts.encode_receipt(receipt.body, receipt.signatures[:1]), states)
     with pytest.raises(ReceiptRefused, match="not in the domain's verified history"):
@@ -77,7 +77,9 @@ LIES: dict[str, Callable[[ReceiptBody], dict[str, object]]] = {
     "no material, held by nobody": lambda _: {"materials": (), "holders": ()},
     "a domain key that was dropped later": lambda body: {
         "materials": tuple(
-            replace(one, domain_keys=tuple(replace(key, dropped=key.dropped + 1) for key in one.domain_keys))
+            replace(
+                one, domain_keys=tuple(replace(key, dropped_version=key.dropped_version + 1) for key in one.domain_keys)
+            )
             for one in body.materials
         )
     },
@@ -88,10 +90,12 @@ LIES: dict[str, Callable[[ReceiptBody], dict[str, object]]] = {
 @pytest.mark.parametrize("lie", LIES)
 def test_a_receipt_must_match_the_domain_s_history(story: ShreddedKey, lie: str) -> None:
     """Even if every member signed it."""
-    body = receipts.BODY_CODEC.decode(receipts.CODEC.decode(story.receipt()).body)
-    told = receipts.BODY_CODEC.encode(replace(body, **LIES[lie](body)))
+    body = receipts.RECEIPT_BODY_CODEC.decode(receipts.RECEIPT_CODEC.decode(story.receipt()).body)
+    told = receipts.RECEIPT_BODY_CODEC.encode(replace(body, **LIES[lie](body)))
     members = [host.module.identity for host in story.domain.hosts]
-    signed = receipts.encode_receipt(told, [receipts.sign_body(told, member.id, member.signing) for member in members])
+    signed = receipts.encode_receipt(
+        told, [receipts.sign_receipt_body(told, member.id, member.signing) for member in members]
+    )
     with pytest.raises(ReceiptRefused):
         receipts.verify_receipt(signed, story.states())
 
@@ -107,7 +111,7 @@ def test_there_is_no_receipt_for_an_active_key(story: ShreddedKey) -> None:
     key = living.create()
     record = living.records[key]
     asking = story.domain.keys["carrier"]
-    signature = asking.sign(receipts.NAMESPACE, sha256(record.head))
+    signature = asking.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head))
     answer = story.request_receipt(by=asking, head=record.head, tokens=record.tokens, signature=signature)
     assert isinstance(answer, NotShredded)
 
@@ -124,9 +128,11 @@ def test_there_is_no_receipt_for_an_active_key(story: ShreddedKey) -> None:
 def test_dropped_domain_keys_are_not_sufficient(story: ShreddedKey, fields: dict[str, object]) -> None:
     """The key must be marked, have had material, and have no replica that could restore it."""
     vault, asking = story.domain.hosts[0].module.vault, story.domain.keys["officer"]
-    head = vault.seal_head(encode(replace(decode(vault.open_head(story.record.head)), **fields))).head
+    head = vault.seal_head(encode_metadata(replace(decode_metadata(vault.open_head(story.record.head)), **fields))).head
     tokens = {} if "versions" in fields else story.record.tokens
-    answer = story.request_receipt(head=head, tokens=tokens, signature=asking.sign(receipts.NAMESPACE, sha256(head)))
+    answer = story.request_receipt(
+        head=head, tokens=tokens, signature=asking.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(head))
+    )
     assert isinstance(answer, NotShredded)
 
 
@@ -134,9 +140,9 @@ def test_there_is_no_receipt_for_a_replica_that_exists_again() -> None:
     """A module that has seen the new replica refuses the old record."""
     story = ShreddedKey().rotate()
     vault = story.domain.hosts[0].module.vault
-    ended = decode(vault.open_head(story.record.head))
-    anew = vault.seal_head(encode(replace(ended, generation=ended.generation + 1, shredded=0)))
-    assert isinstance(story.request_receipt(), ReceiptSigned)
+    ended = decode_metadata(vault.open_head(story.record.head))
+    anew = vault.seal_head(encode_metadata(replace(ended, generation=ended.generation + 1, shredded=0)))
+    assert isinstance(story.request_receipt(), ReceiptResponse)
     FrontEnd(story.domain).show(anew.head)
     assert isinstance(story.request_receipt(), RecordError)
 
@@ -144,40 +150,42 @@ def test_there_is_no_receipt_for_a_replica_that_exists_again() -> None:
 def test_a_receipt_names_who_can_open_a_recorded_import() -> None:
     """A module that left has the domain key of the import token, although the material was never stored under it."""
     domain = ModuleDomain(3).with_key()
-    customer, first = FrontEnd(domain), domain.state.newest
-    made = customer.answer("CreateKey", {"Origin": "EXTERNAL", "Policy": SHREDDABLE})
+    customer, first = FrontEnd(domain), domain.state.newest_key_id
+    made = customer.answer("CreateKey", {"Origin": "EXTERNAL", "Policy": SHREDDABLE_POLICY})
     key = KeyId(made["KeyMetadata"]["KeyId"])
     chosen = {"KeyId": key, "WrappingAlgorithm": OAEP_256, "WrappingKeySpec": "RSA_2048"}
     given = customer.answer("GetParametersForImport", chosen, customer.records[key])
     left = domain.hosts.pop().module
     domain.change(RemoveMember(left.identity.id))
     domain.change(AddDomainKey())
-    wrapped = wrap(b64decode(given["PublicKey"]), OAEP_256, bytes(32))
+    wrapped = wrap_key_material(b64decode(given["PublicKey"]), OAEP_256, bytes(32))
     sent = {"KeyId": key, "ImportToken": given["ImportToken"], "EncryptedKeyMaterial": b64encode(wrapped).decode()}
     forever = {"ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE"}
     customer.answer("ImportKeyMaterial", sent | forever, customer.records[key])
     customer.answer("Keystead.ShredKey", {"KeyId": key}, customer.records[key])
-    second = domain.state.newest
+    second = domain.state.newest_key_id
     domain.change(AddDomainKey())
     rewrapped = domain.rewrapped(customer.records[key]).change
     assert rewrapped is not None
-    record = merged(customer.records[key], rewrapped)
+    record = apply_key_change(customer.records[key], rewrapped)
     for old in (first, second):
-        assert isinstance(signed(domain, record), NotShredded)
+        assert isinstance(request_receipt_signature(domain, record), NotShredded)
         domain.change(RetireDomainKey(old))
-        domain.clock.time += domain.state.parameters.retirement
+        domain.clock.time += domain.state.parameters.retirement_ms
         domain.change(DropDomainKey(old, domain.offers(old), ()))
-    body = receipts.verify_receipt(receipt_of(domain, record), states_of(domain.genesis, domain.tokens))
-    assert [holder.module for holder in body.outstanding] == [left.identity.id]
+    body = receipts.verify_receipt(collect_receipt(domain, record), verify_domain_states(domain.genesis, domain.tokens))
+    assert [holder.module for holder in body.outstanding_holders] == [left.identity.id]
 
 
 def test_only_governors_and_the_coordinator_get_receipts(story: ShreddedKey) -> None:
     """A receipt names the owner of a key."""
-    assert isinstance(story.request_receipt(by=story.domain.keys["carrier"]), ReceiptSigned)
+    assert isinstance(story.request_receipt(by=story.domain.keys["carrier"]), ReceiptResponse)
     assert isinstance(story.request_receipt(by=story.domain.keys["front-end"]), NotPermitted)
     stranger = OperatorKey.generate(SeededRandomness(5, "stranger"), "stranger")
     assert isinstance(story.request_receipt(by=stranger), UnknownOperator)
-    assert isinstance(story.request_receipt(signature=stranger.sign(receipts.NAMESPACE, b"")), SignatureError)
+    assert isinstance(
+        story.request_receipt(signature=stranger.sign(receipts.RECEIPT_REQUEST_NAMESPACE, b"")), SignatureError
+    )
 
 
 def test_an_incomplete_record_gets_no_receipt(story: ShreddedKey) -> None:
@@ -186,5 +194,5 @@ def test_an_incomplete_record_gets_no_receipt(story: ShreddedKey) -> None:
     head = story.record.head
     asking = story.domain.keys["officer"]
     altered = head[:-1] + bytes((head[-1] ^ 1,))
-    signature = asking.sign(receipts.NAMESPACE, sha256(altered))
+    signature = asking.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(altered))
     assert isinstance(story.request_receipt(head=altered, signature=signature), RecordError)

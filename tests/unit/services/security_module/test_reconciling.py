@@ -4,19 +4,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import StoreKey, decode, encode
+from keystead.core.keys.metadata import BackingKey, decode_metadata, encode_metadata
 from keystead.core.protocols.aws_json.shapes import OriginType
-from keystead.core.protocols.key_store_requests import (
-    BINDING_STATUSES,
-    BindingStatus,
-    KeyBinding,
-    verified_request,
-)
+from keystead.core.protocols.key_store_requests import BINDING_STATUSES_CODEC, BindingStatus, KeyBinding, verify_request
 from keystead.core.protocols.module_session.messages import BoundKeysReport, ReportBoundKeys
-from keystead.core.protocols.signed import active_members
+from keystead.core.protocols.signed import get_active_member_keys
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
-PLACE: Final = StoreKey(store="cks-1", key="payments", cluster="")
+PLACE: Final = BackingKey(store="cks-1", key="payments", cluster="")
 
 
 class Tied:
@@ -27,20 +22,20 @@ class Tied:
         self.front_end = FrontEnd(self.domain)
         self.vault = self.domain.hosts[0].module.vault
 
-    def key(self, place: StoreKey | None = PLACE, *, shredded: int = 0) -> tuple[KeyBinding, bytes]:
+    def key(self, place: BackingKey | None = PLACE, *, shredded: int = 0) -> tuple[KeyBinding, bytes]:
         """Return what the key store service knows of a new key, and the sealed head, which may say something else."""
-        metadata = decode(self.vault.open_head(self.front_end.records[self.front_end.create()].head))
+        metadata = decode_metadata(self.vault.open_head(self.front_end.records[self.front_end.create()].head))
         origin: OriginType = "AWS_KMS" if place is None else "EXTERNAL_KEY_STORE"
-        changed = encode(replace(metadata, store=place, origin=origin, shredded=shredded))
+        changed = encode_metadata(replace(metadata, store=place, origin=origin, shredded=shredded))
         return KeyBinding(metadata.arn, PLACE.store, PLACE.key), self.vault.seal_head(changed).head
 
     def told(self, *keys: tuple[KeyBinding, bytes]) -> tuple[BindingStatus, ...]:
         """Return what the module tells, in an order that the key store service takes."""
         answer = self.domain.hosts[0].call(ReportBoundKeys(keys))
         assert isinstance(answer, BoundKeysReport)
-        request = verified_request(answer.request, active_members(self.domain.state), self.domain.clock.now())
+        request = verify_request(answer.request, get_active_member_keys(self.domain.state), self.domain.clock.now())
         assert request.task == "reconcile"
-        return BINDING_STATUSES.decode(request.content)
+        return BINDING_STATUSES_CODEC.decode(request.content)
 
 
 def test_it_tells_what_the_heads_say() -> None:

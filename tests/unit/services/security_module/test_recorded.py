@@ -7,10 +7,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.core.audit.events import event_of
+from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.reading import AuditEntry, TrailReader
-from keystead.core.protocols.module_session.work import Item
-from keystead.core.protocols.proof import AttachedClaims, id_of
+from keystead.core.protocols.module_session.work import WorkItem
+from keystead.core.protocols.proof import AttachedClaims, get_proof_id
 from keystead.errors import KeyStoreRequired
 from keystead.identifiers import key_arn
 from keystead.primitives.digest import sha256
@@ -28,16 +28,16 @@ class Recorded:
         self.keys = [self.front_end.create(), self.front_end.create()]
         self.arns = [key_arn(REGION, ACCOUNT, key) for key in self.keys]
 
-    def item(self, action: str, members: dict[str, Any], *keys: int, **changed: Any) -> Item:
+    def item(self, action: str, members: dict[str, Any], *keys: int, **changed: Any) -> WorkItem:
         """Return a request that needs these keys."""
         records = [self.front_end.records[self.keys[place]] for place in keys]
         return self.front_end.item(action, json.dumps(members).encode(), *records, **changed)
 
-    def encrypt(self, **changed: Any) -> Item:
+    def encrypt(self, **changed: Any) -> WorkItem:
         """Return a request to encrypt under the first key."""
         return self.item("Encrypt", {"KeyId": self.keys[0], "Plaintext": "QQ=="} | changed, 0)
 
-    def ask(self, *items: Item) -> list[AuditEntry]:
+    def ask(self, *items: WorkItem) -> list[AuditEntry]:
         """Send them in one frame, and return what the trail has more than before."""
         known = len(self.entries())
         self.front_end.submit(*items)
@@ -65,7 +65,7 @@ def test_a_use_says_who_did_what_with_which_key(recorded: Recorded) -> None:
     assert entry.standing.principal == f"arn:aws:iam::{ACCOUNT}:root"
     assert entry.standing.context["aws:sourceip"] == "192.0.2.1"
     assert entry.keys == (recorded.arns[0],)
-    assert entry.use.id == id_of(item.proof)
+    assert entry.use.id == get_proof_id(item.proof)
     assert (entry.use.contexts, entry.use.code) == ((BLUE,), "")
     trail = recorded.domain.hosts[0].log.read(1)
     assert b"attack at dawn" not in trail
@@ -160,9 +160,9 @@ def test_what_a_key_store_has_to_do_first_is_written_down_when_it_is_done(
 
     item = recorded.item("GenerateDataKey", {"KeyId": recorded.keys[0], "KeySpec": "AES_256"}, 0)
     with monkeypatch.context() as first:
-        first.setattr(recorded.domain.hosts[0].module.vault, "generate", ordering)
+        first.setattr(recorded.domain.hosts[0].module.vault, "generate_random", ordering)
         assert recorded.ask(item) == []
-    assert [entry.use.id for entry in recorded.ask(item)] == [id_of(item.proof)]
+    assert [entry.use.id for entry in recorded.ask(item)] == [get_proof_id(item.proof)]
 
 
 def test_each_key_has_its_own_context(recorded: Recorded) -> None:
@@ -201,7 +201,7 @@ def test_a_batch_is_one_use_with_what_each_item_was(recorded: Recorded) -> None:
     (entry,) = recorded.ask(recorded.item("Keystead.EncryptBatch", {"KeyId": recorded.keys[0], "Items": sent}, 0))
     assert (entry.keys, entry.use.contexts) == ((recorded.arns[0],), (BLUE, {}, {}))
     assert entry.use.code == "ValidationException (items 3)"
-    event = event_of(entry)
+    event = build_cloudtrail_event(entry)
     assert (event.event_name, event.error_code) == ("Keystead.EncryptBatch", "ValidationException (items 3)")
     assert event.request_parameters == {"encryptionContexts": (BLUE, {}, {})}
 

@@ -3,7 +3,7 @@
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.policy.key_policy import default_policy
+from keystead.core.policy.key_policy import build_default_policy
 from keystead.identifiers import KeyId
 from keystead.services.security_module.requests import records as opened
 from keystead.services.security_module.requests import sessions
@@ -13,8 +13,8 @@ from tests.simulators.modules import ACCOUNT, FrontEnd, ModuleDomain
 
 def test_the_number_of_cached_records_and_tokens_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keys beyond it still work."""
-    monkeypatch.setattr(opened, "CAPACITY", 2)
-    monkeypatch.setattr(vault, "CAPACITY", 2)
+    monkeypatch.setattr(opened, "MAX_CACHED_RECORDS", 2)
+    monkeypatch.setattr(vault, "MAX_CACHED_TOKENS", 2)
     domain = ModuleDomain(1).with_key()
     front_end = FrontEnd(domain)
     keys = [front_end.create() for _ in range(4)]
@@ -32,7 +32,7 @@ def test_the_size_of_cached_records_is_limited(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(opened, "MAX_CACHED_BYTES", 3 * 4096)
     domain = ModuleDomain(1).with_key()
     front_end = FrontEnd(domain)
-    policy = {"Policy": default_policy(ACCOUNT).ljust(4096)}
+    policy = {"Policy": build_default_policy(ACCOUNT).ljust(4096)}
     keys = [KeyId(front_end.answer("CreateKey", policy)["KeyMetadata"]["KeyId"]) for _ in range(4)]
     records = vars(domain.hosts[0].module.executor)["_cache"]
     for _ in range(2):
@@ -41,13 +41,13 @@ def test_the_size_of_cached_records_is_limited(monkeypatch: pytest.MonkeyPatch) 
             assert answer["KeyId"].endswith(key)
             assert len(vars(records)["_opened"]) <= 2
             assert records.cached_bytes <= 3 * 4096
-    records.forget()
+    records.clear()
     assert records.cached_bytes == 0
 
 
 def test_the_number_of_cached_sessions_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Sessions beyond it still attach. Expired ones are not cached."""
-    monkeypatch.setattr(sessions, "CAPACITY", 2)
+    monkeypatch.setattr(sessions, "MAX_CACHED_SESSIONS", 2)
     domain = ModuleDomain(1).with_key()
     granted = [domain.session("front-end") for _ in range(4)]
     known = domain.hosts[0].module.sessions

@@ -6,7 +6,7 @@ from base64 import b64encode
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey, DomainChange, ReinstateDomainKey, RetireDomainKey
-from keystead.core.tokens.envelope import named_domain_key
+from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import RetiredKey
 from keystead.identifiers import DomainKeyId
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -26,8 +26,8 @@ def test_the_old_domain_key_only_opens() -> None:
     front_end = _again(front_end)
     new = front_end.create()
     first, second = (DomainKeyId(entry.id) for entry in domain.state.domain_keys)
-    assert named_domain_key(front_end.records[old].head) == first
-    assert named_domain_key(front_end.records[new].head) == second
+    assert read_domain_key_id(front_end.records[old].head) == first
+    assert read_domain_key_id(front_end.records[new].head) == second
     plaintext = b64encode(b"secret").decode()
     for key in (old, new):
         sealed = front_end.answer("Encrypt", {"KeyId": key, "Plaintext": plaintext}, front_end.records[key])
@@ -40,19 +40,19 @@ def test_reinstating_a_domain_key_ends_its_refusals() -> None:
     domain = ModuleDomain().with_key()
     front_end = FrontEnd(domain)
     key = front_end.create()
-    first = domain.state.newest
+    first = domain.state.newest_key_id
     change(domain, AddDomainKey())
     change(domain, RetireDomainKey(first))
     domain_keys = domain.hosts[0].module.domain_keys
-    assert domain_keys.refusals == {first: 0}
+    assert domain_keys.refusal_counts == {first: 0}
     front_end = _again(front_end)
     body = json.dumps({"KeyId": key}).encode()
     for times in (1, 2):
         assert front_end.single("DescribeKey", body, front_end.records[key]).code == "KMSInternalException"
-        assert domain_keys.refusals == {first: times}
+        assert domain_keys.refusal_counts == {first: times}
     domain.hosts[0].start()
     change(domain, ReinstateDomainKey(first))
-    assert domain.hosts[0].module.domain_keys.refusals == {}
+    assert domain.hosts[0].module.domain_keys.refusal_counts == {}
     front_end = _again(front_end)
     assert front_end.single("DescribeKey", body, front_end.records[key]).code == ""
 
@@ -61,7 +61,7 @@ def test_a_session_under_a_retired_key_is_refused() -> None:
     """Operators negotiate a new one before the retirement."""
     domain = ModuleDomain().with_key()
     session = domain.session("front-end")
-    first = domain.state.newest
+    first = domain.state.newest_key_id
     change(domain, AddDomainKey())
     change(domain, RetireDomainKey(first))
     with pytest.raises(RetiredKey):

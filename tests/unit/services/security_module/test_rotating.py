@@ -4,9 +4,9 @@ import base64
 import json
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.keys.metadata import KeyMetadata, decode
+from keystead.core.keys.metadata import KeyMetadata, decode_metadata
 from keystead.core.keys.record import Change, KeyRecord
-from keystead.core.protocols.module_session.messages import DueRotated, RotateDue
+from keystead.core.protocols.module_session.messages import RotateDue, ScheduledRotationResponse
 from keystead.identifiers import KeyId
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
@@ -36,12 +36,12 @@ class Rotating:
 
     def key_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
-        return decode(self.domain.hosts[0].module.vault.open_head(self.record.head))
+        return decode_metadata(self.domain.hosts[0].module.vault.open_head(self.record.head))
 
     def rotate(self, *heads: bytes, host: int = 1) -> tuple[Change | None, ...]:
         """Return a module's answer."""
         answer = self.domain.hosts[host].call(RotateDue(heads or (self.record.head,)))
-        assert isinstance(answer, DueRotated)
+        assert isinstance(answer, ScheduledRotationResponse)
         return answer.changes
 
 
@@ -80,8 +80,8 @@ def test_versions_survive_restarts_and_the_rotation_of_domain_keys() -> None:
             it.domain.change(AddDomainKey())
         (made,) = it.rotate()
         assert isinstance(made, Change)
-        assert {token.domain_key for token in made.keys[0].tokens} == {it.domain.state.newest}
-        assert made.keys[0].head_domain_key == it.domain.state.newest
+        assert {token.domain_key for token in made.keys[0].tokens} == {it.domain.state.newest_key_id}
+        assert made.keys[0].head_domain_key == it.domain.state.newest_key_id
         it.front_end.apply(made)
         for host in it.domain.hosts:
             host.start()

@@ -6,31 +6,31 @@ from queue import SimpleQueue
 
 import pytest
 
-from keystead.core.tokens.key_token import PRIVATE_SIZES
+from keystead.core.tokens.key_token import PRIVATE_KEY_SIZES
 from keystead.errors import FormatError, NotReady
 from keystead.primitives import private_keys
-from keystead.primitives.private_keys import public_of
+from keystead.primitives.private_keys import derive_public_key
 from keystead.services.security_module.vault import rsa_keys
-from keystead.services.security_module.vault.rsa_keys import READY, BackgroundWorker, RsaKeys
+from keystead.services.security_module.vault.rsa_keys import POOL_SIZES, BackgroundWorker, RsaKeyPool
 from tests.simulators.fixed_rsa_keys import private_key
 
 
 def test_without_a_background_keys_are_generated_on_demand() -> None:
     """Each key is different."""
-    keys = RsaKeys()
-    with keys.take("RSA_2048") as one, keys.take("RSA_2048") as other:
-        assert len(one) in PRIVATE_SIZES["RSA_2048"]
-        assert public_of("RSA_2048", one.view) != public_of("RSA_2048", other.view)
+    keys = RsaKeyPool()
+    with keys.take_key("RSA_2048") as one, keys.take_key("RSA_2048") as other:
+        assert len(one) in PRIVATE_KEY_SIZES["RSA_2048"]
+        assert derive_public_key("RSA_2048", one.view) != derive_public_key("RSA_2048", other.view)
 
 
 def test_keys_are_kept_ready_once_one_was_asked_for() -> None:
     """Only of the same spec. Before that, a module spends no time on them."""
     jobs: list[Callable[[], None]] = []
-    keys = RsaKeys(jobs.append, lambda _: None)
+    keys = RsaKeyPool(jobs.append, lambda _: None)
     assert jobs == []
     for spec, expected in (("RSA_2048", 8), ("RSA_2048", 8), ("RSA_4096", 10)):
         with pytest.raises(NotReady):
-            keys.take(spec)
+            keys.take_key(spec)
         assert len(jobs) == expected
 
 
@@ -38,19 +38,19 @@ def test_a_missing_key_is_generated_for_the_caller() -> None:
     """One at a time, by a separate worker. Then the usual number is ready again."""
     jobs: list[Callable[[], None]] = []
     awaited: list[Callable[[], None]] = []
-    keys = RsaKeys(jobs.append, awaited.append)
+    keys = RsaKeyPool(jobs.append, awaited.append)
     for _ in range(3):
         with pytest.raises(NotReady):
-            keys.take("RSA_2048")
-    assert (len(jobs), len(awaited)) == (READY["RSA_2048"], 1)
+            keys.take_key("RSA_2048")
+    assert (len(jobs), len(awaited)) == (POOL_SIZES["RSA_2048"], 1)
     awaited.pop()()
-    with keys.take("RSA_2048") as material:
-        assert len(material) in PRIVATE_SIZES["RSA_2048"]
-        assert public_of("RSA_2048", material.view)
-    assert (len(jobs), len(awaited)) == (READY["RSA_2048"], 0)
+    with keys.take_key("RSA_2048") as material:
+        assert len(material) in PRIVATE_KEY_SIZES["RSA_2048"]
+        assert derive_public_key("RSA_2048", material.view)
+    assert (len(jobs), len(awaited)) == (POOL_SIZES["RSA_2048"], 0)
     jobs.pop(0)()
-    keys.take("RSA_2048").wipe()
-    assert len(jobs) == READY["RSA_2048"]
+    keys.take_key("RSA_2048").wipe()
+    assert len(jobs) == POOL_SIZES["RSA_2048"]
 
 
 def test_checks_of_imported_keys_are_limited(
@@ -65,12 +65,12 @@ def test_checks_of_imported_keys_are_limited(
         checked += 1
 
     monkeypatch.setattr(rsa_keys, "monotonic", lambda: now)
-    monkeypatch.setattr(private_keys, "check", check)
+    monkeypatch.setattr(private_keys, "validate_material", check)
     jobs: list[Callable[[], None]] = []
-    keys = RsaKeys(jobs.append)
+    keys = RsaKeyPool(jobs.append)
     while now < 1060.0:
         try:
-            keys.check("RSA_4096", b"key %d" % checked)
+            keys.validate_key("RSA_4096", b"key %d" % checked)
         except NotReady:
             now += 0.1
     assert 0.15 < checked * 0.8 / 60.0 < 0.21
@@ -79,21 +79,21 @@ def test_checks_of_imported_keys_are_limited(
 def test_a_valid_key_is_checked_once() -> None:
     """A retry succeeds at once. Another key has to wait."""
     jobs: list[Callable[[], None]] = []
-    keys = RsaKeys(jobs.append)
+    keys = RsaKeyPool(jobs.append)
     for _ in range(3):
-        keys.check("RSA_3072", private_key())
+        keys.validate_key("RSA_3072", private_key())
     with pytest.raises(NotReady):
-        keys.check("RSA_3072", private_key("bob"))
-    keys.check("RSA_3072", private_key())
+        keys.validate_key("RSA_3072", private_key("bob"))
+    keys.validate_key("RSA_3072", private_key())
 
 
 def test_an_invalid_key_stays_invalid() -> None:
     """And a valid key is valid for one spec only."""
-    keys = RsaKeys()
-    keys.check("RSA_3072", private_key())
+    keys = RsaKeyPool()
+    keys.validate_key("RSA_3072", private_key())
     for _ in range(2):
         with pytest.raises(FormatError):
-            keys.check("RSA_4096", private_key())
+            keys.validate_key("RSA_4096", private_key())
 
 
 def test_a_background_worker_runs_jobs_in_order() -> None:

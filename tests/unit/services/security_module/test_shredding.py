@@ -6,9 +6,9 @@ import pytest
 
 from keystead.core.domain.change_request import RetireDomainKey
 from keystead.core.domain.state import SlotKind
-from keystead.core.tokens.envelope import named_domain_key
+from keystead.core.tokens.envelope import read_domain_key_id
 from tests.simulators.attacker import Attacker
-from tests.simulators.copied_domain import PLAIN, CopiedDomain
+from tests.simulators.copied_domain import SECRET_PLAINTEXT, CopiedDomain
 from tests.simulators.memory_root_slots import MemorySlotDomain
 
 
@@ -26,7 +26,7 @@ def test_a_shredded_key_cannot_be_recovered_from_any_copies(life: CopiedDomain) 
     """Of databases, tokens, disks and logs of all times, and present memory. They do open the other key."""
     attacker = life.attacker()
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.kept]) == PLAIN
+    assert attacker.decrypts(life.ciphertexts[life.kept]) == SECRET_PLAINTEXT
     assert attacker.decrypts(life.ciphertexts[life.closed]) is None
     assert life.closed not in attacker.materials
     assert life.old not in attacker.domain_keys
@@ -38,7 +38,7 @@ def test_an_old_disk_with_its_root_slot_recovers_the_key(life: CopiedDomain) -> 
     attacker = life.attacker()
     attacker.take_disk(life.disks[0], with_root_slots=True)
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.closed]) == PLAIN
+    assert attacker.decrypts(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
     assert life.old in attacker.domain_keys
 
 
@@ -58,14 +58,14 @@ def test_with_slots_in_memory_no_disk_image_recovers_the_key() -> None:
     for image in life.disks:
         attacker.take_disk(image, with_root_slots=True)
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.kept]) == PLAIN
+    assert attacker.decrypts(life.ciphertexts[life.kept]) == SECRET_PLAINTEXT
     assert attacker.decrypts(life.ciphertexts[life.closed]) is None
     assert life.old not in attacker.domain_keys
     assert life.status() == "SHRED_COMPLETE"
-    assert {holder.slot for holder in life.domain.state.holders_of(life.old)} == {SlotKind.MEMORY}
+    assert {holder.slot for holder in life.domain.state.list_holders(life.old)} == {SlotKind.MEMORY}
     attacker.keys |= kept_before.keys
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.closed]) == PLAIN
+    assert attacker.decrypts(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
 
 
 def test_with_slots_in_memory_disks_alone_recover_nothing() -> None:
@@ -98,30 +98,30 @@ def test_before_the_drop_a_member_s_disks_recover_the_key() -> None:
     life.change(RetireDomainKey(life.old))
     attacker = life.attacker()
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.closed]) == PLAIN
+    assert attacker.decrypts(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
 
 
 def test_only_the_tokens_of_marked_keys_are_left_behind(life: CopiedDomain) -> None:
     """The other key is rewrapped and works."""
     shredded, kept = (life.front_end.records[key] for key in (life.closed, life.kept))
-    assert named_domain_key(shredded.head) == named_domain_key(kept.head) == life.domain.state.newest
-    assert {named_domain_key(token) for token in shredded.tokens.values()} == {life.old}
-    assert {named_domain_key(token) for token in kept.tokens.values()} == {life.domain.state.newest}
+    assert read_domain_key_id(shredded.head) == read_domain_key_id(kept.head) == life.domain.state.newest_key_id
+    assert {read_domain_key_id(token) for token in shredded.tokens.values()} == {life.old}
+    assert {read_domain_key_id(token) for token in kept.tokens.values()} == {life.domain.state.newest_key_id}
     answer = life.execute("Decrypt", life.kept, CiphertextBlob=base64.b64encode(life.ciphertexts[life.kept]).decode())
-    assert base64.b64decode(answer["Plaintext"]) == PLAIN
+    assert base64.b64decode(answer["Plaintext"]) == SECRET_PLAINTEXT
 
 
 def test_shredding_awaits_every_domain_key_of_the_key() -> None:
     """Copies from before a rewrap open with the first one."""
     life = CopiedDomain()
     life.rotate()
-    second = life.domain.state.newest
+    second = life.domain.state.newest_key_id
     life.shred()
     life.rotate()
     life.drop(second)
     attacker = life.attacker()
     attacker.attack()
-    assert (attacker.decrypts(life.ciphertexts[life.closed]), life.status()) == (PLAIN, "SHRED_PENDING")
+    assert (attacker.decrypts(life.ciphertexts[life.closed]), life.status()) == (SECRET_PLAINTEXT, "SHRED_PENDING")
     life.drop(life.old)
     attacker = life.attacker()
     attacker.attack()

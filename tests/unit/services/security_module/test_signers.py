@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from keystead.core.keys.record import KeyRecord
 from keystead.core.operations.table import OPERATIONS
-from keystead.core.protocols.module_session.work import Item, Outcome
+from keystead.core.protocols.module_session.work import Outcome, WorkItem
 from keystead.core.protocols.proof import AttachedClaims
-from keystead.core.protocols.sigv4.client_signature import CODEC
-from keystead.core.protocols.sigv4.verification import WINDOW
+from keystead.core.protocols.sigv4.client_signature import CLIENT_SIGNATURE_CODEC
+from keystead.core.protocols.sigv4.verification import MAX_REQUEST_TIME_SKEW_MS
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
 from tests.simulators.modules import ACCOUNT, REGION, FrontEnd, ModuleDomain
@@ -138,7 +138,7 @@ class Captured:
     def prove(self, action: str, body: bytes, signature: bytes, **claims: Any) -> Outcome:
         """Submit something that the owner signed with a new proof, as only an authentication service can make one."""
         proof = self.front_end.prover.prove(self.front_end.claims(action, body, **claims), signature)
-        (outcome,) = self.front_end.submit(Item(proof, body, (self.record,)))
+        (outcome,) = self.front_end.submit(WorkItem(proof, body, (self.record,)))
         return outcome
 
     def refusals(self) -> list[str]:
@@ -245,14 +245,16 @@ def test_a_revoked_grant_does_not_come_back(captured: Captured) -> None:
     for shown in (signature, mirrored(signature)):
         for _ in range(2):
             assert captured.prove("CreateGrant", body, shown).code == "ThrottlingException"
-            clock.time += WINDOW // 2 - 1
-        clock.time -= WINDOW - 2
-    clock.time += 2 * WINDOW - 1000  # the clock of another host, which forgets what nobody accepts any more
+            clock.time += MAX_REQUEST_TIME_SKEW_MS // 2 - 1
+        clock.time -= MAX_REQUEST_TIME_SKEW_MS - 2
+    clock.time += (
+        2 * MAX_REQUEST_TIME_SKEW_MS - 1000
+    )  # the clock of another host, which forgets what nobody accepts any more
     captured.ask("TagResource", {"KeyId": captured.key, "Tags": [{"TagKey": "team", "TagValue": "red"}]}, OWNER)
-    clock.time -= WINDOW - 1000
+    clock.time -= MAX_REQUEST_TIME_SKEW_MS - 1000
     assert captured.prove("CreateGrant", body, signature).code == "ThrottlingException"
-    clock.time -= WINDOW
-    clock.time += WINDOW + 1000
+    clock.time -= MAX_REQUEST_TIME_SKEW_MS
+    clock.time += MAX_REQUEST_TIME_SKEW_MS + 1000
     assert captured.prove("CreateGrant", body, signature).code == "KMSInternalException"
     assert captured.refusals()[-1] == "ProofExpired"
 
@@ -304,7 +306,7 @@ def test_a_signed_change_does_not_follow_its_alias_to_another_key(
     def send(request: tuple[str, bytes, bytes], key: KeyId) -> str:
         operation, body, signature = request
         proof = front_end.prover.prove(front_end.claims(operation, body), signature)
-        (outcome,) = front_end.submit(Item(proof, body, (front_end.records[key],)))
+        (outcome,) = front_end.submit(WorkItem(proof, body, (front_end.records[key],)))
         return outcome.code
 
     recorded = sign(action, ALIAS_CHANGES[action])
@@ -332,9 +334,9 @@ def test_a_name_that_was_taken_first_does_not_drop_the_requested_signers(
 
 def mirrored(signature: bytes) -> bytes:
     """Return the other signature that verifies for the same request."""
-    found = CODEC.decode(signature)
+    found = CLIENT_SIGNATURE_CODEC.decode(signature)
     r, s = decode_dss_signature(found.signature)
-    return CODEC.encode(replace(found, signature=encode_dss_signature(r, ORDER - s)))
+    return CLIENT_SIGNATURE_CODEC.encode(replace(found, signature=encode_dss_signature(r, ORDER - s)))
 
 
 def test_signers_never_change(captured: Captured) -> None:

@@ -9,27 +9,32 @@ import pytest
 
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.keys import receipt as receipts
-from keystead.core.keys.metadata import KeyMetadata, Suspension, decode, encode
-from keystead.core.keys.next_state import token_fields
-from keystead.core.keys.record import KeyRecord, TokenChange, merged
+from keystead.core.keys.metadata import KeyMetadata, Suspension, decode_metadata, encode_metadata
+from keystead.core.keys.next_state import build_token_digest_fields
+from keystead.core.keys.record import KeyRecord, TokenChange, apply_key_change
 from keystead.core.protocols.aws_json.extension import DESCRIBE_SUSPENSION, REINSTATE_KEY, SUSPEND_KEY
-from keystead.core.protocols.module_session.messages import AttestDue, DueAttested, DueEnded, EndDue
+from keystead.core.protocols.module_session.messages import (
+    AttestDue,
+    EndDue,
+    ExpiryStatementsResponse,
+    ScheduledDeletionResponse,
+)
 from keystead.core.tokens import key_token
-from keystead.core.tokens.envelope import SealedClass, named_domain_key
+from keystead.core.tokens.envelope import SealedClass, read_domain_key_id
 from keystead.errors import RecordError
 from keystead.identifiers import KeyId
 from keystead.primitives import private_keys, wrapping
 from keystead.primitives.digest import sha256
-from keystead.primitives.secret import memory
+from keystead.primitives.secret import get_arena
 from tests.simulators.attacker import Attacker, reachable_bytes
-from tests.simulators.copied_domain import PLAIN, CopiedDomain
+from tests.simulators.copied_domain import SECRET_PLAINTEXT, CopiedDomain
 from tests.simulators.fixed_rsa_keys import check_once, private_key, public_key
-from tests.simulators.modules import SHREDDABLE
-from tests.simulators.shredded_key import receipt_of, states_of
+from tests.simulators.modules import SHREDDABLE_POLICY
+from tests.simulators.shredded_key import collect_receipt, verify_domain_states
 
 INTERNAL = "KMSInternalException"
 WEEK = 7 * 86_400_000
-MESSAGE = base64.b64encode(PLAIN).decode()
+MESSAGE = base64.b64encode(SECRET_PLAINTEXT).decode()
 
 
 class SuspendingLife(CopiedDomain):
@@ -51,7 +56,7 @@ class SuspendingLife(CopiedDomain):
 
     def renew(self) -> None:
         """Complete a rotation: add a domain key, rewrap everything, drop the old one."""
-        before = self.domain.state.newest
+        before = self.domain.state.newest_key_id
         self.rotate()
         self.drop(before)
 
@@ -68,7 +73,7 @@ class SuspendingLife(CopiedDomain):
 
     def key_metadata(self) -> KeyMetadata:
         """The decrypted metadata record of the closed key."""
-        return decode(self.domain.hosts[0].module.vault.open_head(self.record.head))
+        return decode_metadata(self.domain.hosts[0].module.vault.open_head(self.record.head))
 
     def suspended(self) -> Suspension:
         """The suspension in the metadata record."""
@@ -87,7 +92,9 @@ class SuspendingLife(CopiedDomain):
         metadata, domain_keys = self.key_metadata(), self.domain.hosts[0].module.domain_keys
         found = {}
         for version, token in self.record.tokens.items():
-            binding = key_token.binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
+            binding = key_token.build_binding(
+                metadata.account, metadata.region, metadata.key_id, version, metadata.usage
+            )
             with domain_keys.open(SealedClass.SUSPENDED_KEY_TOKEN, token, binding) as content:
                 found[version] = bytes(content.view)
         return found
@@ -95,18 +102,18 @@ class SuspendingLife(CopiedDomain):
     def forged(self, record: KeyRecord, tokens: dict[int, bytes], **fields: object) -> KeyRecord:
         """Return a record whose metadata record names these tokens, which no module would write."""
         vault = self.domain.hosts[0].module.vault
-        metadata = decode(vault.open_head(record.head))
-        named = token_fields(
-            metadata, tuple([TokenChange(version, vault.newest, token) for version, token in tokens.items()])
+        metadata = decode_metadata(vault.open_head(record.head))
+        named = build_token_digest_fields(
+            metadata, tuple([TokenChange(version, vault.newest_domain_key, token) for version, token in tokens.items()])
         )
-        sealed = vault.seal_head(encode(msgspec.structs.replace(metadata, **named, **fields)))
+        sealed = vault.seal_head(encode_metadata(msgspec.structs.replace(metadata, **named, **fields)))
         return KeyRecord(sealed.head, tokens, record.attachments)
 
 
 @pytest.fixture
 def life(monkeypatch: pytest.MonkeyPatch) -> SuspendingLife:
     """Two keys, one of them suspended. The owner's private key is checked once for all tests."""
-    monkeypatch.setattr(private_keys, "check", check_once)
+    monkeypatch.setattr(private_keys, "validate_material", check_once)
     life = SuspendingLife()
     life.suspend()
     return life
@@ -117,7 +124,7 @@ def test_a_suspended_key_cannot_be_recovered_from_any_copies(life: SuspendingLif
     life.renew()
     attacker = life.attacker()
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.kept]) == PLAIN
+    assert attacker.decrypts(life.ciphertexts[life.kept]) == SECRET_PLAINTEXT
     assert attacker.decrypts(life.ciphertexts[life.closed]) is None
     assert attacker.locked
     assert life.closed not in attacker.materials
@@ -129,7 +136,7 @@ def test_before_the_drop_older_copies_recover_a_suspended_key(life: SuspendingLi
     life.rotate()
     attacker = life.attacker()
     attacker.attack()
-    assert attacker.decrypts(life.ciphertexts[life.closed]) == PLAIN
+    assert attacker.decrypts(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
     assert life.suspension() == "SUSPEND_PENDING"
 
 
@@ -138,10 +145,10 @@ def test_suspension_awaits_every_earlier_domain_key(order: tuple[int, int]) -> N
     """Copies from before a rewrap open with the first one."""
     life = SuspendingLife()
     life.rotate()
-    both = life.old, life.domain.state.newest
+    both = life.old, life.domain.state.newest_key_id
     life.suspend()
     life.rotate()
-    for place, expected in zip(order, [(PLAIN, "SUSPEND_PENDING"), (None, "SUSPEND_COMPLETE")], strict=True):
+    for place, expected in zip(order, [(SECRET_PLAINTEXT, "SUSPEND_PENDING"), (None, "SUSPEND_COMPLETE")], strict=True):
         life.drop(both[place])
         attacker = life.attacker()
         attacker.attack()
@@ -161,7 +168,7 @@ def test_owner_and_domain_key_are_both_needed(life: SuspendingLife) -> None:
     assert insider.decrypts(life.ciphertexts[life.closed]) is None
     insider.owners.add(private_key())
     insider.attack()
-    assert insider.decrypts(life.ciphertexts[life.closed]) == PLAIN
+    assert insider.decrypts(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
 
 
 def test_before_the_drop_a_rolled_back_repository_restores_the_key() -> None:
@@ -179,7 +186,7 @@ def test_before_the_drop_a_rolled_back_repository_restores_the_key() -> None:
 def test_an_older_record_that_was_rewrapped_survives_the_drop() -> None:
     """A compromised coordinator can cause this (threat model, L8)."""
     life = SuspendingLife()
-    before, first = life.record, life.domain.state.newest
+    before, first = life.record, life.domain.state.newest_key_id
     life.suspend()
     life.rotate()
     carried = life.domain.rewrapped(before).change
@@ -188,7 +195,7 @@ def test_an_older_record_that_was_rewrapped_survives_the_drop() -> None:
     assert life.suspension() == "SUSPEND_COMPLETE"
     life.start_modules()
     blob = base64.b64encode(life.ciphertexts[life.closed]).decode()
-    assert life.outcome("Decrypt", life.closed, merged(before, carried), CiphertextBlob=blob).code == ""
+    assert life.outcome("Decrypt", life.closed, apply_key_change(before, carried), CiphertextBlob=blob).code == ""
 
 
 def test_a_suspended_key_cannot_be_used(life: SuspendingLife) -> None:
@@ -233,11 +240,11 @@ def test_the_owner_reinstates_the_key_after_several_rotations(life: SuspendingLi
     for _ in range(3):
         life.renew()
     life.reinstate()
-    assert [life.decrypted(one) for one in ciphertexts] == [PLAIN] * 3
-    assert {named_domain_key(one) for one in life.record.tokens.values()} == {life.domain.state.newest}
+    assert [life.decrypted(one) for one in ciphertexts] == [SECRET_PLAINTEXT] * 3
+    assert {read_domain_key_id(one) for one in life.record.tokens.values()} == {life.domain.state.newest_key_id}
     assert life.suspension() == "NONE"
     life.renew()
-    assert life.decrypted(life.encrypted(life.closed)) == PLAIN
+    assert life.decrypted(life.encrypted(life.closed)) == SECRET_PLAINTEXT
 
 
 SIGNING = {
@@ -251,7 +258,7 @@ SIGNING = {
 def test_keys_of_other_specs_can_be_reinstated(life: SuspendingLife, spec: str) -> None:
     """Signatures from before and after verify with the same public key."""
     usage, make, verify, made, algorithm = SIGNING[spec]
-    key = life.front_end.create(KeySpec=spec, KeyUsage=usage, Policy=SHREDDABLE)
+    key = life.front_end.create(KeySpec=spec, KeyUsage=usage, Policy=SHREDDABLE_POLICY)
     members = {"Message": MESSAGE, **algorithm}
     before = life.execute(make, key, **members)[made]
     life.suspend(key)
@@ -268,7 +275,7 @@ def test_a_suspended_key_is_rewrapped_without_opening_its_inner_layer(life: Susp
     locked, suspended = life.locked(), life.suspended()
     assert len(locked) == 2
     life.rotate()
-    assert {named_domain_key(one) for one in life.record.tokens.values()} == {life.domain.state.newest}
+    assert {read_domain_key_id(one) for one in life.record.tokens.values()} == {life.domain.state.newest_key_id}
     assert (life.locked(), life.suspended()) == (locked, suspended)
 
 
@@ -296,14 +303,14 @@ def test_a_key_is_reinstated_only_from_its_own_tokens(life: SuspendingLife) -> N
     resting = life.record
     for how, tokens in spoiled.items():
         record = msgspec.structs.replace(resting, tokens=tokens)
-        assert life.domain.rewrapped(record).refused == RecordError.number, how
+        assert life.domain.rewrapped(record).refusal_number == RecordError.number, how
         assert life.outcome(REINSTATE_KEY, life.closed, record, PrivateKey=sent).code == INTERNAL, how
         forged = life.forged(resting, tokens)
         refusals = {INTERNAL, "ValidationException"}  # the lock is another one than that of the tokens
         assert life.outcome(REINSTATE_KEY, life.closed, forged, PrivateKey=sent).code in refusals, how
     assert life.record == resting
     life.reinstate()
-    assert life.decrypted(life.ciphertexts[life.closed]) == PLAIN
+    assert life.decrypted(life.ciphertexts[life.closed]) == SECRET_PLAINTEXT
 
 
 def test_suspended_and_regular_tokens_are_not_interchangeable(life: SuspendingLife) -> None:
@@ -315,7 +322,7 @@ def test_suspended_and_regular_tokens_are_not_interchangeable(life: SuspendingLi
     assert life.outcome(SUSPEND_KEY, life.closed, as_ordinary, PublicKey=sent).code == INTERNAL
     life.change(AddDomainKey())
     for record in (as_ordinary, as_suspended, msgspec.structs.replace(kept, tokens=life.record.tokens)):
-        assert life.domain.rewrapped(record).refused == RecordError.number
+        assert life.domain.rewrapped(record).refusal_number == RecordError.number
 
 
 def _shredded(life: SuspendingLife) -> None:
@@ -328,9 +335,9 @@ def _deleted(life: SuspendingLife) -> None:
     life.domain.clock.time += WEEK
     life.begin_session()
     said = life.domain.hosts[0].call(AttestDue((life.record.head,)))
-    assert isinstance(said, DueAttested)
+    assert isinstance(said, ExpiryStatementsResponse)
     ended = life.domain.hosts[1].call(EndDue(life.record.head, {}, said.statements[0]))
-    assert isinstance(ended, DueEnded)
+    assert isinstance(ended, ScheduledDeletionResponse)
     life.front_end.apply(ended.change)
     life.marked = True
 
@@ -339,18 +346,18 @@ def _deleted(life: SuspendingLife) -> None:
 def test_a_suspended_key_can_be_shredded(life: SuspendingLife, end: Callable[[SuspendingLife], None]) -> None:
     """Its receipt lists every domain key that it was sealed under. It cannot be reinstated afterwards."""
     life.renew()
-    second = life.domain.state.newest
+    second = life.domain.state.newest_key_id
     end(life)
     life.renew()
     assert life.status() == "SHRED_COMPLETE"
     body = receipts.verify_receipt(
-        receipt_of(life.domain, life.record), states_of(life.domain.genesis, life.domain.tokens)
+        collect_receipt(life.domain, life.record), verify_domain_states(life.domain.genesis, life.domain.tokens)
     )
     left_behind = [(one.version, one.token, [key.id for key in one.domain_keys]) for one in body.materials]
     assert left_behind == [
         (version, sha256(token), [life.old, second]) for version, token in life.record.tokens.items()
     ]
-    assert (body.key_id, body.outstanding) == (life.closed, ())
+    assert (body.key_id, body.outstanding_holders) == (life.closed, ())
     attacker = life.attacker()
     attacker.owners.add(private_key())
     attacker.attack()
@@ -367,7 +374,7 @@ def test_no_secret_outlives_the_request() -> None:
             secrets.add(bytes(material.view))
 
     def found() -> set[bytes]:
-        left = [*reachable_bytes([host.module for host in life.domain.hosts]), *reachable_bytes(memory())]
+        left = [*reachable_bytes([host.module for host in life.domain.hosts]), *reachable_bytes(get_arena())]
         return {secret for secret in secrets if any(secret in one for one in left)}
 
     life.suspend()

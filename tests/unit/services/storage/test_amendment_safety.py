@@ -7,11 +7,11 @@ from random import Random  # noqa: TID251 - the seed is the same in each run
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.rewrapping_objects import _rewrapped
+from keystead.admin.objects.rewrap import _rewrap_version
 from keystead.core.objects.amendments import decode_amendment, encode_amendment
-from keystead.core.objects.data_keys import write_tagging
-from keystead.core.objects.documents import document
-from keystead.core.objects.headers import KEY
+from keystead.core.objects.data_keys import render_tagging_document
+from keystead.core.objects.documents import encode_document
+from keystead.core.objects.headers import KMS_KEY_HEADER
 from keystead.core.objects.requests import ObjectName
 from keystead.services.storage.orphans import find_orphans
 from tests.simulators.loop import simulate
@@ -29,16 +29,16 @@ class UnreliableStore(SimObjectStore):
         self.requests_until_fault = -1
         self.wrong_response = None
 
-    async def _answer(self, method, name, query, headers, body):
+    async def _handle_request(self, method, name, query, headers, body):
         self.requests_until_fault -= 1
         if self.requests_until_fault == 0:
             return self.wrong_response
         if name == "bucket" and method == "DELETE":
-            return StoreResponse(409, content=document("Error", {"Code": "BucketNotEmpty"}))
+            return StoreResponse(409, content=encode_document("Error", {"Code": "BucketNotEmpty"}))
         if query.startswith("versions"):
             version = ("Version", {"Key": "old", "VersionId": "null"})
-            return StoreResponse(200, content=document("ListVersionsResult", [version]))
-        return await super()._answer(method, name, query, headers, body)
+            return StoreResponse(200, content=encode_document("ListVersionsResult", [version]))
+        return await super()._handle_request(method, name, query, headers, body)
 
 
 def list_amendments(installation):
@@ -52,9 +52,9 @@ async def send_with_fault(request, step, response):
     for key in (installation.first, installation.second):  # the first round leaves an orphan
         await installation.call("PUT", "/bucket/old", {}, CONTENT)
         if key == installation.first or "rewrap" not in request[1]:
-            await installation.call("POST", "/bucket/old?rewrap", {KEY: key})
+            await installation.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: key})
     store.requests_until_fault, store.wrong_response = step, response
-    headers = {KEY: installation.second} if "rewrap" in request[1] else {}
+    headers = {KMS_KEY_HEADER: installation.second} if "rewrap" in request[1] else {}
     if request[0] == "SWEEP":
         for name in await find_orphans(store, ObjectName("bucket", request[1]), list_amendments(installation)):
             del store.entries[name]
@@ -84,7 +84,7 @@ def test_one_wrong_response_loses_no_rewrap(sent, status):
 @pytest.mark.parametrize("key", ["old", ""])
 def test_one_incomplete_listing_loses_no_rewrap(key):
     for step in count(1):
-        empty = StoreResponse(200, content=document("ListBucketResult", {}))
+        empty = StoreResponse(200, content=encode_document("ListBucketResult", {}))
         if not simulate(lambda step=step, empty=empty: send_with_fault(("SWEEP", key), step, empty)):
             break
     assert step > 1
@@ -92,7 +92,7 @@ def test_one_incomplete_listing_loses_no_rewrap(key):
 
 def test_the_old_key_does_not_return_when_the_mark_of_the_bucket_is_lost():
     async def scenario(installation):
-        await installation.call("POST", "/bucket/old?rewrap", {KEY: installation.second})
+        await installation.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: installation.second})
         del installation.store.entries["keystead-system/amended/bucket"]
         assert (await installation.read())[1] == installation.second
 
@@ -112,8 +112,11 @@ def test_concurrent_changes_succeed_if_the_store_gives_the_loser_a_server_error(
         entries, installation.store = installation.store.entries, StoreThatFailsLosers(Random(1))
         installation.store.entries = entries
         responses = await asyncio.gather(
-            installation.call("POST", "/bucket/old?rewrap", {KEY: installation.second}),
-            *[installation.call("PUT", "/bucket/old?tagging", body=write_tagging({"a": "1"})) for _ in range(4)],
+            installation.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: installation.second}),
+            *[
+                installation.call("PUT", "/bucket/old?tagging", body=render_tagging_document({"a": "1"}))
+                for _ in range(4)
+            ],
         )
         assert [response.status for response in responses] == [204, 200, 200, 200, 200]
         assert (await installation.read())[1:3] == (installation.second, {"a": "1"})
@@ -131,7 +134,7 @@ def test_a_damaged_amendment_is_a_permanent_error(damage):
     """Clients do not retry it, and can replace the object."""
 
     async def scenario(installation):
-        await installation.call("POST", "/bucket/old?rewrap", {KEY: installation.second})
+        await installation.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: installation.second})
         (name,) = list_amendments(installation)
         entry = installation.store.entries[name]
         installation.store.entries[name] = replace(entry, content=damage(entry.content))
@@ -158,8 +161,12 @@ def test_a_locked_version_keeps_its_key(lock, status):
     """It can still get newer material of that key."""
 
     async def scenario(installation):
-        assert (await installation.call("POST", "/bucket/old?rewrap", {KEY: installation.first})).status == 204
-        assert (await installation.call("POST", "/bucket/old?rewrap", {KEY: installation.second})).status == status
+        assert (
+            await installation.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: installation.first})
+        ).status == 204
+        assert (
+            await installation.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: installation.second})
+        ).status == status
         assert (await installation.read())[1] == (installation.first if status == 403 else installation.second)
 
     within(scenario, **lock)
@@ -169,7 +176,9 @@ class ScriptedClient:
     """Returns these error codes in turn, then success."""
 
     def __init__(self, *codes):
-        self.responses = [(404, document("Error", {"Code": code}, namespace="")) for code in codes] + [(204, b"")]
+        self.responses = [(404, encode_document("Error", {"Code": code}, namespace="")) for code in codes] + [
+            (204, b"")
+        ]
 
     def request(self, *_):
         return self.responses.pop(0)
@@ -178,5 +187,5 @@ class ScriptedClient:
 def test_the_command_skips_a_version_only_if_it_is_missing_twice():
     for codes, unused_responses in ((["NoSuchKey"], 0), (["NoSuchKey", "NoSuchVersion"], 1)):
         client = ScriptedClient(*codes)
-        assert (_rewrapped(client, "bucket", "", "key", "1"), len(client.responses)) == ("", unused_responses)
-    assert "NoSuchBucket" in _rewrapped(ScriptedClient("NoSuchBucket"), "bucket", "", "key", "1")
+        assert (_rewrap_version(client, "bucket", "", "key", "1"), len(client.responses)) == ("", unused_responses)
+    assert "NoSuchBucket" in _rewrap_version(ScriptedClient("NoSuchBucket"), "bucket", "", "key", "1")

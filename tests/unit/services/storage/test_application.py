@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.core.objects.documents import document, parse_document
+from keystead.core.objects.documents import encode_document, parse_document
 from keystead.errors import ServiceError
 from keystead.services.storage.deletions import format_deletions, parse_deletions
 
@@ -13,7 +13,9 @@ def test_the_object_store_deletes_what_was_permitted():
         ("Object", {"Key": "a/\r", "VersionId": "7", "ETag": '"x-0"'}),
         ("Object", {"Key": "b", "VersionId": ""}),
     ]
-    deletions, is_quiet = parse_deletions("bucket", document("Delete", [*objects, ("Quiet", "true"), ("Other", "x")]))
+    deletions, is_quiet = parse_deletions(
+        "bucket", encode_document("Delete", [*objects, ("Quiet", "true"), ("Other", "x")])
+    )
     assert [(deletion.name.key, deletion.name.version) for deletion in deletions] == [("a/\r", "7"), ("b", "")]
     stored = format_deletions(deletions, is_quiet=is_quiet)
     found = [(one.tag.rpartition("}")[2], one.text) for one in parse_document(stored).iter() if not len(one)]

@@ -8,20 +8,20 @@ import pytest
 from aiohttp import StreamReader
 from aiohttp.base_protocol import BaseProtocol
 
-from keystead.core.protocols.sigv4.any_request import PAYLOAD
+from keystead.core.protocols.sigv4.s3 import PAYLOAD_HASH_HEADER
 from keystead.errors import ServiceError
 from keystead.services.storage import bodies
-from keystead.services.storage.bodies import Body
+from keystead.services.storage.bodies import RequestBody
 
 CONTENT = b"some content of an object"
 CRC32 = "rl17xw=="
 UNSIGNED = {
-    PAYLOAD: "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
+    PAYLOAD_HASH_HEADER: "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
     "x-amz-decoded-content-length": str(len(CONTENT)),
     "x-amz-trailer": "x-amz-checksum-crc32",
 }
 SIGNED = {
-    PAYLOAD: "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
+    PAYLOAD_HASH_HEADER: "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
     "x-amz-decoded-content-length": str(len(CONTENT)),
     "authorization": f"Signature={'0' * 64}",
 }
@@ -40,7 +40,7 @@ def read(sent, headers, piece=1_000_000):
         async def verify(chunks):
             verified.append(chunks)
 
-        body = Body(SimpleNamespace(content=content, headers={}), headers, verify)
+        body = RequestBody(SimpleNamespace(content=content, headers={}), headers, verify)
         return b"".join([part async for part in body]), verified
 
     return asyncio.run(received())
@@ -77,7 +77,11 @@ def test_chunks_and_trailers_are_decoded(piece):
         (b" 19\r\n%b\r\n0\r\n\r\n" % CONTENT, UNSIGNED, "InvalidChunkSizeError"),
         (chunked(CONTENT, trailer=b"a" * 20_000), UNSIGNED, "InvalidChunkSizeError"),
         (chunked(CONTENT, trailer=b"a:b\r\n" * 10_000), UNSIGNED, "InvalidChunkSizeError"),
-        (CONTENT, {"content-length": str(len(CONTENT)), PAYLOAD: sha256(b"").hexdigest()}, "XAmzContentSHA256Mismatch"),
+        (
+            CONTENT,
+            {"content-length": str(len(CONTENT)), PAYLOAD_HASH_HEADER: sha256(b"").hexdigest()},
+            "XAmzContentSHA256Mismatch",
+        ),
         (CONTENT, {"content-length": str(len(CONTENT)), "x-amz-checksum-crc32": "AAAAAA=="}, "BadDigest"),
         (CONTENT, {"content-length": str(len(CONTENT) + 1)}, "IncompleteBody"),
         (CONTENT, {"content-length": "1", "x-amz-checksum-new": "x"}, "InvalidRequest"),
@@ -85,7 +89,11 @@ def test_chunks_and_trailers_are_decoded(piece):
         (CONTENT, {"content-length": str(len(CONTENT)), "content-md5": "000"}, "InvalidDigest"),
         (CONTENT, {"content-length": "9" * 5_000}, "InvalidArgument"),
         (CONTENT, {"transfer-encoding": "chunked"}, "MissingContentLength"),
-        (CONTENT, {"content-length": "1", PAYLOAD: "STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD"}, "NotImplemented"),
+        (
+            CONTENT,
+            {"content-length": "1", PAYLOAD_HASH_HEADER: "STREAMING-AWS4-ECDSA-P256-SHA256-PAYLOAD"},
+            "NotImplemented",
+        ),
     ],
 )
 def test_what_is_not_as_announced_is_refused(sent, headers, code):
@@ -108,7 +116,7 @@ def test_signatures_of_chunks_are_verified_in_order():
 
 def test_signed_trailers_are_a_chunk_of_their_own():
     """And unsigned ones are refused."""
-    headers = SIGNED | UNSIGNED | {PAYLOAD: "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"}
+    headers = SIGNED | UNSIGNED | {PAYLOAD_HASH_HEADER: "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"}
     trailer = b"x-amz-checksum-crc32:%b\r\n" % CRC32.encode()
     for between in (b"", b"\r\n"):  # the latter from MinIO's client
         signed = trailer + between + b"x-amz-trailer-signature:%b\r\n" % (b"b" * 64)
@@ -122,13 +130,13 @@ def test_signed_trailers_are_a_chunk_of_their_own():
 @pytest.mark.parametrize("headers", [{"content-length": "1"}, UNSIGNED])
 def test_a_client_that_stops_sending_is_not_waited_for(headers, monkeypatch):
     """Others need the connection to the object store."""
-    monkeypatch.setattr(bodies, "_SILENCE", 0)
+    monkeypatch.setattr(bodies, "_READ_TIMEOUT_SECONDS", 0)
 
     async def stalled():
         connection = BaseProtocol(asyncio.get_running_loop())
         connection.connection_made(asyncio.Transport())
         content = StreamReader(connection, 2**16)
-        return await Body(SimpleNamespace(content=content, headers={}), headers).read(100)
+        return await RequestBody(SimpleNamespace(content=content, headers={}), headers).read(100)
 
     with pytest.raises(ServiceError, match="RequestTimeout"):
         asyncio.run(stalled())

@@ -5,16 +5,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from keystead.core.objects.data_keys import read_tagging
-from keystead.core.objects.documents import document, parse_document
-from keystead.core.objects.requests import parse
-from keystead.core.protocols.sigv4.any_request import Signer
+from keystead.core.objects.data_keys import parse_tagging_document
+from keystead.core.objects.documents import encode_document, parse_document
+from keystead.core.objects.requests import parse_s3_request
+from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ServiceError
-from keystead.services.storage.buckets import Buckets
-from keystead.services.storage.customers import ReceivedRequest
+from keystead.services.storage.buckets import BucketHandler
+from keystead.services.storage.data_key_provider import ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore
 
-TAGGED = document("CreateBucketConfiguration", {"Tags": {"Tag": {"Key": "team", "Value": "red"}}})
+TAGGED = encode_document("CreateBucketConfiguration", {"Tags": {"Tag": {"Key": "team", "Value": "red"}}})
 
 
 OWNED = (409, b"<Error><Code>BucketAlreadyOwnedByYou</Code></Error>")
@@ -69,11 +69,11 @@ class Records:
 class NoAmendments:
     """What a bucket has whose objects nobody changed."""
 
-    async def list(self, _name):
+    async def list_paths(self, _name):
         return ()
 
-    async def delete(self, places):
-        assert places == ("keystead-system/amended/bucket",)
+    async def delete(self, paths):
+        assert paths == ("keystead-system/amended/bucket",)
 
 
 class Sent:
@@ -91,20 +91,22 @@ def serve(operation, method, target, body=b""):
     """Have a request served."""
     path, _, query = target.partition("?")
     headers = {"host": "localhost", "content-length": str(len(body))}
-    received = ReceivedRequest(parse(method, path.encode(), query.encode(), headers, "localhost"), None)
+    received = ReceivedRequest(parse_s3_request(method, path.encode(), query.encode(), headers, "localhost"), None)
     return asyncio.run(operation(received, SimpleNamespace(method=method, content=Sent(body), headers={})))
 
 
 def create(store, permission, body=b"", records=None):
     """Have a bucket made."""
-    return serve(Buckets(store, permission, records or Records(), NoAmendments()).create, "PUT", "/bucket", body)
+    return serve(BucketHandler(store, permission, records or Records(), NoAmendments()).create, "PUT", "/bucket", body)
 
 
 def test_the_lock_of_an_object_is_not_asked_of_its_bucket():
     """The object store would list the bucket instead."""
     store = Store()
-    serve(Buckets(store, Permission(), None, NoAmendments()).relay, "GET", "/bucket/a/key?retention&versionId=7")
-    serve(Buckets(store, Permission(), None, NoAmendments()).relay, "GET", "/bucket?versioning")
+    serve(
+        BucketHandler(store, Permission(), None, NoAmendments()).forward, "GET", "/bucket/a/key?retention&versionId=7"
+    )
+    serve(BucketHandler(store, Permission(), None, NoAmendments()).forward, "GET", "/bucket?versioning")
     assert store.asked == [("GET", "bucket/a.2key", "retention&versionId=7"), ("GET", "bucket", "versioning")]
 
 
@@ -132,7 +134,7 @@ def test_repeating_a_request_deletes_the_record_too():
     records = Records()
     records.names.append("bucket")
     gone = Store(versions=(404, b""), DELETE=(404, b""), HEAD=(404, b""))
-    serve(Buckets(gone, Permission(), records, NoAmendments()).delete, "DELETE", "/bucket")
+    serve(BucketHandler(gone, Permission(), records, NoAmendments()).delete, "DELETE", "/bucket")
     assert not records.names
 
 
@@ -141,7 +143,7 @@ def test_a_bucket_with_versions_of_deleted_objects_is_not_empty(left):
     """They could be restored, and some object stores would delete them."""
     store = Store(versions=(200, b"<ListVersionsResult><%b/></ListVersionsResult>" % left))
     with pytest.raises(ServiceError, match="BucketNotEmpty"):
-        serve(Buckets(store, Permission(), Records(), NoAmendments()).delete, "DELETE", "/bucket")
+        serve(BucketHandler(store, Permission(), Records(), NoAmendments()).delete, "DELETE", "/bucket")
     assert store.asked == [("GET", "bucket", "versions&max-keys=1")]
 
 
@@ -160,7 +162,7 @@ def test_a_name_that_the_object_store_refuses_stays_free():
 def test_a_bucket_has_the_tags_of_its_request():
     store = Store(HEAD=(404, b""))
     create(store, Permission(b"sealed"), TAGGED)
-    assert read_tagging(store.bodies["tagging"]) == {"team": "red"}
+    assert parse_tagging_document(store.bodies["tagging"]) == {"team": "red"}
 
 
 def test_tags_need_an_authentication_service_that_judges_them():
@@ -199,9 +201,11 @@ def test_buckets_are_listed_page_by_page():
 
     folder, token = "accounts/111111111111/", ""
     for shown, left in (("a", "abc"), ("b", "bc"), ("c", "c")):
-        answer = document("ListBucketResult", [("Contents", {"Key": f"{folder}{name}"}) for name in left])
-        buckets = Buckets(Store(GET=(200, answer)), Permission(), SimpleNamespace(prepare=prepare), NoAmendments())
-        page = parse_document(serve(buckets.list, "GET", f"/?max-buckets=1&continuation-token={token}").body)
+        answer = encode_document("ListBucketResult", [("Contents", {"Key": f"{folder}{name}"}) for name in left])
+        buckets = BucketHandler(
+            Store(GET=(200, answer)), Permission(), SimpleNamespace(prepare=prepare), NoAmendments()
+        )
+        page = parse_document(serve(buckets.list_buckets, "GET", f"/?max-buckets=1&continuation-token={token}").body)
         assert [name.text for name in page.iterfind("*/*/{*}Name")] == [shown]
         token = page.findtext("{*}ContinuationToken")
     assert token is None

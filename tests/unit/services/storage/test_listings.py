@@ -6,12 +6,12 @@ from urllib.parse import parse_qsl, unquote, urlencode
 
 import pytest
 
-from keystead.core.objects.documents import document, parse_document
-from keystead.core.objects.names import stored_name
-from keystead.core.objects.requests import parse
+from keystead.core.objects.documents import encode_document, parse_document
+from keystead.core.objects.key_encoding import encode_object_key
+from keystead.core.objects.requests import parse_s3_request
 from keystead.errors import ServiceError
-from keystead.services.storage.customers import ReceivedRequest
-from keystead.services.storage.listings import Listings
+from keystead.services.storage.data_key_provider import ReceivedRequest
+from keystead.services.storage.listings import ListingHandler
 from keystead.services.storage.store_products import StoreProduct
 
 
@@ -25,9 +25,11 @@ class Customers:
 @pytest.mark.parametrize("most", ["-1", "x", "9" * 5_000, "%D9%A1%D9%A1"])
 def test_the_size_of_a_page_is_a_number_to_policies_too(most):
     """They know no other digits than ours, and could not limit it."""
-    received = ReceivedRequest(parse("GET", b"/bucket", f"max-keys={most}".encode(), {"host": "localhost"}, ""), None)
+    received = ReceivedRequest(
+        parse_s3_request("GET", b"/bucket", f"max-keys={most}".encode(), {"host": "localhost"}, ""), None
+    )
     with pytest.raises(ServiceError, match="InvalidArgument"):
-        asyncio.run(Listings(None, Customers()).list(received, None))
+        asyncio.run(ListingHandler(None, Customers()).list(received, None))
 
 
 class Store:
@@ -41,20 +43,20 @@ class Store:
     async def read(self, _method, _bucket, query):
         asked = dict(parse_qsl(query, keep_blank_values=True))
         if "uploads" not in asked:
-            return SimpleNamespace(status=200), document("Answer", self.entries)
+            return SimpleNamespace(status=200), encode_document("Answer", self.entries)
         left = sorted(one for one in self.entries if one[1] > asked.get("upload-id-marker", ""))
         left.sort(key=lambda one: one[1])
-        members = [("Upload", {"Key": stored_name(key), "UploadId": upload}) for key, upload in left[:2]]
+        members = [("Upload", {"Key": encode_object_key(key), "UploadId": upload}) for key, upload in left[:2]]
         if len(left) > 2:
             members += [("IsTruncated", "true"), ("NextUploadIdMarker", left[1][1])]
-        return SimpleNamespace(status=200), document("Answer", members)
+        return SimpleNamespace(status=200), encode_document("Answer", members)
 
 
 def listed(store, **parameters):
     """Return the document that a client gets."""
     query = urlencode({name.replace("_", "-"): value for name, value in parameters.items()})
-    received = ReceivedRequest(parse("GET", b"/bucket", query.encode(), {"host": "localhost"}, ""), None)
-    return parse_document(asyncio.run(Listings(store, Customers()).list(received, None)).body)
+    received = ReceivedRequest(parse_s3_request("GET", b"/bucket", query.encode(), {"host": "localhost"}, ""), None)
+    return parse_document(asyncio.run(ListingHandler(store, Customers()).list(received, None)).body)
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 10])
@@ -111,7 +113,7 @@ class StoreOfVersions:
         found = [one for one in self.names if one.startswith(asked["prefix"]) and one > asked.get("key-marker", "")]
         members = {"VersionId": "null", "LastModified": "2026-01-01T00:00:00Z"}
         versions = [("Version", {"Key": name.replace("\a", "\ufffd"), **members}) for name in found]
-        return SimpleNamespace(status=200), document("Answer", versions)
+        return SimpleNamespace(status=200), encode_document("Answer", versions)
 
 
 def test_a_page_ends_early_if_its_names_take_many_questions():

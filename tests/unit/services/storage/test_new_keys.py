@@ -4,7 +4,7 @@ import pytest
 
 from keystead.core.keys.record import AliasChange, Change, KeyChange
 from keystead.errors import DuplicateError, PeerUnavailable, RepositoryUnavailable
-from keystead.services.storage.new_keys import WrittenByOthers
+from keystead.services.storage.key_writer import WaitingKeyWriter
 from tests.simulators.loop import simulate
 
 ALIAS = AliasChange("1" * 12, "us-east-1", "alias/aws/s3", "new", None)
@@ -16,15 +16,15 @@ def changed(replaces, found_after, owner_of_alias=None):
     class Reader:
         looks = 0
 
-        async def record(self, _key_id):
+        async def get_record(self, _key_id):
             self.looks += 1
             return "record" if self.looks > found_after else None
 
-        async def alias(self, *_place):
+        async def resolve_alias(self, *_place):
             return owner_of_alias
 
     key = KeyChange("new", "1" * 12, "us-east-1", replaces, b"head", bytes(16))
-    simulate(lambda: WrittenByOthers(Reader()).apply(Change((key,), (ALIAS,))), 1, 60.0)
+    simulate(lambda: WaitingKeyWriter(Reader()).apply(Change((key,), (ALIAS,))), 1, 60.0)
 
 
 def test_a_new_key_is_waited_for():

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from keystead.core.protocols.sigv4.any_request import Signer
+from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ServiceError
 from keystead.host.system import HostClock
 from keystead.services.storage.object_store import ObjectStore, StoreError

@@ -7,14 +7,20 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.objects.amendments import LEVEL, decode_amendment
-from keystead.core.objects.data_keys import METADATA, TAG, decode_original, read_tagging, write_tagging
-from keystead.core.objects.headers import KEY
-from keystead.services.storage.objects import byte_range
+from keystead.core.objects.amendments import AMENDMENTS_FORMAT_LEVEL, decode_amendment
+from keystead.core.objects.data_keys import (
+    DATA_KEY_TAG,
+    ENVELOPE_HEADER,
+    decode_envelope,
+    parse_tagging_document,
+    render_tagging_document,
+)
+from keystead.core.objects.headers import KMS_KEY_HEADER
+from keystead.services.storage.objects import parse_byte_range
 from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore
 from tests.simulators.simulated_host import SeededRandomness, SimClock
-from tests.simulators.storage_service import Keys, Owner, call, storage_service
+from tests.simulators.storage_service import FakeKms, PermissiveAuthorizer, make_storage_service, send_s3_request
 
 COPY = "x-amz-copy-source"
 CONTENT = b"content"
@@ -25,21 +31,21 @@ class Installation:
 
     def __init__(self):
         self.randomness = SeededRandomness(1, "installation")
-        self.store, self.keys = SimObjectStore(Random(1)), Keys(self.randomness)
+        self.store, self.keys = SimObjectStore(Random(1)), FakeKms(self.randomness)
         self.first, self.second = self.keys.make(1), self.keys.make(2)
-        self.owner = Owner(self.first)
+        self.owner = PermissiveAuthorizer(self.first)
 
-    async def call(self, method, path, headers=None, body=b"", level=LEVEL):
+    async def call(self, method, path, headers=None, body=b"", level=AMENDMENTS_FORMAT_LEVEL):
         """Send a request to a service that has just started."""
         clock = SimClock(asyncio.get_running_loop())
-        service = storage_service(self.store, self.keys, self.owner, clock, self.randomness, level)
-        return await call(service, method, path, headers, body)
+        service = make_storage_service(self.store, self.keys, self.owner, clock, self.randomness, level)
+        return await send_s3_request(service, method, path, headers, body)
 
-    async def read(self, path="/bucket/old", level=LEVEL):
+    async def read(self, path="/bucket/old", level=AMENDMENTS_FORMAT_LEVEL):
         """Return content, key and tags of an object."""
         got = await self.call("GET", path, level=level)
         tags = await self.call("GET", f"{path}?tagging", level=level)
-        return got.content, got.headers[KEY], read_tagging(tags.content)
+        return got.content, got.headers[KMS_KEY_HEADER], parse_tagging_document(tags.content)
 
 
 def within(scenario, **headers):
@@ -56,7 +62,7 @@ def within(scenario, **headers):
 
 def test_a_full_disk_takes_no_object_but_lets_them_be_read_and_deleted():
     async def scenario(one):
-        one.store._room = lambda: len(CONTENT) - 1  # noqa: SLF001
+        one.store._get_free_bytes = lambda: len(CONTENT) - 1  # noqa: SLF001
         for headers, body in (({}, CONTENT), ({COPY: "bucket/old"}, b"")):
             refused = await one.call("PUT", "/bucket/new", headers, body)
             assert (refused.status, b"QuotaExceeded" in refused.content) == (403, True)
@@ -110,15 +116,17 @@ def test_a_data_key_in_a_tag_still_counts():
     """Version 0.2.0 put it there when it was encrypted again. The first amendment takes it over."""
 
     async def scenario(one):
-        await one.call("POST", "/bucket/old?rewrap", {KEY: one.second})
+        await one.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: one.second})
         (amended,) = (name for name in one.store.entries if "/amendments/" in name)
         newer = decode_amendment(one.store.entries.pop(amended).content).data_keys[0]
         entry = one.store.entries["bucket/old"]
-        one.store.entries["bucket/old"] = replace(entry, tags={"a": "b", TAG: newer.encode()})
+        one.store.entries["bucket/old"] = replace(entry, tags={"a": "b", DATA_KEY_TAG: newer.encode()})
         del one.keys.versions[one.first]
-        for level, tag in ((LEVEL - 1, "c"), (LEVEL, "d")):
+        for level, tag in ((AMENDMENTS_FORMAT_LEVEL - 1, "c"), (AMENDMENTS_FORMAT_LEVEL, "d")):
             assert (await one.read(level=level))[:2] == (CONTENT, one.second)
-            assert (await one.call("PUT", "/bucket/old?tagging", {}, write_tagging({"a": tag}), level)).status == 200
+            assert (
+                await one.call("PUT", "/bucket/old?tagging", {}, render_tagging_document({"a": tag}), level)
+            ).status == 200
             assert await one.read(level=level) == (CONTENT, one.second, {"a": tag})
 
     within(scenario)
@@ -142,7 +150,7 @@ def test_a_former_key_never_opens_an_object():
     """Whoever encrypts an object under another key takes it from those who may use the first one."""
 
     async def scenario(one):
-        await one.call("POST", "/bucket/old?rewrap", {KEY: one.second})
+        await one.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: one.second})
         one.keys.versions[one.second] = 0
         assert b"InvalidCiphertext" in (await one.call("GET", "/bucket/old")).content
 
@@ -153,7 +161,7 @@ def test_data_keys_are_encrypted_again_once_the_upgrade_is_finished():
     """Processes of the version before would look for the new one in a tag."""
 
     async def scenario(one):
-        refused = await one.call("POST", "/bucket/old?rewrap", level=LEVEL - 1)
+        refused = await one.call("POST", "/bucket/old?rewrap", level=AMENDMENTS_FORMAT_LEVEL - 1)
         assert (refused.status, b"keystead upgrade finish" in refused.content) == (400, True)
 
     within(scenario)
@@ -165,7 +173,7 @@ def test_nothing_is_left_of_a_deleted_object():
     async def scenario(one):
         for name in ("old", "new", "new"):
             await one.call("PUT", f"/bucket/{name}", {}, CONTENT)
-            await one.call("PUT", f"/bucket/{name}?tagging", {}, write_tagging({"a": name}))
+            await one.call("PUT", f"/bucket/{name}?tagging", {}, render_tagging_document({"a": name}))
         assert len([name for name in one.store.entries if "/amendments/" in name]) == 3
         await one.call("DELETE", "/bucket/old")
         assert await one.read("/bucket/new") == (CONTENT, one.first, {"a": "new"})
@@ -215,8 +223,8 @@ def test_nobody_passes_an_object_off_as_one_without_a_seal():
     """Objects of earlier versions have none."""
 
     async def scenario(one):
-        original = decode_original(one.store.entries["bucket/old"].headers[METADATA])
-        changed(one, "bucket/old", {METADATA: original.data_key.encode(), "content-type": "text/html"})
+        original = decode_envelope(one.store.entries["bucket/old"].headers[ENVELOPE_HEADER])
+        changed(one, "bucket/old", {ENVELOPE_HEADER: original.data_key.encode(), "content-type": "text/html"})
         assert (await one.call("GET", "/bucket/old")).status == 500
 
     within(scenario)
@@ -226,7 +234,7 @@ def test_objects_of_earlier_versions_are_read_and_described():
     """Their content does not depend on a description."""
 
     async def scenario(one):
-        await one.call("PUT", "/bucket/earlier", {"content-type": "text/x"}, CONTENT, level=LEVEL - 1)
+        await one.call("PUT", "/bucket/earlier", {"content-type": "text/x"}, CONTENT, level=AMENDMENTS_FORMAT_LEVEL - 1)
         replacing = {COPY: "bucket/earlier", "x-amz-metadata-directive": "REPLACE", "content-type": "text/y"}
         for path in ("/bucket/earlier", "/bucket/copied"):
             await one.call("PUT", path, replacing)
@@ -242,7 +250,7 @@ def test_objects_of_earlier_versions_are_read_and_described():
 def test_a_range_without_bounds_is_no_range(asked, found):
     """Not even Python reads such numbers."""
     stored = SimpleNamespace(size=7, etag="a", response=SimpleNamespace(headers={}))
-    assert byte_range({"range": f"bytes={asked}"}, stored) == found
+    assert parse_byte_range({"range": f"bytes={asked}"}, stored) == found
 
 
 def test_a_copy_of_an_object_onto_itself_changes_something():
@@ -251,7 +259,11 @@ def test_a_copy_of_an_object_onto_itself_changes_something():
     async def scenario(one):
         same = {COPY: "bucket/old"}
         assert (await one.call("PUT", "/bucket/old", same)).status == 400
-        for change in ({KEY: one.second}, {"x-amz-metadata-directive": "REPLACE"}, {"x-amz-storage-class": "STANDARD"}):
+        for change in (
+            {KMS_KEY_HEADER: one.second},
+            {"x-amz-metadata-directive": "REPLACE"},
+            {"x-amz-storage-class": "STANDARD"},
+        ):
             assert (await one.call("PUT", "/bucket/old", same | change)).status == 200
 
     within(scenario)
@@ -289,7 +301,7 @@ def test_metadata_without_a_value_stays():
         assert note not in one.store.entries["bucket/a"].headers
         await one.call("PUT", "/bucket/b", {COPY: "bucket/a"})
         await one.call("PUT", "/bucket/c", {COPY: "bucket/a", "x-amz-metadata-directive": "REPLACE", other: ""})
-        await one.call("PUT", "/bucket/a?tagging", body=write_tagging({"team": "red"}))
+        await one.call("PUT", "/bucket/a?tagging", body=render_tagging_document({"team": "red"}))
         for path, wanted in (("a", {note: "", other: "x"}), ("b", {note: "", other: "x"}), ("c", {other: ""})):
             for method in ("GET", "HEAD"):
                 headers = (await one.call(method, f"/bucket/{path}")).headers

@@ -10,7 +10,7 @@ import pytest
 from keystead.errors import SealError, ServiceError
 from keystead.primitives.secret import Secret
 from keystead.services.storage.checksums import PartChecksums
-from keystead.services.storage.part_records import PartRecords
+from keystead.services.storage.part_records import PartChecksumStore
 from tests.simulators.simulated_host import SeededRandomness
 
 PARTS = (b"first part", b"second", b"")
@@ -45,13 +45,13 @@ def verify(of_parts, of_whole, disturb=None):
         yield part
 
     async def scenario():
-        store, key = Store(), Secret.blank(32)
-        records = PartRecords(store, SeededRandomness(1, "parts"))
+        store, key = Store(), Secret.zeros(32)
+        records = PartChecksumStore(store, SeededRandomness(1, "parts"))
         for number, part in enumerate(PARTS):
             checksums = PartChecksums()
-            assert [piece async for piece in checksums.passing(passed(part))] == [part]
+            assert [piece async for piece in checksums.update_from_stream(passed(part))] == [part]
             sent = {"sha1": hashlib.sha1(part).digest()}  # noqa: S324
-            await records.keep(str(number), key, {**checksums.computed(), **sent})
+            await records.save(str(number), key, {**checksums.get_checksums(), **sent})
         if disturb:
             disturb(store.kept)
         parts = [(str(number), len(part)) for number, part in enumerate(PARTS)]

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from keystead.errors import ServiceError
-from keystead.services.storage.recent import RecentObjects
-from keystead.services.storage.records import BucketRecords, SystemBucketTaken
+from keystead.services.storage.bucket_records import BucketRecordStore, SystemBucketTaken
+from keystead.services.storage.ttl_cache import TtlCache
 from tests.simulators.simulated_host import SettableClock
 
 
@@ -35,7 +35,7 @@ class Store:
 def test_the_first_record_makes_the_bucket_for_all():
     """A client may be there before anything else; an object store that was used before has the bucket."""
     for store in (Store(), Store("keystead-system")):
-        records = BucketRecords(store, RecentObjects(store, SettableClock()))
+        records = BucketRecordStore(store, TtlCache(store, SettableClock()))
         assert asyncio.run(records.add("documents", b"sealed"))
         assert store.buckets == {"keystead-system": (("buckets/documents", b"sealed"),)}
         assert store.rules == 1
@@ -50,5 +50,5 @@ def test_nothing_is_put_into_a_bucket_of_somebody_else():
 
     store = Taken("keystead-system")
     with pytest.raises(SystemBucketTaken):
-        asyncio.run(BucketRecords(store, RecentObjects(store, SettableClock())).add("documents", b"sealed"))
+        asyncio.run(BucketRecordStore(store, TtlCache(store, SettableClock())).add("documents", b"sealed"))
     assert store.buckets == {"keystead-system": ()}

@@ -4,17 +4,17 @@ import asyncio
 
 import pytest
 
-from keystead.core.identities.sealing_keys import Purpose
+from keystead.core.identities.store import SealingKeyPurpose
 from keystead.core.objects.buckets import Bucket, open_bucket, seal_bucket
-from keystead.core.protocols.authentication import RenewRecords
+from keystead.core.protocols.authentication import ResealRecordsRequest
 from keystead.errors import PeerUnavailable, SealError, ServiceError
-from keystead.services.authentication.record_renewal import RecordRenewalHandler
-from keystead.services.storage.recent import RecentObjects
-from keystead.services.storage.records import BucketRecords
-from keystead.services.storage.renewal import RecordRenewal
+from keystead.services.authentication.record_resealing import RecordResealer
+from keystead.services.storage.bucket_records import BucketRecordStore
+from keystead.services.storage.record_renewal import RecordRenewal
+from keystead.services.storage.ttl_cache import TtlCache
 from tests.simulators.parties import person
-from tests.simulators.simulated_host import START, SettableClock
-from tests.unit.services.authentication.joined_services import ACCOUNT, DICE, Database, Domain, Host, Wire
+from tests.simulators.simulated_host import DEFAULT_TIME_MS, SettableClock
+from tests.unit.services.authentication.joined_services import ACCOUNT, SEEDED_RANDOMNESS, Database, Domain, Host, Wire
 from tests.unit.services.storage.test_records import Store as EmptyStore
 
 MINUTE = 60_000
@@ -56,7 +56,7 @@ class Store(EmptyStore):
 
 def records_of(store):
     """Return the records in an object store."""
-    return BucketRecords(store, RecentObjects(store, SettableClock()))
+    return BucketRecordStore(store, TtlCache(store, SettableClock()))
 
 
 class Answer:
@@ -72,19 +72,19 @@ class Installation:
         self.domain = Domain()
         self.storage = person("storage")
         self.host = Host("a", self.domain, Database(), Wire())
-        self.domain.have(self.host.person, self.storage)
+        self.domain.set_operators(self.host.person, self.storage)
         self.host.start().credentials.create_root(ACCOUNT)
         self.host.follow()
-        self.sealing = RecordRenewalHandler(lambda: self.keys, DICE)
+        self.sealing = RecordResealer(lambda: self.keys, SEEDED_RANDOMNESS)
         self.store = Store()
         for name in NAMES:
-            self.store.objects[name] = seal_bucket(self.bucket(name), self.keys, DICE)
+            self.store.objects[name] = seal_bucket(self.bucket(name), self.keys, SEEDED_RANDOMNESS)
         self.renewal = RecordRenewal(self.store, records_of(self.store), self.renew)
 
     @property
     def keys(self):
         """The present keys of buckets."""
-        return self.host.credentials.keys.bucket_keys
+        return self.host.credentials.without_identities.bucket_keys
 
     def bucket(self, name):
         """Return the record of a bucket."""
@@ -92,12 +92,12 @@ class Installation:
 
     async def renew(self, generation, records):
         """Ask the authentication service."""
-        return self.sealing.renew(RenewRecords(generation, tuple(records)), self.storage.operator.id)
+        return self.sealing.reseal(ResealRecordsRequest(generation, tuple(records)), self.storage.operator.id)
 
     def look(self, now):
         """Have both services look for news."""
-        asyncio.run(self.renewal.look())
-        self.host.follow(renewed=self.sealing.told, now=now)
+        asyncio.run(self.renewal.poll())
+        self.host.follow(renewed=self.sealing.reported_generations, now=now)
 
     def generations(self):
         """Return the generations of the keys that open records."""
@@ -107,61 +107,61 @@ class Installation:
 def test_a_former_key_ends_when_no_record_needs_it():
     """Ten minutes after its replacement at the earliest. All buckets are there before and after."""
     installation = Installation()
-    installation.look(START)
+    installation.look(DEFAULT_TIME_MS)
     first = installation.keys
-    installation.host.credentials.replace_keys([Purpose.BUCKETS], START)
-    installation.host.follow(renewed=installation.sealing.told, now=START + 20 * MINUTE)
+    installation.host.credentials.replace_keys([SealingKeyPurpose.BUCKETS], DEFAULT_TIME_MS)
+    installation.host.follow(renewed=installation.sealing.reported_generations, now=DEFAULT_TIME_MS + 20 * MINUTE)
     assert installation.generations() == [2, 1]
-    installation.look(START + 1)
+    installation.look(DEFAULT_TIME_MS + 1)
     assert installation.store.writes == len(NAMES)
-    installation.look(START + MINUTE)
+    installation.look(DEFAULT_TIME_MS + MINUTE)
     assert installation.generations() == [2, 1]
-    installation.look(START + 10 * MINUTE)
+    installation.look(DEFAULT_TIME_MS + 10 * MINUTE)
     assert installation.generations() == [2]
     assert installation.store.writes == len(NAMES)
     for name in NAMES:
         assert open_bucket(installation.store.objects[name], name, installation.keys) == installation.bucket(name)
         assert open_bucket(installation.store.objects[name], name, first) == installation.bucket(name)  # in a backup
     with pytest.raises(SealError):
-        open_bucket(seal_bucket(installation.bucket("false"), first, DICE), "false", installation.keys)
+        open_bucket(seal_bucket(installation.bucket("false"), first, SEEDED_RANDOMNESS), "false", installation.keys)
 
 
 def test_a_storage_service_that_is_away_keeps_its_key():
     """Until the domain has removed it."""
     installation = Installation()
-    installation.look(START)
+    installation.look(DEFAULT_TIME_MS)
     other = person("other-storage")
-    installation.domain.have(installation.host.person, installation.storage, other)
-    installation.sealing.renew(RenewRecords(1, ()), other.operator.id)
-    installation.host.credentials.replace_keys([Purpose.BUCKETS], START)
+    installation.domain.set_operators(installation.host.person, installation.storage, other)
+    installation.sealing.reseal(ResealRecordsRequest(1, ()), other.operator.id)
+    installation.host.credentials.replace_keys([SealingKeyPurpose.BUCKETS], DEFAULT_TIME_MS)
     for _ in range(3):
-        installation.look(START + 60 * MINUTE)
+        installation.look(DEFAULT_TIME_MS + 60 * MINUTE)
     assert installation.generations() == [2, 1]
-    installation.domain.have(installation.host.person, installation.storage)
-    installation.look(START + 60 * MINUTE)
+    installation.domain.set_operators(installation.host.person, installation.storage)
+    installation.look(DEFAULT_TIME_MS + 60 * MINUTE)
     assert installation.generations() == [2]
 
 
 def test_what_a_client_changes_meanwhile_stays():
     """The renewal gives way, and comes back."""
     installation = Installation()
-    installation.look(START)
-    installation.host.credentials.replace_keys([Purpose.BUCKETS], START)
+    installation.look(DEFAULT_TIME_MS)
+    installation.host.credentials.replace_keys([SealingKeyPurpose.BUCKETS], DEFAULT_TIME_MS)
     get = installation.store.get
 
     async def overtaken(name):
         found = await get(name)
         if name.endswith(NAMES[70]):
             changed = Bucket(name=NAMES[70], account=ACCOUNT, region="us-east-1", created=2)
-            installation.store.objects[NAMES[70]] = seal_bucket(changed, installation.keys, DICE, found[0])
+            installation.store.objects[NAMES[70]] = seal_bucket(changed, installation.keys, SEEDED_RANDOMNESS, found[0])
         return found
 
     installation.store.get = overtaken
     with pytest.raises(ServiceError):
-        installation.look(START)
+        installation.look(DEFAULT_TIME_MS)
     installation.store.get = get
-    installation.look(START)
-    installation.look(START + 10 * MINUTE)
+    installation.look(DEFAULT_TIME_MS)
+    installation.look(DEFAULT_TIME_MS + 10 * MINUTE)
     assert installation.generations() == [2]
     assert open_bucket(installation.store.objects[NAMES[70]], NAMES[70], installation.keys).created == 2
 

@@ -5,8 +5,8 @@ from random import Random  # noqa: TID251 - the seed is the same in each run
 
 import pytest
 
-from keystead.core.objects.data_keys import write_tagging
-from keystead.core.objects.documents import document
+from keystead.core.objects.data_keys import render_tagging_document
+from keystead.core.objects.documents import encode_document
 from keystead.core.objects.lifecycle import TagFilter, find_tag_filters
 from keystead.errors import ServiceError
 from keystead.services.storage.null_versions import VersionStack
@@ -16,7 +16,9 @@ from tests.simulators.object_store import SimObjectStore, StoreResponse
 from tests.unit.services.storage.test_objects import within
 
 DRAFT = {"Key": "state", "Value": "draft"}
-RULES = document("LifecycleConfiguration", {"Rule": {"ID": "drafts", "Status": "Enabled", "Filter": {"Tag": DRAFT}}})
+RULES = encode_document(
+    "LifecycleConfiguration", {"Rule": {"ID": "drafts", "Status": "Enabled", "Filter": {"Tag": DRAFT}}}
+)
 
 
 def at(second):
@@ -64,7 +66,7 @@ def test_only_enabled_rules_with_tags_have_a_tag_filter():
         ("Rule", {"ID": "off", "Status": "Disabled", "Filter": {"Tag": DRAFT}}),
         ("Rule", {"ID": "prefix", "Status": "Enabled", "Filter": {"Prefix": "a"}}),
     ]
-    assert find_tag_filters(document("LifecycleConfiguration", rules)) == [
+    assert find_tag_filters(encode_document("LifecycleConfiguration", rules)) == [
         TagFilter("both", "a", frozenset({("state", "draft")}))
     ]
 
@@ -72,10 +74,10 @@ def test_only_enabled_rules_with_tags_have_a_tag_filter():
 class StoreThatTestsTheCurrentVersion(SimObjectStore):
     """Compares If-Match with a newer version whenever a request names a version, as SeaweedFS 4.18 does."""
 
-    async def _answer(self, method, name, query, headers, body):
+    async def _handle_request(self, method, name, query, headers, body):
         if "versionId=" in query and "if-match" in headers:
             return StoreResponse(412)
-        return await super()._answer(method, name, query, headers, body)
+        return await super()._handle_request(method, name, query, headers, body)
 
 
 def test_an_earlier_version_is_read_and_copied_without_a_condition():
@@ -94,9 +96,9 @@ class StoreWithLateRule(SimObjectStore):
 
     has_rule = False
 
-    def _of_bucket(self, method, name, asked):
-        if "lifecycle" not in asked:
-            return super()._of_bucket(method, name, asked)
+    def _handle_bucket_request(self, method, name, parameters):
+        if "lifecycle" not in parameters:
+            return super()._handle_bucket_request(method, name, parameters)
         had_rule, self.has_rule = self.has_rule, True
         return StoreResponse(200, content=RULES) if had_rule else StoreResponse(404)
 
@@ -105,7 +107,9 @@ def test_a_change_of_tags_is_undone_if_a_conflicting_rule_arrives_meanwhile():
     async def scenario(installation):
         entries, installation.store = installation.store.entries, StoreWithLateRule(Random(1))
         installation.store.entries = entries
-        response = await installation.call("PUT", "/bucket/old?tagging", body=write_tagging({"state": "final"}))
+        response = await installation.call(
+            "PUT", "/bucket/old?tagging", body=render_tagging_document({"state": "final"})
+        )
         assert response.status == 501
         assert (await installation.read())[2] == {"state": "draft"}
 

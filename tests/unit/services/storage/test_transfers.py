@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from keystead.errors import ServiceError
-from keystead.services.storage.transfers import Transfers
+from keystead.services.storage.transfers import TransferLimiter
 from tests.simulators.simulated_host import SettableClock
 
 MEBIBYTE = 1024 * 1024
@@ -26,11 +26,11 @@ class Client:
 def test_the_slowest_client_gives_way():
     """But only if there is no room, and it is slow indeed."""
     clock, slow, fast, another = SettableClock(), Client(), Client(), Client()
-    transfers = Transfers(clock, most=2)
+    transfers = TransferLimiter(clock, max_transfers=2)
     with ExitStack() as running:
-        running.enter_context(transfers.begin(slow)).passed(MEBIBYTE)
+        running.enter_context(transfers.begin(slow)).add_bytes(MEBIBYTE)
         quick = running.enter_context(transfers.begin(fast))
-        quick.passed(100 * MEBIBYTE)
+        quick.add_bytes(100 * MEBIBYTE)
         with pytest.raises(ServiceError, match="SlowDown"):  # it has just begun
             running.enter_context(transfers.begin(another))
         clock.time += 10_000

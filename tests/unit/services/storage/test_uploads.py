@@ -5,16 +5,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from keystead.core.objects.data_keys import METADATA, Original, StoredDataKey
-from keystead.core.objects.documents import document
-from keystead.core.objects.requests import parse
+from keystead.core.objects.data_keys import ENVELOPE_HEADER, EnvelopeMetadata, StoredDataKey
+from keystead.core.objects.documents import encode_document
+from keystead.core.objects.requests import parse_s3_request
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.secret import Secret
-from keystead.services.storage.customers import DataKey, ReceivedRequest
+from keystead.services.storage.data_key_provider import DataKey, ReceivedRequest
 from keystead.services.storage.store_products import StoreProduct
-from keystead.services.storage.uploads import Uploads, listed_parts
+from keystead.services.storage.uploads import MultipartUploadHandler, parse_listed_parts
 
 BLOB = CiphertextBlob(KeyId("0123abcd-0123-4567-89ab-0123456789ab"), 1, bytes(16), bytes(80)).encode()
 DATA_KEY = StoredDataKey(1, True, Region("us-east-1"), AccountId("1" * 12), BLOB)  # noqa: FBT003
@@ -39,7 +39,7 @@ class Store:
             self.objects.pop(name, None)
         prefix = f"{name}/{query.partition('prefix=')[2]}"
         found = [("Contents", {"Key": one.partition("/")[2]}) for one in self.objects if one.startswith(prefix)]
-        return SimpleNamespace(status=200, headers={}), document("Answer", [("UploadId", "one"), *found])
+        return SimpleNamespace(status=200, headers={}), encode_document("Answer", [("UploadId", "one"), *found])
 
 
 class Customers:
@@ -48,19 +48,19 @@ class Customers:
     async def permit(self, _received):
         return None
 
-    async def data_keys(self, _received, *stored):
-        return [Secret.blank(32) for _ in stored]
+    async def decrypt_data_keys(self, _received, *stored):
+        return [Secret.zeros(32) for _ in stored]
 
-    async def new_data_key(self, _received, *, has_parts):
+    async def generate_data_key(self, _received, *, has_parts):
         assert has_parts
-        return DataKey(Secret.blank(32), DATA_KEY)
+        return DataKey(Secret.zeros(32), DATA_KEY)
 
 
 class Objects:
     """Has an object of ten bytes to copy from."""
 
-    async def original(self, new, _key, _described):
-        return Original(new)
+    async def build_envelope(self, data_key, _key, _described):
+        return EnvelopeMetadata(data_key)
 
     async def find_source(self, _received):
         return SimpleNamespace(size=10, etag="1", response=SimpleNamespace(headers={}))
@@ -70,8 +70,10 @@ def serve(store, operation, method, target, **headers):
     """Have a request served."""
     path, _, query = target.partition("?")
     given = {"host": "localhost"} | {name.replace("_", "-"): value for name, value in headers.items()}
-    received = ReceivedRequest(parse(method, path.encode(), query.encode(), given, "localhost"), None)
-    return asyncio.run(getattr(Uploads(store, Customers(), Objects(), None, None), operation)(received, None))
+    received = ReceivedRequest(parse_s3_request(method, path.encode(), query.encode(), given, "localhost"), None)
+    return asyncio.run(
+        getattr(MultipartUploadHandler(store, Customers(), Objects(), None, None), operation)(received, None)
+    )
 
 
 def test_nobody_ends_an_upload_by_another_bucket():
@@ -100,7 +102,7 @@ class Completed(Store):
         return await super().read(method, name, query)
 
     async def send(self, _method, _name):
-        headers = {METADATA: self.original, "ETag": '"made-2"'}
+        headers = {ENVELOPE_HEADER: self.original, "ETag": '"made-2"'}
         return SimpleNamespace(headers=headers, close=lambda: None)
 
 
@@ -108,16 +110,19 @@ class Listed:
     """The body of a request that completes an upload."""
 
     async def iter_any(self):
-        yield document("CompleteMultipartUpload", [("Part", {"PartNumber": "1", "ETag": "1"})])
+        yield encode_document("CompleteMultipartUpload", [("Part", {"PartNumber": "1", "ETag": "1"})])
 
 
 def complete(store):
     """Complete an upload, and return the answer."""
-    path, body = b"/bucket/key", len(document("CompleteMultipartUpload", [("Part", {"PartNumber": "1", "ETag": "1"})]))
+    path, body = (
+        b"/bucket/key",
+        len(encode_document("CompleteMultipartUpload", [("Part", {"PartNumber": "1", "ETag": "1"})])),
+    )
     headers = {"host": "localhost", "content-length": str(body)}
-    received = ReceivedRequest(parse("POST", path, b"uploadId=one", headers, "localhost"), None)
+    received = ReceivedRequest(parse_s3_request("POST", path, b"uploadId=one", headers, "localhost"), None)
     http = SimpleNamespace(content=Listed(), headers={}, scheme="http", host="localhost", path="/bucket/key")
-    uploads = Uploads(store, Customers(), Objects(), None, None)
+    uploads = MultipartUploadHandler(store, Customers(), Objects(), None, None)
     return asyncio.run(uploads.complete(received, http)).body
 
 
@@ -147,4 +152,4 @@ def test_a_list_with_an_impossible_part_is_refused(number):
     """Without that part, the object would be another one."""
     parts = [("Part", {"PartNumber": one, "ETag": "a"}) for one in ("1", number)]
     with pytest.raises(ServiceError, match="MalformedXML"):
-        listed_parts(document("CompleteMultipartUpload", parts))
+        parse_listed_parts(encode_document("CompleteMultipartUpload", parts))

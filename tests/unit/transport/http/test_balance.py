@@ -5,9 +5,14 @@ import socket
 from collections.abc import Awaitable, Callable, Sequence
 
 from keystead.host.system import HostClock
-from keystead.transport.http.balance import LOOK, SILENT, Balance, SharedLoads
-from keystead.transport.http.messages import Client, HttpRequest, HttpResponse, response_head
-from keystead.transport.http.server import Server
+from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
+from keystead.transport.http.server import HttpServer
+from keystead.transport.shared_memory.load_balancer import (
+    MAX_REPORT_AGE_SECONDS,
+    MEASUREMENT_INTERVAL_SECONDS,
+    LoadBalancer,
+    SharedLoads,
+)
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import SimClock
 
@@ -20,8 +25,8 @@ class Member:
     def __init__(self, loads: SharedLoads, number: int, clock: SimClock, demand: float, connections: int) -> None:
         self.can_serve = True
         self.connections = connections
-        self.balance = Balance(loads, number, clock, lambda: clock.monotonic() * demand)
-        self.balance.connections = lambda: self.connections
+        self.balance = LoadBalancer(loads, number, clock, lambda: clock.monotonic() * demand)
+        self.balance.count_connections = lambda: self.connections
         self.running = asyncio.create_task(self.balance.run(self._can_serve))
 
     async def _can_serve(self) -> bool:
@@ -34,7 +39,7 @@ def among(story: Callable[[Sequence[Member]], Awaitable[None]], *loads: tuple[fl
     async def told() -> None:
         clock, shared = SimClock(asyncio.get_running_loop()), SharedLoads(len(loads))  # type: ignore[arg-type]
         members = [Member(shared, number, clock, *load) for number, load in enumerate(loads, start=1)]
-        await asyncio.sleep(10 * LOOK)
+        await asyncio.sleep(10 * MEASUREMENT_INTERVAL_SECONDS)
         await story(members)
         for member in members:
             member.running.cancel()
@@ -47,10 +52,10 @@ def test_each_knows_how_busy_the_others_are() -> None:
 
     async def story(members: Sequence[Member]) -> None:
         one, other = members
-        assert one.balance.hesitation() == 0.002
+        assert one.balance.compute_accept_delay() == 0.002
         other.connections += 2
-        other.balance.tell()
-        assert one.balance.hesitation() == 0
+        other.balance.publish_connection_count()
+        assert one.balance.compute_accept_delay() == 0
 
     among(story, (0.5, 3), (0.5, 1))
 
@@ -60,8 +65,8 @@ def test_a_full_process_ends_connections_until_another_has_no_room() -> None:
 
     async def story(members: Sequence[Member]) -> None:
         full, spare = members
-        assert [full.balance.ends_one() for _ in range(9)] == [True] * 4 + [False] * 5
-        assert not spare.balance.ends_one()
+        assert [full.balance.shed_connection() for _ in range(9)] == [True] * 4 + [False] * 5
+        assert not spare.balance.shed_connection()
 
     among(story, (1.0, 8), (0.0, 0))
 
@@ -71,16 +76,16 @@ def test_who_has_ended_or_cannot_serve_does_not_count() -> None:
 
     async def story(members: Sequence[Member]) -> None:
         one, other = members
-        assert one.balance.hesitation() == 0.005
+        assert one.balance.compute_accept_delay() == 0.005
         other.can_serve = False
-        await asyncio.sleep(8 * LOOK)
-        assert (one.balance.hesitation(), other.balance.hesitation()) == (0, None)
+        await asyncio.sleep(8 * MEASUREMENT_INTERVAL_SECONDS)
+        assert (one.balance.compute_accept_delay(), other.balance.compute_accept_delay()) == (0, None)
         other.can_serve = True
-        await asyncio.sleep(8 * LOOK)
-        assert one.balance.hesitation() == 0.005
+        await asyncio.sleep(8 * MEASUREMENT_INTERVAL_SECONDS)
+        assert one.balance.compute_accept_delay() == 0.005
         other.running.cancel()
-        await asyncio.sleep(SILENT + LOOK)
-        assert one.balance.hesitation() == 0
+        await asyncio.sleep(MAX_REPORT_AGE_SECONDS + MEASUREMENT_INTERVAL_SECONDS)
+        assert one.balance.compute_accept_delay() == 0
 
     among(story, (0.5, 9), (0.5, 0))
 
@@ -89,13 +94,13 @@ def test_servers_on_one_socket_get_the_same_number_of_clients() -> None:
     """Real ones, each with an event loop's own turns. A client whose connection ends comes back."""
 
     async def main() -> None:
-        def answer(_: HttpRequest, client: Client) -> None:
-            client.answer(HttpResponse(response_head(200, {}), b"ab"))
+        def answer(_: HttpRequest, client: Responder) -> None:
+            client.respond(HttpResponse(encode_response_head(200, {}), b"ab"))
 
         listener = socket.create_server(("127.0.0.1", 0))
         loads, clock = SharedLoads(2), HostClock()
-        balances = [Balance(loads, number, clock, lambda: 0.0) for number in (1, 2)]
-        servers = [Server(answer, clock, balance=balance) for balance in balances]
+        balances = [LoadBalancer(loads, number, clock, lambda: 0.0) for number in (1, 2)]
+        servers = [HttpServer(answer, clock, balancer=balance) for balance in balances]
         serving = [asyncio.create_task(server.serve(listener.dup())) for server in servers]
 
         async def can_serve() -> bool:
@@ -108,7 +113,7 @@ def test_servers_on_one_socket_get_the_same_number_of_clients() -> None:
             writer.write(REQUEST)
             assert (await reader.readuntil(b"ab")).startswith(b"HTTP/1.1 200 ")
             clients.append(writer)
-        assert [balance.connections() for balance in balances] == [6, 6]
+        assert [balance.count_connections() for balance in balances] == [6, 6]
         for writer in clients:
             writer.close()
         for task in looking:

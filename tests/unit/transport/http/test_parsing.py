@@ -11,19 +11,25 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.transport.http.messages import Client, HttpRequest, HttpResponse, response_head
-from keystead.transport.http.parsing import HeldBytes, Limits, RequestReader
+from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
+from keystead.transport.http.parsing import BufferedBytes, HttpLimits, RequestReader
 from keystead.transport.http.server import Connection
-from tests.simulators.http_server import serving
+from tests.simulators.http_server import run_http_server
 
-FRAME_WAIT = Limits(first_byte=60, head=60, body=60, idle=60, linger=0.05)
+FRAME_WAIT = HttpLimits(
+    first_byte_timeout_seconds=60,
+    head_timeout_seconds=60,
+    body_timeout_seconds=60,
+    idle_timeout_seconds=60,
+    linger_seconds=0.05,
+)
 """No case but those of time is decided by time."""
-BODY_LIMIT = FRAME_WAIT.body_bytes
+BODY_LIMIT = FRAME_WAIT.max_body_bytes
 
 
-def application(request: HttpRequest, client: Client) -> None:
+def application(request: HttpRequest, client: Responder) -> None:
     """Answer with the number of bytes and headers received."""
-    client.answer(HttpResponse(response_head(200, {}), b"%d %d" % (len(request.body), len(request.values))))
+    client.respond(HttpResponse(encode_response_head(200, {}), b"%d %d" % (len(request.body), len(request.values))))
 
 
 async def exchange(port: int, sent: bytes) -> bytes:
@@ -50,7 +56,7 @@ def post(headers: str, body: bytes = b"", *, close: bool = True) -> bytes:
 def patient_port() -> Iterator[int]:
     """The port of one server for all cases that leave it as it was."""
     with asyncio.Runner() as runner:
-        server = serving(application, FRAME_WAIT)
+        server = run_http_server(application, FRAME_WAIT)
         port = runner.run(server.__aenter__())
         stopping = threading.Event()
 
@@ -156,7 +162,7 @@ def test_what_is_no_acceptable_request_is_refused_and_the_connection_closed(
 
 def test_a_request_has_its_path_and_the_values_of_its_headers() -> None:
     """The path of a URL that has none, and values without the blanks around them (RFC 9110, sections 4.2.3 and 5.5)."""
-    reader = RequestReader(FRAME_WAIT, HeldBytes(), "", secure=False)
+    reader = RequestReader(FRAME_WAIT, BufferedBytes(), "", secure=False)
     reader.feed(b"GET http://localhost?a HTTP/1.1\r\nHost: localhost\r\nX:\t a  b \t\r\n\r\n")
     (request,) = reader.requests
     assert (request.path, request.query, request.values) == (b"/", b"a", (b"localhost", b"a  b"))
@@ -198,7 +204,7 @@ def test_a_request_may_come_byte_by_byte() -> None:
     request = post(f"X: {'a' * 300}\r\nContent-Length: 2\r\n", b"ab", close=False)
 
     async def script() -> None:
-        async with serving(application, replace(FRAME_WAIT, head_bytes=len(request))) as port:
+        async with run_http_server(application, replace(FRAME_WAIT, max_head_bytes=len(request))) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             for _ in range(2):
                 for number in range(len(request)):
@@ -223,7 +229,7 @@ def test_who_proposes_another_protocol_is_answered_in_this_one() -> None:
     requests = b"".join(proposals) + post("Content-Length: 1\r\n", b"a")
 
     async def script() -> None:
-        async with serving(application, FRAME_WAIT) as port:
+        async with run_http_server(application, FRAME_WAIT) as port:
             for size in (1, 50, len(requests)):
                 reader, writer = await asyncio.open_connection("127.0.0.1", port)
                 for start in range(0, len(requests), size):
@@ -242,7 +248,7 @@ def test_requests_sent_together_are_answered_in_order() -> None:
     requests = b"".join(post(f"Content-Length: {size}\r\n", bytes(size), close=size == 3) for size in (1, 2, 3))
 
     async def script() -> None:
-        async with serving(application, FRAME_WAIT) as port:
+        async with run_http_server(application, FRAME_WAIT) as port:
             answer = await exchange(port, requests)
         assert answer.count(b"HTTP/1.1 200 ") == 3
         assert [answer.find(body) > 0 for body in (b"1 2", b"2 2", b"3 3")] == [True] * 3
@@ -253,16 +259,16 @@ def test_requests_sent_together_are_answered_in_order() -> None:
 
 def test_a_request_is_handed_over_when_the_one_before_is_answered() -> None:
     """Else the answer to one could be taken for that to the other."""
-    held: list[tuple[HttpRequest, Client]] = []
+    held: list[tuple[HttpRequest, Responder]] = []
 
-    def holding(request: HttpRequest, client: Client) -> None:
+    def holding(request: HttpRequest, client: Responder) -> None:
         if request.body:
             application(request, client)
         else:
             held.append((request, client))
 
     async def script() -> None:
-        async with serving(holding, FRAME_WAIT) as port:
+        async with run_http_server(holding, FRAME_WAIT) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             for _ in range(2):
                 writer.write(post("", close=False))
@@ -279,10 +285,10 @@ def test_a_request_is_handed_over_when_the_one_before_is_answered() -> None:
 
 def test_a_refusal_comes_after_the_answers_to_earlier_requests() -> None:
     """Else it could be taken for one of them; it does not matter whether nonsense comes with them or later."""
-    received_requests: asyncio.Queue[tuple[HttpRequest, Client]] = asyncio.Queue()
+    received_requests: asyncio.Queue[tuple[HttpRequest, Responder]] = asyncio.Queue()
 
     async def script() -> None:
-        async with serving(lambda *asked: received_requests.put_nowait(asked), FRAME_WAIT) as port:
+        async with run_http_server(lambda *asked: received_requests.put_nowait(asked), FRAME_WAIT) as port:
             for together in (True, False):
                 reader, writer = await asyncio.open_connection("127.0.0.1", port)
                 writer.write(post("", close=False) * 2 + (b"nonsense\r\n\r\n" if together else b""))
@@ -312,7 +318,7 @@ def test_who_does_not_go_on_is_not_waited_for(sent: bytes, limit: dict[str, Any]
     """A request that does not arrive in time is answered with 408; a connection without a request is just closed."""
 
     async def script() -> None:
-        async with serving(application, replace(FRAME_WAIT, **limit)) as port:
+        async with run_http_server(application, replace(FRAME_WAIT, **limit)) as port:
             answer = await exchange(port, sent)
         if status is None:
             assert answer == b""
@@ -327,7 +333,7 @@ def test_what_is_awaited_next_has_its_own_time() -> None:
     """A request may take longer than a connection may be idle."""
 
     async def script() -> None:
-        async with serving(application, replace(FRAME_WAIT, idle=0.02)) as port:
+        async with run_http_server(application, replace(FRAME_WAIT, idle_timeout_seconds=0.02)) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(b"POST")
             await asyncio.sleep(0.1)
@@ -343,7 +349,7 @@ def test_all_connections_together_hold_so_much_and_no_more() -> None:
     request = post("Content-Length: 6000\r\n", bytes(6000))
 
     async def script() -> None:
-        async with serving(application, replace(FRAME_WAIT, held_bytes=10_000)) as port:
+        async with run_http_server(application, replace(FRAME_WAIT, max_buffered_bytes=10_000)) as port:
             for _ in range(3):
                 assert (await exchange(port, request)).endswith(b"\r\n\r\n6000 3")
             _, unfinished = await asyncio.open_connection("127.0.0.1", port)
@@ -363,7 +369,7 @@ def test_requests_that_wait_for_their_turn_are_held_too() -> None:
     """However short they are: a piece of 256 KiB has room for 14,000, which take many times as much memory."""
 
     async def script() -> None:
-        async with serving(application, replace(FRAME_WAIT, held_bytes=100_000)) as port:
+        async with run_http_server(application, replace(FRAME_WAIT, max_buffered_bytes=100_000)) as port:
             assert await exchange(port, b"GET / HTTP/1.1\r\nHost: a\r\n\r\n" * 2_000) == b""
             assert (await exchange(port, post(""))).startswith(b"HTTP/1.1 200 ")
 
@@ -374,7 +380,7 @@ def test_an_idle_connection_is_closed_after_its_answer() -> None:
     """The limit between requests is its own."""
 
     async def script() -> None:
-        async with serving(application, replace(FRAME_WAIT, idle=0.05)) as port:
+        async with run_http_server(application, replace(FRAME_WAIT, idle_timeout_seconds=0.05)) as port:
             answer = await exchange(port, post("Content-Length: 0\r\n", close=False))
         assert answer.endswith(b"\r\n\r\n0 2")
 
@@ -383,21 +389,27 @@ def test_an_idle_connection_is_closed_after_its_answer() -> None:
 
 def test_clients_close_idle_connections_before_we_do() -> None:
     """Else a request might be on its way when its connection is closed; the SDKs for Go and Rust wait for 90 s."""
-    assert Limits().idle > 90
+    assert HttpLimits().idle_timeout_seconds > 90
 
 
 def test_time_that_we_take_is_not_the_clients() -> None:
     """While an answer is awaited no deadline runs; afterwards the connection serves again, and deadlines too."""
-    asked: list[tuple[HttpRequest, Client]] = []
+    asked: list[tuple[HttpRequest, Responder]] = []
 
-    def slow(request: HttpRequest, client: Client) -> None:
+    def slow(request: HttpRequest, client: Responder) -> None:
         asked.append((request, client))
         if len(asked) > 1:
             application(request, client)
 
     async def script() -> None:
-        limits = Limits(first_byte=0.02, head=0.02, body=0.02, idle=60, linger=0.05)
-        async with serving(slow, limits) as port:
+        limits = HttpLimits(
+            first_byte_timeout_seconds=0.02,
+            head_timeout_seconds=0.02,
+            body_timeout_seconds=0.02,
+            idle_timeout_seconds=60,
+            linger_seconds=0.05,
+        )
+        async with run_http_server(slow, limits) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(post("Content-Length: 1\r\n", b"a", close=False))
             asyncio.get_running_loop().call_later(0.2, lambda: application(*asked[0]))
@@ -421,7 +433,7 @@ def test_an_answer_that_nobody_reads_does_not_hold_the_connection() -> None:
     async def script() -> None:
         gone = asyncio.Event()
 
-        def large(_request: HttpRequest, client: Client) -> None:
+        def large(_request: HttpRequest, client: Responder) -> None:
             assert isinstance(client, Connection)
             forget = client.connection_lost
 
@@ -430,9 +442,9 @@ def test_an_answer_that_nobody_reads_does_not_hold_the_connection() -> None:
                 gone.set()
 
             vars(client)["connection_lost"] = lost
-            client.answer(HttpResponse(response_head(200, {}), bytes(size)))
+            client.respond(HttpResponse(encode_response_head(200, {}), bytes(size)))
 
-        async with serving(large, replace(FRAME_WAIT, idle=0.05)) as port:
+        async with run_http_server(large, replace(FRAME_WAIT, idle_timeout_seconds=0.05)) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1)
             writer.write(post("", close=False))
             async with asyncio.timeout(30):
@@ -452,7 +464,7 @@ def test_half_a_request_is_never_handed_over() -> None:
     received_requests: list[HttpRequest] = []
 
     async def script() -> None:
-        async with serving(lambda request, _: received_requests.append(request), FRAME_WAIT) as port:
+        async with run_http_server(lambda request, _: received_requests.append(request), FRAME_WAIT) as port:
             _, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(post("Content-Length: 10\r\n", b"abc", close=False))
             writer.close()
@@ -466,7 +478,7 @@ def test_what_follows_the_last_request_is_not_heard() -> None:
     """A client that says that it closes has said all; its answer does not suffer by what comes after."""
 
     async def script() -> None:
-        async with serving(application, FRAME_WAIT) as port:
+        async with run_http_server(application, FRAME_WAIT) as port:
             for after in (b"nonsense", post("")):
                 answer = await exchange(port, post("") + after)
                 assert (answer.count(b"HTTP/1.1"), answer[-3:]) == (1, b"0 2")
@@ -479,7 +491,7 @@ def test_a_client_that_waits_for_leave_to_send_its_body_gets_it_in_its_turn() ->
 
     async def script() -> None:
         asking = post("Content-Length: 2\r\nExpect: 100-continue\r\n", close=False)
-        async with serving(application, FRAME_WAIT) as port:
+        async with run_http_server(application, FRAME_WAIT) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(post("", close=False) + asking)
             received = await reader.readuntil(b"100 Continue\r\n\r\n")
@@ -497,7 +509,7 @@ def test_a_head_is_answered_without_a_body() -> None:
     """HEAD gets the length of what GET would get, and nothing of it (RFC 9110, section 9.3.2)."""
 
     async def script() -> None:
-        async with serving(application, FRAME_WAIT) as port:
+        async with run_http_server(application, FRAME_WAIT) as port:
             answer = await exchange(port, post("").replace(b"POST", b"HEAD"))
         assert answer.startswith(b"HTTP/1.1 200 ")
         assert b"Content-Length: 3\r\n" in answer
@@ -510,7 +522,7 @@ def test_more_connections_than_may_be_are_told_so() -> None:
     """One too many is answered with 503, and another can come when one has gone."""
 
     async def script() -> None:
-        async with serving(application, replace(FRAME_WAIT, connections=1)) as port:
+        async with run_http_server(application, replace(FRAME_WAIT, max_connections=1)) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(post("", close=False))
             await reader.readuntil(b"\r\n\r\n0 1")
@@ -527,12 +539,12 @@ def test_a_client_that_asks_on_and_reads_nothing_is_cut_off() -> None:
     size = 16 * 1024 * 1024
     asked: list[HttpRequest] = []
 
-    def large(request: HttpRequest, client: Client) -> None:
+    def large(request: HttpRequest, client: Responder) -> None:
         asked.append(request)
-        client.answer(HttpResponse(response_head(200, {}), bytes(size)))
+        client.respond(HttpResponse(encode_response_head(200, {}), bytes(size)))
 
     async def script() -> None:
-        async with serving(large, replace(FRAME_WAIT, idle=0.05)) as port:
+        async with run_http_server(large, replace(FRAME_WAIT, idle_timeout_seconds=0.05)) as port:
             _, writer = await asyncio.open_connection("127.0.0.1", port, limit=1)
             writer.write(post("", close=False) * 3 + b"POST")
             await asyncio.sleep(0.3)
@@ -547,7 +559,7 @@ def test_who_never_rests_holds_only_what_is_not_answered() -> None:
     request = post("Content-Length: 6000\r\n", bytes(6000), close=False)
 
     async def script() -> None:
-        async with serving(application, replace(FRAME_WAIT, held_bytes=10_000)) as port:
+        async with run_http_server(application, replace(FRAME_WAIT, max_buffered_bytes=10_000)) as port:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(request[:10])
             for _ in range(5):
@@ -560,14 +572,14 @@ def test_who_never_rests_holds_only_what_is_not_answered() -> None:
 
 def test_a_connection_that_ended_is_let_go_at_once() -> None:
     """With all that was sent over it, and without waiting for the garbage collector."""
-    connections: list[weakref.ref[Client]] = []
+    connections: list[weakref.ref[Responder]] = []
 
-    def remembering(request: HttpRequest, client: Client) -> None:
+    def remembering(request: HttpRequest, client: Responder) -> None:
         connections.append(weakref.ref(client))
         application(request, client)
 
     async def script() -> None:
-        async with serving(remembering, FRAME_WAIT) as port:
+        async with run_http_server(remembering, FRAME_WAIT) as port:
             await exchange(port, post(""))
 
     gc.disable()

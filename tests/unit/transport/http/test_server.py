@@ -8,17 +8,17 @@ from pathlib import Path
 import pytest
 
 from keystead.host.system import HostClock
-from keystead.transport.http.messages import Client, HttpRequest, HttpResponse, response_head
-from keystead.transport.http.parsing import Limits
-from keystead.transport.http.server import Server
-from tests.certificates import for_localhost
+from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
+from keystead.transport.http.parsing import HttpLimits
+from keystead.transport.http.server import HttpServer
+from tests.certificates import create_localhost_certificate
 
 REQUEST = b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n"
 
 
-def echo_scheme(request: HttpRequest, client: Client) -> None:
+def echo_scheme(request: HttpRequest, client: Responder) -> None:
     """Answer with the scheme that the connection had."""
-    client.answer(HttpResponse(response_head(200, {}), b"https" if request.secure else b"http"))
+    client.respond(HttpResponse(encode_response_head(200, {}), b"https" if request.secure else b"http"))
 
 
 def _tls(certificate: tuple[Path, Path]) -> ssl.SSLContext:
@@ -29,12 +29,12 @@ def _tls(certificate: tuple[Path, Path]) -> ssl.SSLContext:
 
 def test_what_is_in_flight_is_finished_before_the_server_ends() -> None:
     """After ``stop`` it accepts no connection, answers pending requests, and returns."""
-    asked: asyncio.Queue[tuple[HttpRequest, Client]] = asyncio.Queue()
+    asked: asyncio.Queue[tuple[HttpRequest, Responder]] = asyncio.Queue()
 
     async def script() -> None:
         listener = socket.create_server(("127.0.0.1", 0))
         port = listener.getsockname()[1]
-        server = Server(lambda *request: asked.put_nowait(request), HostClock())
+        server = HttpServer(lambda *request: asked.put_nowait(request), HostClock())
         running = asyncio.create_task(server.serve(listener))
         idle_reader, idle = await asyncio.open_connection("127.0.0.1", port)
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -58,8 +58,8 @@ def test_what_is_in_flight_is_finished_before_the_server_ends() -> None:
 def test_an_answer_can_end_its_connection() -> None:
     async def script() -> None:
         listener = socket.create_server(("127.0.0.1", 0))
-        last = HttpResponse(response_head(500, {}), b"", closes=True)
-        server = Server(lambda _, client: client.answer(last), HostClock())
+        last = HttpResponse(encode_response_head(500, {}), b"", closes_connection=True)
+        server = HttpServer(lambda _, client: client.respond(last), HostClock())
         running = asyncio.create_task(server.serve(listener))
         reader, writer = await asyncio.open_connection(*listener.getsockname())
         writer.write(REQUEST)
@@ -77,7 +77,7 @@ def test_a_body_that_is_on_its_way_is_waited_for_when_the_server_ends() -> None:
 
     async def script() -> None:
         listener = socket.create_server(("127.0.0.1", 0))
-        server = Server(echo_scheme, HostClock())
+        server = HttpServer(echo_scheme, HostClock())
         running = asyncio.create_task(server.serve(listener))
         reader, writer = await asyncio.open_connection(*listener.getsockname())
         writer.write(REQUEST.replace(b"Length: 0", b"Length: 1\r\nExpect: 100-continue"))
@@ -96,7 +96,12 @@ def test_who_does_not_speak_tls_is_not_waited_for(tmp_path: Path) -> None:
 
     async def script() -> None:
         listener = socket.create_server(("127.0.0.1", 0))
-        server = Server(echo_scheme, HostClock(), _tls(for_localhost(tmp_path)), Limits(first_byte=0.05))
+        server = HttpServer(
+            echo_scheme,
+            HostClock(),
+            _tls(create_localhost_certificate(tmp_path)),
+            HttpLimits(first_byte_timeout_seconds=0.05),
+        )
         running = asyncio.create_task(server.serve(listener))
         reader, writer = await asyncio.open_connection(*listener.getsockname())
         async with asyncio.timeout(10):
@@ -110,12 +115,12 @@ def test_who_does_not_speak_tls_is_not_waited_for(tmp_path: Path) -> None:
 
 def test_a_request_over_tls_is_known_as_secure(tmp_path: Path) -> None:
     """The scheme that policies see is that of the connection."""
-    certificate = for_localhost(tmp_path)
+    certificate = create_localhost_certificate(tmp_path)
     context = _tls(certificate)
 
     async def script() -> None:
         listener = socket.create_server(("127.0.0.1", 0))
-        server = Server(echo_scheme, HostClock(), context)
+        server = HttpServer(echo_scheme, HostClock(), context)
         running = asyncio.create_task(server.serve(listener))
         trusting = ssl.create_default_context(cafile=certificate[0])
         port = listener.getsockname()[1]

@@ -6,119 +6,121 @@ from urllib.parse import quote
 from msgspec import json
 from msgspec.structs import replace
 
-from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
-from keystead.core.identities.operations.paging import page
-from keystead.core.identities.operations.subjects import (
+from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
+from keystead.core.identities.operations.paging import select_page
+from keystead.core.identities.operations.users_and_roles import (
     IdentityKind,
-    name_in,
-    of_both,
-    own_policy,
-    path_in,
-    subject,
-    with_identity,
+    authorize_and_find_identity,
+    define_for_users_and_roles,
+    find_account_policy,
+    get_arn_name,
+    get_arn_path,
+    replace_identity,
 )
-from keystead.core.identities.register import Identity
-from keystead.core.objects.policy_mistakes import find_impossible_arns
-from keystead.core.policy.document import PolicyKind, parse
-from keystead.core.policy.malformed import malformed
+from keystead.core.identities.principals import Identity
+from keystead.core.objects.policy_validation import find_impossible_arns
+from keystead.core.policy.document import PolicyKind, parse_policy
+from keystead.core.policy.malformed import build_malformed_policy_error
 from keystead.errors import ServiceError
 
-_COMPACT: Final = -1
-_MOST: Final = 10
+_COMPACT_JSON_INDENT: Final = -1
+_MAX_ATTACHED_POLICIES: Final = 10
 """The limit for each user or role, as in AWS IAM."""
 
 
-def checked_policy(text: str) -> str:
+def validate_identity_policy(text: str) -> str:
     """Validate a policy and return it as compact JSON; raises ServiceError MalformedPolicyDocument, LimitExceeded."""
-    document = parse(text, PolicyKind.IDENTITY)
+    document = parse_policy(text, PolicyKind.IDENTITY)
     if next(find_impossible_arns(document), None) is not None:  # a Deny on it would deny nothing
-        raise malformed(
+        raise build_malformed_policy_error(
             "A bucket or object ARN must have no region and no account, and an IAM ARN must have no region."
         )
     sids = [statement.sid for statement in document.statements if statement.sid]
     if len(set(sids)) < len(sids):
-        raise malformed("Statement IDs (SID) in a single policy must be unique.")
-    return json.format(text, indent=_COMPACT)
+        raise build_malformed_policy_error("Statement IDs (SID) in a single policy must be unique.")
+    return json.format(text, indent=_COMPACT_JSON_INDENT)
 
 
-def _with_inline(asked: Asked, identity: Identity, policies: dict[str, str]) -> Done:
+def _replace_inline_policies(context: IamRequestContext, identity: Identity, policies: dict[str, str]) -> IamResult:
     changed = replace(identity, policies=tuple(policies.values()), policy_names=tuple(policies))
-    return Done(stored=with_identity(asked.stored, identity, changed))
+    return IamResult(updated_store=replace_identity(context.store, identity, changed))
 
 
-def _put_policy(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401, one for each kind
-    found = subject(kind, action, asked, request)
-    text = checked_policy(request.policy_document)
-    return _with_inline(asked, found, {**found.inline, request.policy_name: text})
+def _put_inline_policy(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401, one for each kind
+    identity = authorize_and_find_identity(kind, action, context, request)
+    text = validate_identity_policy(request.policy_document)
+    return _replace_inline_policies(context, identity, {**identity.inline_policies, request.policy_name: text})
 
 
-def _get_policy(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
-    found = subject(kind, action, asked, request)
-    text = _named(kind, found, request.policy_name)
-    return Done(
+def _get_inline_policy(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
+    identity = authorize_and_find_identity(kind, action, context, request)
+    text = _find_inline_policy(kind, identity, request.policy_name)
+    return IamResult(
         content={
-            f"{kind.noun}Name": found.name[2],
+            f"{kind.noun}Name": identity.name[2],
             "PolicyName": request.policy_name,
             "PolicyDocument": quote(text, safe=""),
         }
     )
 
 
-def _delete_policy(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
-    found = subject(kind, action, asked, request)
-    _named(kind, found, request.policy_name)
-    left = {name: text for name, text in found.inline.items() if name != request.policy_name}
-    return _with_inline(asked, found, left)
+def _delete_inline_policy(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
+    identity = authorize_and_find_identity(kind, action, context, request)
+    _find_inline_policy(kind, identity, request.policy_name)
+    remaining = {name: text for name, text in identity.inline_policies.items() if name != request.policy_name}
+    return _replace_inline_policies(context, identity, remaining)
 
 
-def _named(kind: IdentityKind, identity: Identity, name: str) -> str:
-    text = identity.inline.get(name)
+def _find_inline_policy(kind: IdentityKind, identity: Identity, name: str) -> str:
+    text = identity.inline_policies.get(name)
     if text is None:
-        raise ServiceError("NoSuchEntity", f"The {kind.word} policy with name {name} cannot be found.")
+        raise ServiceError("NoSuchEntity", f"The {kind.resource_type} policy with name {name} cannot be found.")
     return text
 
 
-def _list_policies(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
-    names, following = page(request, subject(kind, action, asked, request).inline, str)
-    return Done(content={"PolicyNames": names, **following})
+def _list_inline_policies(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
+    names, pagination = select_page(
+        request, authorize_and_find_identity(kind, action, context, request).inline_policies, str
+    )
+    return IamResult(content={"PolicyNames": names, **pagination})
 
 
-def _attach(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
+def _attach_policy(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
     arn = request.policy_arn
-    found = subject(kind, action, asked, request, {"iam:policyarn": arn})
-    if own_policy(asked, arn) is None:
+    identity = authorize_and_find_identity(kind, action, context, request, {"iam:policyarn": arn})
+    if find_account_policy(context, arn) is None:
         raise ServiceError("NoSuchEntity", f"Policy {arn} does not exist or is not attachable.")
-    if arn in found.managed:
-        return Done()
-    if len(found.managed) >= _MOST:
-        raise ServiceError("LimitExceeded", f"Cannot exceed quota for PoliciesPer{kind.noun}: {_MOST}")
-    changed = replace(found, managed=(*found.managed, arn))
-    return Done(stored=with_identity(asked.stored, found, changed))
+    if arn in identity.managed:
+        return IamResult()
+    if len(identity.managed) >= _MAX_ATTACHED_POLICIES:
+        raise ServiceError("LimitExceeded", f"Cannot exceed quota for PoliciesPer{kind.noun}: {_MAX_ATTACHED_POLICIES}")
+    changed = replace(identity, managed=(*identity.managed, arn))
+    return IamResult(updated_store=replace_identity(context.store, identity, changed))
 
 
-def _detach(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
+def _detach_policy(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
     arn = request.policy_arn
-    found = subject(kind, action, asked, request, {"iam:policyarn": arn})
-    if arn not in found.managed:
+    identity = authorize_and_find_identity(kind, action, context, request, {"iam:policyarn": arn})
+    if arn not in identity.managed:
         raise ServiceError("NoSuchEntity", f"Policy {arn} was not found.")
-    left = tuple([one for one in found.managed if one != arn])
-    return Done(stored=with_identity(asked.stored, found, replace(found, managed=left)))
+    remaining = tuple([attached for attached in identity.managed if attached != arn])
+    return IamResult(updated_store=replace_identity(context.store, identity, replace(identity, managed=remaining)))
 
 
-def _list_attached(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
-    found = subject(kind, action, asked, request)
-    below = [arn for arn in found.managed if path_in(arn).startswith(request.path_prefix or "/")]
-    arns, following = page(request, below, name_in)
-    shown = [{"PolicyName": name_in(arn), "PolicyArn": arn} for arn in arns]
-    return Done(content={"AttachedPolicies": shown, **following})
+def _list_attached_policies(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
+    identity = authorize_and_find_identity(kind, action, context, request)
+    matching = [arn for arn in identity.managed if get_arn_path(arn).startswith(request.path_prefix or "/")]
+    arns, pagination = select_page(request, matching, get_arn_name)
+    rendered = [{"PolicyName": get_arn_name(arn), "PolicyArn": arn} for arn in arns]
+    return IamResult(content={"AttachedPolicies": rendered, **pagination})
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
-    *of_both("Put", "Policy", _put_policy, changes=True),
-    *of_both("Get", "Policy", _get_policy),
-    *of_both("Delete", "Policy", _delete_policy, changes=True),
-    *of_both("List", "Policies", _list_policies),
-    *of_both("Attach", "Policy", _attach, changes=True),
-    *of_both("Detach", "Policy", _detach, changes=True),
-    *of_both("ListAttached", "Policies", _list_attached),
+    *define_for_users_and_roles("Put", "Policy", _put_inline_policy, mutates=True),
+    *define_for_users_and_roles("Get", "Policy", _get_inline_policy),
+    *define_for_users_and_roles("Delete", "Policy", _delete_inline_policy, mutates=True),
+    *define_for_users_and_roles("List", "Policies", _list_inline_policies),
+    *define_for_users_and_roles("Attach", "Policy", _attach_policy, mutates=True),
+    *define_for_users_and_roles("Detach", "Policy", _detach_policy, mutates=True),
+    *define_for_users_and_roles("ListAttached", "Policies", _list_attached_policies),
 )

@@ -5,66 +5,72 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from keystead.core.identities.operations import tagging
-from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
-from keystead.core.identities.operations.subjects import (
-    BOUNDARY,
+from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
+from keystead.core.identities.operations.users_and_roles import (
+    BOUNDARY_CONDITION_KEY,
     IdentityKind,
-    of_both,
-    require_boundary,
-    subject,
-    with_identity,
+    authorize_and_find_identity,
+    define_for_users_and_roles,
+    replace_identity,
+    require_existing_boundary,
 )
 from keystead.errors import ServiceError
 
 
-def _delete(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401, one for each kind
+def _delete_identity(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401, one for each kind
     """Delete a user or role; raises ServiceError DeleteConflict if it still has access keys or policies."""
-    found = subject(kind, action, asked, request)
-    for attached, what in (
-        (found.keys, "delete access keys"),
-        (found.managed, "detach all policies"),
-        (found.policies, "delete policies"),
+    identity = authorize_and_find_identity(kind, action, context, request)
+    for attached, remedy in (
+        (identity.keys, "delete access keys"),
+        (identity.managed, "detach all policies"),
+        (identity.policies, "delete policies"),
     ):
         if attached:
-            raise ServiceError("DeleteConflict", f"Cannot delete entity, must {what} first.")
-    return Done(stored=with_identity(asked.stored, found, None))
+            raise ServiceError("DeleteConflict", f"Cannot delete entity, must {remedy} first.")
+    return IamResult(updated_store=replace_identity(context.store, identity, None))
 
 
-def _tag(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
-    tags = tagging.requested_tags(request.tags)
-    found = subject(kind, action, asked, request, tagging.of_request(tags))
-    return Done(stored=with_identity(asked.stored, found, replace(found, tags=tagging.with_tags(found.tags, tags))))
+def _tag_identity(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
+    tags = tagging.validate_requested_tags(request.tags)
+    identity = authorize_and_find_identity(kind, action, context, request, tagging.build_request_tag_conditions(tags))
+    return IamResult(
+        updated_store=replace_identity(
+            context.store, identity, replace(identity, tags=tagging.merge_tags(identity.tags, tags))
+        )
+    )
 
 
-def _untag(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
-    found = subject(kind, action, asked, request, tagging.of_names(request.tag_keys))
-    left = tagging.without_tags(found.tags, request.tag_keys)
-    return Done(stored=with_identity(asked.stored, found, replace(found, tags=left)))
+def _untag_identity(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
+    identity = authorize_and_find_identity(
+        kind, action, context, request, tagging.build_tag_key_conditions(request.tag_keys)
+    )
+    remaining = tagging.remove_tags(identity.tags, request.tag_keys)
+    return IamResult(updated_store=replace_identity(context.store, identity, replace(identity, tags=remaining)))
 
 
-def _list_tags(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
-    return tagging.tags_page(request, subject(kind, action, asked, request).tags)
+def _list_tags(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
+    return tagging.render_tags_page(request, authorize_and_find_identity(kind, action, context, request).tags)
 
 
-def _put_boundary(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
+def _put_boundary(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
     boundary = request.permissions_boundary
-    found = subject(kind, action, asked, request, {BOUNDARY: boundary})
-    require_boundary(asked, boundary)
-    return Done(stored=with_identity(asked.stored, found, replace(found, boundary=boundary)))
+    identity = authorize_and_find_identity(kind, action, context, request, {BOUNDARY_CONDITION_KEY: boundary})
+    require_existing_boundary(context, boundary)
+    return IamResult(updated_store=replace_identity(context.store, identity, replace(identity, boundary=boundary)))
 
 
-def _delete_boundary(kind: IdentityKind, action: str, asked: Asked, request: Any) -> Done:  # noqa: ANN401
-    found = subject(kind, action, asked, request)
-    if not found.boundary:
-        raise ServiceError("NoSuchEntity", f"The {kind.word} {found.name[2]} has no permissions boundary.")
-    return Done(stored=with_identity(asked.stored, found, replace(found, boundary="")))
+def _delete_boundary(kind: IdentityKind, action: str, context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
+    identity = authorize_and_find_identity(kind, action, context, request)
+    if not identity.boundary:
+        raise ServiceError("NoSuchEntity", f"The {kind.resource_type} {identity.name[2]} has no permissions boundary.")
+    return IamResult(updated_store=replace_identity(context.store, identity, replace(identity, boundary="")))
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
-    *of_both("Delete", "", _delete, changes=True),
-    *of_both("Tag", "", _tag, changes=True),
-    *of_both("Untag", "", _untag, changes=True),
-    *of_both("List", "Tags", _list_tags),
-    *of_both("Put", "PermissionsBoundary", _put_boundary, changes=True),
-    *of_both("Delete", "PermissionsBoundary", _delete_boundary, changes=True),
+    *define_for_users_and_roles("Delete", "", _delete_identity, mutates=True),
+    *define_for_users_and_roles("Tag", "", _tag_identity, mutates=True),
+    *define_for_users_and_roles("Untag", "", _untag_identity, mutates=True),
+    *define_for_users_and_roles("List", "Tags", _list_tags),
+    *define_for_users_and_roles("Put", "PermissionsBoundary", _put_boundary, mutates=True),
+    *define_for_users_and_roles("Delete", "PermissionsBoundary", _delete_boundary, mutates=True),
 )

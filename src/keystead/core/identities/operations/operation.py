@@ -11,31 +11,31 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from keystead.core.identities.last_used import LastUses
-from keystead.core.identities.register import AccessKey
-from keystead.core.identities.sealing_keys import StoredRegister
+from keystead.core.identities.principals import AccessKey
 from keystead.core.identities.session import StsSession
+from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.store_index import StoreIndex
 from keystead.core.policy.compiled import CompiledPolicy
-from keystead.core.policy.condition_keys import Values
+from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.principals import Principal
 from keystead.core.protocols.aws_json.model import Shape
-from keystead.core.protocols.aws_query.rendering import Content
+from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.core.protocols.proof import AttachedClaims
 from keystead.identifiers import AccountId, PrincipalArn
 
-_NOTHING: Final[Mapping[str, Values]] = MappingProxyType({})
+_NO_CONDITION_VALUES: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
 
 
-class Judge(Protocol):
+class Authorizer(Protocol):
     """Evaluates the policies that apply to the caller."""
 
     def __call__(
         self,
         action: str,
         resource: str,
-        context: Mapping[str, Values] = _NOTHING,
+        context: Mapping[str, ConditionValue] = _NO_CONDITION_VALUES,
         policy: CompiledPolicy | None = None,
-        visitor: Principal | None = None,
+        federated_principal: Principal | None = None,
     ) -> None:
         """Raise ServiceError AccessDenied unless the caller may perform the action on the resource.
 
@@ -54,16 +54,16 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
     attached: AttachedClaims | None
     """The caller's unique id and policies; None for a root user."""
     account_policies: tuple[str, ...]
-    context: Mapping[str, Values]
+    context: Mapping[str, ConditionValue]
     """The condition keys that derive from the credentials, the connection and the time."""
     session: StsSession | None = None
     """The session that signed, without its secret; None for a long-term access key."""
 
 
-class Asked(msgspec.Struct, frozen=True, kw_only=True):
+class IamRequestContext(msgspec.Struct, frozen=True, kw_only=True):
     """The state and functions that an STS or IAM operation can use."""
 
-    stored: StoredRegister
+    store: IdentityStore
     """The identity store. For a mutating operation, the newest version including secret access keys.
 
     For other operations, the version in memory without secret access keys.
@@ -72,27 +72,27 @@ class Asked(msgspec.Struct, frozen=True, kw_only=True):
     """Lookup tables for the store. STS operations run on the proof-signing thread, so they must not scan the store."""
     caller: Caller | None
     """None for an unsigned operation."""
-    context: Mapping[str, Values]
+    condition_values: Mapping[str, ConditionValue]
     """The condition keys that derive from the connection and the time."""
     now: int
     """Milliseconds since the Unix epoch."""
-    new_id: Callable[[str], str]
+    generate_id: Callable[[str], str]
     """Returns a random unique id with this prefix."""
-    new_key: Callable[[str], AccessKey]
+    generate_access_key: Callable[[str], AccessKey]
     """Returns a random access key whose id has this prefix."""
-    judge: Judge
+    authorize: Authorizer
     last_uses: LastUses = {}
     """When access keys and roles were last used."""
 
     @property
-    def signer(self) -> Caller:
+    def signed_caller(self) -> Caller:
         """The caller of a signed operation; raises TypeError for an unsigned one."""
         if self.caller is None:
             raise TypeError("an unsigned operation has no authenticated caller")
         return self.caller
 
 
-class TrailEvent(msgspec.Struct, frozen=True):
+class AuditDetails(msgspec.Struct, frozen=True):
     """The operation-specific part of an audit event. It never contains a secret, a token or a policy."""
 
     name: str
@@ -102,16 +102,16 @@ class TrailEvent(msgspec.Struct, frozen=True):
     details: Mapping[str, str] = {}
 
 
-class Done(msgspec.Struct, frozen=True, kw_only=True):
+class IamResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of an STS or IAM operation: response content, updated store, new session and audit details."""
 
-    content: Mapping[str, Content] | None = None
+    content: Mapping[str, ResponseContent] | None = None
     """The result element of the response; None if the operation has none."""
-    stored: StoredRegister | None = None
+    updated_store: IdentityStore | None = None
     """None if the operation changed nothing."""
     session: StsSession | None = None
     """A new session, whose credentials are added to the response."""
-    events: tuple[TrailEvent, ...] = ()
+    events: tuple[AuditDetails, ...] = ()
 
 
 class IdentityOperation(msgspec.Struct, frozen=True, kw_only=True):
@@ -121,9 +121,9 @@ class IdentityOperation(msgspec.Struct, frozen=True, kw_only=True):
     service: str
     """``sts`` or ``iam``."""
     parameters: type[Shape]
-    run: Callable[[Asked, Any], Done]
+    run: Callable[[IamRequestContext, Any], IamResult]
     """Performs the operation on the decoded parameters; raises ServiceError with a code from the service model."""
     is_signed: bool = True
     """Whether the caller signs the request. Otherwise a token in the request identifies the caller."""
-    changes: bool = False
+    mutates: bool = False
     """Whether the operation changes the identity store, which is locked while it runs."""

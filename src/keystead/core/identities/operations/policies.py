@@ -11,160 +11,186 @@ from msgspec.structs import replace
 
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion
 from keystead.core.identities.operations import tagging
-from keystead.core.identities.operations.attached_policies import checked_policy
-from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
-from keystead.core.identities.operations.paging import number_of, numbered, page, render_page
-from keystead.core.identities.operations.subjects import (
+from keystead.core.identities.operations.attached_policies import validate_identity_policy
+from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
+from keystead.core.identities.operations.paging import add_sort_keys, get_sort_key, render_page, select_page
+from keystead.core.identities.operations.users_and_roles import (
     ROLE,
     USER,
     IdentityKind,
-    arn_below,
-    name_in,
-    of_kind,
-    operation,
-    own_policy,
-    path_in,
-    require_fitting,
+    check_policy_sizes,
+    define_iam_operation,
+    find_account_policy,
+    format_iam_arn,
+    get_arn_name,
+    get_arn_path,
+    list_account_identities,
 )
-from keystead.core.identities.register import Identity
-from keystead.core.identities.sealing_keys import StoredRegister
-from keystead.core.identities.session import iso_time
-from keystead.core.policy.condition_keys import Values, values_by_key
+from keystead.core.identities.principals import Identity
+from keystead.core.identities.session import format_iso_time
+from keystead.core.identities.store import IdentityStore
+from keystead.core.policy.condition_keys import ConditionValue, group_by_condition_key
 from keystead.core.protocols.aws_query import iam_shapes
-from keystead.core.protocols.aws_query.rendering import Content
+from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.errors import ServiceError
 from keystead.identifiers import PARTITION
 
-_NOTHING: Final[Mapping[str, Values]] = MappingProxyType({})
-_MOST: Final = 1_500
+_NO_CONDITION_VALUES: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
+_MAX_POLICIES_PER_ACCOUNT: Final = 1_500
 """The same limit as in AWS IAM."""
-_MOST_VERSIONS: Final = 5
-_WORD: Final = "policy"
-_ARN: Final = re.compile(rf"arn:{PARTITION}:iam::(?:[0-9]{{12}}|aws):policy/[!-~]+")
-_PERMISSIONS: Final = "PermissionsPolicy"
-_BOUNDARY: Final = "PermissionsBoundary"
+_MAX_POLICY_VERSIONS: Final = 5
+_RESOURCE_TYPE: Final = "policy"
+_POLICY_ARN_PATTERN: Final = re.compile(rf"arn:{PARTITION}:iam::(?:[0-9]{{12}}|aws):policy/[!-~]+")
+_USAGE_AS_PERMISSIONS: Final = "PermissionsPolicy"
+_USAGE_AS_BOUNDARY: Final = "PermissionsBoundary"
 
 
-def _subject(action: str, asked: Asked, arn: str, stated: Mapping[str, Values] = _NOTHING) -> ManagedPolicy:
+def _authorize_and_find_policy(
+    action: str,
+    context: IamRequestContext,
+    arn: str,
+    condition_values: Mapping[str, ConditionValue] = _NO_CONDITION_VALUES,
+) -> ManagedPolicy:
     """Return the policy with this ARN if the caller may perform the action on it.
 
     Raises ServiceError AccessDenied, NoSuchEntity, or InvalidInput if the ARN is not a policy ARN.
     """
-    if _ARN.fullmatch(arn) is None:
+    if _POLICY_ARN_PATTERN.fullmatch(arn) is None:
         raise ServiceError("InvalidInput", f"ARN {arn} is not valid.")
-    found = own_policy(asked, arn)
-    if found is not None:
-        asked.judge(action, arn, {**values_by_key("aws:resourcetag/", found.tags.items()), **stated})
-        return found
-    if arn.startswith(arn_below(asked.signer.account, _WORD, "/", "")):
-        asked.judge(action, arn, stated)
+    policy = find_account_policy(context, arn)
+    if policy is not None:
+        context.authorize(
+            action, arn, {**group_by_condition_key("aws:resourcetag/", policy.tags.items()), **condition_values}
+        )
+        return policy
+    if arn.startswith(format_iam_arn(context.signed_caller.account, _RESOURCE_TYPE, "/", "")):
+        context.authorize(action, arn, condition_values)
     raise ServiceError("NoSuchEntity", f"Policy {arn} was not found.")
 
 
-def _of_account(asked: Asked) -> list[ManagedPolicy]:
-    return [policy for policy in asked.stored.policies if policy.account == asked.signer.account]
+def _list_account_policies(context: IamRequestContext) -> list[ManagedPolicy]:
+    return [policy for policy in context.store.policies if policy.account == context.signed_caller.account]
 
 
-def _users_of(asked: Asked, arn: str, usage: str | None) -> Iterator[tuple[IdentityKind, Identity]]:
+def _find_attached_identities(
+    context: IamRequestContext, arn: str, usage: str | None
+) -> Iterator[tuple[IdentityKind, Identity]]:
     """Yield the users and roles that have the policy attached or use it as their permissions boundary."""
     for kind in (USER, ROLE):
-        for identity in of_kind(asked, kind):
+        for identity in list_account_identities(context, kind):
             is_attached, is_boundary = arn in identity.managed, arn == identity.boundary
-            if (is_attached and usage != _BOUNDARY) or (is_boundary and usage != _PERMISSIONS):
+            if (is_attached and usage != _USAGE_AS_BOUNDARY) or (is_boundary and usage != _USAGE_AS_PERMISSIONS):
                 yield kind, identity
 
 
-def _usages(asked: Asked) -> Counter[tuple[str, str]]:
+def _count_usages(context: IamRequestContext) -> Counter[tuple[str, str]]:
     """Count the users and roles that use each policy, by policy ARN and type of usage."""
-    counted = Counter[tuple[str, str]]()
-    for identity in (*of_kind(asked, USER), *of_kind(asked, ROLE)):
-        counted.update([(arn, _PERMISSIONS) for arn in identity.managed])
-        counted[identity.boundary, _BOUNDARY] += 1
-    return counted
+    counts = Counter[tuple[str, str]]()
+    for identity in (*list_account_identities(context, USER), *list_account_identities(context, ROLE)):
+        counts.update([(arn, _USAGE_AS_PERMISSIONS) for arn in identity.managed])
+        counts[identity.boundary, _USAGE_AS_BOUNDARY] += 1
+    return counts
 
 
-def _with(asked: Asked, before: ManagedPolicy, after: ManagedPolicy) -> StoredRegister:
+def _replace_policy(context: IamRequestContext, before: ManagedPolicy, after: ManagedPolicy) -> IdentityStore:
     """Return the identity store with a policy replaced.
 
     Raises ServiceError LimitExceeded if that takes a user or role over the size limit for its policies.
     """
-    policies = tuple([after if one is before else one for one in asked.stored.policies])
-    stored = replace(asked.stored, policies=policies)
+    policies = tuple([after if entry is before else entry for entry in context.store.policies])
+    stored = replace(context.store, policies=policies)
     if after.text != before.text:
-        require_fitting(stored, tuple([identity for _, identity in _users_of(asked, after.arn, None)]))
+        check_policy_sizes(
+            stored, tuple([identity for _, identity in _find_attached_identities(context, after.arn, None)])
+        )
     return stored
 
 
-def _listed(policy: ManagedPolicy, usages: Counter[tuple[str, str]]) -> dict[str, Content]:
+def _render_policy_summary(policy: ManagedPolicy, usages: Counter[tuple[str, str]]) -> dict[str, ResponseContent]:
     return {
-        "PolicyName": name_in(policy.arn),
+        "PolicyName": get_arn_name(policy.arn),
         "PolicyId": policy.unique_id,
         "Arn": policy.arn,
-        "Path": path_in(policy.arn),
+        "Path": get_arn_path(policy.arn),
         "DefaultVersionId": f"v{policy.default}",
-        "AttachmentCount": str(usages[policy.arn, _PERMISSIONS]),
-        "PermissionsBoundaryUsageCount": str(usages[policy.arn, _BOUNDARY]),
+        "AttachmentCount": str(usages[policy.arn, _USAGE_AS_PERMISSIONS]),
+        "PermissionsBoundaryUsageCount": str(usages[policy.arn, _USAGE_AS_BOUNDARY]),
         "IsAttachable": "true",
-        "CreateDate": iso_time(policy.created),
-        "UpdateDate": iso_time(policy.versions[-1].created),
+        "CreateDate": format_iso_time(policy.created),
+        "UpdateDate": format_iso_time(policy.versions[-1].created),
     }
 
 
-def _shown(asked: Asked, policy: ManagedPolicy) -> dict[str, Content]:
-    described: dict[str, Content] = {"Description": policy.description} if policy.description else {}
-    return {"Policy": {**_listed(policy, _usages(asked)), **described, **tagging.shown_tags(policy.tags)}}
+def _render_policy(context: IamRequestContext, policy: ManagedPolicy) -> dict[str, ResponseContent]:
+    description: dict[str, ResponseContent] = {"Description": policy.description} if policy.description else {}
+    return {
+        "Policy": {
+            **_render_policy_summary(policy, _count_usages(context)),
+            **description,
+            **tagging.render_tags_member(policy.tags),
+        }
+    }
 
 
-def _create_policy(asked: Asked, request: iam_shapes.CreatePolicyRequest) -> Done:
-    arn = arn_below(asked.signer.account, _WORD, request.path or "/", request.policy_name)
-    tags = tagging.requested_tags(request.tags)
-    asked.judge("iam:CreatePolicy", arn, tagging.of_request(tags))
+def _create_policy(context: IamRequestContext, request: iam_shapes.CreatePolicyRequest) -> IamResult:
+    arn = format_iam_arn(context.signed_caller.account, _RESOURCE_TYPE, request.path or "/", request.policy_name)
+    tags = tagging.validate_requested_tags(request.tags)
+    context.authorize("iam:CreatePolicy", arn, tagging.build_request_tag_conditions(tags))
     if tags:
-        asked.judge("iam:TagPolicy", arn, tagging.of_request(tags))
-    others = _of_account(asked)
-    if request.policy_name.lower() in {name_in(one.arn).lower() for one in others}:
+        context.authorize("iam:TagPolicy", arn, tagging.build_request_tag_conditions(tags))
+    others = _list_account_policies(context)
+    if request.policy_name.lower() in {get_arn_name(entry.arn).lower() for entry in others}:
         raise ServiceError(
             "EntityAlreadyExists",
             f"A policy called {request.policy_name} already exists. Duplicate names are not allowed.",
         )
-    if len(others) >= _MOST:
-        raise ServiceError("LimitExceeded", f"Cannot exceed quota for PoliciesPerAccount: {_MOST}")
+    if len(others) >= _MAX_POLICIES_PER_ACCOUNT:
+        raise ServiceError("LimitExceeded", f"Cannot exceed quota for PoliciesPerAccount: {_MAX_POLICIES_PER_ACCOUNT}")
     policy = ManagedPolicy(
         arn,
-        asked.new_id("ANPA"),
-        (PolicyVersion(1, checked_policy(request.policy_document), asked.now),),
+        context.generate_id("ANPA"),
+        (PolicyVersion(1, validate_identity_policy(request.policy_document), context.now),),
         default=1,
         newest=1,
-        created=asked.now,
+        created=context.now,
         description=request.description or "",
-        tags=tagging.with_tags({}, tags),
+        tags=tagging.merge_tags({}, tags),
     )
-    stored = replace(asked.stored, policies=(*asked.stored.policies, policy))
-    return Done(content=_shown(asked, policy), stored=stored)
+    stored = replace(context.store, policies=(*context.store.policies, policy))
+    return IamResult(content=_render_policy(context, policy), updated_store=stored)
 
 
-def _get_policy(asked: Asked, request: iam_shapes.GetPolicyRequest) -> Done:
-    return Done(content=_shown(asked, _subject("iam:GetPolicy", asked, request.policy_arn)))
+def _get_policy(context: IamRequestContext, request: iam_shapes.GetPolicyRequest) -> IamResult:
+    return IamResult(
+        content=_render_policy(context, _authorize_and_find_policy("iam:GetPolicy", context, request.policy_arn))
+    )
 
 
-def _list_policies(asked: Asked, request: iam_shapes.ListPoliciesRequest) -> Done:
+def _list_policies(context: IamRequestContext, request: iam_shapes.ListPoliciesRequest) -> IamResult:
     """List the account's policies. Keystead has no AWS managed policies."""
     prefix, usage = request.path_prefix or "/", request.policy_usage_filter
-    asked.judge("iam:ListPolicies", arn_below(asked.signer.account, _WORD, prefix, ""))
-    found = [] if request.scope == "AWS" else [one for one in _of_account(asked) if path_in(one.arn).startswith(prefix)]
-    usages = _usages(asked)
-    if usage or request.only_attached:
-        wanted = (usage,) if usage else (_PERMISSIONS, _BOUNDARY)
-        found = [one for one in found if any(usages[one.arn, used_as] for used_as in wanted)]
-    policies, following = render_page(
-        request, found, lambda policy: name_in(policy.arn), lambda policy: _listed(policy, usages)
+    context.authorize("iam:ListPolicies", format_iam_arn(context.signed_caller.account, _RESOURCE_TYPE, prefix, ""))
+    matching = (
+        []
+        if request.scope == "AWS"
+        else [entry for entry in _list_account_policies(context) if get_arn_path(entry.arn).startswith(prefix)]
     )
-    return Done(content={"Policies": policies, **following})
+    usages = _count_usages(context)
+    if usage or request.only_attached:
+        wanted = (usage,) if usage else (_USAGE_AS_PERMISSIONS, _USAGE_AS_BOUNDARY)
+        matching = [entry for entry in matching if any(usages[entry.arn, used_as] for used_as in wanted)]
+    policies, pagination = render_page(
+        request,
+        matching,
+        lambda policy: get_arn_name(policy.arn),
+        lambda policy: _render_policy_summary(policy, usages),
+    )
+    return IamResult(content={"Policies": policies, **pagination})
 
 
-def _delete_policy(asked: Asked, request: iam_shapes.DeletePolicyRequest) -> Done:
-    policy = _subject("iam:DeletePolicy", asked, request.policy_arn)
-    if any(_users_of(asked, policy.arn, None)):
+def _delete_policy(context: IamRequestContext, request: iam_shapes.DeletePolicyRequest) -> IamResult:
+    policy = _authorize_and_find_policy("iam:DeletePolicy", context, request.policy_arn)
+    if any(_find_attached_identities(context, policy.arn, None)):
         raise ServiceError("DeleteConflict", "Cannot delete a policy attached to entities.")
     if len(policy.versions) > 1:
         raise ServiceError(
@@ -172,20 +198,22 @@ def _delete_policy(asked: Asked, request: iam_shapes.DeletePolicyRequest) -> Don
             "This policy has more than one version. Before you delete a policy, you must delete the policy's versions. "
             "The default version is deleted with the policy.",
         )
-    return Done(
-        stored=replace(asked.stored, policies=tuple([one for one in asked.stored.policies if one is not policy]))
+    return IamResult(
+        updated_store=replace(
+            context.store, policies=tuple([entry for entry in context.store.policies if entry is not policy])
+        )
     )
 
 
-def _shown_version(policy: ManagedPolicy, version: PolicyVersion) -> dict[str, Content]:
+def _render_version(policy: ManagedPolicy, version: PolicyVersion) -> dict[str, ResponseContent]:
     return {
         "VersionId": f"v{version.number}",
         "IsDefaultVersion": "true" if version.number == policy.default else "false",
-        "CreateDate": iso_time(version.created),
+        "CreateDate": format_iso_time(version.created),
     }
 
 
-def _version(policy: ManagedPolicy, version_id: str) -> PolicyVersion:
+def _find_version(policy: ManagedPolicy, version_id: str) -> PolicyVersion:
     """Return a version of a policy; raises ServiceError NoSuchEntity."""
     for version in policy.versions:
         if f"v{version.number}" == version_id:
@@ -193,93 +221,110 @@ def _version(policy: ManagedPolicy, version_id: str) -> PolicyVersion:
     raise ServiceError("NoSuchEntity", f"Policy {policy.arn} version {version_id} does not exist or is not attachable.")
 
 
-def _create_version(asked: Asked, request: iam_shapes.CreatePolicyVersionRequest) -> Done:
-    policy = _subject("iam:CreatePolicyVersion", asked, request.policy_arn)
-    if len(policy.versions) >= _MOST_VERSIONS:
+def _create_version(context: IamRequestContext, request: iam_shapes.CreatePolicyVersionRequest) -> IamResult:
+    policy = _authorize_and_find_policy("iam:CreatePolicyVersion", context, request.policy_arn)
+    if len(policy.versions) >= _MAX_POLICY_VERSIONS:
         raise ServiceError(
             "LimitExceeded",
-            f"A managed policy can have up to {_MOST_VERSIONS} versions. Before you create a new version, you must "
+            f"A managed policy can have up to {_MAX_POLICY_VERSIONS} versions. Before you create a new version, "
+            "you must "
             "delete an existing version.",
         )
-    version = PolicyVersion(policy.newest + 1, checked_policy(request.policy_document), asked.now)
+    version = PolicyVersion(policy.newest + 1, validate_identity_policy(request.policy_document), context.now)
     default = version.number if request.set_as_default else policy.default
     changed = replace(policy, versions=(*policy.versions, version), newest=version.number, default=default)
-    return Done(content={"PolicyVersion": _shown_version(changed, version)}, stored=_with(asked, policy, changed))
-
-
-def _get_version(asked: Asked, request: iam_shapes.GetPolicyVersionRequest) -> Done:
-    policy = _subject("iam:GetPolicyVersion", asked, request.policy_arn)
-    version = _version(policy, request.version_id)
-    return Done(
-        content={"PolicyVersion": {"Document": quote(version.text, safe=""), **_shown_version(policy, version)}}
+    return IamResult(
+        content={"PolicyVersion": _render_version(changed, version)},
+        updated_store=_replace_policy(context, policy, changed),
     )
 
 
-def _list_versions(asked: Asked, request: iam_shapes.ListPolicyVersionsRequest) -> Done:
-    policy = _subject("iam:ListPolicyVersions", asked, request.policy_arn)
-    versions, following = page(request, numbered(reversed(policy.versions)), number_of)
-    return Done(content={"Versions": [_shown_version(policy, version) for _, version in versions], **following})
+def _get_version(context: IamRequestContext, request: iam_shapes.GetPolicyVersionRequest) -> IamResult:
+    policy = _authorize_and_find_policy("iam:GetPolicyVersion", context, request.policy_arn)
+    version = _find_version(policy, request.version_id)
+    return IamResult(
+        content={"PolicyVersion": {"Document": quote(version.text, safe=""), **_render_version(policy, version)}}
+    )
 
 
-def _delete_version(asked: Asked, request: iam_shapes.DeletePolicyVersionRequest) -> Done:
-    policy = _subject("iam:DeletePolicyVersion", asked, request.policy_arn)
-    version = _version(policy, request.version_id)
+def _list_versions(context: IamRequestContext, request: iam_shapes.ListPolicyVersionsRequest) -> IamResult:
+    policy = _authorize_and_find_policy("iam:ListPolicyVersions", context, request.policy_arn)
+    versions, pagination = select_page(request, add_sort_keys(reversed(policy.versions)), get_sort_key)
+    return IamResult(content={"Versions": [_render_version(policy, version) for _, version in versions], **pagination})
+
+
+def _delete_version(context: IamRequestContext, request: iam_shapes.DeletePolicyVersionRequest) -> IamResult:
+    policy = _authorize_and_find_policy("iam:DeletePolicyVersion", context, request.policy_arn)
+    version = _find_version(policy, request.version_id)
     if version.number == policy.default:
         raise ServiceError("DeleteConflict", "Cannot delete the default version of a policy.")
-    left = tuple([one for one in policy.versions if one is not version])
-    return Done(stored=_with(asked, policy, replace(policy, versions=left)))
+    remaining = tuple([entry for entry in policy.versions if entry is not version])
+    return IamResult(updated_store=_replace_policy(context, policy, replace(policy, versions=remaining)))
 
 
-def _set_default(asked: Asked, request: iam_shapes.SetDefaultPolicyVersionRequest) -> Done:
-    policy = _subject("iam:SetDefaultPolicyVersion", asked, request.policy_arn)
-    version = _version(policy, request.version_id)
-    return Done(stored=_with(asked, policy, replace(policy, default=version.number)))
+def _set_default_version(context: IamRequestContext, request: iam_shapes.SetDefaultPolicyVersionRequest) -> IamResult:
+    policy = _authorize_and_find_policy("iam:SetDefaultPolicyVersion", context, request.policy_arn)
+    version = _find_version(policy, request.version_id)
+    return IamResult(updated_store=_replace_policy(context, policy, replace(policy, default=version.number)))
 
 
-def _tag(asked: Asked, request: iam_shapes.TagPolicyRequest) -> Done:
-    tags = tagging.requested_tags(request.tags)
-    policy = _subject("iam:TagPolicy", asked, request.policy_arn, tagging.of_request(tags))
-    return Done(stored=_with(asked, policy, replace(policy, tags=tagging.with_tags(policy.tags, tags))))
+def _tag_policy(context: IamRequestContext, request: iam_shapes.TagPolicyRequest) -> IamResult:
+    tags = tagging.validate_requested_tags(request.tags)
+    policy = _authorize_and_find_policy(
+        "iam:TagPolicy", context, request.policy_arn, tagging.build_request_tag_conditions(tags)
+    )
+    return IamResult(
+        updated_store=_replace_policy(context, policy, replace(policy, tags=tagging.merge_tags(policy.tags, tags)))
+    )
 
 
-def _untag(asked: Asked, request: iam_shapes.UntagPolicyRequest) -> Done:
-    policy = _subject("iam:UntagPolicy", asked, request.policy_arn, tagging.of_names(request.tag_keys))
-    left = tagging.without_tags(policy.tags, request.tag_keys)
-    return Done(stored=_with(asked, policy, replace(policy, tags=left)))
+def _untag_policy(context: IamRequestContext, request: iam_shapes.UntagPolicyRequest) -> IamResult:
+    policy = _authorize_and_find_policy(
+        "iam:UntagPolicy", context, request.policy_arn, tagging.build_tag_key_conditions(request.tag_keys)
+    )
+    remaining = tagging.remove_tags(policy.tags, request.tag_keys)
+    return IamResult(updated_store=_replace_policy(context, policy, replace(policy, tags=remaining)))
 
 
-def _list_tags(asked: Asked, request: iam_shapes.ListPolicyTagsRequest) -> Done:
-    return tagging.tags_page(request, _subject("iam:ListPolicyTags", asked, request.policy_arn).tags)
+def _list_tags(context: IamRequestContext, request: iam_shapes.ListPolicyTagsRequest) -> IamResult:
+    return tagging.render_tags_page(
+        request, _authorize_and_find_policy("iam:ListPolicyTags", context, request.policy_arn).tags
+    )
 
 
-def _list_entities(asked: Asked, request: iam_shapes.ListEntitiesForPolicyRequest) -> Done:
+def _list_entities(context: IamRequestContext, request: iam_shapes.ListEntitiesForPolicyRequest) -> IamResult:
     """List the users and roles that use a policy. Keystead has no groups."""
-    policy = _subject("iam:ListEntitiesForPolicy", asked, request.policy_arn)
-    found = [
+    policy = _authorize_and_find_policy("iam:ListEntitiesForPolicy", context, request.policy_arn)
+    matching = [
         (kind, identity)
-        for kind, identity in _users_of(asked, policy.arn, request.policy_usage_filter)
-        if request.entity_filter in (None, kind.noun) and path_in(identity.arn).startswith(request.path_prefix or "/")
+        for kind, identity in _find_attached_identities(context, policy.arn, request.policy_usage_filter)
+        if request.entity_filter in (None, kind.noun)
+        and get_arn_path(identity.arn).startswith(request.path_prefix or "/")
     ]
-    entities, following = page(request, found, lambda entity: "/".join(entity[1].name[1:]))
+    entities, pagination = select_page(request, matching, lambda entity: "/".join(entity[1].name[1:]))
     users, roles = (
-        [{f"{kind.noun}Name": one.name[2], f"{kind.noun}Id": one.unique_id} for its, one in entities if its is kind]
+        [
+            {f"{kind.noun}Name": entry.name[2], f"{kind.noun}Id": entry.unique_id}
+            for entry_kind, entry in entities
+            if entry_kind is kind
+        ]
         for kind in (USER, ROLE)
     )
-    return Done(content={"PolicyGroups": [], "PolicyUsers": users, "PolicyRoles": roles, **following})
+    return IamResult(content={"PolicyGroups": [], "PolicyUsers": users, "PolicyRoles": roles, **pagination})
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
-    operation("CreatePolicy", _create_policy, changes=True),
-    operation("GetPolicy", _get_policy),
-    operation("ListPolicies", _list_policies),
-    operation("DeletePolicy", _delete_policy, changes=True),
-    operation("CreatePolicyVersion", _create_version, changes=True),
-    operation("GetPolicyVersion", _get_version),
-    operation("ListPolicyVersions", _list_versions),
-    operation("DeletePolicyVersion", _delete_version, changes=True),
-    operation("SetDefaultPolicyVersion", _set_default, changes=True),
-    operation("TagPolicy", _tag, changes=True),
-    operation("UntagPolicy", _untag, changes=True),
-    operation("ListPolicyTags", _list_tags),
-    operation("ListEntitiesForPolicy", _list_entities),
+    define_iam_operation("CreatePolicy", _create_policy, mutates=True),
+    define_iam_operation("GetPolicy", _get_policy),
+    define_iam_operation("ListPolicies", _list_policies),
+    define_iam_operation("DeletePolicy", _delete_policy, mutates=True),
+    define_iam_operation("CreatePolicyVersion", _create_version, mutates=True),
+    define_iam_operation("GetPolicyVersion", _get_version),
+    define_iam_operation("ListPolicyVersions", _list_versions),
+    define_iam_operation("DeletePolicyVersion", _delete_version, mutates=True),
+    define_iam_operation("SetDefaultPolicyVersion", _set_default_version, mutates=True),
+    define_iam_operation("TagPolicy", _tag_policy, mutates=True),
+    define_iam_operation("UntagPolicy", _untag_policy, mutates=True),
+    define_iam_operation("ListPolicyTags", _list_tags),
+    define_iam_operation("ListEntitiesForPolicy", _list_entities),
 )

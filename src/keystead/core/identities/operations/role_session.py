@@ -5,29 +5,29 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from keystead.core.identities.operations.operation import Asked, Done, TrailEvent
-from keystead.core.identities.register import Identity
+from keystead.core.identities.operations.operation import AuditDetails, IamRequestContext, IamResult
+from keystead.core.identities.principals import Identity
 from keystead.core.identities.session import (
-    SHORTEST,
-    SIZE,
+    MAX_PACKED_BYTES,
+    MIN_SESSION_SECONDS,
     StsSession,
     check_session,
     describe_session,
-    session_principal,
+    format_principal_arn,
 )
-from keystead.core.policy.document import PolicyKind, parse
-from keystead.core.protocols.aws_query.decoding import invalid
-from keystead.core.protocols.aws_query.rendering import Content
+from keystead.core.policy.document import PolicyKind, parse_policy
+from keystead.core.protocols.aws_query.decoding import build_validation_error
+from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.core.protocols.aws_query.sts_shapes import PolicyDescriptorType
 from keystead.errors import ServiceError, UsageError
 
-_DEFAULT: Final = 3_600
-_MOST_MANAGED: Final = 10
+_DEFAULT_DURATION_SECONDS: Final = 3_600
+_MAX_MANAGED_SESSION_POLICIES: Final = 10
 """The same limit as in AWS STS."""
-_COMPACT: Final = -1
+_COMPACT_JSON_INDENT: Final = -1
 
 
-class RoleRequest(Protocol):
+class RoleSessionRequest(Protocol):
     """The parameters that AssumeRole and AssumeRoleWithWebIdentity share."""
 
     @property
@@ -47,13 +47,18 @@ class RoleRequest(Protocol):
         """The requested duration of the session."""
 
 
-def find_role(asked: Asked, arn: str) -> Identity | None:
+def find_assumable_role(context: IamRequestContext, arn: str) -> Identity | None:
     """Return the role if it exists and has a trust policy. A role without one cannot be assumed."""
-    found = asked.index.identities.get(arn)
-    return found if found is not None and found.kind == "role" and found.trust else None
+    role = context.index.identities.get(arn)
+    return role if role is not None and role.kind == "role" and role.trust else None
 
 
-def open_session(asked: Asked, role: Identity, request: RoleRequest, **members: Any) -> Done:  # noqa: ANN401
+def create_role_session(
+    context: IamRequestContext,
+    role: Identity,
+    request: RoleSessionRequest,
+    **session_fields: Any,  # noqa: ANN401
+) -> IamResult:
     """Return a result with a new session of the role. ``session_fields`` are further fields of the session.
 
     The session expires no later than its role chain. Raises ServiceError ValidationError for a duration that the role
@@ -61,73 +66,81 @@ def open_session(asked: Asked, role: Identity, request: RoleRequest, **members: 
     expire.
     """
     session = StsSession(
-        key=asked.new_key("ASIA"),
+        key=context.generate_access_key("ASIA"),
         arn=role.arn,
         unique_id=role.unique_id,
         name=request.role_session_name,
-        issued=asked.now,
-        expires=asked.now,
-        policies=(*_inline(request.policy), *_managed(asked, role, request.policy_arns or ())),
-        **members,
+        issued=context.now,
+        expires=context.now,
+        policies=(
+            *_validate_inline_policy(request.policy),
+            *_resolve_policy_arns(context, role, request.policy_arns or ()),
+        ),
+        **session_fields,
     )
-    if asked.index.session_ends.was_ended(session):
+    if context.index.revocation_checker.is_revoked_by_name(session):
         raise ServiceError("ExpiredToken", "An operator has revoked the sessions of this role chain. Log in again.")
-    seconds = _seconds(request.duration_seconds, role, session)
-    session = msgspec.structs.replace(session, expires=asked.now + seconds * 1000)
-    if session.size > SIZE:
+    seconds = _choose_duration_seconds(request.duration_seconds, role, session)
+    session = msgspec.structs.replace(session, expires=context.now + seconds * 1000)
+    if session.packed_bytes > MAX_PACKED_BYTES:
         raise ServiceError(
             "PackedPolicyTooLarge",
-            f"Packed policy consumes {_share(session)}% of allotted space, please use smaller policy.",
+            f"Packed policy consumes {_compute_packed_size_percent(session)}% of allotted space, "
+            "please use smaller policy.",
         )
     try:
         check_session(session, role)
     except UsageError as error:
-        raise invalid(error.problem) from None
-    event = TrailEvent("AssumeRole", role.arn, describe_session(session))
-    return Done(content=_content(session, role), session=session, events=(event,))
+        raise build_validation_error(error.problem) from None
+    event = AuditDetails("AssumeRole", role.arn, describe_session(session))
+    return IamResult(content=_render_session(session, role), session=session, events=(event,))
 
 
-def _seconds(wanted: int | None, role: Identity, session: StsSession) -> int:
-    if wanted is not None and wanted > role.longest:
-        raise invalid("The requested DurationSeconds exceeds the MaxSessionDuration set for this role.")
-    if wanted is not None and wanted > session.longest_link:
-        raise invalid(
+def _choose_duration_seconds(requested: int | None, role: Identity, session: StsSession) -> int:
+    if requested is not None and requested > role.longest:
+        raise build_validation_error("The requested DurationSeconds exceeds the MaxSessionDuration set for this role.")
+    if requested is not None and requested > session.chaining_limit_seconds:
+        raise build_validation_error(
             "The requested DurationSeconds exceeds the 1 hour session limit for roles assumed by role chaining"
         )
-    seconds = min(wanted or _DEFAULT, session.longest)
-    if seconds < SHORTEST:
+    seconds = min(requested or _DEFAULT_DURATION_SECONDS, session.max_duration_seconds)
+    if seconds < MIN_SESSION_SECONDS:
         raise ServiceError("ExpiredToken", "The first session of this chain began 12 hours ago. Log in again.")
     return seconds
 
 
-def _inline(policy: str | None) -> Iterable[str]:
+def _validate_inline_policy(policy: str | None) -> Iterable[str]:
     if policy is not None:
-        parse(policy, PolicyKind.SESSION)
-        yield msgspec.json.format(policy, indent=_COMPACT)
+        parse_policy(policy, PolicyKind.SESSION)
+        yield msgspec.json.format(policy, indent=_COMPACT_JSON_INDENT)
 
 
-def _managed(asked: Asked, role: Identity, named: Iterable[PolicyDescriptorType]) -> Iterable[str]:
+def _resolve_policy_arns(
+    context: IamRequestContext, role: Identity, descriptors: Iterable[PolicyDescriptorType]
+) -> Iterable[str]:
     """Yield the current documents of managed policies; raises ServiceError if the role's account lacks one."""
-    arns = [one.arn for one in named]
-    if len(arns) > _MOST_MANAGED:
-        raise invalid(f"At most {_MOST_MANAGED} managed policies can be used as session policies.")
-    texts = asked.index.policy_texts
+    arns = [descriptor.arn for descriptor in descriptors]
+    if len(arns) > _MAX_MANAGED_SESSION_POLICIES:
+        raise build_validation_error(
+            f"At most {_MAX_MANAGED_SESSION_POLICIES} managed policies can be used as session policies."
+        )
+    texts = context.index.policy_texts
     for arn in arns:
         if arn is None or arn not in texts or arn.split(":")[4] != role.account:
             raise ServiceError("MalformedPolicyDocument", "One of the PolicyArns does not exist in the role's account.")
         yield texts[arn]
 
 
-def _content(session: StsSession, role: Identity) -> dict[str, Content]:
-    user = {"AssumedRoleId": f"{role.unique_id}:{session.name}", "Arn": session_principal(role, session)}
-    content: dict[str, Content] = {"AssumedRoleUser": user}
+def _render_session(session: StsSession, role: Identity) -> dict[str, ResponseContent]:
+    user = {"AssumedRoleId": f"{role.unique_id}:{session.name}", "Arn": format_principal_arn(role, session)}
+    content: dict[str, ResponseContent] = {"AssumedRoleUser": user}
     if session.policies or session.tags:
-        content["PackedPolicySize"] = str(_share(session))
+        content["PackedPolicySize"] = str(_compute_packed_size_percent(session))
     if session.source_identity:
         content["SourceIdentity"] = session.source_identity
     return content
 
 
-def _share(session: StsSession) -> int:
+def _compute_packed_size_percent(session: StsSession) -> int:
     """Return how much of their size limit the session's policies and tags use, rounded up."""
-    return -(-session.size * 100 // SIZE)
+    return -(-session.packed_bytes * 100 // MAX_PACKED_BYTES)

@@ -5,49 +5,56 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
+from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
 from keystead.core.identities.operations.paging import render_page
-from keystead.core.identities.operations.subjects import (
+from keystead.core.identities.operations.tagging import render_tags_member
+from keystead.core.identities.operations.users import render_boundary_member
+from keystead.core.identities.operations.users_and_roles import (
     ROLE,
-    arn_below,
-    new_identity,
-    of_kind,
-    operation,
-    path_in,
-    subject,
-    with_identity,
+    authorize_and_build_identity,
+    authorize_and_find_identity,
+    define_iam_operation,
+    format_iam_arn,
+    get_arn_path,
+    list_account_identities,
+    replace_identity,
 )
-from keystead.core.identities.operations.tagging import shown_tags
-from keystead.core.identities.operations.users import shown_boundary
-from keystead.core.identities.register import SESSION_SECONDS, Identity, PrincipalNames
-from keystead.core.identities.session import iso_time
-from keystead.core.identities.trust import shown_trust_policy, trust_policy
+from keystead.core.identities.principals import DEFAULT_MAX_SESSION_SECONDS, Identity, PrincipalNames
+from keystead.core.identities.session import format_iso_time
+from keystead.core.identities.trust import prepare_trust_policy, render_trust_policy
 from keystead.core.protocols.aws_query import iam_shapes
-from keystead.core.protocols.aws_query.rendering import Content
+from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.errors import ServiceError
 
 
-def _listed(role: Identity, names: PrincipalNames) -> dict[str, Content]:
-    trust: dict[str, Content] = (
-        {"AssumeRolePolicyDocument": quote(shown_trust_policy(role.trust, names), safe="")} if role.trust else {}
+def _render_role_summary(role: Identity, names: PrincipalNames) -> dict[str, ResponseContent]:
+    trust: dict[str, ResponseContent] = (
+        {"AssumeRolePolicyDocument": quote(render_trust_policy(role.trust, names), safe="")} if role.trust else {}
     )
     return {
-        "Path": path_in(role.arn),
+        "Path": get_arn_path(role.arn),
         "RoleName": role.name[2],
         "RoleId": role.unique_id,
         "Arn": role.arn,
-        "CreateDate": iso_time(role.created),
+        "CreateDate": format_iso_time(role.created),
         **trust,
         **({"Description": role.description} if role.description else {}),
         "MaxSessionDuration": str(role.longest),
     }
 
 
-def _shown(role: Identity, names: PrincipalNames, **more: Content) -> dict[str, Content]:
-    return {"Role": {**_listed(role, names), **shown_boundary(role), **shown_tags(role.tags), **more}}
+def _render_role(role: Identity, names: PrincipalNames, **extra_members: ResponseContent) -> dict[str, ResponseContent]:
+    return {
+        "Role": {
+            **_render_role_summary(role, names),
+            **render_boundary_member(role),
+            **render_tags_member(role.tags),
+            **extra_members,
+        }
+    }
 
 
-def _refuse_sign_in(seconds: int | None) -> None:
+def _reject_sign_in_duration(seconds: int | None) -> None:
     """Raise ServiceError InvalidInput if MaxSigninSessionDuration is set, because it would have no effect."""
     if seconds is not None:
         raise ServiceError(
@@ -55,61 +62,65 @@ def _refuse_sign_in(seconds: int | None) -> None:
         )
 
 
-def _create_role(asked: Asked, request: iam_shapes.CreateRoleRequest) -> Done:
-    _refuse_sign_in(request.max_signin_session_duration)
-    names = asked.index.names
+def _create_role(context: IamRequestContext, request: iam_shapes.CreateRoleRequest) -> IamResult:
+    _reject_sign_in_duration(request.max_signin_session_duration)
+    names = context.index.names
     role = replace(
-        new_identity(ROLE, asked, request),
-        trust=trust_policy(request.assume_role_policy_document, names, asked.signer.account),
+        authorize_and_build_identity(ROLE, context, request),
+        trust=prepare_trust_policy(request.assume_role_policy_document, names, context.signed_caller.account),
         description=request.description or "",
-        longest=request.max_session_duration or SESSION_SECONDS,
+        longest=request.max_session_duration or DEFAULT_MAX_SESSION_SECONDS,
     )
-    return Done(content=_shown(role, names), stored=with_identity(asked.stored, None, role))
+    return IamResult(content=_render_role(role, names), updated_store=replace_identity(context.store, None, role))
 
 
-def _get_role(asked: Asked, request: iam_shapes.GetRoleRequest) -> Done:
-    role = subject(ROLE, "iam:GetRole", asked, request)
-    use = asked.last_uses.get(role.unique_id)
-    last_used = {} if use is None else {"LastUsedDate": iso_time(use.time), "Region": use.region}
-    return Done(content=_shown(role, asked.index.names, RoleLastUsed=last_used))
+def _get_role(context: IamRequestContext, request: iam_shapes.GetRoleRequest) -> IamResult:
+    role = authorize_and_find_identity(ROLE, "iam:GetRole", context, request)
+    use = context.last_uses.get(role.unique_id)
+    last_used = {} if use is None else {"LastUsedDate": format_iso_time(use.time), "Region": use.region}
+    return IamResult(content=_render_role(role, context.index.names, RoleLastUsed=last_used))
 
 
-def _list_roles(asked: Asked, request: iam_shapes.ListRolesRequest) -> Done:
+def _list_roles(context: IamRequestContext, request: iam_shapes.ListRolesRequest) -> IamResult:
     prefix = request.path_prefix or "/"
-    asked.judge("iam:ListRoles", arn_below(asked.signer.account, ROLE.word, prefix, ""))
-    found = [role for role in of_kind(asked, ROLE) if path_in(role.arn).startswith(prefix)]
-    names = asked.index.names
-    roles, following = render_page(request, found, lambda role: role.name[2], lambda role: _listed(role, names))
-    return Done(content={"Roles": roles, **following})
+    context.authorize("iam:ListRoles", format_iam_arn(context.signed_caller.account, ROLE.resource_type, prefix, ""))
+    matching = [role for role in list_account_identities(context, ROLE) if get_arn_path(role.arn).startswith(prefix)]
+    names = context.index.names
+    roles, pagination = render_page(
+        request, matching, lambda role: role.name[2], lambda role: _render_role_summary(role, names)
+    )
+    return IamResult(content={"Roles": roles, **pagination})
 
 
-def _update_role(asked: Asked, request: iam_shapes.UpdateRoleRequest) -> Done:
+def _update_role(context: IamRequestContext, request: iam_shapes.UpdateRoleRequest) -> IamResult:
     """Update a role. Omitting MaxSessionDuration resets it to one hour, as AWS IAM documents."""
-    role = subject(ROLE, "iam:UpdateRole", asked, request)
-    _refuse_sign_in(request.max_signin_session_duration)
+    role = authorize_and_find_identity(ROLE, "iam:UpdateRole", context, request)
+    _reject_sign_in_duration(request.max_signin_session_duration)
     description = role.description if request.description is None else request.description
-    changed = replace(role, description=description, longest=request.max_session_duration or SESSION_SECONDS)
-    return Done(content={}, stored=with_identity(asked.stored, role, changed))
+    changed = replace(
+        role, description=description, longest=request.max_session_duration or DEFAULT_MAX_SESSION_SECONDS
+    )
+    return IamResult(content={}, updated_store=replace_identity(context.store, role, changed))
 
 
-def _update_description(asked: Asked, request: iam_shapes.UpdateRoleDescriptionRequest) -> Done:
-    role = subject(ROLE, "iam:UpdateRoleDescription", asked, request)
+def _update_description(context: IamRequestContext, request: iam_shapes.UpdateRoleDescriptionRequest) -> IamResult:
+    role = authorize_and_find_identity(ROLE, "iam:UpdateRoleDescription", context, request)
     changed = replace(role, description=request.description)
-    names = asked.index.names
-    return Done(content=_shown(changed, names), stored=with_identity(asked.stored, role, changed))
+    names = context.index.names
+    return IamResult(content=_render_role(changed, names), updated_store=replace_identity(context.store, role, changed))
 
 
-def _update_trust(asked: Asked, request: iam_shapes.UpdateAssumeRolePolicyRequest) -> Done:
-    role = subject(ROLE, "iam:UpdateAssumeRolePolicy", asked, request)
-    trust = trust_policy(request.policy_document, asked.index.names, role.account)
-    return Done(stored=with_identity(asked.stored, role, replace(role, trust=trust)))
+def _update_trust_policy(context: IamRequestContext, request: iam_shapes.UpdateAssumeRolePolicyRequest) -> IamResult:
+    role = authorize_and_find_identity(ROLE, "iam:UpdateAssumeRolePolicy", context, request)
+    trust = prepare_trust_policy(request.policy_document, context.index.names, role.account)
+    return IamResult(updated_store=replace_identity(context.store, role, replace(role, trust=trust)))
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
-    operation("CreateRole", _create_role, changes=True),
-    operation("GetRole", _get_role),
-    operation("ListRoles", _list_roles),
-    operation("UpdateRole", _update_role, changes=True),
-    operation("UpdateRoleDescription", _update_description, changes=True),
-    operation("UpdateAssumeRolePolicy", _update_trust, changes=True),
+    define_iam_operation("CreateRole", _create_role, mutates=True),
+    define_iam_operation("GetRole", _get_role),
+    define_iam_operation("ListRoles", _list_roles),
+    define_iam_operation("UpdateRole", _update_role, mutates=True),
+    define_iam_operation("UpdateRoleDescription", _update_description, mutates=True),
+    define_iam_operation("UpdateAssumeRolePolicy", _update_trust_policy, mutates=True),
 )

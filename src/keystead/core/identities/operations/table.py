@@ -5,17 +5,17 @@ from types import MappingProxyType
 from typing import Final
 
 from keystead.core.identities.operations import (
-    absent,
     access_keys,
     attached_policies,
     attributes,
     policies,
     roles,
+    unsupported_features,
     users,
 )
 from keystead.core.identities.operations.assume_role import ASSUME_ROLE
+from keystead.core.identities.operations.caller_identity import GET_CALLER_IDENTITY
 from keystead.core.identities.operations.operation import IdentityOperation
-from keystead.core.identities.operations.sts import GET_CALLER_IDENTITY
 from keystead.core.identities.operations.web_identity import ASSUME_ROLE_WITH_WEB_IDENTITY
 
 OPERATIONS: Final[Mapping[tuple[str, str], IdentityOperation]] = MappingProxyType(
@@ -31,7 +31,7 @@ OPERATIONS: Final[Mapping[tuple[str, str], IdentityOperation]] = MappingProxyTyp
             *attached_policies.OPERATIONS,
             *policies.OPERATIONS,
             *access_keys.OPERATIONS,
-            *absent.OPERATIONS,
+            *unsupported_features.OPERATIONS,
         )
     }
 )

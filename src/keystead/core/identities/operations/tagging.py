@@ -3,62 +3,62 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from keystead.core.identities.operations.operation import Done
-from keystead.core.identities.operations.paging import Paged, number_of, numbered, page
-from keystead.core.identities.register import MOST_TAGS
-from keystead.core.policy.condition_keys import Values, ignoring_case, values_by_key
+from keystead.core.identities.operations.operation import IamResult
+from keystead.core.identities.operations.paging import PageRequest, add_sort_keys, get_sort_key, select_page
+from keystead.core.identities.principals import MAX_TAGS
+from keystead.core.policy.condition_keys import ConditionValue, fold_case, group_by_condition_key
 from keystead.core.protocols.aws_query.iam_shapes import Tag
-from keystead.core.protocols.aws_query.rendering import Content
+from keystead.core.protocols.aws_query.rendering import ResponseContent
 from keystead.errors import ServiceError
 
-_RESERVED: Final = "aws:"
+_RESERVED_TAG_PREFIX: Final = "aws:"
 
 
-def requested_tags(tags: Iterable[Tag] | None) -> dict[str, str]:
+def validate_requested_tags(tags: Iterable[Tag] | None) -> dict[str, str]:
     """Return the tags in a request; raises ServiceError InvalidInput."""
-    found = {tag.key: tag.value for tag in tags or ()}
-    if len({ignoring_case(name) for name in found}) < len(list(tags or ())):
+    requested = {tag.key: tag.value for tag in tags or ()}
+    if len({fold_case(name) for name in requested}) < len(list(tags or ())):
         raise ServiceError("InvalidInput", "Duplicate tag keys found. Please note that Tag keys are case insensitive.")
-    if any(ignoring_case(name).startswith(_RESERVED) for name in found):
+    if any(fold_case(name).startswith(_RESERVED_TAG_PREFIX) for name in requested):
         raise ServiceError("InvalidInput", "Tag keys beginning with aws: are reserved.")
-    return found
+    return requested
 
 
-def with_tags(before: Mapping[str, str], added: Mapping[str, str]) -> dict[str, str]:
+def merge_tags(before: Mapping[str, str], added: Mapping[str, str]) -> dict[str, str]:
     """Return the tags with others added, replacing those with the same key; raises ServiceError LimitExceeded."""
-    tags = {**without_tags(before, added), **added}
-    if len(tags) > MOST_TAGS:
-        raise ServiceError("LimitExceeded", f"Cannot exceed quota for TagsPerResource: {MOST_TAGS}")
+    tags = {**remove_tags(before, added), **added}
+    if len(tags) > MAX_TAGS:
+        raise ServiceError("LimitExceeded", f"Cannot exceed quota for TagsPerResource: {MAX_TAGS}")
     return tags
 
 
-def without_tags(before: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
+def remove_tags(before: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
     """Return the tags except those with these keys."""
-    gone = {ignoring_case(name) for name in names}
-    return {name: value for name, value in before.items() if ignoring_case(name) not in gone}
+    removed = {fold_case(name) for name in names}
+    return {name: value for name, value in before.items() if fold_case(name) not in removed}
 
 
-def of_request(tags: Mapping[str, str]) -> dict[str, Values]:
+def build_request_tag_conditions(tags: Mapping[str, str]) -> dict[str, ConditionValue]:
     """Return the condition keys ``aws:RequestTag/*`` and ``aws:TagKeys`` for a request that sets these tags."""
-    return {**values_by_key("aws:requesttag/", tags.items()), **of_names(tags)}
+    return {**group_by_condition_key("aws:requesttag/", tags.items()), **build_tag_key_conditions(tags)}
 
 
-def of_names(names: Iterable[str]) -> dict[str, Values]:
+def build_tag_key_conditions(names: Iterable[str]) -> dict[str, ConditionValue]:
     """Return the condition key ``aws:TagKeys`` for a request that names these tag keys."""
-    found = tuple(names)
-    return {"aws:tagkeys": found} if found else {}
+    keys = tuple(names)
+    return {"aws:tagkeys": keys} if keys else {}
 
 
-def tags_page(request: Paged, tags: Mapping[str, str]) -> Done:
+def render_tags_page(request: PageRequest, tags: Mapping[str, str]) -> IamResult:
     """Return one page of the response to ListUserTags, ListRoleTags or ListPolicyTags."""
-    shown, following = page(request, numbered(_shown(tags)), number_of)
-    return Done(content={"Tags": [tag for _, tag in shown], **following})
+    selected, pagination = select_page(request, add_sort_keys(_render_tags(tags)), get_sort_key)
+    return IamResult(content={"Tags": [tag for _, tag in selected], **pagination})
 
 
-def _shown(tags: Mapping[str, str]) -> list[Content]:
+def _render_tags(tags: Mapping[str, str]) -> list[ResponseContent]:
     return [{"Key": name, "Value": value} for name, value in sorted(tags.items())]
 
 
-def shown_tags(tags: Mapping[str, str]) -> dict[str, Content]:
+def render_tags_member(tags: Mapping[str, str]) -> dict[str, ResponseContent]:
     """Return the Tags member of a response; nothing if there are no tags."""
-    return {"Tags": _shown(tags)} if tags else {}
+    return {"Tags": _render_tags(tags)} if tags else {}

@@ -4,29 +4,29 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
+from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
 from keystead.core.identities.operations.paging import render_page
-from keystead.core.identities.operations.subjects import (
+from keystead.core.identities.operations.tagging import render_tags_member
+from keystead.core.identities.operations.users_and_roles import (
     USER,
-    arn_below,
-    conditions_of,
-    new_identity,
-    of_kind,
-    operation,
-    path_in,
-    require_free_name,
-    signer_or_subject,
-    subject,
-    with_identity,
+    authorize_and_build_identity,
+    authorize_and_find_identity,
+    authorize_and_find_user,
+    build_resource_conditions,
+    define_iam_operation,
+    format_iam_arn,
+    get_arn_path,
+    list_account_identities,
+    replace_identity,
+    require_unused_name,
 )
-from keystead.core.identities.operations.tagging import shown_tags
-from keystead.core.identities.register import Identity
-from keystead.core.identities.session import iso_time
+from keystead.core.identities.principals import Identity
+from keystead.core.identities.session import format_iso_time
 from keystead.core.protocols.aws_query import iam_shapes
-from keystead.core.protocols.aws_query.rendering import Content
+from keystead.core.protocols.aws_query.rendering import ResponseContent
 
 
-def shown_boundary(identity: Identity) -> dict[str, Content]:
+def render_boundary_member(identity: Identity) -> dict[str, ResponseContent]:
     """Return the PermissionsBoundary member of a response. A boundary set by ``keystead principal`` is omitted.
 
     Such a boundary has no ARN to show.
@@ -39,49 +39,51 @@ def shown_boundary(identity: Identity) -> dict[str, Content]:
     }
 
 
-def _listed(user: Identity) -> dict[str, Content]:
+def _render_user_summary(user: Identity) -> dict[str, ResponseContent]:
     """Render a user for ListUsers. A root user has no name or path."""
-    named: dict[str, Content] = {} if user.kind == "root" else {"Path": path_in(user.arn), "UserName": user.name[2]}
-    return {**named, "UserId": user.unique_id, "Arn": user.arn, "CreateDate": iso_time(user.created)}
+    name_members: dict[str, ResponseContent] = (
+        {} if user.kind == "root" else {"Path": get_arn_path(user.arn), "UserName": user.name[2]}
+    )
+    return {**name_members, "UserId": user.unique_id, "Arn": user.arn, "CreateDate": format_iso_time(user.created)}
 
 
-def _shown(user: Identity) -> dict[str, Content]:
-    return {**_listed(user), **shown_boundary(user), **shown_tags(user.tags)}
+def _render_user(user: Identity) -> dict[str, ResponseContent]:
+    return {**_render_user_summary(user), **render_boundary_member(user), **render_tags_member(user.tags)}
 
 
-def _create_user(asked: Asked, request: iam_shapes.CreateUserRequest) -> Done:
-    user = new_identity(USER, asked, request)
-    return Done(content={"User": _shown(user)}, stored=with_identity(asked.stored, None, user))
+def _create_user(context: IamRequestContext, request: iam_shapes.CreateUserRequest) -> IamResult:
+    user = authorize_and_build_identity(USER, context, request)
+    return IamResult(content={"User": _render_user(user)}, updated_store=replace_identity(context.store, None, user))
 
 
-def _get_user(asked: Asked, request: iam_shapes.GetUserRequest) -> Done:
-    return Done(content={"User": _shown(signer_or_subject("iam:GetUser", asked, request))})
+def _get_user(context: IamRequestContext, request: iam_shapes.GetUserRequest) -> IamResult:
+    return IamResult(content={"User": _render_user(authorize_and_find_user("iam:GetUser", context, request))})
 
 
-def _list_users(asked: Asked, request: iam_shapes.ListUsersRequest) -> Done:
+def _list_users(context: IamRequestContext, request: iam_shapes.ListUsersRequest) -> IamResult:
     prefix = request.path_prefix or "/"
-    asked.judge("iam:ListUsers", arn_below(asked.signer.account, USER.word, prefix, ""))
-    found = [user for user in of_kind(asked, USER) if path_in(user.arn).startswith(prefix)]
-    users, following = render_page(request, found, lambda user: user.name[2], _listed)
-    return Done(content={"Users": users, **following})
+    context.authorize("iam:ListUsers", format_iam_arn(context.signed_caller.account, USER.resource_type, prefix, ""))
+    matching = [user for user in list_account_identities(context, USER) if get_arn_path(user.arn).startswith(prefix)]
+    users, pagination = render_page(request, matching, lambda user: user.name[2], _render_user_summary)
+    return IamResult(content={"Users": users, **pagination})
 
 
-def _update_user(asked: Asked, request: iam_shapes.UpdateUserRequest) -> Done:
+def _update_user(context: IamRequestContext, request: iam_shapes.UpdateUserRequest) -> IamResult:
     """Rename a user or change its path. The caller needs permission for both the old and the new ARN.
 
     Policies refer to users by ARN, so a new ARN can change the user's permissions.
     """
-    user = subject(USER, "iam:UpdateUser", asked, request)
+    user = authorize_and_find_identity(USER, "iam:UpdateUser", context, request)
     name = request.new_user_name or user.name[2]
-    arn = arn_below(user.account, USER.word, request.new_path or path_in(user.arn), name)
-    asked.judge("iam:UpdateUser", arn, conditions_of(user))
-    require_free_name(USER, asked, name, renamed=user)
-    return Done(stored=with_identity(asked.stored, user, replace(user, arn=arn)))
+    arn = format_iam_arn(user.account, USER.resource_type, request.new_path or get_arn_path(user.arn), name)
+    context.authorize("iam:UpdateUser", arn, build_resource_conditions(user))
+    require_unused_name(USER, context, name, renamed=user)
+    return IamResult(updated_store=replace_identity(context.store, user, replace(user, arn=arn)))
 
 
 OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
-    operation("CreateUser", _create_user, changes=True),
-    operation("GetUser", _get_user),
-    operation("ListUsers", _list_users),
-    operation("UpdateUser", _update_user, changes=True),
+    define_iam_operation("CreateUser", _create_user, mutates=True),
+    define_iam_operation("GetUser", _get_user),
+    define_iam_operation("ListUsers", _list_users),
+    define_iam_operation("UpdateUser", _update_user, mutates=True),
 )

@@ -7,68 +7,78 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.identities.operations.operation import Asked, Done, IdentityOperation
-from keystead.core.identities.operations.role_session import find_role, open_session
-from keystead.core.identities.register import Identity
-from keystead.core.identities.trust import compiled_web_trust, list_condition_keys
-from keystead.core.identities.web_tokens import WebIdentity, read_token
-from keystead.core.policy.condition_keys import Values, values_by_key
-from keystead.core.policy.principals import visitor
+from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
+from keystead.core.identities.operations.role_session import create_role_session, find_assumable_role
+from keystead.core.identities.principals import Identity
+from keystead.core.identities.trust import compile_web_trust_policy, list_condition_keys
+from keystead.core.identities.web_tokens import WebIdentity, verify_token
+from keystead.core.policy.condition_keys import ConditionValue, group_by_condition_key
+from keystead.core.policy.principals import build_federated_principal
 from keystead.core.protocols.aws_query import decoding
 from keystead.core.protocols.aws_query.sts_shapes import AssumeRoleWithWebIdentityRequest
 from keystead.errors import ServiceError
 
-_NAME: Final = "AssumeRoleWithWebIdentity"
-_ACTION: Final = f"sts:{_NAME}"
+_OPERATION_NAME: Final = "AssumeRoleWithWebIdentity"
+_ACTION: Final = f"sts:{_OPERATION_NAME}"
 
 
-def _assume_role(asked: Asked, request: AssumeRoleWithWebIdentityRequest) -> Done:
+def _assume_role_with_web_identity(context: IamRequestContext, request: AssumeRoleWithWebIdentityRequest) -> IamResult:
     if request.provider_id is not None or request.minimum_session_token_size:
-        raise decoding.invalid("ProviderId and MinimumSessionTokenSize are not supported.")
-    shown = read_token(request.web_identity_token, asked.stored.issuers, asked.now)
-    role = find_role(asked, request.role_arn)
+        raise decoding.build_validation_error("ProviderId and MinimumSessionTokenSize are not supported.")
+    web_identity = verify_token(request.web_identity_token, context.store.issuers, context.now)
+    role = find_assumable_role(context, request.role_arn)
     if role is None:
-        raise _not_authorized()
-    _require(asked, role, shown, request.role_session_name)
-    done = open_session(asked, role, request, origin=f"{shown.issuer.name}|{shown.subject}")
+        raise _build_access_denied_error()
+    _authorize_web_identity(context, role, web_identity, request.role_session_name)
+    result = create_role_session(context, role, request, origin=f"{web_identity.issuer.name}|{web_identity.subject}")
     content = {
-        **(done.content or {}),
-        "SubjectFromWebIdentityToken": shown.subject,
-        "Audience": shown.audience,
-        "Provider": shown.issuer.url,
+        **(result.content or {}),
+        "SubjectFromWebIdentityToken": web_identity.subject,
+        "Audience": web_identity.audience,
+        "Provider": web_identity.issuer.url,
     }
-    return replace(done, content=content, events=tuple([replace(one, name=_NAME) for one in done.events]))
+    return replace(
+        result, content=content, events=tuple([replace(event, name=_OPERATION_NAME) for event in result.events])
+    )
 
 
-def _require(asked: Asked, role: Identity, shown: WebIdentity, session_name: str) -> None:
+def _authorize_web_identity(
+    context: IamRequestContext, role: Identity, web_identity: WebIdentity, session_name: str
+) -> None:
     """Raise ServiceError AccessDenied unless the trust policy allows the token's subject to assume the role.
 
     The message is the same as for a missing role, and reveals nothing about the trust policy.
     """
-    context: dict[str, Values] = {
-        **asked.context,
-        **shown.select_conditions(list_condition_keys(role.trust)),
-        **values_by_key("aws:resourcetag/", role.tags.items()),
-        **values_by_key("iam:resourcetag/", role.tags.items()),
+    condition_values: dict[str, ConditionValue] = {
+        **context.condition_values,
+        **web_identity.select_conditions(list_condition_keys(role.trust)),
+        **group_by_condition_key("aws:resourcetag/", role.tags.items()),
+        **group_by_condition_key("iam:resourcetag/", role.tags.items()),
         "aws:resourceaccount": role.account,
         "sts:rolesessionname": session_name,
     }
     try:
-        asked.judge(_ACTION, role.arn, context, compiled_web_trust(role.trust), visitor(shown.issuer.arn(role.account)))
+        context.authorize(
+            _ACTION,
+            role.arn,
+            condition_values,
+            compile_web_trust_policy(role.trust),
+            build_federated_principal(web_identity.issuer.format_arn(role.account)),
+        )
     except ServiceError as error:
         if error.code != "AccessDeniedException":
             raise
-        raise _not_authorized() from None
+        raise _build_access_denied_error() from None
 
 
-def _not_authorized() -> ServiceError:
+def _build_access_denied_error() -> ServiceError:
     return ServiceError("AccessDenied", f"Not authorized to perform {_ACTION}")
 
 
 ASSUME_ROLE_WITH_WEB_IDENTITY = IdentityOperation(
-    name=_NAME,
+    name=_OPERATION_NAME,
     service=decoding.STS,
     parameters=AssumeRoleWithWebIdentityRequest,
-    run=_assume_role,
+    run=_assume_role_with_web_identity,
     is_signed=False,
 )

@@ -7,50 +7,50 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.keys.attachments import KeyAlias, read_aliases, write_aliases
-from keystead.core.keys.record import ALIASES, AliasChange, Change, KeyChange, OpenedKey
-from keystead.core.keys.specs import Kind, kind
+from keystead.core.keys.attachments import KeyAlias, decode_aliases, encode_aliases
+from keystead.core.keys.record import ALIASES_ATTACHMENT, AliasChange, Change, KeyChange, OpenedKey
+from keystead.core.keys.specs import MaterialKind, get_material_kind
 from keystead.core.operations import references
-from keystead.core.operations.context import OperationContext, OperationResult, key_change
-from keystead.core.operations.lookup import Keys, Wanted
+from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
+from keystead.core.operations.lookup import KeyLookup, RequiredKeys
 from keystead.core.protocols.aws_json.shapes import CreateAliasRequest, DeleteAliasRequest, UpdateAliasRequest
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, AliasName, Region, alias_arn
 
-RESERVED: Final = "alias/aws/"
-MAX_ALIASES: Final = 50
+RESERVED_ALIAS_PREFIX: Final = "alias/aws/"
+MAX_ALIASES_PER_KEY: Final = 50
 
 
-def want_for_create(request: CreateAliasRequest, account: AccountId, region: Region) -> Keys:
+def plan_create_alias_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeys:
     """Return the lookup for the target of a new alias; reject invalid and reserved alias names."""
     require_not_reserved(request.alias_name)
-    return want_for_any(request, account, region)
+    return plan_alias_target_lookup(request, account, region)
 
 
 def require_not_reserved(name: str) -> None:
     """Raise InvalidAliasNameException for a name reserved for the default keys that services create for an account."""
     # Stops a user from pointing a service's default alias at a key that the user controls.
-    if name.startswith(RESERVED):
-        raise ServiceError("InvalidAliasNameException", f"Aliases beginning with {RESERVED} are reserved.")
+    if name.startswith(RESERVED_ALIAS_PREFIX):
+        raise ServiceError("InvalidAliasNameException", f"Aliases beginning with {RESERVED_ALIAS_PREFIX} are reserved.")
 
 
-def want_for_any(request: CreateAliasRequest, account: AccountId, region: Region) -> Keys:
+def plan_alias_target_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeys:
     """Return the lookup for the target of a new alias; reject invalid names, but allow reserved ones."""
     _require_alias_name(request.alias_name)
     if ":" in request.alias_name:  # the model's pattern allows it
         raise ServiceError("ValidationException", f"{request.alias_name} contains invalid characters for an alias")
-    return Keys((Wanted(_target_reference(request.target_key_id, account, region), "none"),))
+    return RequiredKeys((KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"),))
 
 
-def want_for_update(request: UpdateAliasRequest, account: AccountId, region: Region) -> Keys:
+def plan_update_alias_lookup(request: UpdateAliasRequest, account: AccountId, region: Region) -> RequiredKeys:
     """Return the lookup for the alias's current key and its new key."""
-    current = Wanted(_alias_reference(request.alias_name, account, region), "none")
-    return Keys((current, Wanted(_target_reference(request.target_key_id, account, region), "none")))
+    current = KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none")
+    return RequiredKeys((current, KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none")))
 
 
-def want_for_delete(request: DeleteAliasRequest, account: AccountId, region: Region) -> Keys:
+def plan_delete_alias_lookup(request: DeleteAliasRequest, account: AccountId, region: Region) -> RequiredKeys:
     """Return the lookup for the alias's key."""
-    return Keys((Wanted(_alias_reference(request.alias_name, account, region), "none"),))
+    return RequiredKeys((KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none"),))
 
 
 def create_alias(
@@ -59,9 +59,9 @@ def create_alias(
     """Create an alias. The repository checks again that the name is free when it writes the change."""
     (key,) = keys
     name = AliasName(request.alias_name)
-    if references.alias_of(key, name) is not None:
-        raise already_exists(AliasChange(context.account, context.region, name, None, None))
-    aliases = _add(key, new_alias(context, name))
+    if references.find_alias(key, name) is not None:
+        raise build_alias_exists_error(AliasChange(context.account, context.region, name, None, None))
+    aliases = _add_alias(key, build_alias(context, name))
     change = AliasChange(context.account, context.region, name, key.metadata.key_id, None)
     return OperationResult(None, Change((_change_aliases(context, key, aliases),), (change,)))
 
@@ -71,20 +71,22 @@ def update_alias(
 ) -> OperationResult:
     """Point an alias to another key of the same type and usage."""
     current, target = keys
-    if _type_and_usage(current) != _type_and_usage(target):
+    if _get_type_and_usage(current) != _get_type_and_usage(target):
         raise ServiceError(
             "ValidationException",
             "Alias must be updated to a key of the same type (symmetric, asymmetric or HMAC) and the same key usage.",
         )
     name = AliasName(request.alias_name)
-    moved = replace(new_alias(context, name), created=references.existing_alias(current, name).created)
+    moved = replace(build_alias(context, name), created=references.require_alias(current, name).created)
     change = AliasChange(context.account, context.region, name, target.metadata.key_id, current.metadata.key_id)
     if current.metadata.key_id == target.metadata.key_id:
         return OperationResult(
-            None, Change((_change_aliases(context, target, (*_remove(target, name), moved)),), (change,))
+            None, Change((_change_aliases(context, target, (*_remove_alias(target, name), moved)),), (change,))
         )
-    left = _change_aliases(context, current, _remove(current, name))
-    return OperationResult(None, Change((left, _change_aliases(context, target, _add(target, moved))), (change,)))
+    current_key_change = _change_aliases(context, current, _remove_alias(current, name))
+    return OperationResult(
+        None, Change((current_key_change, _change_aliases(context, target, _add_alias(target, moved))), (change,))
+    )
 
 
 def delete_alias(
@@ -94,10 +96,10 @@ def delete_alias(
     (key,) = keys
     name = AliasName(request.alias_name)
     change = AliasChange(context.account, context.region, name, None, key.metadata.key_id)
-    return OperationResult(None, Change((_change_aliases(context, key, _remove(key, name)),), (change,)))
+    return OperationResult(None, Change((_change_aliases(context, key, _remove_alias(key, name)),), (change,)))
 
 
-def new_alias(context: OperationContext, name: AliasName) -> KeyAlias:
+def build_alias(context: OperationContext, name: AliasName) -> KeyAlias:
     """Build the alias record that this request stores."""
     # Signatures are compared with `updated` (`require_signed_after_alias`). If the client's clock is ahead of the
     # module's, its earlier requests would otherwise look newer than the alias.
@@ -105,53 +107,54 @@ def new_alias(context: OperationContext, name: AliasName) -> KeyAlias:
     return KeyAlias(name, context.now, context.now if signed is None else max(context.now, signed.signed_at))
 
 
-def already_exists(change: AliasChange) -> ServiceError:
+def build_alias_exists_error(change: AliasChange) -> ServiceError:
     """Return the error for an alias name that is taken."""
     arn = alias_arn(change.region, change.account, change.name)
     return ServiceError("AlreadyExistsException", f"An alias with the name {arn} already exists")
 
 
-def _type_and_usage(key: OpenedKey) -> tuple[Kind, str]:
-    return kind(key.metadata.spec), key.metadata.usage
+def _get_type_and_usage(key: OpenedKey) -> tuple[MaterialKind, str]:
+    return get_material_kind(key.metadata.spec), key.metadata.usage
 
 
 def _change_aliases(context: OperationContext, key: OpenedKey, aliases: tuple[KeyAlias, ...]) -> KeyChange:
-    return key_change(context, key, attachments={ALIASES: write_aliases(aliases)})
+    return build_key_change(context, key, attachments={ALIASES_ATTACHMENT: encode_aliases(aliases)})
 
 
-def _add(key: OpenedKey, alias: KeyAlias) -> tuple[KeyAlias, ...]:
-    aliases = read_aliases(key.attachment(ALIASES))
-    if len(aliases) >= MAX_ALIASES:
+def _add_alias(key: OpenedKey, alias: KeyAlias) -> tuple[KeyAlias, ...]:
+    aliases = decode_aliases(key.get_attachment(ALIASES_ATTACHMENT))
+    if len(aliases) >= MAX_ALIASES_PER_KEY:
         raise ServiceError(
             "LimitExceededException",
-            f"Aliases per key quota for this account in this region is {MAX_ALIASES}, current usage is {len(aliases)}.",
+            f"Aliases per key quota for this account in this region is {MAX_ALIASES_PER_KEY}, "
+            f"current usage is {len(aliases)}.",
         )
     return (*aliases, alias)
 
 
-def _remove(key: OpenedKey, name: AliasName) -> tuple[KeyAlias, ...]:
-    return tuple(alias for alias in read_aliases(key.attachment(ALIASES)) if alias.name != name)
+def _remove_alias(key: OpenedKey, name: AliasName) -> tuple[KeyAlias, ...]:
+    return tuple(alias for alias in decode_aliases(key.get_attachment(ALIASES_ATTACHMENT)) if alias.name != name)
 
 
-def _target_reference(text: str, account: AccountId, region: Region) -> references.KeyNamed:
+def _parse_target_reference(text: str, account: AccountId, region: Region) -> references.KeyIdReference:
     """Parse the reference to an alias's target key; raises NotFoundException if it is itself an alias.
 
     Other operations raise InvalidArnException here, but the service model does not declare that error for CreateAlias
     and UpdateAlias.
     """
-    reference = references.any_reference(text, account, region)
-    if isinstance(reference, references.AliasNamed):
-        raise references.invalid_key_id(text)
+    reference = references.parse_key_reference(text, account, region)
+    if isinstance(reference, references.AliasReference):
+        raise references.build_invalid_key_id_error(text)
     return reference
 
 
-def _alias_reference(name: str, account: AccountId, region: Region) -> references.AliasNamed:
+def _parse_alias_reference(name: str, account: AccountId, region: Region) -> references.AliasReference:
     _require_alias_name(name)
-    return references.AliasNamed(account, region, AliasName(name))
+    return references.AliasReference(account, region, AliasName(name))
 
 
 def _require_alias_name(name: str) -> None:
-    if not name.startswith(references.ALIAS) or name == references.ALIAS:
+    if not name.startswith(references.ALIAS_PREFIX) or name == references.ALIAS_PREFIX:
         raise ServiceError(
             "ValidationException",
             'Alias must start with the prefix "alias/". '

@@ -2,39 +2,39 @@
 
 from typing import Final, TypeAlias
 
-from keystead.core.keys.attachments import KeyGrant, read_grants
-from keystead.core.keys.record import GRANTS, OpenedKey
+from keystead.core.keys.attachments import KeyGrant, decode_grants
+from keystead.core.keys.record import GRANTS_ATTACHMENT, OpenedKey
 from keystead.core.operations.context import OperationContext
-from keystead.core.policy.grants import ContextConstraint, Grant, operation_of
-from keystead.core.policy.principals import Principal, grantee
+from keystead.core.policy.grants import ContextConstraint, Grant, get_grant_operation
+from keystead.core.policy.principals import Principal, parse_grant_principal
 
-STEP: Final = 16
+GRANT_BYTES_PER_STEP: Final = 16
 """Decoding this many bytes of grants costs one step of the evaluation budget."""
-_NONE: Final[tuple[Grant, ...]] = ()
-_Named: TypeAlias = tuple[str, str]
+_NO_GRANTS: Final[tuple[Grant, ...]] = ()
+_OperationAndGrantee: TypeAlias = tuple[str, str]
 
 
-def principal_name(principal: str) -> str:
+def normalize_grant_principal(principal: str) -> str:
     """Return a grant's principal as policies match it: the account id for an account, otherwise unchanged.
 
     Raises:
         ServiceError: MalformedPolicyDocumentException if the string is not a principal, or is ``*``.
     """
-    named = grantee(principal)
-    (name,) = named.names | named.accounts
+    principal_set = parse_grant_principal(principal)
+    (name,) = principal_set.names | principal_set.accounts
     return name
 
 
-def grants_of(context: OperationContext, key: OpenedKey) -> tuple[KeyGrant, ...]:
+def load_grants(context: OperationContext, key: OpenedKey) -> tuple[KeyGrant, ...]:
     """Decode a key's grants at the cost of the caller's account; raises ThrottlingException if it is over its rate."""
-    written = key.attachment(GRANTS)
-    context.authorizer.charge(context, len(written) // STEP)
-    return read_grants(written)
+    encoded = key.get_attachment(GRANTS_ATTACHMENT)
+    context.authorizer.charge(context, len(encoded) // GRANT_BYTES_PER_STEP)
+    return decode_grants(encoded)
 
 
-def retiring_principals(attachment: bytes) -> frozenset[str]:
+def list_retiring_principals(attachment: bytes) -> frozenset[str]:
     """Return the names of all retiring principals in an attachment; RecordError if it is malformed."""
-    return frozenset(principal_name(grant.retiring) for grant in read_grants(attachment) if grant.retiring)
+    return frozenset(normalize_grant_principal(grant.retiring) for grant in decode_grants(attachment) if grant.retiring)
 
 
 class GrantIndex:
@@ -44,24 +44,26 @@ class GrantIndex:
 
     def __init__(self, attachment: bytes) -> None:
         """Decode the attachment; RecordError if it is malformed."""
-        self._by_name: dict[_Named, list[Grant]] = {}
-        for stored in read_grants(attachment):
-            grant, named = policy_grant(stored), grantee(stored.grantee)
-            for place in (
-                (operation, name) for operation in stored.operations for name in named.names | named.accounts
+        self._by_name: dict[_OperationAndGrantee, list[Grant]] = {}
+        for stored in decode_grants(attachment):
+            grant, principal_set = to_policy_grant(stored), parse_grant_principal(stored.grantee)
+            for index_key in (
+                (operation, name)
+                for operation in stored.operations
+                for name in principal_set.names | principal_set.accounts
             ):
-                self._by_name.setdefault(place, []).append(grant)
+                self._by_name.setdefault(index_key, []).append(grant)
 
-    def matching(self, action: str, caller: Principal) -> tuple[Grant, ...]:
+    def find_matching(self, action: str, caller: Principal) -> tuple[Grant, ...]:
         """Return the grants for this action whose grantee matches the principal."""
-        operation = operation_of(action)
+        operation = get_grant_operation(action)
         if operation is None:
-            return _NONE
+            return _NO_GRANTS
         names = (*caller.direct, *caller.general, caller.account)
-        return tuple(grant for name in names for grant in self._by_name.get((operation, name), _NONE))
+        return tuple(grant for name in names for grant in self._by_name.get((operation, name), _NO_GRANTS))
 
 
-def policy_grant(stored: KeyGrant) -> Grant:
+def to_policy_grant(stored: KeyGrant) -> Grant:
     """Convert a stored grant for policy evaluation."""
     constraint = stored.constraint
     return Grant(

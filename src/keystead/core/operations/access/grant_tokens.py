@@ -12,13 +12,13 @@ import msgspec
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, KeyId, Region, is_account_id, is_key_id
-from keystead.primitives.digest import labelled_digest
+from keystead.primitives.digest import hash_with_label
 from keystead.primitives.labels import Label
 
-VERSION: Final = "1"
-GRANT_ID: Final = 64
-_PARTS: Final = 6
-_DIGITS: Final = frozenset("0123456789abcdef")
+GRANT_TOKEN_VERSION: Final = "1"  # noqa: S105 - not a secret
+GRANT_ID_HEX_DIGITS: Final = 64
+_TOKEN_PART_COUNT: Final = 6
+_HEX_DIGITS: Final = frozenset("0123456789abcdef")
 
 
 class GrantToken(msgspec.Struct, frozen=True, gc=False):
@@ -34,46 +34,46 @@ class GrantToken(msgspec.Struct, frozen=True, gc=False):
 
     def encode(self) -> str:
         """Return the encoded token."""
-        parts = (VERSION, self.account, self.region, self.key_id, self.grant_id, self.call)
+        parts = (GRANT_TOKEN_VERSION, self.account, self.region, self.key_id, self.grant_id, self.call)
         return b64encode("/".join(parts).encode()).decode()
 
 
-def decode(text: str) -> GrantToken:
+def decode_grant_token(text: str) -> GrantToken:
     """Decode a grant token; raises InvalidGrantTokenException if it is malformed."""
     try:
         parts = b64decode(text, validate=True).decode("ascii").split("/")
     except ValueError as error:
-        raise _invalid() from error
-    if len(parts) != _PARTS:
-        raise _invalid()
+        raise _build_invalid_token_error() from error
+    if len(parts) != _TOKEN_PART_COUNT:
+        raise _build_invalid_token_error()
     _, account, region, key_id, grant_id, call = parts
     token = GrantToken(AccountId(account), Region(region), KeyId(key_id), grant_id, call)
     is_valid = is_account_id(account) and is_key_id(key_id) and is_grant_id(grant_id) and is_grant_id(call)
     if not is_valid or token.encode() != text:
-        raise _invalid()
+        raise _build_invalid_token_error()
     return token
 
 
 def is_grant_id(text: str) -> bool:
     """Whether the string has the format of a grant id."""
-    return len(text) == GRANT_ID and _DIGITS.issuperset(text)
+    return len(text) == GRANT_ID_HEX_DIGITS and _HEX_DIGITS.issuperset(text)
 
 
-def new_grant_id(account: AccountId, key_id: KeyId, proof: bytes) -> str:
+def derive_grant_id(account: AccountId, key_id: KeyId, proof: bytes) -> str:
     """Derive the id of a new grant from the proof of its request."""
-    return labelled_digest(Label.GRANT_ID, account.encode(), key_id.encode(), proof).hex()
+    return hash_with_label(Label.GRANT_ID, account.encode(), key_id.encode(), proof).hex()
 
 
-def call_of(proof: bytes) -> str:
+def derive_call_id(proof: bytes) -> str:
     """Derive the ``call`` field of a grant token from the proof of its request."""
-    return labelled_digest(Label.GRANT_TOKEN, proof).hex()
+    return hash_with_label(Label.GRANT_TOKEN, proof).hex()
 
 
-def require_grant_tokens(request: Shape) -> None:
+def validate_grant_tokens(request: Shape) -> None:
     """Raise an error if a grant token is malformed. Tokens for other keys and for retired grants are ignored."""
     for text in getattr(request, "grant_tokens", None) or ():
-        decode(text)
+        decode_grant_token(text)
 
 
-def _invalid() -> ServiceError:
+def _build_invalid_token_error() -> ServiceError:
     return ServiceError("InvalidGrantTokenException", "The grant token is not valid.")

@@ -9,39 +9,45 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from keystead.core.keys.attachments import GrantConstraint, KeyGrant, read_grants, write_grants
-from keystead.core.keys.description import seconds
+from keystead.core.keys.attachments import GrantConstraint, KeyGrant, decode_grants, encode_grants
+from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.metadata import KeyMetadata
-from keystead.core.keys.record import GRANTS, Change, OpenedKey
-from keystead.core.keys.specs import SYMMETRIC
-from keystead.core.operations.access.grant_index import grants_of, policy_grant, principal_name
-from keystead.core.operations.access.grant_tokens import GrantToken, call_of, decode, is_grant_id, new_grant_id
+from keystead.core.keys.record import GRANTS_ATTACHMENT, Change, OpenedKey
+from keystead.core.keys.specs import SYMMETRIC_DEFAULT
+from keystead.core.operations.access.grant_index import load_grants, normalize_grant_principal, to_policy_grant
+from keystead.core.operations.access.grant_tokens import (
+    GrantToken,
+    decode_grant_token,
+    derive_call_id,
+    derive_grant_id,
+    is_grant_id,
+)
 from keystead.core.operations.context import (
     OperationContext,
     OperationResult,
     ResourceAccess,
-    key_change,
-    signature_remembered,
+    build_key_change,
+    record_signed_request,
 )
-from keystead.core.operations.grant_constraints import constraint_of
-from keystead.core.operations.lookup import Keys, Wanted
-from keystead.core.operations.paging import page
-from keystead.core.operations.preconditions import invalid
-from keystead.core.operations.references import KeyNamed, key_reference
-from keystead.core.policy.decision import unknown_resource
-from keystead.core.policy.named_principals import Rename
+from keystead.core.operations.grant_constraints import parse_grant_constraint
+from keystead.core.operations.lookup import KeyLookup, RequiredKeys
+from keystead.core.operations.paging import paginate
+from keystead.core.operations.preconditions import build_validation_error
+from keystead.core.operations.references import KeyIdReference, parse_key_id_reference
+from keystead.core.policy.decision import build_unknown_resource_error
+from keystead.core.policy.named_principals import PrincipalRenamer
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, Region, root_arn
 
-MAX_GRANTS_SIZE: Final = 512 * 1024
+MAX_GRANTS_BYTES: Final = 512 * 1024
 """Total size of one key's grants; enough for about 2,000 typical grants."""
-_OF_ANY: Final = frozenset({"CreateGrant", "DescribeKey", "RetireGrant"})
-_PUBLIC: Final = _OF_ANY | {"GetPublicKey"}
-_ENCRYPTING: Final = frozenset({"Decrypt", "Encrypt", "ReEncryptFrom", "ReEncryptTo"})
-_SYMMETRIC: Final = (
-    _OF_ANY
-    | _ENCRYPTING
+_ANY_KEY_OPERATIONS: Final = frozenset({"CreateGrant", "DescribeKey", "RetireGrant"})
+_KEY_PAIR_OPERATIONS: Final = _ANY_KEY_OPERATIONS | {"GetPublicKey"}
+_ENCRYPTION_OPERATIONS: Final = frozenset({"Decrypt", "Encrypt", "ReEncryptFrom", "ReEncryptTo"})
+_SYMMETRIC_KEY_OPERATIONS: Final = (
+    _ANY_KEY_OPERATIONS
+    | _ENCRYPTION_OPERATIONS
     | {
         "GenerateDataKey",
         "GenerateDataKeyPair",
@@ -49,39 +55,39 @@ _SYMMETRIC: Final = (
         "GenerateDataKeyWithoutPlaintext",
     }
 )
-_BY_USAGE: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
+_OPERATIONS_BY_KEY_USAGE: Final[Mapping[str, frozenset[str]]] = MappingProxyType(
     {
-        "ENCRYPT_DECRYPT": _PUBLIC | _ENCRYPTING,
-        "SIGN_VERIFY": _PUBLIC | {"Sign", "Verify"},
-        "GENERATE_VERIFY_MAC": _OF_ANY | {"GenerateMac", "VerifyMac"},
-        "KEY_AGREEMENT": _PUBLIC | {"DeriveSharedSecret"},
-        "ENCAPSULATE_DECAPSULATE": _PUBLIC | {"Encapsulate", "Decapsulate"},
+        "ENCRYPT_DECRYPT": _KEY_PAIR_OPERATIONS | _ENCRYPTION_OPERATIONS,
+        "SIGN_VERIFY": _KEY_PAIR_OPERATIONS | {"Sign", "Verify"},
+        "GENERATE_VERIFY_MAC": _ANY_KEY_OPERATIONS | {"GenerateMac", "VerifyMac"},
+        "KEY_AGREEMENT": _KEY_PAIR_OPERATIONS | {"DeriveSharedSecret"},
+        "ENCAPSULATE_DECAPSULATE": _KEY_PAIR_OPERATIONS | {"Encapsulate", "Decapsulate"},
     }
 )
-_PRINCIPALS: Final = frozenset({"GranteePrincipal", "RetiringPrincipal"})
+_PRINCIPAL_MEMBERS: Final = frozenset({"GranteePrincipal", "RetiringPrincipal"})
 
 
-def want_for_retire(request: shapes.RetireGrantRequest, account: AccountId, region: Region) -> Keys:
+def plan_retire_grant_lookup(request: shapes.RetireGrantRequest, account: AccountId, region: Region) -> RequiredKeys:
     """Return the lookup for the key of a grant, which is identified by a grant token or by key id and grant id."""
     by_id = request.key_id is not None
     if by_id is (request.grant_token is not None) or by_id is (request.grant_id is None):
         raise ServiceError("ValidationException", "Specify either GrantToken, or KeyId and GrantId.")
     if request.key_id is not None:
         _require_grant_id(request.grant_id or "")
-        return Keys((Wanted(key_reference(request.key_id, account, region), "none"),))
-    token = decode(request.grant_token or "")
+        return RequiredKeys((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
+    token = decode_grant_token(request.grant_token or "")
     if token.region != region:
         raise ServiceError("InvalidGrantTokenException", "The grant token is for a different Region.")
-    return Keys((Wanted(KeyNamed(token.account, token.region, token.key_id), "none"),))
+    return RequiredKeys((KeyLookup(KeyIdReference(token.account, token.region, token.key_id), "none"),))
 
 
-def named_principals(
+def find_named_principals(
     request: shapes.CreateGrantRequest | shapes.ListGrantsRequest | shapes.ListRetirableGrantsRequest,
 ) -> frozenset[str]:
     """Return the grantee and retiring principals in a request; none if one is malformed."""
     texts = [getattr(request, member, None) for member in ("grantee_principal", "retiring_principal")]
     try:
-        return frozenset([principal_name(text) for text in texts if text is not None])
+        return frozenset([normalize_grant_principal(text) for text in texts if text is not None])
     except ServiceError:
         return frozenset()
 
@@ -91,16 +97,18 @@ def create_grant(
 ) -> OperationResult:
     """Create a grant. For an identical grant with the same name, return the existing id and a new token."""
     (key,) = keys
-    new = _new_grant(context, key.metadata, request)
-    grants = grants_of(context, key)
+    new = _build_grant(context, key.metadata, request)
+    grants = load_grants(context, key)
     existing = next((grant for grant in grants if new.name and _is_equivalent(grant, new)), None)
     if existing is not None:
-        return OperationResult(_response(context, key.metadata, existing), signature_remembered(context, key))
-    written = write_grants((*grants, new))
-    if len(written) > MAX_GRANTS_SIZE:
+        return OperationResult(
+            _build_create_grant_response(context, key.metadata, existing), record_signed_request(context, key)
+        )
+    encoded = encode_grants((*grants, new))
+    if len(encoded) > MAX_GRANTS_BYTES:
         raise ServiceError("LimitExceededException", "The grants limit has been reached for the given keyId.")
-    change = key_change(context, key, attachments={GRANTS: written})
-    return OperationResult(_response(context, key.metadata, new), Change((change,)))
+    change = build_key_change(context, key, attachments={GRANTS_ATTACHMENT: encoded})
+    return OperationResult(_build_create_grant_response(context, key.metadata, new), Change((change,)))
 
 
 def list_grants(
@@ -112,23 +120,23 @@ def list_grants(
         raise ServiceError("ValidationException", "Specify either GranteePrincipal or GranteeServicePrincipal.")
     if request.grant_id is not None:
         _require_grant_id(request.grant_id)
-    grantee = context.claims.existing.get(request.grantee_principal or "", request.grantee_principal)
+    grantee = context.claims.existing_principals.get(request.grantee_principal or "", request.grantee_principal)
     request = replace(request, grantee_principal=grantee)
-    found = [grant for grant in grants_of(context, key) if _matches(request, grant)]
-    shown, marker = page(
+    found = [grant for grant in load_grants(context, key) if _matches_filters(request, grant)]
+    page_items, marker = paginate(
         "ListGrants", key.metadata.key_id, found, lambda grant: grant.grant_id, request.limit, request.marker
     )
-    entries = [entry(key.metadata, grant) for grant in shown]
+    entries = [build_grant_entry(key.metadata, grant) for grant in page_items]
     return OperationResult(shapes.ListGrantsResponse(grants=entries, next_marker=marker, truncated=marker is not None))
 
 
-def rename_principals(answer: dict[str, Any], rename: Rename) -> dict[str, Any]:
+def rename_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dict[str, Any]:
     """Return a response that lists grants, with their principals renamed."""
 
-    def shown(grant: dict[str, Any]) -> dict[str, Any]:
-        return grant | {member: rename(grant[member]) for member in _PRINCIPALS & grant.keys()}
+    def rename_grant(grant: dict[str, Any]) -> dict[str, Any]:
+        return grant | {member: rename(grant[member]) for member in _PRINCIPAL_MEMBERS & grant.keys()}
 
-    return answer | {"Grants": [shown(grant) for grant in answer["Grants"]]}
+    return response | {"Grants": [rename_grant(grant) for grant in response["Grants"]]}
 
 
 def revoke_grant(
@@ -136,9 +144,9 @@ def revoke_grant(
 ) -> OperationResult:
     """Delete a grant, as the key policy allows. Reading the grants is not throttled, so nobody can block this."""
     (key,) = keys
-    grants = read_grants(key.attachment(GRANTS))
-    grant = _find(grants, request.grant_id)
-    return _remove(context, key, grants, grant)
+    grants = decode_grants(key.get_attachment(GRANTS_ATTACHMENT))
+    grant = _find_grant(grants, request.grant_id)
+    return _remove_grant(context, key, grants, grant)
 
 
 def retire_grant(
@@ -146,30 +154,34 @@ def retire_grant(
 ) -> OperationResult:
     """Delete a grant, authorized by the grant itself. Key policies do not apply."""
     (key,) = keys
-    named = request.grant_id if request.grant_token is None else decode(request.grant_token).grant_id
-    grants = grants_of(context, key)
+    grant_id = request.grant_id if request.grant_token is None else decode_grant_token(request.grant_token).grant_id
+    grants = load_grants(context, key)
     access = ResourceAccess("kms:RetireGrant", key.metadata.arn, key)
-    if key.metadata.account != context.account and all(grant.grant_id != named for grant in grants):
-        raise unknown_resource(context.claims.principal, access.action)  # the same as for a key that does not exist
-    grant = _find(grants, named or "")
-    context.authorizer.admit_retirement(context, access, policy_grant(grant), grant.issuer)
-    return _remove(context, key, grants, grant)
+    if key.metadata.account != context.account and all(grant.grant_id != grant_id for grant in grants):
+        raise build_unknown_resource_error(
+            context.claims.principal, access.action
+        )  # the same as for a key that does not exist
+    grant = _find_grant(grants, grant_id or "")
+    context.authorizer.authorize_retirement(context, access, to_policy_grant(grant), grant.issuer)
+    return _remove_grant(context, key, grants, grant)
 
 
-def _new_grant(context: OperationContext, metadata: KeyMetadata, request: shapes.CreateGrantRequest) -> KeyGrant:
+def _build_grant(context: OperationContext, metadata: KeyMetadata, request: shapes.CreateGrantRequest) -> KeyGrant:
     if request.grantee_service_principal is not None or request.retiring_service_principal is not None:
         raise ServiceError("ValidationException", "Service principals are not supported.")
     if request.grantee_principal is None:
-        raise invalid("Value null at 'granteePrincipal' failed to satisfy constraint: Member must not be null")
+        raise build_validation_error(
+            "Value null at 'granteePrincipal' failed to satisfy constraint: Member must not be null"
+        )
     _require_grantable(metadata, request)
     return KeyGrant(
-        new_grant_id(metadata.account, metadata.key_id, context.claims.id),
+        derive_grant_id(metadata.account, metadata.key_id, context.claims.id),
         context.now,
         context.account,
-        _existing_principal(context, request.grantee_principal),
-        "" if request.retiring_principal is None else _existing_principal(context, request.retiring_principal),
+        _resolve_principal_id(context, request.grantee_principal),
+        "" if request.retiring_principal is None else _resolve_principal_id(context, request.retiring_principal),
         tuple(sorted(set(request.operations))),
-        _constraint(metadata, request.constraints),
+        _build_constraint(metadata, request.constraints),
         request.name or "",
     )
 
@@ -179,48 +191,50 @@ def _require_grantable(metadata: KeyMetadata, request: shapes.CreateGrantRequest
         raise ServiceError("ValidationException", "Grants must contain at least one operation.")
     if set(request.operations) == {"CreateGrant"}:
         raise ServiceError("ValidationException", "Grants must not contain only the CreateGrant operation.")
-    fitting = _SYMMETRIC if metadata.spec == SYMMETRIC else _BY_USAGE[metadata.usage]
+    grantable = (
+        _SYMMETRIC_KEY_OPERATIONS if metadata.spec == SYMMETRIC_DEFAULT else _OPERATIONS_BY_KEY_USAGE[metadata.usage]
+    )
     for operation in request.operations:
-        if operation not in fitting:
+        if operation not in grantable:
             raise ServiceError("ValidationException", f"Operation {operation} is not valid for the key {metadata.arn}.")
 
 
-def principal_arn(arn: str) -> str:
+def require_principal_arn(arn: str) -> str:
     """Return ``arn`` if it is the ARN of a principal; otherwise raise InvalidArnException.
 
     Policies accept other forms too, such as account ids. Grants do not, because a caller could use such a form to
     bypass a condition on ``kms:GranteePrincipal``.
     """
     try:
-        principal_name(arn)
+        normalize_grant_principal(arn)
     except ServiceError:
-        raise _invalid_principal(arn) from None
+        raise _build_invalid_principal_error(arn) from None
     if not arn.startswith("arn:"):
-        raise _invalid_principal(arn)
+        raise _build_invalid_principal_error(arn)
     return arn
 
 
-def _existing_principal(context: OperationContext, arn: str) -> str:
+def _resolve_principal_id(context: OperationContext, arn: str) -> str:
     """Return the unique id that grants store for a principal; raises InvalidArnException if it does not exist."""
-    if principal_name(principal_arn(arn)) not in context.claims.existing:
-        raise _invalid_principal(arn)
+    if normalize_grant_principal(require_principal_arn(arn)) not in context.claims.existing_principals:
+        raise _build_invalid_principal_error(arn)
     # With the unique id, a principal that is deleted and created again under the same name does not inherit the grant.
-    return context.claims.existing.get(arn, arn)
+    return context.claims.existing_principals.get(arn, arn)
 
 
-def _invalid_principal(arn: str) -> ServiceError:
+def _build_invalid_principal_error(arn: str) -> ServiceError:
     return ServiceError("InvalidArnException", f"ARN does not refer to a valid principal: {arn}")
 
 
-def _constraint(metadata: KeyMetadata, constraints: shapes.GrantConstraints | None) -> GrantConstraint | None:
+def _build_constraint(metadata: KeyMetadata, constraints: shapes.GrantConstraints | None) -> GrantConstraint | None:
     if constraints is not None and constraints.source_arn is not None:
         raise ServiceError(
             "ValidationException", "SourceArn is not supported, because it requires a service principal."
         )
-    constraint = constraint_of(constraints)
+    constraint = parse_grant_constraint(constraints)
     if constraint is None:
         return None
-    if metadata.spec != SYMMETRIC:
+    if metadata.spec != SYMMETRIC_DEFAULT:
         raise ServiceError("ValidationException", "Grant constraints are valid only for symmetric encryption keys.")
     return GrantConstraint(constraint.kind, tuple(sorted(constraint.pairs.items())))
 
@@ -237,12 +251,16 @@ def _is_equivalent(grant: KeyGrant, new: KeyGrant) -> bool:
     )
 
 
-def _response(context: OperationContext, metadata: KeyMetadata, grant: KeyGrant) -> shapes.CreateGrantResponse:
-    token = GrantToken(metadata.account, metadata.region, metadata.key_id, grant.grant_id, call_of(context.claims.id))
+def _build_create_grant_response(
+    context: OperationContext, metadata: KeyMetadata, grant: KeyGrant
+) -> shapes.CreateGrantResponse:
+    token = GrantToken(
+        metadata.account, metadata.region, metadata.key_id, grant.grant_id, derive_call_id(context.claims.id)
+    )
     return shapes.CreateGrantResponse(grant_token=token.encode(), grant_id=grant.grant_id)
 
 
-def _matches(request: shapes.ListGrantsRequest, grant: KeyGrant) -> bool:
+def _matches_filters(request: shapes.ListGrantsRequest, grant: KeyGrant) -> bool:
     return (
         request.grant_id in (None, grant.grant_id)
         and request.grantee_principal in (None, grant.grantee)
@@ -250,22 +268,22 @@ def _matches(request: shapes.ListGrantsRequest, grant: KeyGrant) -> bool:
     )
 
 
-def entry(metadata: KeyMetadata, grant: KeyGrant) -> shapes.GrantListEntry:
+def build_grant_entry(metadata: KeyMetadata, grant: KeyGrant) -> shapes.GrantListEntry:
     """Build the entry for a grant in a ListGrants or ListRetirableGrants response."""
     return shapes.GrantListEntry(
         key_id=metadata.arn,
         grant_id=grant.grant_id,
         name=grant.name,
-        creation_date=seconds(grant.created),
+        creation_date=to_api_timestamp(grant.created),
         grantee_principal=grant.grantee,
         retiring_principal=grant.retiring or None,
         issuing_account=root_arn(grant.issuer),
         operations=list(grant.operations),
-        constraints=_constraint_entry(grant.constraint),
+        constraints=_build_constraint_entry(grant.constraint),
     )
 
 
-def _constraint_entry(constraint: GrantConstraint | None) -> shapes.GrantConstraints | None:
+def _build_constraint_entry(constraint: GrantConstraint | None) -> shapes.GrantConstraints | None:
     if constraint is None:
         return None
     if constraint.kind == "Equals":
@@ -273,7 +291,7 @@ def _constraint_entry(constraint: GrantConstraint | None) -> shapes.GrantConstra
     return shapes.GrantConstraints(encryption_context_subset=dict(constraint.pairs))
 
 
-def _find(grants: tuple[KeyGrant, ...], grant_id: str) -> KeyGrant:
+def _find_grant(grants: tuple[KeyGrant, ...], grant_id: str) -> KeyGrant:
     _require_grant_id(grant_id)
     for grant in grants:
         if grant.grant_id == grant_id:
@@ -286,8 +304,10 @@ def _require_grant_id(text: str) -> None:
         raise ServiceError("InvalidGrantIdException", "The grant ID is not valid.")
 
 
-def _remove(
-    context: OperationContext, key: OpenedKey, grants: tuple[KeyGrant, ...], ended: KeyGrant
+def _remove_grant(
+    context: OperationContext, key: OpenedKey, grants: tuple[KeyGrant, ...], removed: KeyGrant
 ) -> OperationResult:
-    left = tuple(grant for grant in grants if grant.grant_id != ended.grant_id)
-    return OperationResult(None, Change((key_change(context, key, attachments={GRANTS: write_grants(left)}),)))
+    remaining = tuple(grant for grant in grants if grant.grant_id != removed.grant_id)
+    return OperationResult(
+        None, Change((build_key_change(context, key, attachments={GRANTS_ATTACHMENT: encode_grants(remaining)}),))
+    )

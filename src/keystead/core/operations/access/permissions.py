@@ -15,11 +15,11 @@ def check_permissions(
 ) -> OperationResult:
     """Return the decision on each action, in the order of the request."""
     (key,) = keys
-    decisions = [_decision(context, key, action) for action in request.actions]
+    decisions = [_check_action(context, key, action) for action in request.actions]
     return OperationResult(extension.CheckPermissionsResponse(key_id=key.metadata.arn, permissions=decisions))
 
 
-def _decision(context: OperationContext, key: OpenedKey, action: str) -> extension.PermissionDecision:
+def _check_action(context: OperationContext, key: OpenedKey, action: str) -> extension.PermissionDecision:
     try:
         context.authorizer.authorize(context, ResourceAccess(action, key.metadata.arn, key))
     except AccessDenied as denied:

@@ -4,23 +4,23 @@ from collections.abc import Iterable, Sequence, Sized
 from typing import Final
 from unicodedata import category
 
-from keystead.core.keys.attachments import KeyTag, read_tags, write_tags
-from keystead.core.keys.record import TAGS, Change, OpenedKey
-from keystead.core.operations.context import OperationContext, OperationResult, key_change
-from keystead.core.operations.paging import page
+from keystead.core.keys.attachments import KeyTag, decode_tags, encode_tags
+from keystead.core.keys.record import TAGS_ATTACHMENT, Change, OpenedKey
+from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
+from keystead.core.operations.paging import paginate
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import ServiceError
 
 MAX_TAGS: Final = 50
-RESERVED: Final = "aws:"
-_SIGNS: Final = "_.:/=+-@"
+RESERVED_TAG_PREFIX: Final = "aws:"
+_ALLOWED_PUNCTUATION: Final = "_.:/=+-@"
 
 
-def acceptable_tags(tags: Sequence[shapes.Tag]) -> tuple[KeyTag, ...]:
+def validate_tags(tags: Sequence[shapes.Tag]) -> tuple[KeyTag, ...]:
     """Validate and return a request's tags; raises TagException for too many, duplicate, invalid or reserved tags."""
     _require_tag_count(tags)  # first, because it is cheap
     _require_not_reserved(tag.tag_key for tag in tags)
-    if not all(_is_allowed(character) for tag in tags for character in tag.tag_key + tag.tag_value):
+    if not all(_is_valid_tag_character(character) for tag in tags for character in tag.tag_key + tag.tag_value):
         raise ServiceError("TagException", "Invalid tag")
     if len({tag.tag_key for tag in tags}) != len(tags):
         raise ServiceError("TagException", "Duplicate tag keys")
@@ -32,8 +32,8 @@ def tag_resource(
 ) -> OperationResult:
     """Add tags, or replace the values of existing ones."""
     (key,) = keys
-    added = {tag.key: tag for tag in acceptable_tags(request.tags)}
-    merged = {tag.key: tag for tag in read_tags(key.attachment(TAGS))} | added
+    added = {tag.key: tag for tag in validate_tags(request.tags)}
+    merged = {tag.key: tag for tag in decode_tags(key.get_attachment(TAGS_ATTACHMENT))} | added
     _require_tag_count(merged)
     return _change_tags(context, key, tuple(merged.values()))
 
@@ -45,7 +45,9 @@ def untag_resource(
     (key,) = keys
     _require_not_reserved(request.tag_keys)
     removed = frozenset(request.tag_keys)
-    return _change_tags(context, key, tuple(tag for tag in read_tags(key.attachment(TAGS)) if tag.key not in removed))
+    return _change_tags(
+        context, key, tuple(tag for tag in decode_tags(key.get_attachment(TAGS_ATTACHMENT)) if tag.key not in removed)
+    )
 
 
 def list_resource_tags(
@@ -53,27 +55,29 @@ def list_resource_tags(
 ) -> OperationResult:
     """List the key's tags, sorted by tag key."""
     (key,) = keys
-    tags = read_tags(key.attachment(TAGS))
-    shown, marker = page(
+    tags = decode_tags(key.get_attachment(TAGS_ATTACHMENT))
+    page_items, marker = paginate(
         "ListResourceTags", key.metadata.key_id, tags, lambda tag: tag.key, request.limit, request.marker
     )
-    entries = [shapes.Tag(tag_key=tag.key, tag_value=tag.value) for tag in shown]
+    entries = [shapes.Tag(tag_key=tag.key, tag_value=tag.value) for tag in page_items]
     return OperationResult(
         shapes.ListResourceTagsResponse(tags=entries, next_marker=marker, truncated=marker is not None)
     )
 
 
 def _change_tags(context: OperationContext, key: OpenedKey, tags: tuple[KeyTag, ...]) -> OperationResult:
-    return OperationResult(None, Change((key_change(context, key, attachments={TAGS: write_tags(tags)}),)))
+    return OperationResult(
+        None, Change((build_key_change(context, key, attachments={TAGS_ATTACHMENT: encode_tags(tags)}),))
+    )
 
 
-def _is_allowed(character: str) -> bool:
+def _is_valid_tag_character(character: str) -> bool:
     """Whether the character is a Unicode letter, number or separator, or is in ``_ALLOWED_PUNCTUATION``."""
-    return character in _SIGNS or category(character)[0] in "LNZ"
+    return character in _ALLOWED_PUNCTUATION or category(character)[0] in "LNZ"
 
 
 def _require_not_reserved(keys: Iterable[str]) -> None:
-    if any(key.lower().startswith(RESERVED) for key in keys):
+    if any(key.lower().startswith(RESERVED_TAG_PREFIX) for key in keys):
         raise ServiceError("TagException", "Tags beginning with aws: are reserved")
 
 

@@ -1,14 +1,14 @@
 """Keystead.ListKeyMaterials and EndKeyMaterial, which destroys one key version (``spec/ending-material.md``)."""
 
 from keystead.core.domain.state import DomainState
-from keystead.core.keys.description import seconds
+from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.imported import remove_material
-from keystead.core.keys.metadata import KeyMetadata, KeyVersion, OldUse
+from keystead.core.keys.metadata import KeyMetadata, KeyVersion, OldVersionUse
 from keystead.core.keys.record import Change, OpenedKey
-from keystead.core.keys.shredding import CREATED_HERE, are_destroyed, domain_keys_of, holders_of
-from keystead.core.operations.context import OperationContext, OperationResult, key_change
-from keystead.core.operations.lifecycle.designation import material_names
-from keystead.core.operations.paging import page
+from keystead.core.keys.shredding import AWS_KMS_ORIGIN, are_destroyed, find_exposing_domain_keys, find_holders
+from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
+from keystead.core.operations.lifecycle.named_material import get_material_names
+from keystead.core.operations.paging import paginate
 from keystead.core.protocols.aws_json import extension
 from keystead.core.request_ids import format_request_id
 from keystead.errors import ServiceError
@@ -22,7 +22,7 @@ def list_key_materials(
     (key,) = keys
     metadata = key.metadata
     uses = {use.version: use for use in metadata.old_uses}
-    shown, marker = page(
+    page_items, marker = paginate(
         extension.LIST_KEY_MATERIALS,
         metadata.key_id,
         metadata.versions,
@@ -30,7 +30,9 @@ def list_key_materials(
         request.limit,
         request.marker,
     )
-    materials = [_entry(context.domain, metadata, version, uses.get(version.number)) for version in shown]
+    materials = [
+        _build_material_entry(context.domain, metadata, version, uses.get(version.number)) for version in page_items
+    ]
     return OperationResult(
         extension.ListKeyMaterialsResponse(
             key_id=metadata.arn, materials=materials, next_marker=marker, truncated=marker is not None
@@ -47,31 +49,33 @@ def end_key_material(
     """
     (key,) = keys
     metadata = key.metadata
-    version = next((one for one in metadata.versions if request.key_material_id in material_names(one)), None)
+    version = next(
+        (candidate for candidate in metadata.versions if request.key_material_id in get_material_names(candidate)), None
+    )
     if version is None:
         raise ServiceError("NotFoundException", f"{metadata.arn} has no key material {request.key_material_id}.")
-    if metadata.origin != CREATED_HERE or metadata.multi_region is not None:
+    if metadata.origin != AWS_KMS_ORIGIN or metadata.multi_region is not None:
         raise ServiceError(
             "UnsupportedOperationException",
             "EndKeyMaterial is supported only for single-Region keys with Origin AWS_KMS.",
         )
     change = None
-    if version.is_there:
-        _require_known(metadata, version, request)
-        fields = remove_material(metadata, (version.number,), context.vault.newest)
-        change = Change((key_change(context, key, removed=(version.number,), **fields),))
-    answer = extension.EndKeyMaterialResponse(
+    if version.has_material:
+        _check_safe_to_end(metadata, version, request)
+        fields = remove_material(metadata, (version.number,), context.vault.newest_domain_key)
+        change = Change((build_key_change(context, key, removed=(version.number,), **fields),))
+    response = extension.EndKeyMaterialResponse(
         key_id=metadata.arn, key_material_id=version.material_id.hex(), material_status="END_PENDING"
     )
-    return OperationResult(answer, change)
+    return OperationResult(response, change)
 
 
-def _require_known(metadata: KeyMetadata, version: KeyVersion, request: extension.EndKeyMaterialRequest) -> None:
+def _check_safe_to_end(metadata: KeyMetadata, version: KeyVersion, request: extension.EndKeyMaterialRequest) -> None:
     """Raise KMSInvalidStateException for the newest version, or if LastUsedDate is not the version's last use.
 
     The date check keeps a caller from destroying material that has been used since the caller last looked.
     """
-    if version is metadata.newest:
+    if version is metadata.newest_version:
         raise ServiceError(
             "KMSInvalidStateException", f"This is the current key material of {metadata.arn}. Rotate the key first."
         )
@@ -84,22 +88,22 @@ def _require_known(metadata: KeyMetadata, version: KeyVersion, request: extensio
         )
 
 
-def _entry(
-    domain: DomainState, metadata: KeyMetadata, version: KeyVersion, use: OldUse | None
+def _build_material_entry(
+    domain: DomainState, metadata: KeyMetadata, version: KeyVersion, use: OldVersionUse | None
 ) -> extension.KeyMaterialEntry:
     return extension.KeyMaterialEntry(
         key_material_id=version.material_id.hex(),
         key_material_name=version.description or None,
-        material_status=_status(domain, metadata, version),
-        created_date=seconds(version.created),
-        last_used_date=None if use is None else seconds(use.used),
+        material_status=_get_material_status(domain, metadata, version),
+        created_date=to_api_timestamp(version.created),
+        last_used_date=None if use is None else to_api_timestamp(use.used),
         last_operation=None if use is None else use.used_for,
         last_request_id=None if use is None else format_request_id(use.used_by).decode(),
     )
 
 
-def _status(domain: DomainState, metadata: KeyMetadata, version: KeyVersion) -> extension.MaterialStatus:
+def _get_material_status(domain: DomainState, metadata: KeyMetadata, version: KeyVersion) -> extension.MaterialStatus:
     if version.removed_from is None:
-        return "CURRENT" if version is metadata.newest else "DECRYPT_ONLY"
-    domain_keys = domain_keys_of(metadata, version, domain, DomainKeyId(version.removed_from))
-    return "END_COMPLETE" if are_destroyed(domain_keys, holders_of(domain, domain_keys)) else "END_PENDING"
+        return "CURRENT" if version is metadata.newest_version else "DECRYPT_ONLY"
+    domain_keys = find_exposing_domain_keys(metadata, version, domain, DomainKeyId(version.removed_from))
+    return "END_COMPLETE" if are_destroyed(domain_keys, find_holders(domain, domain_keys)) else "END_PENDING"

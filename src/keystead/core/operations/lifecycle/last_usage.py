@@ -9,18 +9,18 @@ from typing import Any, Final, get_args
 
 from msgspec import structs
 
-from keystead.core.keys.description import seconds
-from keystead.core.keys.metadata import GRAIN, KeyMetadata, OldUse, format_level
-from keystead.core.keys.next_state import next_state
+from keystead.core.keys.description import to_api_timestamp
+from keystead.core.keys.metadata import LAST_USED_RESOLUTION_MS, KeyMetadata, OldVersionUse, get_required_format_level
+from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import Change, OpenedKey
 from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.protocols.aws_json import shapes
-from keystead.core.request_ids import event_id, format_request_id
+from keystead.core.request_ids import derive_event_id, format_request_id
 from keystead.errors import NeedsHigherLevel, NotReady
 
-TRACKED: Final[frozenset[str]] = frozenset(get_args(shapes.KeyLastUsageTrackingOperation))
+TRACKED_OPERATIONS: Final[frozenset[str]] = frozenset(get_args(shapes.KeyLastUsageTrackingOperation))
 """Operations that count as uses of a key."""
-_LEVEL: Final = 2
+_OLD_USES_FORMAT_LEVEL: Final = 2
 """The format level needed to record the uses of older versions."""
 
 
@@ -30,18 +30,18 @@ def get_key_last_usage(
     """Return the time and the operation of the key's last recorded use."""
     (key,) = keys
     metadata = key.metadata
-    created = seconds(metadata.created)
+    created = to_api_timestamp(metadata.created)
     return OperationResult(
         shapes.GetKeyLastUsageResponse(
             key_id=metadata.key_id,
-            key_last_usage=_last(metadata),
+            key_last_usage=_build_last_usage(metadata),
             tracking_start_date=created,
             key_creation_date=created,
         )
     )
 
 
-def with_last_use(
+def record_last_use(
     operation: str, context: OperationContext, keys: tuple[OpenedKey, ...], result: OperationResult
 ) -> OperationResult:
     """Add changes to the result that record this use, for each key whose last recorded use is old enough.
@@ -50,9 +50,12 @@ def with_last_use(
     """
     # By id, because a request may name one key twice.
     changes = [
-        next_state(context.vault, key, used=context.now, used_for=operation, used_by=context.claims.id, **old_uses)
+        build_next_state(
+            context.vault, key, used=context.now, used_for=operation, used_by=context.claims.id, **old_uses
+        )
         for key in {key.metadata.key_id: key for key in keys}.values()
-        if (old_uses := _old_uses(operation, context, key.metadata, result)) or _is_stale(context, key.metadata.used)
+        if (old_uses := _build_old_use_fields(operation, context, key.metadata, result))
+        or _is_stale(context, key.metadata.used)
     ]
     if not changes:
         return result
@@ -61,10 +64,10 @@ def with_last_use(
 
 
 def _is_stale(context: OperationContext, used: int) -> bool:
-    return context.now - used >= GRAIN
+    return context.now - used >= LAST_USED_RESOLUTION_MS
 
 
-def _old_uses(
+def _build_old_use_fields(
     operation: str, context: OperationContext, metadata: KeyMetadata, result: OperationResult
 ) -> dict[str, Any]:
     """Return the metadata change that records uses of older versions; empty if they are already recorded."""
@@ -74,28 +77,28 @@ def _old_uses(
     recorded = dict(known)
     for key_id, version in result.old_versions:
         if key_id == metadata.key_id and (version not in known or _is_stale(context, known[version].used)):
-            recorded[version] = OldUse(version, context.now, operation, context.claims.id)  # type: ignore[arg-type]
-    if recorded == known or not _may_record(context, metadata):
+            recorded[version] = OldVersionUse(version, context.now, operation, context.claims.id)  # type: ignore[arg-type]
+    if recorded == known or not _may_record_old_uses(context, metadata):
         return {}
     return {"old_uses": tuple([use for _, use in sorted(recorded.items())])}
 
 
-def _may_record(context: OperationContext, metadata: KeyMetadata) -> bool:
+def _may_record_old_uses(context: OperationContext, metadata: KeyMetadata) -> bool:
     """Whether the format level allows recording uses of older versions. If not, the use itself must still succeed."""
-    if format_level(metadata) >= _LEVEL:
+    if get_required_format_level(metadata) >= _OLD_USES_FORMAT_LEVEL:
         return True
     with suppress(NeedsHigherLevel, NotReady):
-        context.vault.require_level(_LEVEL)
+        context.vault.require_level(_OLD_USES_FORMAT_LEVEL)
         return True
     return False
 
 
-def _last(metadata: KeyMetadata) -> shapes.KeyLastUsageData:
+def _build_last_usage(metadata: KeyMetadata) -> shapes.KeyLastUsageData:
     if metadata.used_by is None:
         return shapes.KeyLastUsageData()
     return shapes.KeyLastUsageData(
         operation=metadata.used_for,
-        timestamp=seconds(metadata.used),
-        cloud_trail_event_id=event_id(metadata.used_by),
+        timestamp=to_api_timestamp(metadata.used),
+        cloud_trail_event_id=derive_event_id(metadata.used_by),
         kms_request_id=format_request_id(metadata.used_by).decode(),
     )

@@ -4,14 +4,25 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DroppedKey, Holder, Standing
-from keystead.core.keys.description import seconds
-from keystead.core.keys.ending import emptied_attachments, marking_fields, released_aliases
-from keystead.core.keys.metadata import DAY, SHORTEST_NOTICE, KeyMetadata, KeyVersion, ShreddingRule, end_date
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DroppedKey, Holder
+from keystead.core.keys.description import to_api_timestamp
+from keystead.core.keys.metadata import (
+    DAY_MS,
+    MIN_SHREDDING_NOTICE_MS,
+    KeyMetadata,
+    KeyVersion,
+    ShreddingRule,
+    get_end_date,
+)
 from keystead.core.keys.record import Change, OpenedKey
-from keystead.core.keys.shredding import Shredding, require_not_suspended, shredding_progress
-from keystead.core.operations.context import OperationContext, OperationResult, key_change
-from keystead.core.operations.preconditions import invalid
+from keystead.core.keys.scheduled_deletion import (
+    build_alias_removals,
+    build_emptied_attachments,
+    build_shred_mark_fields,
+)
+from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, require_not_suspended
+from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
+from keystead.core.operations.preconditions import build_validation_error
 from keystead.core.protocols.aws_json import extension
 from keystead.errors import ServiceError
 
@@ -27,16 +38,18 @@ def shred_key(
     (key,) = keys
     _require_no_replicas(key.metadata)
     marked = key.metadata.shredded or context.now
-    answer = extension.ShredKeyResponse(
-        key_id=key.metadata.arn, shredding_status="SHRED_PENDING", marked_date=seconds(marked)
+    response = extension.ShredKeyResponse(
+        key_id=key.metadata.arn, shredding_status="SHRED_PENDING", marked_date=to_api_timestamp(marked)
     )
-    return OperationResult(answer, None if key.metadata.shredded else shred(context, key, marked))
+    return OperationResult(response, None if key.metadata.shredded else build_shred_change(context, key, marked))
 
 
-def shred(context: OperationContext, key: OpenedKey, marked: int) -> Change:
+def build_shred_change(context: OperationContext, key: OpenedKey, marked: int) -> Change:
     """Return the change that shreds a key. It deletes aliases and grants; the metadata stays as a tombstone."""
-    change = key_change(context, key, attachments=emptied_attachments(key.metadata), **marking_fields(marked))
-    return Change((change,), released_aliases(key))
+    change = build_key_change(
+        context, key, attachments=build_emptied_attachments(key.metadata), **build_shred_mark_fields(marked)
+    )
+    return Change((change,), build_alias_removals(key))
 
 
 def put_shredding_rule(
@@ -52,12 +65,12 @@ def put_shredding_rule(
     if rule.unused:
         require_not_suspended(key.metadata)
     if not (rule.age or rule.unused):
-        raise invalid("Specify AgeInDays, UnusedInDays or both")
-    if rule.age and key.metadata.created + rule.age * DAY < context.now + SHORTEST_NOTICE:
-        raise invalid("The rule would shred the key in less than 7 days")
-    due = end_date(replace(key.metadata, rule=rule, deletion=0))
-    answer = extension.PutShreddingRuleResponse(key_id=key.metadata.arn, due_date=seconds(due))
-    return OperationResult(answer, Change((key_change(context, key, rule=rule),)))
+        raise build_validation_error("Specify AgeInDays, UnusedInDays or both")
+    if rule.age and key.metadata.created + rule.age * DAY_MS < context.now + MIN_SHREDDING_NOTICE_MS:
+        raise build_validation_error("The rule would shred the key in less than 7 days")
+    due = get_end_date(replace(key.metadata, rule=rule, deletion=0))
+    response = extension.PutShreddingRuleResponse(key_id=key.metadata.arn, due_date=to_api_timestamp(due))
+    return OperationResult(response, Change((build_key_change(context, key, rule=rule),)))
 
 
 def delete_shredding_rule(
@@ -66,7 +79,8 @@ def delete_shredding_rule(
     """Delete the rule. The key is written even if it had no rule, to record the proof against replay."""
     (key,) = keys
     return OperationResult(
-        extension.DeleteShreddingRuleResponse(key_id=key.metadata.arn), Change((key_change(context, key, rule=None),))
+        extension.DeleteShreddingRuleResponse(key_id=key.metadata.arn),
+        Change((build_key_change(context, key, rule=None),)),
     )
 
 
@@ -76,19 +90,22 @@ def describe_shredding(
     """Report which domain keys encrypt the key's material, who holds those, and whether shredding is complete."""
     (key,) = keys
     metadata = key.metadata
-    found = shredding_progress(metadata, key.resting(), context.domain)
+    progress = compute_shredding_progress(metadata, key.get_token_domain_keys(), context.domain)
     return OperationResult(
         extension.DescribeShreddingResponse(
             key_id=metadata.arn,
-            shredding_status=found.status,
-            marked_date=seconds(metadata.shredded) if metadata.shredded else None,
+            shredding_status=progress.status,
+            marked_date=to_api_timestamp(metadata.shredded) if metadata.shredded else None,
             domain_version=context.domain.version,
-            materials=[_material(version, found.resting[version.number]) for version in metadata.materials],
-            awaited_domain_keys=_awaited(found),
-            awaited_region=found.awaited,
-            given_up_region=found.given_up,
-            holders=[holder_entry(holder) for holder in found.holders],
-            **_automatic_end(metadata),
+            materials=[
+                _build_material_entry(version, progress.token_domain_keys[version.number])
+                for version in metadata.all_versions
+            ],
+            awaited_domain_keys=_list_undropped_domain_keys(progress),
+            awaited_region=progress.awaited_region,
+            given_up_region=progress.given_up_region,
+            holders=[build_holder_entry(holder) for holder in progress.holders],
+            **_build_schedule_members(metadata),
         )
     )
 
@@ -99,44 +116,49 @@ def _require_no_replicas(metadata: KeyMetadata) -> None:
         raise ServiceError("KMSInvalidStateException", f"{metadata.arn} has replica keys.")
 
 
-def _automatic_end(metadata: KeyMetadata) -> dict[str, Any]:
+def _build_schedule_members(metadata: KeyMetadata) -> dict[str, Any]:
     """Return the response members for the key's shredding rule and due date."""
-    members: dict[str, Any] = {"due_date": seconds(end_date(metadata))} if end_date(metadata) else {}
+    members: dict[str, Any] = {"due_date": to_api_timestamp(get_end_date(metadata))} if get_end_date(metadata) else {}
     if metadata.rule is not None:
         members["rule"] = extension.ShreddingRuleInForce(
             age_in_days=metadata.rule.age or None,
             unused_in_days=metadata.rule.unused or None,
-            put_date=seconds(metadata.rule.since),
+            put_date=to_api_timestamp(metadata.rule.since),
         )
     return members
 
 
-def _awaited(found: Shredding) -> list[str]:
-    every = {entry.id for keys in found.reaches.values() for entry in keys if isinstance(entry, DomainKeyEntry)}
-    return sorted(key.hex() for key in every)
+def _list_undropped_domain_keys(progress: ShreddingProgress) -> list[str]:
+    domain_key_ids = {
+        entry.id
+        for keys in progress.domain_keys_to_drop.values()
+        for entry in keys
+        if isinstance(entry, DomainKeyEntry)
+    }
+    return sorted(key.hex() for key in domain_key_ids)
 
 
-def _material(version: KeyVersion, resting: DomainKeyEntry | DroppedKey) -> extension.MaterialShredding:
-    dropped = resting.dropped if isinstance(resting, DroppedKey) else None
+def _build_material_entry(version: KeyVersion, domain_key: DomainKeyEntry | DroppedKey) -> extension.MaterialShredding:
+    dropped = domain_key.dropped_version if isinstance(domain_key, DroppedKey) else None
     return extension.MaterialShredding(
         key_material_id=version.material_id.hex(),
-        domain_key_id=resting.id.hex(),
-        domain_key_status=_domain_key_status(resting),
+        domain_key_id=domain_key.id.hex(),
+        domain_key_status=_get_domain_key_status(domain_key),
         dropped_in_version=dropped,
     )
 
 
-def _domain_key_status(resting: DomainKeyEntry | DroppedKey) -> extension.DomainKeyStatus:
-    if isinstance(resting, DroppedKey):
+def _get_domain_key_status(domain_key: DomainKeyEntry | DroppedKey) -> extension.DomainKeyStatus:
+    if isinstance(domain_key, DroppedKey):
         return "DROPPED"
-    return "RETIRED" if resting.standing is Standing.RETIRED else "ACTIVE"
+    return "RETIRED" if domain_key.status is DomainKeyStatus.RETIRED else "ACTIVE"
 
 
-def holder_entry(recorded: Holder) -> extension.HolderOfDomainKey:
+def build_holder_entry(holder: Holder) -> extension.HolderOfDomainKey:
     """Return the response element for a holder of a domain key."""
     return extension.HolderOfDomainKey(
-        module_id=recorded.module.hex(),
-        sealing_key=recorded.sealing.hex(),
-        root_slot=recorded.slot.name,
-        fate=recorded.fate.name,
+        module_id=holder.module.hex(),
+        sealing_key=holder.sealing.hex(),
+        root_slot=holder.slot.name,
+        fate=holder.fate.name,
     )

@@ -2,17 +2,17 @@
 
 from typing import Final
 
-from keystead.core.keys.description import describe, seconds
-from keystead.core.keys.metadata import DAY
+from keystead.core.keys.description import describe_key_metadata, to_api_timestamp
+from keystead.core.keys.metadata import DAY_MS
 from keystead.core.keys.record import Change, OpenedKey
 from keystead.core.keys.shredding import require_not_suspended
-from keystead.core.operations.context import OperationContext, OperationResult, key_change
-from keystead.core.operations.key_stores import is_connected
+from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
+from keystead.core.operations.key_stores import is_key_store_connected
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import ServiceError
 
-SHORTEST_WINDOW: Final = 7
-LONGEST_WINDOW: Final = 30
+MIN_PENDING_WINDOW_DAYS: Final = 7
+MAX_PENDING_WINDOW_DAYS: Final = 30
 
 
 def describe_key(
@@ -20,9 +20,9 @@ def describe_key(
 ) -> OperationResult:
     """Return the key's metadata."""
     (key,) = keys
-    connected = is_connected(context, key.metadata)
+    connected = is_key_store_connected(context, key.metadata)
     return OperationResult(
-        shapes.DescribeKeyResponse(key_metadata=describe(key.metadata, context.now, connected=connected))
+        shapes.DescribeKeyResponse(key_metadata=describe_key_metadata(key.metadata, context.now, connected=connected))
     )
 
 
@@ -31,7 +31,7 @@ def update_key_description(
 ) -> OperationResult:
     """Replace the description."""
     (key,) = keys
-    return OperationResult(None, Change((key_change(context, key, description=request.description),)))
+    return OperationResult(None, Change((build_key_change(context, key, description=request.description),)))
 
 
 def enable_key(
@@ -40,7 +40,7 @@ def enable_key(
     """Enable the key. It is written even if it was already enabled, to record the proof against replay."""
     (key,) = keys
     require_not_suspended(key.metadata)
-    return OperationResult(None, Change((key_change(context, key, state="Enabled"),)))
+    return OperationResult(None, Change((build_key_change(context, key, state="Enabled"),)))
 
 
 def disable_key(
@@ -48,7 +48,7 @@ def disable_key(
 ) -> OperationResult:
     """Disable the key. It is written even if it was already disabled, to record the proof against replay."""
     (key,) = keys
-    return OperationResult(None, Change((key_change(context, key, state="Disabled"),)))
+    return OperationResult(None, Change((build_key_change(context, key, state="Disabled"),)))
 
 
 def schedule_key_deletion(
@@ -59,19 +59,22 @@ def schedule_key_deletion(
     For a primary key the waiting period starts when its last replica is gone.
     """
     (key,) = keys
-    days = deletion_window(request)
+    days = get_pending_window_days(request)
     if key.metadata.replicas:
         state: shapes.KeyState = "PendingReplicaDeletion"
         waiting = shapes.ScheduleKeyDeletionResponse(
             key_id=key.metadata.arn, key_state=state, pending_window_in_days=days
         )
-        return OperationResult(waiting, Change((key_change(context, key, state=state, deletion_window=days),)))
-    due = context.now + days * DAY
-    change = key_change(context, key, state="PendingDeletion", deletion=due, deletion_window=days)
-    answer = shapes.ScheduleKeyDeletionResponse(
-        key_id=key.metadata.arn, deletion_date=seconds(due), key_state="PendingDeletion", pending_window_in_days=days
+        return OperationResult(waiting, Change((build_key_change(context, key, state=state, deletion_window=days),)))
+    due = context.now + days * DAY_MS
+    change = build_key_change(context, key, state="PendingDeletion", deletion=due, deletion_window=days)
+    response = shapes.ScheduleKeyDeletionResponse(
+        key_id=key.metadata.arn,
+        deletion_date=to_api_timestamp(due),
+        key_state="PendingDeletion",
+        pending_window_in_days=days,
     )
-    return OperationResult(answer, Change((change,)))
+    return OperationResult(response, Change((change,)))
 
 
 def cancel_key_deletion(
@@ -79,17 +82,18 @@ def cancel_key_deletion(
 ) -> OperationResult:
     """Cancel the deletion. The key is disabled afterwards."""
     (key,) = keys
-    change = key_change(context, key, state="Disabled", deletion=0, deletion_window=0)
+    change = build_key_change(context, key, state="Disabled", deletion=0, deletion_window=0)
     return OperationResult(shapes.CancelKeyDeletionResponse(key_id=key.metadata.arn), Change((change,)))
 
 
-def deletion_window(request: shapes.ScheduleKeyDeletionRequest) -> int:
+def get_pending_window_days(request: shapes.ScheduleKeyDeletionRequest) -> int:
     """Return the waiting period in days; raises ValidationException unless it is between 7 and 30."""
     days = request.pending_window_in_days
     if days is None:
-        return LONGEST_WINDOW
-    if not SHORTEST_WINDOW <= days <= LONGEST_WINDOW:
+        return MAX_PENDING_WINDOW_DAYS
+    if not MIN_PENDING_WINDOW_DAYS <= days <= MAX_PENDING_WINDOW_DAYS:
         raise ServiceError(
-            "ValidationException", f"PendingWindowInDays must be between {SHORTEST_WINDOW} and {LONGEST_WINDOW}"
+            "ValidationException",
+            f"PendingWindowInDays must be between {MIN_PENDING_WINDOW_DAYS} and {MAX_PENDING_WINDOW_DAYS}",
         )
     return days

@@ -1,7 +1,7 @@
 """DeriveSharedSecret, Encapsulate and Decapsulate."""
 
-from keystead.core.keys.record import PUBLIC_KEY, OpenedKey
-from keystead.core.keys.specs import AGREE, ENCAPSULATE
+from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, OpenedKey
+from keystead.core.keys.specs import ENCAPSULATE_DECAPSULATE, KEY_AGREEMENT
 from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.operations.preconditions import require_usage
 from keystead.core.operations.use.secret_delivery import deliver_secret
@@ -18,20 +18,20 @@ def derive_shared_secret(
     """
     (key,) = keys
     metadata = key.metadata
-    require_usage(metadata, "DeriveSharedSecret", request.key_agreement_algorithm, AGREE)
+    require_usage(metadata, "DeriveSharedSecret", request.key_agreement_algorithm, KEY_AGREEMENT)
     try:
-        shared = context.vault.agree(key, request.public_key)
+        shared_secret = context.vault.derive_shared_secret(key, request.public_key)
     except FormatError as error:
         raise ServiceError("ValidationException") from error
-    delivered = deliver_secret(context, shared)
-    answer = shapes.DeriveSharedSecretResponse(
+    delivered = deliver_secret(context, shared_secret)
+    response = shapes.DeriveSharedSecretResponse(
         key_id=metadata.arn,
         shared_secret=delivered.plaintext,
         ciphertext_for_recipient=delivered.enveloped,
         key_agreement_algorithm=request.key_agreement_algorithm,
         key_origin=metadata.origin,
     )
-    return OperationResult(answer, secrets=delivered.secrets)
+    return OperationResult(response, secrets=delivered.secrets)
 
 
 def encapsulate(
@@ -39,15 +39,15 @@ def encapsulate(
 ) -> OperationResult:
     """Generate a secret and its encapsulation. Needs only the public key."""
     (key,) = keys
-    require_usage(key.metadata, "Encapsulate", request.encapsulation_algorithm, ENCAPSULATE)
-    shared, encapsulated = context.vault.encapsulate(key.attachment(PUBLIC_KEY))
-    answer = shapes.EncapsulateResponse(
+    require_usage(key.metadata, "Encapsulate", request.encapsulation_algorithm, ENCAPSULATE_DECAPSULATE)
+    shared_secret, encapsulated = context.vault.encapsulate(key.get_attachment(PUBLIC_KEY_ATTACHMENT))
+    response = shapes.EncapsulateResponse(
         key_id=key.metadata.arn,
-        shared_secret=shared,
+        shared_secret=shared_secret,
         shared_secret_ciphertext_blob=encapsulated,
         encapsulation_algorithm=request.encapsulation_algorithm,
     )
-    return OperationResult(answer, secrets=(shared,))
+    return OperationResult(response, secrets=(shared_secret,))
 
 
 def decapsulate(
@@ -55,12 +55,12 @@ def decapsulate(
 ) -> OperationResult:
     """Recover the shared secret; raises InvalidCiphertextException only for an encapsulation of the wrong length."""
     (key,) = keys
-    require_usage(key.metadata, "Decapsulate", request.encapsulation_algorithm, ENCAPSULATE)
+    require_usage(key.metadata, "Decapsulate", request.encapsulation_algorithm, ENCAPSULATE_DECAPSULATE)
     try:
-        shared = context.vault.decapsulate(key, request.shared_secret_ciphertext_blob)
+        shared_secret = context.vault.decapsulate(key, request.shared_secret_ciphertext_blob)
     except SealError as error:
         raise ServiceError("InvalidCiphertextException") from error
-    answer = shapes.DecapsulateResponse(
-        key_id=key.metadata.arn, shared_secret=shared, encapsulation_algorithm=request.encapsulation_algorithm
+    response = shapes.DecapsulateResponse(
+        key_id=key.metadata.arn, shared_secret=shared_secret, encapsulation_algorithm=request.encapsulation_algorithm
     )
-    return OperationResult(answer, secrets=(shared,))
+    return OperationResult(response, secrets=(shared_secret,))

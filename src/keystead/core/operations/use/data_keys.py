@@ -1,10 +1,10 @@
 """GenerateDataKey, GenerateDataKeyPair, their variants without plaintext, and GenerateRandom."""
 
 from keystead.core.keys.record import OpenedKey
-from keystead.core.keys.specs import UNAVAILABLE
-from keystead.core.keys.vault import NewPair
+from keystead.core.keys.specs import UNSUPPORTED_KEY_SPECS
+from keystead.core.keys.vault import DataKeyPair
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.preconditions import encryption_context, require_no_key_store, require_usage
+from keystead.core.operations.preconditions import require_no_key_store, require_usage, validate_encryption_context
 from keystead.core.operations.use import double_encryption
 from keystead.core.operations.use.secret_delivery import deliver_secret
 from keystead.core.protocols.aws_json import shapes
@@ -17,16 +17,16 @@ def generate_data_key(
 ) -> OperationResult:
     """Generate a data key; return it in plaintext and encrypted."""
     (key,) = keys
-    plaintext, blob = _data_key(context, request, key, "GenerateDataKey")
+    plaintext, blob = _generate_and_encrypt_data_key(context, request, key, "GenerateDataKey")
     delivered = deliver_secret(context, plaintext)
-    answer = shapes.GenerateDataKeyResponse(
+    response = shapes.GenerateDataKeyResponse(
         ciphertext_blob=blob,
         plaintext=delivered.plaintext,
         ciphertext_for_recipient=delivered.enveloped,
         key_id=key.metadata.arn,
-        key_material_id=delivered.to_caller(key.metadata.newest.material_id.hex()),
+        key_material_id=delivered.include_if_plaintext(key.metadata.newest_version.material_id.hex()),
     )
-    return OperationResult(answer, secrets=delivered.secrets)
+    return OperationResult(response, secrets=delivered.secrets)
 
 
 def generate_data_key_without_plaintext(
@@ -34,11 +34,11 @@ def generate_data_key_without_plaintext(
 ) -> OperationResult:
     """Generate a data key; return it encrypted only."""
     (key,) = keys
-    plaintext, blob = _data_key(context, request, key, "GenerateDataKeyWithoutPlaintext")
+    plaintext, blob = _generate_and_encrypt_data_key(context, request, key, "GenerateDataKeyWithoutPlaintext")
     wipe(plaintext)
     return OperationResult(
         shapes.GenerateDataKeyWithoutPlaintextResponse(
-            ciphertext_blob=blob, key_id=key.metadata.arn, key_material_id=key.metadata.newest.material_id.hex()
+            ciphertext_blob=blob, key_id=key.metadata.arn, key_material_id=key.metadata.newest_version.material_id.hex()
         )
     )
 
@@ -48,18 +48,18 @@ def generate_data_key_pair(
 ) -> OperationResult:
     """Generate a data key pair; return its private key in plaintext and encrypted."""
     (key,) = keys
-    pair, blob = _data_key_pair(context, request, key, "GenerateDataKeyPair")
+    pair, blob = _generate_and_encrypt_key_pair(context, request, key, "GenerateDataKeyPair")
     delivered = deliver_secret(context, pair.private_key)
-    answer = shapes.GenerateDataKeyPairResponse(
+    response = shapes.GenerateDataKeyPairResponse(
         private_key_ciphertext_blob=blob,
         private_key_plaintext=delivered.plaintext,
         ciphertext_for_recipient=delivered.enveloped,
         public_key=pair.public_key,
         key_id=key.metadata.arn,
         key_pair_spec=request.key_pair_spec,
-        key_material_id=key.metadata.newest.material_id.hex(),
+        key_material_id=key.metadata.newest_version.material_id.hex(),
     )
-    return OperationResult(answer, secrets=delivered.secrets)
+    return OperationResult(response, secrets=delivered.secrets)
 
 
 def generate_data_key_pair_without_plaintext(
@@ -67,7 +67,7 @@ def generate_data_key_pair_without_plaintext(
 ) -> OperationResult:
     """Generate a data key pair; return its private key encrypted only."""
     (key,) = keys
-    pair, blob = _data_key_pair(context, request, key, "GenerateDataKeyPairWithoutPlaintext")
+    pair, blob = _generate_and_encrypt_key_pair(context, request, key, "GenerateDataKeyPairWithoutPlaintext")
     wipe(pair.private_key)
     return OperationResult(
         shapes.GenerateDataKeyPairWithoutPlaintextResponse(
@@ -75,7 +75,7 @@ def generate_data_key_pair_without_plaintext(
             public_key=pair.public_key,
             key_id=key.metadata.arn,
             key_pair_spec=request.key_pair_spec,
-            key_material_id=key.metadata.newest.material_id.hex(),
+            key_material_id=key.metadata.newest_version.material_id.hex(),
         )
     )
 
@@ -87,46 +87,48 @@ def generate_random(
     if request.number_of_bytes is None:
         raise ServiceError("ValidationException", "NumberOfBytes is required.")
     if request.custom_key_store_id is None:
-        random = context.vault.generate(request.number_of_bytes)
+        random = context.vault.generate_random(request.number_of_bytes)
     else:
-        random = double_encryption.mixed_random(context, request.custom_key_store_id, request.number_of_bytes)
+        random = double_encryption.generate_mixed_random(context, request.custom_key_store_id, request.number_of_bytes)
     delivered = deliver_secret(context, random)
-    answer = shapes.GenerateRandomResponse(plaintext=delivered.plaintext, ciphertext_for_recipient=delivered.enveloped)
-    return OperationResult(answer, secrets=delivered.secrets)
+    response = shapes.GenerateRandomResponse(
+        plaintext=delivered.plaintext, ciphertext_for_recipient=delivered.enveloped
+    )
+    return OperationResult(response, secrets=delivered.secrets)
 
 
-def _data_key(
+def _generate_and_encrypt_data_key(
     context: OperationContext,
     request: shapes.GenerateDataKeyRequest | shapes.GenerateDataKeyWithoutPlaintextRequest,
     key: OpenedKey,
     operation: str,
 ) -> tuple[bytearray, bytes]:
     require_usage(key.metadata, operation)
-    size = _size(request.key_spec, request.number_of_bytes)
-    bound = encryption_context(request.encryption_context)
-    return double_encryption.generate(context, key, size, bound)
+    size = _get_data_key_size(request.key_spec, request.number_of_bytes)
+    bound_context = validate_encryption_context(request.encryption_context)
+    return double_encryption.generate_encrypted_secret(context, key, size, bound_context)
 
 
-def _data_key_pair(
+def _generate_and_encrypt_key_pair(
     context: OperationContext,
     request: shapes.GenerateDataKeyPairRequest | shapes.GenerateDataKeyPairWithoutPlaintextRequest,
     key: OpenedKey,
     operation: str,
-) -> tuple[NewPair, bytes]:
+) -> tuple[DataKeyPair, bytes]:
     require_usage(key.metadata, operation)
     require_no_key_store(key.metadata)
-    if request.key_pair_spec in UNAVAILABLE:
+    if request.key_pair_spec in UNSUPPORTED_KEY_SPECS:
         raise ServiceError("UnsupportedOperationException", f"KeyPairSpec {request.key_pair_spec} is not supported.")
-    bound = encryption_context(request.encryption_context)
-    pair = context.vault.new_pair(request.key_pair_spec)
+    bound_context = validate_encryption_context(request.encryption_context)
+    pair = context.vault.generate_key_pair(request.key_pair_spec)
     try:
-        return pair, context.vault.encryptor(key, bound)(pair.private_key)
+        return pair, context.vault.make_encryptor(key, bound_context)(pair.private_key)
     except KeysteadError:
         wipe(pair.private_key)
         raise
 
 
-def _size(spec: shapes.DataKeySpec | None, number_of_bytes: int | None) -> int:
+def _get_data_key_size(spec: shapes.DataKeySpec | None, number_of_bytes: int | None) -> int:
     match spec, number_of_bytes:
         case "AES_128", None:
             return 16

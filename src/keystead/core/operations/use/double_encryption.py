@@ -10,27 +10,35 @@ from collections.abc import Callable, Mapping
 from keystead.core.keys.record import OpenedKey
 from keystead.core.operations.context import OperationContext
 from keystead.core.operations.key_store_port import KeyStoreAction, KeyStoreResult
-from keystead.core.operations.key_stores import key_request
+from keystead.core.operations.key_stores import build_key_action
 from keystead.core.ports import Buffer
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob, OuterBlob
 from keystead.errors import FormatError, KeysteadError, ServiceError
 from keystead.primitives.secret import wipe
 
 
-def encryptor(context: OperationContext, key: OpenedKey, bound: Mapping[str, str]) -> Callable[[Buffer], bytes]:
+def make_encryptor(
+    context: OperationContext, key: OpenedKey, encryption_context: Mapping[str, str]
+) -> Callable[[Buffer], bytes]:
     """Return a function that encrypts a plaintext under the key, bound to the encryption context."""
-    encrypt = context.vault.encryptor(key, bound)
-    if key.metadata.outer_store is None:
+    encrypt = context.vault.make_encryptor(key, encryption_context)
+    if key.metadata.outside_backing_key is None:
         return encrypt
-    return lambda plaintext: _blob(key, _encrypt_in_store(context, key, lambda: encrypt(plaintext)))
+    return lambda plaintext: _encode_outer_blob(key, _encrypt_in_store(context, key, lambda: encrypt(plaintext)))
 
 
-def generate(context: OperationContext, key: OpenedKey, size: int, bound: Mapping[str, str]) -> tuple[bytearray, bytes]:
+def generate_encrypted_secret(
+    context: OperationContext, key: OpenedKey, size: int, encryption_context: Mapping[str, str]
+) -> tuple[bytearray, bytes]:
     """Return new random bytes, in a buffer that the caller wipes, and their ciphertext."""
-    if key.metadata.outer_store is None:
-        return _generate(context, key, size, bound)
-    response = _encrypt_in_store(context, key, lambda: _wipe_plaintext(*_generate(context, key, size, bound)))
-    return context.vault.decrypt(key, CiphertextBlob.decode(response.sent), bound), _blob(key, response)
+    if key.metadata.outside_backing_key is None:
+        return _generate_and_encrypt(context, key, size, encryption_context)
+    response = _encrypt_in_store(
+        context, key, lambda: _wipe_plaintext(*_generate_and_encrypt(context, key, size, encryption_context))
+    )
+    return context.vault.decrypt(key, CiphertextBlob.decode(response.sent), encryption_context), _encode_outer_blob(
+        key, response
+    )
 
 
 def remove_outer_layer(context: OperationContext, key: OpenedKey, blob: CiphertextBlob | OuterBlob) -> CiphertextBlob:
@@ -39,11 +47,11 @@ def remove_outer_layer(context: OperationContext, key: OpenedKey, blob: Cipherte
     Raises InvalidCiphertextException if the number of layers does not match the key.
     """
     # Stops anyone who has seen an inner ciphertext from decrypting it without the customer's key store.
-    if isinstance(blob, OuterBlob) is (key.metadata.outer_store is None):
+    if isinstance(blob, OuterBlob) is (key.metadata.outside_backing_key is None):
         raise ServiceError("InvalidCiphertextException")
     if isinstance(blob, CiphertextBlob):
         return blob
-    response = context.key_stores.response_to(context, key_request(key.metadata, "decrypt", lambda: blob.layer))
+    response = context.key_stores.get_response(context, build_key_action(key.metadata, "decrypt", lambda: blob.layer))
     try:
         inner = CiphertextBlob.decode(response.content)
     except FormatError as error:
@@ -54,36 +62,36 @@ def remove_outer_layer(context: OperationContext, key: OpenedKey, blob: Cipherte
     return inner
 
 
-def mixed_random(context: OperationContext, store: str, size: int) -> bytearray:
+def generate_mixed_random(context: OperationContext, store: str, size: int) -> bytearray:
     """Return random bytes that neither the module nor the key store's HSMs can determine alone.
 
     XORs the bytes of both, so that the key store does not learn the result either.
     """
     action = KeyStoreAction(task="random", account=context.account, store=store, content=lambda: str(size).encode())
-    theirs = context.key_stores.response_to(context, action).content
-    if len(theirs) != size:
+    store_bytes = context.key_stores.get_response(context, action).content
+    if len(store_bytes) != size:
         raise FormatError("the key store returned the wrong number of random bytes")
-    mixed = context.vault.generate(size)
-    for place, byte in enumerate(theirs):
-        mixed[place] ^= byte
+    mixed = context.vault.generate_random(size)
+    for index, byte in enumerate(store_bytes):
+        mixed[index] ^= byte
     return mixed
 
 
 def _encrypt_in_store(context: OperationContext, key: OpenedKey, make: Callable[[], bytes]) -> KeyStoreResult:
-    return context.key_stores.response_to(context, key_request(key.metadata, "encrypt", make))
+    return context.key_stores.get_response(context, build_key_action(key.metadata, "encrypt", make))
 
 
-def _blob(key: OpenedKey, response: KeyStoreResult) -> bytes:
+def _encode_outer_blob(key: OpenedKey, response: KeyStoreResult) -> bytes:
     inner = CiphertextBlob.decode(response.sent)
     return OuterBlob(key.metadata.key_id, inner.version, response.content).encode()
 
 
-def _generate(
-    context: OperationContext, key: OpenedKey, size: int, bound: Mapping[str, str]
+def _generate_and_encrypt(
+    context: OperationContext, key: OpenedKey, size: int, encryption_context: Mapping[str, str]
 ) -> tuple[bytearray, bytes]:
-    plaintext = context.vault.generate(size)
+    plaintext = context.vault.generate_random(size)
     try:
-        return plaintext, context.vault.encryptor(key, bound)(plaintext)
+        return plaintext, context.vault.make_encryptor(key, encryption_context)(plaintext)
     except KeysteadError:
         wipe(plaintext)
         raise

@@ -6,21 +6,21 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.keys.description import shown_material_id
+from keystead.core.keys.description import get_visible_material_id
 from keystead.core.keys.metadata import KeyVersion
-from keystead.core.keys.record import PUBLIC_KEY, OpenedKey
-from keystead.core.keys.specs import SYMMETRIC
+from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, OpenedKey
+from keystead.core.keys.specs import SYMMETRIC_DEFAULT
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.lookup import Keys, Wanted
+from keystead.core.operations.lookup import KeyLookup, RequiredKeys
 from keystead.core.operations.preconditions import (
-    dry_run_succeeded,
-    encryption_context,
-    null_at,
-    require_fitting_size,
+    build_dry_run_error,
+    build_missing_member_error,
+    check_plaintext_size,
     require_no_encryption_context,
     require_usage,
+    validate_encryption_context,
 )
-from keystead.core.operations.references import CiphertextNamed, any_reference
+from keystead.core.operations.references import CiphertextReference, parse_key_reference
 from keystead.core.operations.signers import require_signed_destination
 from keystead.core.operations.use import double_encryption
 from keystead.core.operations.use.secret_delivery import deliver_secret
@@ -33,7 +33,7 @@ from keystead.core.protocols.aws_json.shapes import (
     ReEncryptRequest,
     ReEncryptResponse,
 )
-from keystead.core.tokens.ciphertext_blob import CiphertextBlob, OuterBlob, ServiceContext, decode_any
+from keystead.core.tokens.ciphertext_blob import CiphertextBlob, OuterBlob, ServiceContext, decode_any_blob
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.secret import wipe
@@ -54,7 +54,7 @@ class DecryptionSource(msgspec.Struct, frozen=True, gc=False):
     """The name of the request member that identifies the key, for error messages."""
 
 
-def decrypt_source(request: DecryptRequest) -> DecryptionSource:
+def get_decrypt_source(request: DecryptRequest) -> DecryptionSource:
     """Return the decryption parameters of a Decrypt request."""
     return DecryptionSource(
         request.ciphertext_blob,
@@ -66,7 +66,7 @@ def decrypt_source(request: DecryptRequest) -> DecryptionSource:
     )
 
 
-def reencrypt_source(request: ReEncryptRequest) -> DecryptionSource:
+def get_reencrypt_source(request: ReEncryptRequest) -> DecryptionSource:
     """Return the decryption parameters of a ReEncrypt request."""
     return DecryptionSource(
         request.ciphertext_blob,
@@ -82,7 +82,7 @@ def _ignores_ciphertext(request: DecryptRequest | ReEncryptRequest) -> bool:
     return bool(request.dry_run and request.dry_run_modifiers)
 
 
-def want_source(source: DecryptionSource, account: AccountId, region: Region) -> Wanted:
+def plan_source_key_lookup(source: DecryptionSource, account: AccountId, region: Region) -> KeyLookup:
     """Return the lookup for the decryption key: the key that the request names, or else the one in the ciphertext.
 
     A bare key id that equals the one in the ciphertext adds no information: the key may belong to another account.
@@ -93,55 +93,55 @@ def want_source(source: DecryptionSource, account: AccountId, region: Region) ->
     """
     if source.ignored:
         if source.key_id is None:
-            raise null_at(source.key_member)
-        return Wanted(any_reference(source.key_id, account, region), "none")
+            raise build_missing_member_error(source.key_member)
+        return KeyLookup(parse_key_reference(source.key_id, account, region), "none")
     if source.ciphertext is None:
-        raise null_at("ciphertextBlob")
-    named = None if source.key_id is None else any_reference(source.key_id, account, region)
-    if named is not None and not _is_symmetric(source.algorithm):
-        return Wanted(named, "newest")
-    blob = read_blob(source.ciphertext)
-    if named is None or source.key_id == blob.key_id:
-        return Wanted(CiphertextNamed(region, blob.key_id, named), blob.version)
-    return Wanted(named, blob.version)
+        raise build_missing_member_error("ciphertextBlob")
+    reference = None if source.key_id is None else parse_key_reference(source.key_id, account, region)
+    if reference is not None and not _is_symmetric(source.algorithm):
+        return KeyLookup(reference, "newest")
+    blob = decode_ciphertext_blob(source.ciphertext)
+    if reference is None or source.key_id == blob.key_id:
+        return KeyLookup(CiphertextReference(region, blob.key_id, reference), blob.version)
+    return KeyLookup(reference, blob.version)
 
 
-def read_blob(ciphertext: bytes) -> CiphertextBlob | OuterBlob:
+def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | OuterBlob:
     """Return the decoded ciphertext blob; InvalidCiphertextException without a message if it is malformed."""
     try:
-        return decode_any(ciphertext)
+        return decode_any_blob(ciphertext)
     except FormatError as error:
         raise ServiceError("InvalidCiphertextException") from error
 
 
-def want_for_decrypt(request: DecryptRequest, account: AccountId, region: Region) -> Keys:
+def plan_decrypt_lookup(request: DecryptRequest, account: AccountId, region: Region) -> RequiredKeys:
     """Return the lookup for the ciphertext's key."""
-    return Keys((want_source(decrypt_source(request), account, region),))
+    return RequiredKeys((plan_source_key_lookup(get_decrypt_source(request), account, region),))
 
 
-def want_for_reencrypt(request: ReEncryptRequest, account: AccountId, region: Region) -> Keys:
+def plan_reencrypt_lookup(request: ReEncryptRequest, account: AccountId, region: Region) -> RequiredKeys:
     """Return the lookup for the ciphertext's key and the destination key."""
-    source = want_source(reencrypt_source(request), account, region)
-    return Keys((source, Wanted(any_reference(request.destination_key_id, account, region), "newest")))
+    source = plan_source_key_lookup(get_reencrypt_source(request), account, region)
+    return RequiredKeys((source, KeyLookup(parse_key_reference(request.destination_key_id, account, region), "newest")))
 
 
 def encrypt(context: OperationContext, request: EncryptRequest, keys: tuple[OpenedKey, ...]) -> OperationResult:
     """Encrypt with the newest version of the key."""
-    return encryptor(context, request, keys)(request)
+    return make_encrypt_handler(context, request, keys)(request)
 
 
-def encryptor(
+def make_encrypt_handler(
     context: OperationContext, request: EncryptRequest, keys: tuple[OpenedKey, ...]
 ) -> Callable[[EncryptRequest], OperationResult]:
     """Return a handler for this Encrypt request, and for others that differ only in their plaintext."""
     (key,) = keys
-    algorithm = request.encryption_algorithm or SYMMETRIC
+    algorithm = request.encryption_algorithm or SYMMETRIC_DEFAULT
     metadata, arn = key.metadata, key.metadata.arn
     require_usage(metadata, "Encrypt", algorithm)
-    seal = _encryptor(context, key, algorithm, request.encryption_context)
+    seal = _make_encryptor(context, key, algorithm, request.encryption_context)
 
     def encrypt_one(request: EncryptRequest) -> OperationResult:
-        require_fitting_size(metadata, algorithm, len(request.plaintext))
+        check_plaintext_size(metadata, algorithm, len(request.plaintext))
         blob = seal(request.plaintext)
         return OperationResult(EncryptResponse(ciphertext_blob=blob, key_id=arn, encryption_algorithm=algorithm))
 
@@ -151,19 +151,21 @@ def encryptor(
 def decrypt(context: OperationContext, request: DecryptRequest, keys: tuple[OpenedKey, ...]) -> OperationResult:
     """Decrypt with the key version that the ciphertext names."""
     (key,) = keys
-    version, plaintext = _decrypted(context, decrypt_source(request), key)
+    version, plaintext = _decrypt_with_service_fallback(context, get_decrypt_source(request), key)
     delivered = deliver_secret(context, plaintext)
-    answer = DecryptResponse(
+    response = DecryptResponse(
         key_id=key.metadata.arn,
         plaintext=delivered.plaintext,
         ciphertext_for_recipient=delivered.enveloped,
-        encryption_algorithm=request.encryption_algorithm or SYMMETRIC,
-        key_material_id=delivered.to_caller(shown_material_id(key.metadata, version)),
+        encryption_algorithm=request.encryption_algorithm or SYMMETRIC_DEFAULT,
+        key_material_id=delivered.include_if_plaintext(get_visible_material_id(key.metadata, version)),
     )
-    return OperationResult(answer, secrets=delivered.secrets, old_versions=_old_version(key, version))
+    return OperationResult(response, secrets=delivered.secrets, old_versions=_get_superseded_version(key, version))
 
 
-def _decrypted(context: OperationContext, source: DecryptionSource, key: OpenedKey) -> tuple[KeyVersion, bytearray]:
+def _decrypt_with_service_fallback(
+    context: OperationContext, source: DecryptionSource, key: OpenedKey
+) -> tuple[KeyVersion, bytearray]:
     """Decrypt like ``decrypt_ciphertext``, but also accept data that a service encrypted for the customer.
 
     This lets customers read the data keys of their objects without the storage service. Only that service can create
@@ -172,24 +174,26 @@ def _decrypted(context: OperationContext, source: DecryptionSource, key: OpenedK
     try:
         return decrypt_ciphertext(context, source, key, "Decrypt")
     except ServiceError as error:
-        is_other = not source.context or isinstance(source.context, ServiceContext)
-        if error.code != "InvalidCiphertextException" or is_other:
+        cannot_be_service_data = not source.context or isinstance(source.context, ServiceContext)
+        if error.code != "InvalidCiphertextException" or cannot_be_service_data:
             raise
-    of_service = replace(source, context=ServiceContext(source.context or {}))
-    return decrypt_ciphertext(context, of_service, key, "Decrypt")
+    service_source = replace(source, context=ServiceContext(source.context or {}))
+    return decrypt_ciphertext(context, service_source, key, "Decrypt")
 
 
 def reencrypt(context: OperationContext, request: ReEncryptRequest, keys: tuple[OpenedKey, ...]) -> OperationResult:
     """Decrypt with one key and encrypt with another. The plaintext does not leave the module."""
     source, destination = keys
     require_signed_destination(context, source, destination, request.destination_key_id)
-    _own_blob(source, reencrypt_source(request))  # AWS KMS reports a wrong source key before a wrong destination
-    algorithm = request.destination_encryption_algorithm or SYMMETRIC
+    _decode_blob_for_key(
+        source, get_reencrypt_source(request)
+    )  # AWS KMS reports a wrong source key before a wrong destination
+    algorithm = request.destination_encryption_algorithm or SYMMETRIC_DEFAULT
     require_usage(destination.metadata, "ReEncrypt", algorithm)
-    seal = _encryptor(context, destination, algorithm, request.destination_encryption_context)
-    version, plaintext = decrypt_ciphertext(context, reencrypt_source(request), source, "ReEncrypt")
+    seal = _make_encryptor(context, destination, algorithm, request.destination_encryption_context)
+    version, plaintext = decrypt_ciphertext(context, get_reencrypt_source(request), source, "ReEncrypt")
     try:
-        require_fitting_size(destination.metadata, algorithm, len(plaintext))
+        check_plaintext_size(destination.metadata, algorithm, len(plaintext))
         blob = seal(plaintext)
     finally:
         wipe(plaintext)
@@ -198,18 +202,20 @@ def reencrypt(context: OperationContext, request: ReEncryptRequest, keys: tuple[
             ciphertext_blob=blob,
             source_key_id=source.metadata.arn,
             key_id=destination.metadata.arn,
-            source_encryption_algorithm=request.source_encryption_algorithm or SYMMETRIC,
+            source_encryption_algorithm=request.source_encryption_algorithm or SYMMETRIC_DEFAULT,
             destination_encryption_algorithm=algorithm,
-            source_key_material_id=shown_material_id(source.metadata, version),
-            destination_key_material_id=shown_material_id(destination.metadata, destination.metadata.newest),
+            source_key_material_id=get_visible_material_id(source.metadata, version),
+            destination_key_material_id=get_visible_material_id(
+                destination.metadata, destination.metadata.newest_version
+            ),
         ),
-        old_versions=_old_version(source, version),
+        old_versions=_get_superseded_version(source, version),
     )
 
 
-def _old_version(key: OpenedKey, version: KeyVersion) -> tuple[tuple[KeyId, int], ...]:
+def _get_superseded_version(key: OpenedKey, version: KeyVersion) -> tuple[tuple[KeyId, int], ...]:
     """Return the key id and version number if the version is not the newest; otherwise an empty tuple."""
-    is_old = 0 < version.number < key.metadata.newest.number
+    is_old = 0 < version.number < key.metadata.newest_version.number
     return ((key.metadata.key_id, version.number),) if is_old else ()
 
 
@@ -225,29 +231,31 @@ def decrypt_ciphertext(
             for any reason.
     """
     ciphertext = None if source.ignored else source.ciphertext
-    blob = _own_blob(key, source)
+    blob = _decode_blob_for_key(key, source)
     require_usage(key.metadata, operation, source.algorithm)
     if ciphertext is None:
-        raise dry_run_succeeded()
+        raise build_dry_run_error()
     try:
         if blob is None:
             require_no_encryption_context(key.metadata, source.context)
-            return key.metadata.newest, context.vault.decrypt_with(key, source.algorithm or "", ciphertext)
-        bound = encryption_context(source.context)
-        version = _version_of(key, blob)
-        return version, context.vault.decrypt(key, double_encryption.remove_outer_layer(context, key, blob), bound)
+            return key.metadata.newest_version, context.vault.decrypt_rsa(key, source.algorithm or "", ciphertext)
+        bound_context = validate_encryption_context(source.context)
+        version = _get_blob_version(key, blob)
+        return version, context.vault.decrypt(
+            key, double_encryption.remove_outer_layer(context, key, blob), bound_context
+        )
     except SealError as error:
         raise ServiceError("InvalidCiphertextException") from error
 
 
-def _own_blob(key: OpenedKey, source: DecryptionSource) -> CiphertextBlob | OuterBlob | None:
+def _decode_blob_for_key(key: OpenedKey, source: DecryptionSource) -> CiphertextBlob | OuterBlob | None:
     """Return the decoded ciphertext; None if there is none, or it was encrypted to a public key.
 
     Raises IncorrectKeyException if the ciphertext belongs to another key, regardless of this key's usage.
     """
     if source.ignored or source.ciphertext is None or not _is_symmetric(source.algorithm):
         return None
-    blob = read_blob(source.ciphertext)
+    blob = decode_ciphertext_blob(source.ciphertext)
     if blob.key_id != key.metadata.key_id:
         raise ServiceError(
             "IncorrectKeyException",
@@ -256,24 +264,24 @@ def _own_blob(key: OpenedKey, source: DecryptionSource) -> CiphertextBlob | Oute
     return blob
 
 
-def _version_of(key: OpenedKey, blob: CiphertextBlob | OuterBlob) -> KeyVersion:
-    version = key.metadata.version(key.metadata.held_as(blob.version))
+def _get_blob_version(key: OpenedKey, blob: CiphertextBlob | OuterBlob) -> KeyVersion:
+    version = key.metadata.get_version(key.metadata.get_local_version_number(blob.version))
     if version is None:
         raise ServiceError("InvalidCiphertextException")
     return version
 
 
-def _encryptor(
-    context: OperationContext, key: OpenedKey, algorithm: str, members: Mapping[str, str] | None
+def _make_encryptor(
+    context: OperationContext, key: OpenedKey, algorithm: str, requested_context: Mapping[str, str] | None
 ) -> Callable[[Buffer], bytes]:
     """Return a function that encrypts under the key, after validating the encryption context."""
     vault = context.vault
     if not _is_symmetric(algorithm):
-        require_no_encryption_context(key.metadata, members)
-        public_key = key.attachment(PUBLIC_KEY)
-        return lambda plaintext: vault.encrypt_to(public_key, algorithm, plaintext)
-    return double_encryption.encryptor(context, key, encryption_context(members))
+        require_no_encryption_context(key.metadata, requested_context)
+        public_key = key.get_attachment(PUBLIC_KEY_ATTACHMENT)
+        return lambda plaintext: vault.encrypt_rsa(public_key, algorithm, plaintext)
+    return double_encryption.make_encryptor(context, key, validate_encryption_context(requested_context))
 
 
 def _is_symmetric(algorithm: str | None) -> bool:
-    return algorithm in (None, SYMMETRIC)
+    return algorithm in (None, SYMMETRIC_DEFAULT)

@@ -17,7 +17,7 @@ class DeliveredSecret(msgspec.Struct, frozen=True, gc=False):
         """The buffers to wipe after the response is encoded."""
         return () if self.plaintext is None else (self.plaintext,)
 
-    def to_caller(self, member: str | None) -> str | None:
+    def include_if_plaintext(self, member: str | None) -> str | None:
         """Return ``member`` if the response has plaintext, and None if the secret goes to an attested recipient."""
         return None if self.plaintext is None else member
 

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from keystead.core.keys.description import algorithm_members, former_spec
-from keystead.core.keys.record import PUBLIC_KEY, OpenedKey
-from keystead.core.keys.specs import MAC, SIGN, kind
+from keystead.core.keys.description import build_algorithm_members, get_deprecated_key_spec
+from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, OpenedKey
+from keystead.core.keys.specs import GENERATE_VERIFY_MAC, SIGN_VERIFY, get_material_kind
 from keystead.core.operations.context import OperationContext, OperationResult
 from keystead.core.operations.preconditions import require_usage
 from keystead.core.protocols.aws_json import shapes
@@ -12,9 +12,9 @@ from keystead.errors import ServiceError, SignatureError
 from keystead.primitives import public_keys
 from keystead.primitives.digest import require_equal
 
-RAW: Final = "RAW"
-ML_DSA: Final = "ML_DSA_SHAKE_256"
-_MU: Final = 64
+RAW_MESSAGE_TYPE: Final = "RAW"
+ML_DSA_ALGORITHM: Final = "ML_DSA_SHAKE_256"
+_ML_DSA_MU_BYTES: Final = 64
 """Size of the ML-DSA message representative (FIPS 204, section 6.2)."""
 
 
@@ -22,7 +22,7 @@ def generate_mac(
     context: OperationContext, request: shapes.GenerateMacRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
     """Compute the MAC of a message."""
-    mac = _mac(context, request, keys, "GenerateMac")
+    mac = _compute_mac(context, request, keys, "GenerateMac")
     return OperationResult(
         shapes.GenerateMacResponse(mac=mac, mac_algorithm=request.mac_algorithm, key_id=keys[0].metadata.arn)
     )
@@ -34,7 +34,7 @@ def verify_mac(
     """Verify a MAC; KMSInvalidMacException without a message if it is wrong."""
     try:
         # A constant-time comparison, so that a caller cannot guess a MAC byte by byte from response times.
-        require_equal(_mac(context, request, keys, "VerifyMac"), request.mac)
+        require_equal(_compute_mac(context, request, keys, "VerifyMac"), request.mac)
     except SignatureError as error:
         raise ServiceError("KMSInvalidMacException") from error
     return OperationResult(
@@ -42,21 +42,21 @@ def verify_mac(
     )
 
 
-def _mac(
+def _compute_mac(
     context: OperationContext,
     request: shapes.GenerateMacRequest | shapes.VerifyMacRequest,
     keys: tuple[OpenedKey, ...],
     operation: str,
 ) -> bytes:
     (key,) = keys
-    require_usage(key.metadata, operation, request.mac_algorithm, MAC)
+    require_usage(key.metadata, operation, request.mac_algorithm, GENERATE_VERIFY_MAC)
     return context.vault.compute_mac(key, request.mac_algorithm, request.message)
 
 
 def sign(context: OperationContext, request: shapes.SignRequest, keys: tuple[OpenedKey, ...]) -> OperationResult:
     """Sign a message or its digest."""
     (key,) = keys
-    message_type = _signable(request, key, "Sign")
+    message_type = _validate_message_type(request, key, "Sign")
     signature = context.vault.sign(key, request.signing_algorithm, message_type, request.message)
     return OperationResult(
         shapes.SignResponse(key_id=key.metadata.arn, signature=signature, signing_algorithm=request.signing_algorithm)
@@ -67,9 +67,11 @@ def verify(_context: OperationContext, request: shapes.VerifyRequest, keys: tupl
     """Verify a signature; KMSInvalidSignatureException without a message if it is wrong."""
     (key,) = keys
     algorithm = request.signing_algorithm
-    message_type = _signable(request, key, "Verify")
+    message_type = _validate_message_type(request, key, "Verify")
     try:
-        public_keys.verify(key.attachment(PUBLIC_KEY), algorithm, message_type, request.message, request.signature)
+        public_keys.verify(
+            key.get_attachment(PUBLIC_KEY_ATTACHMENT), algorithm, message_type, request.message, request.signature
+        )
     except SignatureError as error:
         raise ServiceError("KMSInvalidSignatureException") from error
     return OperationResult(
@@ -83,7 +85,7 @@ def get_public_key(
     """Return the public key of a key pair, with its usage and algorithms."""
     (key,) = keys
     metadata = key.metadata
-    if kind(metadata.spec) != "pair":
+    if get_material_kind(metadata.spec) != "pair":
         raise ServiceError(
             "UnsupportedOperationException",
             f"{metadata.arn} key spec is {metadata.spec} which is not valid for GetPublicKey.",
@@ -93,38 +95,40 @@ def get_public_key(
     return OperationResult(
         shapes.GetPublicKeyResponse(
             key_id=metadata.arn,
-            public_key=key.attachment(PUBLIC_KEY),
-            customer_master_key_spec=former_spec(metadata.spec),
+            public_key=key.get_attachment(PUBLIC_KEY_ATTACHMENT),
+            customer_master_key_spec=get_deprecated_key_spec(metadata.spec),
             key_spec=metadata.spec,
             key_usage=metadata.usage,
-            **algorithm_members(metadata),
+            **build_algorithm_members(metadata),
         )
     )
 
 
-def _signable(request: shapes.SignRequest | shapes.VerifyRequest, key: OpenedKey, operation: str) -> shapes.MessageType:
+def _validate_message_type(
+    request: shapes.SignRequest | shapes.VerifyRequest, key: OpenedKey, operation: str
+) -> shapes.MessageType:
     """Return the message type, after checking it against key, algorithm and message length."""
     algorithm = request.signing_algorithm
-    require_usage(key.metadata, operation, algorithm, SIGN)
-    message_type = request.message_type or RAW
-    if message_type not in _message_types(algorithm):
+    require_usage(key.metadata, operation, algorithm, SIGN_VERIFY)
+    message_type = request.message_type or RAW_MESSAGE_TYPE
+    if message_type not in _get_message_types(algorithm):
         raise ServiceError(
             "ValidationException", f"MessageType {message_type} is incompatible with algorithm {algorithm}."
         )
-    if message_type != RAW and len(request.message) != _digest_size(algorithm):
+    if message_type != RAW_MESSAGE_TYPE and len(request.message) != _get_digest_size(algorithm):
         raise ServiceError("ValidationException", f"Digest is invalid length for algorithm {algorithm}.")
     return message_type
 
 
-def _message_types(algorithm: str) -> tuple[shapes.MessageType, ...]:
+def _get_message_types(algorithm: str) -> tuple[shapes.MessageType, ...]:
     match algorithm:
         case "ED25519_SHA_512":
-            return (RAW,)
+            return (RAW_MESSAGE_TYPE,)
         case "ML_DSA_SHAKE_256":
-            return (RAW, "EXTERNAL_MU")
+            return (RAW_MESSAGE_TYPE, "EXTERNAL_MU")
         case _:
-            return (RAW, "DIGEST")
+            return (RAW_MESSAGE_TYPE, "DIGEST")
 
 
-def _digest_size(algorithm: str) -> int:
-    return _MU if algorithm == ML_DSA else int(algorithm[-3:]) // 8
+def _get_digest_size(algorithm: str) -> int:
+    return _ML_DSA_MU_BYTES if algorithm == ML_DSA_ALGORITHM else int(algorithm[-3:]) // 8

@@ -10,82 +10,85 @@ from msgspec import inspect
 
 from keystead.core.protocols.aws_json.extension import OPERATIONS
 
-LEAST_BODY_LIMIT: Final = 128 * 1024
+MIN_BODY_LIMIT_BYTES: Final = 128 * 1024
 """Every operation accepts a body of this size. It is enough for nearly all, with whitespace and unknown members."""
 
-MOST_BODY_LIMIT: Final = 1024 * 1024
+MAX_BODY_LIMIT_BYTES: Final = 1024 * 1024
 """No operation accepts more, because a front end buffers the body. Only for batches does the model allow more."""
 
-UNBOUNDED_MEMBER: Final = 64 * 1024
+UNBOUNDED_MEMBER_BYTES: Final = 64 * 1024
 """Allowance for a member without a limit in the model, such as an encryption context. Service limits are far lower."""
 
-OCTETS_PER_CHARACTER: Final = 2
+BYTES_PER_CHARACTER: Final = 2
 """Quotes, backslashes and line ends, which are frequent in policies, take two bytes in JSON."""
 
-PUNCTUATION: Final = 8
+PUNCTUATION_BYTES: Final = 8
 """Allowance for the quotes, colon, comma and spaces around one member or element."""
 
-WORD: Final = 64
+MAX_SCALAR_BYTES: Final = 64
 """Allowance for a number, boolean or enum value."""
-NOT_NULL: Final = "Member must not be null"
+NOT_NULL_CONSTRAINT: Final = "Member must not be null"
 
 
 @cache
-def body_limit(operation: str) -> int:
+def get_body_limit(operation: str) -> int:
     """Return the maximum size in bytes of an operation's request body; raises KeyError for an unknown operation.
 
     The limit fits everything that the model allows in its usual encoding: base64 for blobs, few escapes in strings.
     """
-    return min(max(LEAST_BODY_LIMIT, _octets(inspect.type_info(OPERATIONS[operation].input))), MOST_BODY_LIMIT)
+    return min(
+        max(MIN_BODY_LIMIT_BYTES, _estimate_max_bytes(inspect.type_info(OPERATIONS[operation].input))),
+        MAX_BODY_LIMIT_BYTES,
+    )
 
 
-def _octets(declared: inspect.Type) -> int:
-    match kind_of(declared).type:
+def _estimate_max_bytes(declared: inspect.Type) -> int:
+    match get_member_type(declared).type:
         case inspect.StructType(fields=fields):
-            return sum(len(field.encode_name) + PUNCTUATION + _octets(field.type) for field in fields)
+            return sum(len(field.encode_name) + PUNCTUATION_BYTES + _estimate_max_bytes(field.type) for field in fields)
         case inspect.ListType(item_type=item, max_length=int(max_length)):
-            return max_length * (_octets(item) + PUNCTUATION)
+            return max_length * (_estimate_max_bytes(item) + PUNCTUATION_BYTES)
         case inspect.BytesType(max_length=int(max_length)):
             return 4 * (max_length // 3 + 1)
         case inspect.StrType(max_length=int(max_length)):
-            return OCTETS_PER_CHARACTER * max_length
+            return BYTES_PER_CHARACTER * max_length
         case inspect.ListType() | inspect.DictType() | inspect.BytesType() | inspect.StrType():
-            return UNBOUNDED_MEMBER
+            return UNBOUNDED_MEMBER_BYTES
         case _:
-            return WORD
+            return MAX_SCALAR_BYTES
 
 
-class Kind(msgspec.Struct, frozen=True):
+class MemberType(msgspec.Struct, frozen=True):
     """The type of a member, ignoring that it may be null, and its annotations in the service model."""
 
     type: inspect.Type
-    notes: Mapping[str, Any] = msgspec.field(default_factory=dict)
+    annotations: Mapping[str, Any] = msgspec.field(default_factory=dict)
 
     @property
-    def secret(self) -> bool:
+    def is_sensitive(self) -> bool:
         """Whether error messages must omit the value: blobs, and members that the model marks as sensitive."""
-        return isinstance(self.type, inspect.BytesType) or "sensitive" in self.notes
+        return isinstance(self.type, inspect.BytesType) or "sensitive" in self.annotations
 
 
 class Constraint(msgspec.Struct, frozen=True):
     """One constraint: its text in error messages, and its check."""
 
-    demand: str
-    holds: Callable[[Any], bool]
+    description: str
+    is_satisfied_by: Callable[[Any], bool]
 
 
-def kind_of(declared: inspect.Type) -> Kind:
+def get_member_type(declared: inspect.Type) -> MemberType:
     """Return the member type of a declared type, without its union with None."""
     match declared:
         case inspect.UnionType(types=(inner, inspect.NoneType())):
-            return kind_of(inner)
+            return get_member_type(inner)
         case inspect.Metadata(type=inner, extra=dict(notes)):
-            return Kind(inner, notes)
+            return MemberType(inner, notes)
         case _:
-            return Kind(declared)
+            return MemberType(declared)
 
 
-def constraints(kind: Kind) -> Iterator[Constraint]:
+def iter_constraints(kind: MemberType) -> Iterator[Constraint]:
     """Yield the constraints of a member type, in the order in which AWS KMS reports them."""
     match kind.type:
         case inspect.LiteralType(values=values):
@@ -93,48 +96,56 @@ def constraints(kind: Kind) -> Iterator[Constraint]:
                 f"Member must satisfy enum value set: [{', '.join(map(str, values))}]", lambda value: value in values
             )
         case inspect.IntType(ge=low, le=high):
-            yield from _range("value", low, high, lambda value: value)
+            yield from _iter_range_constraints("value", low, high, lambda value: value)
         case inspect.StrType(min_length=low, max_length=high, pattern=pattern):
-            yield from _range("length", low, high, len)
+            yield from _iter_range_constraints("length", low, high, len)
             if pattern is not None:
-                demand = f"Member must satisfy regular expression pattern: {kind.notes['pattern']}"
-                yield Constraint(demand, lambda value: re.search(pattern, value) is not None)
+                description = f"Member must satisfy regular expression pattern: {kind.annotations['pattern']}"
+                yield Constraint(description, lambda value: re.search(pattern, value) is not None)
         case inspect.BytesType(min_length=low, max_length=high) | inspect.ListType(min_length=low, max_length=high):
-            yield from _range("length", low, high, len)
+            yield from _iter_range_constraints("length", low, high, len)
         case _:
             return
 
 
-def null_at(place: str) -> str:
+def format_null_violation(json_path: str) -> str:
     """Return the validation message for a missing required member."""
-    return f"Value null at '{place}' failed to satisfy constraint: {NOT_NULL}"
+    return f"Value null at '{json_path}' failed to satisfy constraint: {NOT_NULL_CONSTRAINT}"
 
 
-def unmet(kind: Kind, value: object, place: str) -> Iterator[str]:
+def find_violations(kind: MemberType, value: object, json_path: str) -> Iterator[str]:
     """Return a validation message for each constraint that the value violates."""
-    return (_clause(kind, value, place, each.demand) for each in constraints(kind) if not each.holds(value))
+    return (
+        _format_violation(kind, value, json_path, each.description)
+        for each in iter_constraints(kind)
+        if not each.is_satisfied_by(value)
+    )
 
 
-def unmet_by_each(kind: Kind, values: Collection[object], whole: object, place: str, noun: str) -> Iterator[str]:
+def find_element_violations(
+    kind: MemberType, values: Collection[object], whole: object, json_path: str, noun: str
+) -> Iterator[str]:
     """Yield one message that lists all element constraints, if any element violates one or is null."""
-    demanded = list(constraints(kind))
+    element_constraints = list(iter_constraints(kind))
     if None in values:
-        yield _clause(kind, whole, place, f"{noun} must satisfy constraint: [{NOT_NULL}]")
-    elif not all(each.holds(value) for each in demanded for value in values):
-        demands = ", ".join(each.demand for each in demanded)
-        yield _clause(kind, whole, place, f"{noun} must satisfy constraint: [{demands}]")
+        yield _format_violation(kind, whole, json_path, f"{noun} must satisfy constraint: [{NOT_NULL_CONSTRAINT}]")
+    elif not all(each.is_satisfied_by(value) for each in element_constraints for value in values):
+        descriptions = ", ".join(each.description for each in element_constraints)
+        yield _format_violation(kind, whole, json_path, f"{noun} must satisfy constraint: [{descriptions}]")
 
 
-def _range(noun: str, low: int | None, high: int | None, size: Callable[[Any], int]) -> Iterator[Constraint]:
+def _iter_range_constraints(
+    noun: str, low: int | None, high: int | None, size: Callable[[Any], int]
+) -> Iterator[Constraint]:
     if high is not None:
         yield Constraint(f"Member must have {noun} less than or equal to {high}", lambda value: size(value) <= high)
     if low is not None:
         yield Constraint(f"Member must have {noun} greater than or equal to {low}", lambda value: size(value) >= low)
 
 
-def _clause(kind: Kind, value: object, place: str, demand: str) -> str:
-    quoted = "" if kind.secret else f"'{_format_value(value)}' "
-    return f"Value {quoted}at '{place}' failed to satisfy constraint: {demand}"
+def _format_violation(kind: MemberType, value: object, json_path: str, description: str) -> str:
+    quoted = "" if kind.is_sensitive else f"'{_format_value(value)}' "
+    return f"Value {quoted}at '{json_path}' failed to satisfy constraint: {description}"
 
 
 def _format_value(value: object) -> str:

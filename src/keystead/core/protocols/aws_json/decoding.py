@@ -7,27 +7,27 @@ from typing import Final
 import msgspec
 from msgspec import json
 
-from keystead.core.protocols.aws_json.constraints import body_limit
+from keystead.core.protocols.aws_json.constraints import get_body_limit
 from keystead.core.protocols.aws_json.extension import OPERATIONS
 from keystead.core.protocols.aws_json.model import Shape
-from keystead.core.protocols.aws_json.validation import UNREADABLE, is_utf8, read_precisely
+from keystead.core.protocols.aws_json.validation import DECODE_ERRORS, decode_strictly, is_utf8
 from keystead.errors import ServiceError
 
 # Letters before the padding whose unused bits are zero, as canonical base64 requires (RFC 4648, section 3.5).
 _BEFORE_ONE_PAD: Final = b"AEIMQUYcgkosw048"
 _BEFORE_TWO_PADS: Final = b"AQgw"
 _PAD, _QUOTE, _BACKSLASH = b'="\\'  # integers, because bytes.find is three times as fast with them
-_PADS: Final = 1_024
+_MAX_PADDINGS_CHECKED: Final = 1_024
 """Enough for the largest batch. A body with more base64 paddings goes to the strict decoder."""
 
 
-class _Plan(msgspec.Struct, frozen=True):
+class _RequestDecoder(msgspec.Struct, frozen=True):
     shape: type[Shape]
     decode: Callable[[bytes], Shape]
     limit: int
 
 
-def decode(operation: str, body: bytes) -> Shape:
+def decode_request(operation: str, body: bytes) -> Shape:
     """Decode a request body, and validate it against all constraints of the service model.
 
     Ignores unknown members, treats null as absent, and uses the last of duplicate members.
@@ -37,27 +37,27 @@ def decode(operation: str, body: bytes) -> Shape:
             ``get_body_limit(operation)``; SerializationException unless it is a JSON object whose members have the
             declared types; ValidationException with all violated constraints, quoting only non-sensitive values.
     """
-    plan = _plan(operation)
-    if len(body) > plan.limit:
-        raise ServiceError("RequestEntityTooLargeException", f"The request body exceeds {plan.limit} bytes.")
+    decoder = _get_request_decoder(operation)
+    if len(body) > decoder.limit:
+        raise ServiceError("RequestEntityTooLargeException", f"The request body exceeds {decoder.limit} bytes.")
     request: Shape | None
     try:
-        request = plan.decode(body)
-    except UNREADABLE:
+        request = decoder.decode(body)
+    except DECODE_ERRORS:
         request = None
     # msgspec does not validate the strings that it skips, ignores stray bits in base64, and has its own error messages.
     # The strict decoder handles all three cases.
     if request is None or not is_utf8(body) or _may_have_stray_bits(body):
-        return read_precisely(plan.shape, body)
+        return decode_strictly(decoder.shape, body)
     return request
 
 
 @cache
-def _plan(operation: str) -> _Plan:
-    modelled = OPERATIONS.get(operation)
-    if modelled is None:
+def _get_request_decoder(operation: str) -> _RequestDecoder:
+    modeled = OPERATIONS.get(operation)
+    if modeled is None:
         raise ServiceError("UnknownOperationException")
-    return _Plan(modelled.input, json.Decoder(modelled.input).decode, body_limit(operation))
+    return _RequestDecoder(modeled.input, json.Decoder(modeled.input).decode, get_body_limit(operation))
 
 
 def _may_have_stray_bits(body: bytes) -> bool:
@@ -67,15 +67,15 @@ def _may_have_stray_bits(body: bytes) -> bool:
     """
     if _BACKSLASH in body and b"\\u00" in body:
         return True
-    pad, checked = body.find(_PAD), 0
-    while pad >= 0:
-        if checked == _PADS:
+    pad_position, checked = body.find(_PAD), 0
+    while pad_position >= 0:
+        if checked == _MAX_PADDINGS_CHECKED:
             return True
         checked += 1
-        if body[pad + 1] == _PAD:
-            if body[pad - 1] not in _BEFORE_TWO_PADS and body[pad + 2] == _QUOTE:
+        if body[pad_position + 1] == _PAD:
+            if body[pad_position - 1] not in _BEFORE_TWO_PADS and body[pad_position + 2] == _QUOTE:
                 return True
-        elif body[pad - 1] not in _BEFORE_ONE_PAD and body[pad + 1] == _QUOTE:
+        elif body[pad_position - 1] not in _BEFORE_ONE_PAD and body[pad_position + 1] == _QUOTE:
             return True
-        pad = body.find(_PAD, pad + 2)
+        pad_position = body.find(_PAD, pad_position + 2)
     return False

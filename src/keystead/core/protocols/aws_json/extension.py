@@ -12,38 +12,38 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import Meta
 
 from keystead.core.protocols.aws_json import shapes
-from keystead.core.protocols.aws_json.model import EXTENSION, Blob, ModelledOperation, Shape, Timestamp
+from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, Blob, ModelledOperation, Shape, Timestamp
 
-SHRED_KEY: Final = f"{EXTENSION}ShredKey"
-DESCRIBE_SHREDDING: Final = f"{EXTENSION}DescribeShredding"
-PUT_SHREDDING_RULE: Final = f"{EXTENSION}PutShreddingRule"
-DELETE_SHREDDING_RULE: Final = f"{EXTENSION}DeleteShreddingRule"
+SHRED_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}ShredKey"
+DESCRIBE_SHREDDING: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeShredding"
+PUT_SHREDDING_RULE: Final = f"{KEYSTEAD_TARGET_PREFIX}PutShreddingRule"
+DELETE_SHREDDING_RULE: Final = f"{KEYSTEAD_TARGET_PREFIX}DeleteShreddingRule"
 
-SUSPEND_KEY: Final = f"{EXTENSION}SuspendKey"
-REINSTATE_KEY: Final = f"{EXTENSION}ReinstateKey"
-HAND_OVER_KEY: Final = f"{EXTENSION}HandOverKey"
-CONFIRM_HANDOVER: Final = f"{EXTENSION}ConfirmHandover"
-DESCRIBE_SUSPENSION: Final = f"{EXTENSION}DescribeSuspension"
+SUSPEND_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}SuspendKey"
+REINSTATE_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}ReinstateKey"
+HAND_OVER_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}HandOverKey"
+CONFIRM_HANDOVER: Final = f"{KEYSTEAD_TARGET_PREFIX}ConfirmHandover"
+DESCRIBE_SUSPENSION: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeSuspension"
 
-DESCRIBE_DOMAIN: Final = f"{EXTENSION}DescribeDomain"
-DESCRIBE_PLACEMENT: Final = f"{EXTENSION}DescribePlacement"
+DESCRIBE_DOMAIN: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribeDomain"
+DESCRIBE_PLACEMENT: Final = f"{KEYSTEAD_TARGET_PREFIX}DescribePlacement"
 
-LOOKUP_EVENTS: Final = f"{EXTENSION}LookupEvents"
+LOOKUP_EVENTS: Final = f"{KEYSTEAD_TARGET_PREFIX}LookupEvents"
 
-SEARCH_KEYS: Final = f"{EXTENSION}SearchKeys"
-CHECK_PERMISSIONS: Final = f"{EXTENSION}CheckPermissions"
+SEARCH_KEYS: Final = f"{KEYSTEAD_TARGET_PREFIX}SearchKeys"
+CHECK_PERMISSIONS: Final = f"{KEYSTEAD_TARGET_PREFIX}CheckPermissions"
 
-CREATE_KEY: Final = f"{EXTENSION}CreateKey"
-ENCRYPT: Final = f"{EXTENSION}Encrypt"
-ENCRYPT_BATCH: Final = f"{EXTENSION}EncryptBatch"
-DECRYPT_BATCH: Final = f"{EXTENSION}DecryptBatch"
-GENERATE_DATA_KEY_BATCH: Final = f"{EXTENSION}GenerateDataKeyBatch"
-LIST_KEY_MATERIALS: Final = f"{EXTENSION}ListKeyMaterials"
-END_KEY_MATERIAL: Final = f"{EXTENSION}EndKeyMaterial"
-REKEY: Final = f"{EXTENSION}ReKey"
-REKEY_BATCH: Final = f"{EXTENSION}ReKeyBatch"
-BATCHES: Final = frozenset({ENCRYPT_BATCH, DECRYPT_BATCH, GENERATE_DATA_KEY_BATCH, REKEY_BATCH})
-_ITEMS: Final = Meta(min_length=1, max_length=1_000)
+CREATE_KEY: Final = f"{KEYSTEAD_TARGET_PREFIX}CreateKey"
+ENCRYPT: Final = f"{KEYSTEAD_TARGET_PREFIX}Encrypt"
+ENCRYPT_BATCH: Final = f"{KEYSTEAD_TARGET_PREFIX}EncryptBatch"
+DECRYPT_BATCH: Final = f"{KEYSTEAD_TARGET_PREFIX}DecryptBatch"
+GENERATE_DATA_KEY_BATCH: Final = f"{KEYSTEAD_TARGET_PREFIX}GenerateDataKeyBatch"
+LIST_KEY_MATERIALS: Final = f"{KEYSTEAD_TARGET_PREFIX}ListKeyMaterials"
+END_KEY_MATERIAL: Final = f"{KEYSTEAD_TARGET_PREFIX}EndKeyMaterial"
+REKEY: Final = f"{KEYSTEAD_TARGET_PREFIX}ReKey"
+REKEY_BATCH: Final = f"{KEYSTEAD_TARGET_PREFIX}ReKeyBatch"
+BATCH_OPERATIONS: Final = frozenset({ENCRYPT_BATCH, DECRYPT_BATCH, GENERATE_DATA_KEY_BATCH, REKEY_BATCH})
+_BATCH_SIZE_LIMITS: Final = Meta(min_length=1, max_length=1_000)
 
 ShreddingStatus: TypeAlias = Literal["NONE", "SHRED_PENDING", "SHRED_COMPLETE"]
 SuspensionStatus: TypeAlias = Literal["NONE", "SUSPEND_PENDING", "SUSPEND_COMPLETE"]
@@ -357,7 +357,7 @@ class EncryptBatchRequest(Shape, frozen=True, kw_only=True):
 
     key_id: shapes.KeyIdType | None = None
     """The key for items that do not specify one. Defaults to the caller's default key."""
-    items: Annotated[list[ItemToEncrypt], _ITEMS]
+    items: Annotated[list[ItemToEncrypt], _BATCH_SIZE_LIMITS]
 
 
 class ItemToDecrypt(Shape, frozen=True, kw_only=True):
@@ -374,7 +374,7 @@ class DecryptBatchRequest(Shape, frozen=True, kw_only=True):
 
     key_id: shapes.KeyIdType | None = None
     """Defaults to the key that each ciphertext identifies."""
-    items: Annotated[list[ItemToDecrypt], _ITEMS]
+    items: Annotated[list[ItemToDecrypt], _BATCH_SIZE_LIMITS]
 
 
 class DataKeyToGenerate(Shape, frozen=True, kw_only=True):
@@ -390,7 +390,7 @@ class GenerateDataKeyBatchRequest(Shape, frozen=True, kw_only=True):
 
     key_id: shapes.KeyIdType | None = None
     """The key for items that do not specify one. Defaults to the caller's default key."""
-    items: Annotated[list[DataKeyToGenerate], _ITEMS]
+    items: Annotated[list[DataKeyToGenerate], _BATCH_SIZE_LIMITS]
     key_spec: shapes.DataKeySpec | None = None
     number_of_bytes: shapes.NumberOfBytesType | None = None
 
@@ -446,7 +446,7 @@ class ReKeyBatchRequest(Shape, frozen=True, kw_only=True):
     old_key_id: shapes.KeyIdType | None = None
     """Defaults to the key that each ciphertext identifies."""
     new_key_id: shapes.KeyIdType
-    items: Annotated[list[ItemToReKey], _ITEMS]
+    items: Annotated[list[ItemToReKey], _BATCH_SIZE_LIMITS]
 
 
 class DescribePlacementRequest(Shape, frozen=True, kw_only=True):
@@ -664,7 +664,7 @@ class LookupEventsResponse(Shape, frozen=True, kw_only=True):
 
 
 _COMMON_ERRORS: Final = frozenset({"NotFoundException", "InvalidArnException", "KMSInternalException"})
-_ERRORS: Final[Mapping[str, frozenset[str]]] = {
+_ERRORS_BY_OPERATION: Final[Mapping[str, frozenset[str]]] = {
     CREATE_KEY: _COMMON_ERRORS | {"AlreadyExistsException"},
     DESCRIBE_DOMAIN: frozenset({"KMSInternalException"}),
     LOOKUP_EVENTS: frozenset({"InvalidNextTokenException", "InvalidTimeRangeException", "KMSInternalException"}),
@@ -678,7 +678,7 @@ KEYSTEAD_OPERATIONS: Final[Mapping[str, ModelledOperation]] = MappingProxyType(
             name=name,
             input=request,
             output=response,
-            errors=_ERRORS.get(name, _COMMON_ERRORS),
+            errors=_ERRORS_BY_OPERATION.get(name, _COMMON_ERRORS),
             paginated=not {"next_marker", "next_token"}.isdisjoint(response.__struct_fields__),
         )
         for name, request, response in (

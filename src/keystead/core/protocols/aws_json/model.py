@@ -5,10 +5,12 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-KMS: Final = "TrentService."
-EXTENSION: Final = "Keystead."
+KMS_TARGET_PREFIX: Final = "TrentService."
+KEYSTEAD_TARGET_PREFIX: Final = "Keystead."
 """Prefix of Keystead's own operations. It is part of their names too, so they cannot clash with those of AWS KMS."""
-WITH_DEFAULT_KEY: Final = frozenset({"Keystead.Encrypt", "Keystead.EncryptBatch", "Keystead.GenerateDataKeyBatch"})
+DEFAULT_KEY_OPERATIONS: Final = frozenset(
+    {"Keystead.Encrypt", "Keystead.EncryptBatch", "Keystead.GenerateDataKeyBatch"}
+)
 """Operations that use the caller's default key if a request names none. Version 0.1 has none of them."""
 Blob = bytes | bytearray | memoryview
 """A blob in a response, encoded to base64 directly from a buffer that can be wiped."""
@@ -18,15 +20,15 @@ Timestamp = Annotated[int, Meta(ge=YEAR_1, le=YEAR_9999)] | Annotated[float, Met
 """Seconds since the epoch, with or without a fraction, in the years 1 to 9999."""
 
 
-def action_of(target: str) -> str:
+def get_operation_name(target: str) -> str:
     """Return the operation that an ``X-Amz-Target`` value names, or an empty string if it is for another service.
 
     The names of Keystead's own operations keep their prefix.
     """
     prefix, separator, name = target.rpartition(".")
-    if prefix + separator == EXTENSION:
+    if prefix + separator == KEYSTEAD_TARGET_PREFIX:
         return target
-    return name if prefix + separator == KMS else ""
+    return name if prefix + separator == KMS_TARGET_PREFIX else ""
 
 
 class Shape(Struct, frozen=True, kw_only=True, omit_defaults=True, rename="pascal", gc=False):
@@ -36,15 +38,15 @@ class Shape(Struct, frozen=True, kw_only=True, omit_defaults=True, rename="pasca
     ``repr`` shows which members are present and never a value, because some are secret.
     """
 
-    def present(self) -> tuple[str, ...]:
+    def list_present_members(self) -> tuple[str, ...]:
         """Return the names of the members that are present."""
         return tuple(name for name in self.__struct_fields__ if getattr(self, name) is not None)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} of {', '.join(self.present())}>"
+        return f"<{type(self).__name__} of {', '.join(self.list_present_members())}>"
 
     def __rich_repr__(self) -> list[tuple[str, Any]]:
-        return [("present", self.present())]
+        return [("present", self.list_present_members())]
 
 
 class ModelledOperation(msgspec.Struct, frozen=True, kw_only=True):

@@ -12,7 +12,7 @@ from keystead.core.protocols.aws_json.shapes import ERRORS
 
 CONTENT_TYPE: Final = "application/x-amz-json-1.1"
 
-COMMON_ERRORS: Final[Mapping[str, int]] = MappingProxyType(
+COMMON_ERROR_STATUSES: Final[Mapping[str, int]] = MappingProxyType(
     {
         # Any operation can return these. Clients go by the error code, and AWS KMS returns 400 for all client errors,
         # although the generic AWS table has 403, 404 and 413 for some.
@@ -36,23 +36,23 @@ COMMON_ERRORS: Final[Mapping[str, int]] = MappingProxyType(
 )
 """HTTP status of errors that the service model does not declare."""
 
-INTERNAL_ERROR: Final = HTTPStatus.INTERNAL_SERVER_ERROR.value
+INTERNAL_ERROR_STATUS: Final = HTTPStatus.INTERNAL_SERVER_ERROR.value
 
 _ENCODER: Final = json.Encoder()
 
 
-def encode(answer: Shape | None) -> bytes:
+def encode_response_body(response: Shape | None) -> bytes:
     """Return the body of a successful response; empty for an operation without output."""
-    return b"" if answer is None else _ENCODER.encode(answer)
+    return b"" if response is None else _ENCODER.encode(response)
 
 
-def error_body(code: str, message: str | None) -> bytes:
+def encode_error_body(code: str, message: str | None) -> bytes:
     """Return the body of an error response. Like AWS KMS, omit the message member if there is no message."""
     member = "Message" if code == "AccessDeniedException" else "message"
     return _ENCODER.encode({"__type": code} if message is None else {"__type": code, member: message})
 
 
-def status_of(code: str) -> int:
+def get_error_status(code: str) -> int:
     """Return the HTTP status for an error code. An unknown code is a server error, 500."""
-    modelled = ERRORS.get(code)
-    return COMMON_ERRORS.get(code, INTERNAL_ERROR) if modelled is None else modelled.status
+    modeled = ERRORS.get(code)
+    return COMMON_ERROR_STATUSES.get(code, INTERNAL_ERROR_STATUS) if modeled is None else modeled.status

@@ -5,11 +5,11 @@ from http import HTTPStatus
 from types import MappingProxyType
 from typing import Final, TypeAlias
 
-from keystead.core.protocols.aws_query.decoding import VERSIONS
+from keystead.core.protocols.aws_query.decoding import API_VERSIONS
 from keystead.core.protocols.xml_writer import write_xml
 
 CONTENT_TYPE: Final = "text/xml"
-_NAMES: Final = MappingProxyType(
+_ERROR_NAMES: Final = MappingProxyType(
     {
         "AccessDeniedException": "AccessDenied",
         "DependencyTimeoutException": "ServiceUnavailable",
@@ -25,7 +25,7 @@ _NAMES: Final = MappingProxyType(
     }
 )
 """The query protocol's error names, by their names in AWS JSON."""
-_STATUSES: Final = MappingProxyType(
+_ERROR_STATUSES: Final = MappingProxyType(
     {
         "AccessDenied": 403,
         "ConcurrentModification": 409,
@@ -58,46 +58,46 @@ _STATUSES: Final = MappingProxyType(
     }
 )
 """The HTTP status of each error. Any other error is reported as an internal failure."""
-_INTERNAL: Final = "InternalFailure"
+_INTERNAL_ERROR_NAME: Final = "InternalFailure"
 
-Content: TypeAlias = "str | Mapping[str, Content] | Sequence[Content]"
+ResponseContent: TypeAlias = "str | Mapping[str, ResponseContent] | Sequence[ResponseContent]"
 """A string, a structure or a list."""
 
 
-def render(service: str, action: str, content: Mapping[str, Content] | None, request_id: str) -> bytes:
+def render_response(service: str, action: str, content: Mapping[str, ResponseContent] | None, request_id: str) -> bytes:
     """Return the body of a response; ``content`` is None for an operation without a result."""
-    result: Mapping[str, Content] = {} if content is None else {f"{action}Result": content}
-    metadata: Mapping[str, Content] = {"ResponseMetadata": {"RequestId": request_id}}
-    return _document(service, f"{action}Response", {**result, **metadata})
+    result: Mapping[str, ResponseContent] = {} if content is None else {f"{action}Result": content}
+    metadata: Mapping[str, ResponseContent] = {"ResponseMetadata": {"RequestId": request_id}}
+    return _encode_document(service, f"{action}Response", {**result, **metadata})
 
 
-def error_name(code: str) -> str:
+def translate_error_code(code: str) -> str:
     """Return the query protocol's name for an error, given either that name or its name in AWS JSON."""
-    name = _NAMES.get(code, code)
-    return name if name in _STATUSES else _INTERNAL
+    name = _ERROR_NAMES.get(code, code)
+    return name if name in _ERROR_STATUSES else _INTERNAL_ERROR_NAME
 
 
-def caller_error_name(code: str) -> str:
+def translate_authentication_error_code(code: str) -> str:
     """Return the query protocol's name for an error about the caller's credentials, given its name in AWS JSON.
 
     This differs from ``translate_error_code`` because AWS STS has its own ``ExpiredTokenException``, which is about
     tokens from identity providers.
     """
-    return "ExpiredToken" if code == "ExpiredTokenException" else error_name(code)
+    return "ExpiredToken" if code == "ExpiredTokenException" else translate_error_code(code)
 
 
-def status_of(name: str) -> int:
+def get_error_status(name: str) -> int:
     """Return the HTTP status of an error, by its name in this protocol."""
-    return _STATUSES.get(name, HTTPStatus.INTERNAL_SERVER_ERROR.value)
+    return _ERROR_STATUSES.get(name, HTTPStatus.INTERNAL_SERVER_ERROR.value)
 
 
-def error_body(service: str, name: str, message: str | None, request_id: str) -> bytes:
+def render_error(service: str, name: str, message: str | None, request_id: str) -> bytes:
     """Return the body of an error, by its name in this protocol."""
-    fault = "Sender" if status_of(name) < HTTPStatus.INTERNAL_SERVER_ERROR else "Receiver"
+    fault = "Sender" if get_error_status(name) < HTTPStatus.INTERNAL_SERVER_ERROR else "Receiver"
     error = {"Type": fault, "Code": name, "Message": message or ""}
-    return _document(service, "ErrorResponse", {"Error": error, "RequestId": request_id})
+    return _encode_document(service, "ErrorResponse", {"Error": error, "RequestId": request_id})
 
 
-def _document(service: str, name: str, content: Content) -> bytes:
-    namespace = f"https://{service}.amazonaws.com/doc/{VERSIONS[service]}/"
+def _encode_document(service: str, name: str, content: ResponseContent) -> bytes:
+    namespace = f"https://{service}.amazonaws.com/doc/{API_VERSIONS[service]}/"
     return write_xml(name, content, namespace, replacement="\ufffd", item_name="member").encode()

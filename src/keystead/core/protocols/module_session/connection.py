@@ -10,13 +10,13 @@ from typing import Final
 import msgspec
 
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.frame import FrameEnd, Route, module_end
-from keystead.core.protocols.module_session.messages import Attach, Attached, Greeting
+from keystead.core.protocols.module_session.frame import FrameEnd, Route, create_module_end
+from keystead.core.protocols.module_session.messages import Attach, AttachResponse, Greeting
 from keystead.errors import AlreadyAttached, NotAttached, SessionExpired, UnknownOperator, WrongOperator
 from keystead.identifiers import OperatorId
 
 
-class State(Enum):
+class ConnectionState(Enum):
     """State of a connection at the module."""
 
     GREETED = "greeted"
@@ -24,7 +24,7 @@ class State(Enum):
     CLOSED = "closed"
 
 
-class Event(Enum):
+class ConnectionTransition(Enum):
     """An event that changes the state of a connection."""
 
     ATTACH = "attach"
@@ -33,15 +33,15 @@ class Event(Enum):
     END = "end"
 
 
-TRANSITIONS: Final[Mapping[tuple[State, Event], State]] = {
-    (State.GREETED, Event.ATTACH): State.ATTACHED,
-    (State.GREETED, Event.REFUSAL): State.CLOSED,
-    (State.GREETED, Event.END): State.CLOSED,
-    (State.ATTACHED, Event.FRAME): State.ATTACHED,
-    (State.ATTACHED, Event.REFUSAL): State.CLOSED,
-    (State.ATTACHED, Event.END): State.CLOSED,
-    (State.CLOSED, Event.REFUSAL): State.CLOSED,
-    (State.CLOSED, Event.END): State.CLOSED,
+TRANSITIONS: Final[Mapping[tuple[ConnectionState, ConnectionTransition], ConnectionState]] = {
+    (ConnectionState.GREETED, ConnectionTransition.ATTACH): ConnectionState.ATTACHED,
+    (ConnectionState.GREETED, ConnectionTransition.REFUSAL): ConnectionState.CLOSED,
+    (ConnectionState.GREETED, ConnectionTransition.END): ConnectionState.CLOSED,
+    (ConnectionState.ATTACHED, ConnectionTransition.FRAME): ConnectionState.ATTACHED,
+    (ConnectionState.ATTACHED, ConnectionTransition.REFUSAL): ConnectionState.CLOSED,
+    (ConnectionState.ATTACHED, ConnectionTransition.END): ConnectionState.CLOSED,
+    (ConnectionState.CLOSED, ConnectionTransition.REFUSAL): ConnectionState.CLOSED,
+    (ConnectionState.CLOSED, ConnectionTransition.END): ConnectionState.CLOSED,
 }
 """Any other transition is rejected, such as a second attach, or a frame before the attach."""
 
@@ -64,16 +64,16 @@ class ModuleEnd:
     def __init__(self, greeting: Greeting) -> None:
         """Start with the greeting that was sent."""
         self.greeting = greeting
-        self.state = State.GREETED
+        self.state = ConnectionState.GREETED
         self._owner: SessionOwner | None = None
         self._frames: FrameEnd | None = None
 
-    def attach(self, attach: Attach, owner: SessionOwner, session_key: Buffer, now: int) -> Attached:
+    def attach(self, attach: Attach, owner: SessionOwner, session_key: Buffer, now: int) -> AttachResponse:
         """Attach a session to the connection.
 
         Raises AlreadyAttached, WrongOperator if the session belongs to another operator, SessionExpired.
         """
-        after = TRANSITIONS.get((self.state, Event.ATTACH))
+        after = TRANSITIONS.get((self.state, ConnectionTransition.ATTACH))
         # A second attach would restart the sequence numbers, which would allow replays and repeat nonces.
         if after is None:
             raise AlreadyAttached("the connection is attached to a session already, or closed")
@@ -81,10 +81,10 @@ class ModuleEnd:
             raise WrongOperator("the session belongs to another operator")
         _check_expiry(owner, now)
         # Tokens travel unencrypted, so attaching proves nothing. Only the holder of the session key can make a frame.
-        self._frames = module_end(session_key, Route.of(self.greeting, attach.client_nonce))
+        self._frames = create_module_end(session_key, Route.from_greeting(self.greeting, attach.client_nonce))
         self._owner = owner
         self.state = after
-        return Attached(owner.expires)
+        return AttachResponse(owner.expires)
 
     def open(self, frame: Buffer, operators: Container[OperatorId], now: int) -> tuple[OperatorId, bytearray]:
         """Return the sender of a frame and its content, which the caller wipes.
@@ -93,32 +93,32 @@ class ModuleEnd:
         UnknownOperator. Errors of ``FrameReceiver.open`` pass through. Any error closes the connection permanently.
         """
         try:
-            owner, frames = self._attached()
+            owner, frames = self._require_attached()
             _check_expiry(owner, now)
             # Checked for every frame, so that a removed operator is locked out before its session expires.
             if owner.operator not in operators:
                 raise UnknownOperator("the operator is no longer installed")
             content = frames.receiver.open(frame)
         except BaseException:
-            self._move(Event.REFUSAL)
+            self._discard_session(ConnectionTransition.REFUSAL)
             raise
         return owner.operator, content
 
     def seal(self, content: Buffer) -> bytes:
         """Return the response frame for the oldest pending request; raises NotAttached."""
-        _, frames = self._attached()
+        _, frames = self._require_attached()
         return frames.sender.seal(content)
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Close the connection and discard its keys."""
-        self._move(Event.END)
+        self._discard_session(ConnectionTransition.END)
 
-    def _attached(self) -> tuple[SessionOwner, FrameEnd]:
-        if (self.state, Event.FRAME) not in TRANSITIONS or self._owner is None or self._frames is None:
+    def _require_attached(self) -> tuple[SessionOwner, FrameEnd]:
+        if (self.state, ConnectionTransition.FRAME) not in TRANSITIONS or self._owner is None or self._frames is None:
             raise NotAttached("no session is attached to this connection")
         return self._owner, self._frames
 
-    def _move(self, event: Event) -> None:
+    def _discard_session(self, event: ConnectionTransition) -> None:
         self.state = TRANSITIONS[self.state, event]
         self._owner = self._frames = None
 

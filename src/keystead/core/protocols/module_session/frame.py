@@ -12,26 +12,26 @@ import msgspec
 
 from keystead import errors
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.messages import FRAME, VERSION, Greeting
+from keystead.core.protocols.module_session.messages import FRAME_KIND, PROTOCOL_VERSION, Greeting
 from keystead.identifiers import ModuleId
 from keystead.primitives.frame_cipher import FrameCipher
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
 from keystead.primitives.secret import wipe
 
-FRAMES_PER_CONNECTION: Final = 2**32
+MAX_FRAMES_PER_CONNECTION: Final = 2**32
 """The limit for each direction, far below every limit of AES-GCM. After that, a new connection is needed."""
 _KEY_SIZE: Final = 32
-_DIRECTION: Final = 2
-_MODULE: Final = slice(3, 19)
-_INCARNATION: Final = slice(19, 35)
-_CONNECTION: Final = slice(35, 67)
-_SEQUENCE: Final = slice(67, 75)
+_DIRECTION_OFFSET: Final = 2
+_MODULE_FIELD: Final = slice(3, 19)
+_INCARNATION_FIELD: Final = slice(19, 35)
+_CONNECTION_FIELD: Final = slice(35, 67)
+_SEQUENCE_FIELD: Final = slice(67, 75)
 HEADER_SIZE: Final = 75
-_NAMED: Final = (
-    (_MODULE, errors.WrongModule, "another module"),
-    (_INCARNATION, errors.WrongIncarnation, "another start of this module"),
-    (_CONNECTION, errors.WrongConnection, "another connection"),
+_ADDRESS_FIELD_ERRORS: Final = (
+    (_MODULE_FIELD, errors.WrongModule, "another module"),
+    (_INCARNATION_FIELD, errors.WrongIncarnation, "another start of this module"),
+    (_CONNECTION_FIELD, errors.WrongConnection, "another connection"),
 )
 
 
@@ -44,7 +44,7 @@ class Direction(IntEnum):
     """From the module."""
 
 
-_LABELS: Final = {Direction.REQUEST: Label.FRAME_REQUEST, Direction.RESPONSE: Label.FRAME_RESPONSE}
+_KEY_LABELS: Final = {Direction.REQUEST: Label.FRAME_REQUEST, Direction.RESPONSE: Label.FRAME_RESPONSE}
 
 
 class Route(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,7 +56,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     """The module's 16 random bytes, then the operator's."""
 
     @classmethod
-    def of(cls, greeting: Greeting, client_nonce: bytes) -> "Route":
+    def from_greeting(cls, greeting: Greeting, client_nonce: bytes) -> "Route":
         """Return the route for a greeting and the operator's nonce."""
         return cls(
             module=greeting.module,
@@ -64,15 +64,15 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
             connection=greeting.connection_nonce + client_nonce,
         )
 
-    def header(self, direction: Direction) -> bytes:
+    def build_header(self, direction: Direction) -> bytes:
         """Return the header without the sequence number."""
-        return bytes((FRAME, VERSION, direction)) + self.module + self.incarnation + self.connection
+        return bytes((FRAME_KIND, PROTOCOL_VERSION, direction)) + self.module + self.incarnation + self.connection
 
-    def cipher(self, session_key: Buffer, direction: Direction) -> FrameCipher:
+    def derive_cipher(self, session_key: Buffer, direction: Direction) -> FrameCipher:
         """Return the cipher of one direction, and wipe the derived key."""
         key = bytearray(_KEY_SIZE)
         try:
-            derive(session_key, _LABELS[direction], self.module + self.incarnation + self.connection, key)
+            derive(session_key, _KEY_LABELS[direction], self.module + self.incarnation + self.connection, key)
             return FrameCipher(key)
         finally:
             wipe(key)
@@ -85,15 +85,15 @@ class FrameSender:
         """Use the cipher and the header prefix of one direction, starting at the sequence number ``first``."""
         self._cipher = cipher
         self._header = header
-        self._next = first
+        self._next_sequence = first
 
     def seal(self, content: Buffer) -> bytes:
         """Return the next frame; raises SessionExpired at the limit of frames."""
-        number = self._next
-        if number >= FRAMES_PER_CONNECTION:
+        number = self._next_sequence
+        if number >= MAX_FRAMES_PER_CONNECTION:
             raise errors.SessionExpired("the connection has reached its limit of frames")
         header = self._header + number.to_bytes(8, "big")
-        self._next = number + 1
+        self._next_sequence = number + 1
         return header + self._cipher.seal(number, header, content)
 
 
@@ -104,7 +104,7 @@ class FrameReceiver:
         """Use the cipher and the header prefix of one direction."""
         self._cipher = cipher
         self._header = header
-        self._next = 0
+        self._next_sequence = 0
 
     def open(self, frame: Buffer) -> bytearray:
         """Return the content, which the caller wipes.
@@ -113,31 +113,31 @@ class FrameReceiver:
         ReplayedFrame, ReorderedFrame, ForgedFrame.
         """
         frame = memoryview(frame)
-        header = self._header + self._next.to_bytes(8, "big")
+        header = self._header + self._next_sequence.to_bytes(8, "big")
         # Stops an attacker on the path (T1, T13) from replaying, reordering or reflecting a frame, or from moving it to
         # another module or connection (M8). The cipher authenticates the header that we expect.
         if frame[:HEADER_SIZE] != header:
-            raise self._misfit(bytes(frame[:HEADER_SIZE]), header)
-        content = self._cipher.open(self._next, header, frame[HEADER_SIZE:])
-        self._next += 1
+            raise self._diagnose_header(bytes(frame[:HEADER_SIZE]), header)
+        content = self._cipher.open(self._next_sequence, header, frame[HEADER_SIZE:])
+        self._next_sequence += 1
         return content
 
-    def _misfit(self, header: bytes, expected: bytes) -> Exception:
+    def _diagnose_header(self, header: bytes, expected: bytes) -> Exception:
         """Return the error that explains an unexpected header. The checks follow the order of the specification."""
-        if len(header) != HEADER_SIZE or header[:_DIRECTION] != expected[:_DIRECTION]:
+        if len(header) != HEADER_SIZE or header[:_DIRECTION_OFFSET] != expected[:_DIRECTION_OFFSET]:
             return errors.FormatError("not a frame of this version")
-        if header[_DIRECTION] != expected[_DIRECTION]:
-            return self._other_direction(header[_DIRECTION])
-        for part, error, whose in _NAMED:
+        if header[_DIRECTION_OFFSET] != expected[_DIRECTION_OFFSET]:
+            return self._diagnose_direction(header[_DIRECTION_OFFSET])
+        for part, error, description in _ADDRESS_FIELD_ERRORS:
             if header[part] != expected[part]:
-                return error(f"the frame was made for {whose}")
-        if header[_SEQUENCE] < expected[_SEQUENCE]:
+                return error(f"the frame was made for {description}")
+        if header[_SEQUENCE_FIELD] < expected[_SEQUENCE_FIELD]:
             return errors.ReplayedFrame("the frame's number was used before")
         return errors.ReorderedFrame("the frame's sequence number is not the next one")
 
     @staticmethod
-    def _other_direction(direction: int) -> Exception:
-        if direction in _LABELS:
+    def _diagnose_direction(direction: int) -> Exception:
+        if direction in _KEY_LABELS:
             return errors.ReflectedFrame("the frame was made for the other direction")
         return errors.FormatError("the frame has an invalid direction")
 
@@ -149,18 +149,18 @@ class FrameEnd(msgspec.Struct, frozen=True):
     receiver: FrameReceiver
 
 
-def operator_end(session_key: Buffer, route: Route) -> FrameEnd:
+def create_operator_end(session_key: Buffer, route: Route) -> FrameEnd:
     """Return the end that sends requests."""
-    return _end(session_key, route, Direction.REQUEST, Direction.RESPONSE)
+    return _create_end(session_key, route, Direction.REQUEST, Direction.RESPONSE)
 
 
-def module_end(session_key: Buffer, route: Route) -> FrameEnd:
+def create_module_end(session_key: Buffer, route: Route) -> FrameEnd:
     """Return the end that sends responses."""
-    return _end(session_key, route, Direction.RESPONSE, Direction.REQUEST)
+    return _create_end(session_key, route, Direction.RESPONSE, Direction.REQUEST)
 
 
-def _end(session_key: Buffer, route: Route, outward: Direction, inward: Direction) -> FrameEnd:
+def _create_end(session_key: Buffer, route: Route, outward: Direction, inward: Direction) -> FrameEnd:
     return FrameEnd(
-        FrameSender(route.cipher(session_key, outward), route.header(outward)),
-        FrameReceiver(route.cipher(session_key, inward), route.header(inward)),
+        FrameSender(route.derive_cipher(session_key, outward), route.build_header(outward)),
+        FrameReceiver(route.derive_cipher(session_key, inward), route.build_header(inward)),
     )

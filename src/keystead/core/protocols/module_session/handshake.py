@@ -22,7 +22,7 @@ from keystead import errors
 from keystead.core.encoding import Bytes16, DomainIdField, Milliseconds, ModuleIdField, OperatorIdField, StrictCodec
 from keystead.core.protocols.module_session.messages import Greeting
 from keystead.identifiers import DomainId, ModuleId, OperatorId
-from keystead.primitives.digest import labelled_digest
+from keystead.primitives.digest import hash_with_label
 from keystead.primitives.hpke import RecipientKey, seal_to
 from keystead.primitives.labels import Label
 from keystead.primitives.openssh import OperatorKey
@@ -30,9 +30,9 @@ from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey, verify_ed25519
 
 VERSION: Final = 1
-FRESHNESS: Final = 30_000
+MAX_CLOCK_SKEW_MS: Final = 30_000
 """How far a hello's timestamp may differ from the module's clock."""
-LIFETIME: Final = 600_000
+SESSION_LIFETIME_MS: Final = 600_000
 _PREFIX: Final = bytes((VERSION,))
 _SIGNATURE_SIZE: Final = 64
 
@@ -62,8 +62,8 @@ class Accept(msgspec.Struct, frozen=True, array_like=True):
     expires: Milliseconds
 
 
-_hellos: Final[StrictCodec[Hello]] = StrictCodec(Hello, "a hello")
-_accepts: Final[StrictCodec[Accept]] = StrictCodec(Accept, "an accept")
+_HELLO_CODEC: Final[StrictCodec[Hello]] = StrictCodec(Hello, "a hello")
+_ACCEPT_CODEC: Final[StrictCodec[Accept]] = StrictCodec(Accept, "an accept")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,13 +73,13 @@ class Session:
     operator: OperatorId
     key: Secret = field(repr=False, compare=False)
     operator_key_token: bytes = field(repr=False)
-    begun: int
+    started: int
     expires: int
 
     @property
-    def due(self) -> int:
+    def renew_at(self) -> int:
         """When to negotiate the next session, in milliseconds since the epoch: after two thirds of the lifetime."""
-        return self.begun + (self.expires - self.begun) * 2 // 3
+        return self.started + (self.expires - self.started) * 2 // 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,31 +91,31 @@ class SessionOffer:
     module: ModuleId
     ephemeral: RecipientKey = field(repr=False, compare=False)
 
-    def accepted(self, accept: bytes, members: Mapping[ModuleId, bytes], now: int) -> Session:
+    def verify_accept(self, accept: bytes, members: Mapping[ModuleId, bytes], now: int) -> Session:
         """Verify the module's accept message, and return the session.
 
         ``members`` has the Ed25519 public keys of the domain's members. Raises NotAMember if the module is not one of
         them, WrongModule if another module responded, and SignatureError unless the member signed exactly this
         exchange. Also raises SessionExpired, SealError and FormatError.
         """
-        stated, signature = _split(accept)
+        payload, signature = _split_signature(accept)
         member = members.get(self.module)
         if member is None:
             raise errors.NotAMember("the module that sent the greeting is not a member of the domain")
         # Stops an impostor (T1, T13) from posing as a module to collect plaintext. The signature covers our hello, so a
         # recorded accept does not verify.
-        verify_ed25519(member, Label.SESSION_ACCEPT, _transcript(self.hello, stated), signature)
-        granted = _accepts.decode(stated[len(_PREFIX) :])
+        verify_ed25519(member, Label.SESSION_ACCEPT, _hash_transcript(self.hello, payload), signature)
+        granted = _ACCEPT_CODEC.decode(payload[len(_PREFIX) :])
         if granted.module != self.module:
             raise errors.WrongModule("the accept is from another module than the greeting")
         if granted.expires <= now:
             raise errors.SessionExpired("the session that the module granted has already expired")
-        info = _sealing_info(self.hello, granted.operator_key_token, granted.expires)
+        info = _build_sealing_info(self.hello, granted.operator_key_token, granted.expires)
         return Session(
             operator=self.operator,
             key=self.ephemeral.open(info, granted.sealed_key),
             operator_key_token=granted.operator_key_token,
-            begun=now,
+            started=now,
             expires=granted.expires,
         )
 
@@ -137,7 +137,7 @@ class GrantedSession:
     expires: int
 
 
-def offer(
+def create_hello(
     key: OperatorKey,
     operator: OperatorId,
     domain: DomainId,
@@ -155,7 +155,7 @@ def offer(
         raise errors.NoDomain("the module has not joined a domain yet")
     if greeting.domain != domain:
         raise errors.WrongDomain("the module serves another domain")
-    stated = _PREFIX + _hellos.encode(
+    payload = _PREFIX + _HELLO_CODEC.encode(
         Hello(
             operator=operator,
             domain=domain,
@@ -167,24 +167,24 @@ def offer(
             issued=now,
         )
     )
-    hello = stated + key.sign_ed25519(Label.SESSION_HELLO, stated)
+    hello = payload + key.sign_ed25519(Label.SESSION_HELLO, payload)
     return SessionOffer(hello=hello, operator=operator, module=greeting.module, ephemeral=ephemeral)
 
 
-def admit(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId, bytes], now: int) -> VerifiedHello:
+def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId, bytes], now: int) -> VerifiedHello:
     """Verify a hello on the connection that began with this greeting.
 
     ``operators`` has the Ed25519 public keys of the domain's operators. Raises, in this order: FormatError,
     UnknownOperator, SignatureError, WrongDomain, WrongModule, WrongIncarnation, WrongConnection, and HelloRefused if
     the timestamp is too far off.
     """
-    stated, signature = _split(hello)
-    request = _hellos.decode(stated[len(_PREFIX) :])
+    payload, signature = _split_signature(hello)
+    request = _HELLO_CODEC.decode(payload[len(_PREFIX) :])
     operator = operators.get(request.operator)
     if operator is None:
         raise errors.UnknownOperator("the operator is not installed")
     # Stops anyone from getting an operator's session by substituting their own ephemeral key.
-    verify_ed25519(operator, Label.SESSION_HELLO, stated, signature)
+    verify_ed25519(operator, Label.SESSION_HELLO, payload, signature)
     # The next four checks stop the replay of a recorded hello on any other connection.
     if request.domain != greeting.domain:
         raise errors.WrongDomain("the hello is for another domain")
@@ -195,35 +195,37 @@ def admit(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId, bytes
     if request.connection_nonce != greeting.connection_nonce:
         raise errors.WrongConnection("the hello is for another connection")
     # Rejects a hello that was held back, and detects clocks that disagree too much for expiry times to work.
-    if abs(now - request.issued) > FRESHNESS:
+    if abs(now - request.issued) > MAX_CLOCK_SKEW_MS:
         raise errors.HelloRefused("the hello is stale or from the future: compare the clocks of both hosts")
     return VerifiedHello(operator=request.operator, hello=hello, ephemeral=request.ephemeral)
 
 
-def accept(admitted: VerifiedHello, grant: GrantedSession, module: ModuleId, identity: IdentityKey) -> bytes:
+def create_accept(
+    verified_hello: VerifiedHello, grant: GrantedSession, module: ModuleId, identity: IdentityKey
+) -> bytes:
     """Return the signed accept that grants a session; raises FormatError if the hello's public key is invalid."""
-    info = _sealing_info(admitted.hello, grant.operator_key_token, grant.expires)
-    stated = _PREFIX + _accepts.encode(
+    info = _build_sealing_info(verified_hello.hello, grant.operator_key_token, grant.expires)
+    payload = _PREFIX + _ACCEPT_CODEC.encode(
         Accept(
             module=module,
             operator_key_token=grant.operator_key_token,
-            sealed_key=seal_to(admitted.ephemeral, info, grant.session_key.view),
+            sealed_key=seal_to(verified_hello.ephemeral, info, grant.session_key.view),
             expires=grant.expires,
         )
     )
-    return stated + identity.sign_ed25519(Label.SESSION_ACCEPT, _transcript(admitted.hello, stated))
+    return payload + identity.sign_ed25519(Label.SESSION_ACCEPT, _hash_transcript(verified_hello.hello, payload))
 
 
-def _split(signed: bytes) -> tuple[bytes, bytes]:
-    stated, signature = signed[:-_SIGNATURE_SIZE], signed[-_SIGNATURE_SIZE:]
-    if stated[: len(_PREFIX)] != _PREFIX:
+def _split_signature(signed: bytes) -> tuple[bytes, bytes]:
+    payload, signature = signed[:-_SIGNATURE_SIZE], signed[-_SIGNATURE_SIZE:]
+    if payload[: len(_PREFIX)] != _PREFIX:
         raise errors.FormatError("not a handshake message of this version")
-    return stated, signature
+    return payload, signature
 
 
-def _transcript(hello: bytes, stated: bytes) -> bytes:
-    return labelled_digest(Label.SESSION_ACCEPT, hello, stated)
+def _hash_transcript(hello: bytes, payload: bytes) -> bytes:
+    return hash_with_label(Label.SESSION_ACCEPT, hello, payload)
 
 
-def _sealing_info(hello: bytes, operator_key_token: bytes, expires: int) -> bytes:
-    return labelled_digest(Label.SESSION_KEY, hello, operator_key_token, expires.to_bytes(8, "big"))
+def _build_sealing_info(hello: bytes, operator_key_token: bytes, expires: int) -> bytes:
+    return hash_with_label(Label.SESSION_KEY, hello, operator_key_token, expires.to_bytes(8, "big"))

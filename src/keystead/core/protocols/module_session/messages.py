@@ -17,22 +17,22 @@ from keystead.core.domain.state import SlotKind
 from keystead.core.keys.record import Change, KeyRecord
 from keystead.core.ports import Buffer
 from keystead.core.protocols.key_store_requests import KeyBinding
-from keystead.errors import REFUSALS, FormatError, Refusal
+from keystead.errors import REFUSALS_BY_NUMBER, FormatError, Refusal
 from keystead.identifiers import Region
 
-CONTROL: Final = 1
+CONTROL_KIND: Final = 1
 """The first byte of a control message."""
-FRAME: Final = 2
+FRAME_KIND: Final = 2
 """The first byte of an encrypted frame."""
-VERSION: Final = 1
+PROTOCOL_VERSION: Final = 1
 """The second byte of control messages and frames."""
-_PREFIX: Final = bytes((CONTROL, VERSION))
-GREETING_CALL: Final = 0
+_PREFIX: Final = bytes((CONTROL_KIND, PROTOCOL_VERSION))
+UNSOLICITED_CALL_NUMBER: Final = 0
 """The call number of replies that follow no call: the greeting, and the rejection of a frame."""
 NONCE_SIZE: Final = 16
 """Size of each side's random contribution to a connection, and of a module's incarnation."""
 
-MOST_HEADS: Final = 256
+MAX_RECORDS_PER_MESSAGE: Final = 256
 """Maximum number of metadata records in a message."""
 
 CallNumber = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
@@ -135,7 +135,7 @@ class SignReceipt(msgspec.Struct, frozen=True, array_like=True, tag=12):
 class AttestDue(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """Queries which keys are due for deletion or expiry by the module's clock. Response: ExpiryStatementsResponse."""
 
-    heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MOST_HEADS)]
+    heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
     """The sealed metadata records."""
 
 
@@ -152,7 +152,7 @@ class EndDue(msgspec.Struct, frozen=True, array_like=True, tag=14):
 class RotateDue(msgspec.Struct, frozen=True, array_like=True, tag=15):
     """Requests new versions for the keys that are due for rotation. Response: ScheduledRotationResponse."""
 
-    heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MOST_HEADS)]
+    heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
     """The sealed metadata records."""
 
 
@@ -197,7 +197,7 @@ class ReadForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22)
 class FindPendingReplication(msgspec.Struct, frozen=True, array_like=True, tag=30):
     """Queries which of these multi-Region keys have unsent changes. Response: PendingReplicationResponse."""
 
-    heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MOST_HEADS)]
+    heads: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
     """The sealed metadata records."""
 
 
@@ -219,7 +219,7 @@ class ApplyReplication(msgspec.Struct, frozen=True, array_like=True, tag=32):
 class ReportBoundKeys(msgspec.Struct, frozen=True, array_like=True, tag=40):
     """Queries the status of keys that are bound to keys in custom key stores. Response: BoundKeysReport."""
 
-    keys: Annotated[tuple[tuple[KeyBinding, bytes], ...], msgspec.Meta(max_length=MOST_HEADS)]
+    keys: Annotated[tuple[tuple[KeyBinding, bytes], ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
     """Each binding with the key's sealed metadata record, which is empty if there is none."""
 
 
@@ -280,25 +280,25 @@ class PublicIdentity(msgspec.Struct, frozen=True, array_like=True, tag=2):
     fingerprint: str
 
 
-class Signed(msgspec.Struct, frozen=True, array_like=True, tag=3):
+class GenesisSignatureResponse(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """The module's signature over the genesis."""
 
     signature: bytes
 
 
-class Proposed(msgspec.Struct, frozen=True, array_like=True, tag=4):
+class TokenResponse(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """The requested domain token."""
 
     token: bytes
 
 
-class Promised(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class PromiseResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The module's signed promise, which is durable."""
 
     promise: bytes
 
 
-class Ingested(msgspec.Struct, frozen=True, array_like=True, tag=6):
+class InstallationResponse(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The installed domain token."""
 
     version: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
@@ -307,78 +307,78 @@ class Ingested(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """The module's signed statement that it installed the token."""
 
 
-class Negotiated(msgspec.Struct, frozen=True, array_like=True, tag=7):
+class SessionResponse(msgspec.Struct, frozen=True, array_like=True, tag=7):
     """The module's signed accept message, for ``SessionOffer.verify_accept``."""
 
     accept: bytes
 
 
-class Attached(msgspec.Struct, frozen=True, array_like=True, tag=8):
+class AttachResponse(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """The session is attached. The module accepts frames until it expires."""
 
     expires: encoding.Milliseconds
 
 
-class Refused(msgspec.Struct, frozen=True, array_like=True, tag=9):
+class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """The request was rejected, and nothing has changed. ``number`` identifies the Refusal."""
 
     number: int
     detail: str
 
-    def error(self) -> Refusal:
+    def to_exception(self) -> Refusal:
         """Return the refusal as an exception."""
-        return REFUSALS.get(self.number, Refusal)(self.detail)
+        return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
 
 
-class Offered(msgspec.Struct, frozen=True, array_like=True, tag=10):
+class OfferResponse(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """The module's signed offer. The private key is durable."""
 
     offer: bytes
 
 
-class Released(msgspec.Struct, frozen=True, array_like=True, tag=11):
+class ReleaseResponse(msgspec.Struct, frozen=True, array_like=True, tag=11):
     """The module's signed release, which is durable."""
 
     release: bytes
 
 
-class Attested(msgspec.Struct, frozen=True, array_like=True, tag=12):
+class DestructionResponse(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """The module's signed statement that its previous sealing keys are destroyed."""
 
     attestation: bytes
 
 
-class ReceiptSigned(msgspec.Struct, frozen=True, array_like=True, tag=13):
+class ReceiptResponse(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """The body of the receipt according to this module, and the module's signature."""
 
     body: bytes
     signature: bytes
 
 
-class DueAttested(msgspec.Struct, frozen=True, array_like=True, tag=14):
+class ExpiryStatementsResponse(msgspec.Struct, frozen=True, array_like=True, tag=14):
     """Signed statements in the order of the keys; empty for those that are not due or do not decrypt."""
 
     statements: tuple[bytes, ...]
 
 
-class DueEnded(msgspec.Struct, frozen=True, array_like=True, tag=15):
+class ScheduledDeletionResponse(msgspec.Struct, frozen=True, array_like=True, tag=15):
     """The change to store, which ends the key or removes its expired material."""
 
     change: Change
 
 
-class DueRotated(msgspec.Struct, frozen=True, array_like=True, tag=16):
+class ScheduledRotationResponse(msgspec.Struct, frozen=True, array_like=True, tag=16):
     """Changes to write, in the order of the keys; None for those that are not due or do not decrypt."""
 
     changes: tuple[Change | None, ...]
 
 
-class Alarm(msgspec.Struct, frozen=True, array_like=True, tag=17):
+class TamperAlarmResponse(msgspec.Struct, frozen=True, array_like=True, tag=17):
     """How many requests the module has rejected because their records were tampered with."""
 
     module: encoding.ModuleIdField
     incarnation: encoding.Bytes16
-    altered: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
+    tampered_record_count: Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
     """The number of such requests since the module started."""
     reason: str
     """The reason for the most recent rejection; empty if there was none."""
@@ -413,13 +413,13 @@ class ForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22):
     """
 
 
-class PendingReplicationFound(msgspec.Struct, frozen=True, array_like=True, tag=30):
+class PendingReplicationResponse(msgspec.Struct, frozen=True, array_like=True, tag=30):
     """Whether each key has unsent changes, in order; False for those that do not decrypt."""
 
     found: tuple[bool, ...]
 
 
-class ReplicationWritten(msgspec.Struct, frozen=True, array_like=True, tag=31):
+class WriteReplicationResponse(msgspec.Struct, frozen=True, array_like=True, tag=31):
     """Either a change to store first, or the replication messages to send."""
 
     change: Change | None = None
@@ -427,7 +427,7 @@ class ReplicationWritten(msgspec.Struct, frozen=True, array_like=True, tag=31):
     """By receiving region."""
 
 
-class ReplicationApplied(msgspec.Struct, frozen=True, array_like=True, tag=32):
+class ApplyReplicationResponse(msgspec.Struct, frozen=True, array_like=True, tag=32):
     """The change to write, and a reply to the sender's region if it expects one."""
 
     change: Change | None
@@ -441,7 +441,7 @@ class BoundKeysReport(msgspec.Struct, frozen=True, array_like=True, tag=40):
     """A signed key store request with the task ``reconcile`` (``core.protocols.key_store_requests``)."""
 
 
-class DamageFound(msgspec.Struct, frozen=True, array_like=True, tag=50):
+class FindDamageResponse(msgspec.Struct, frozen=True, array_like=True, tag=50):
     """The parts of a key's record that do not decrypt."""
 
     key: str | None
@@ -450,7 +450,7 @@ class DamageFound(msgspec.Struct, frozen=True, array_like=True, tag=50):
     """Versions whose token is missing or does not decrypt."""
 
 
-class DamageDiscarded(msgspec.Struct, frozen=True, array_like=True, tag=51):
+class DiscardDamageResponse(msgspec.Struct, frozen=True, array_like=True, tag=51):
     """The change that repairs a key's record."""
 
     change: Change | None
@@ -459,7 +459,7 @@ class DamageDiscarded(msgspec.Struct, frozen=True, array_like=True, tag=51):
     """Whether the metadata record does not decrypt, so that nothing can be repaired."""
 
 
-class ReadableLevel(msgspec.Struct, frozen=True, array_like=True, tag=60):
+class FormatLevelResponse(msgspec.Struct, frozen=True, array_like=True, tag=60):
     """The newest format levels that the module and its clients can read."""
 
     newest: Level
@@ -497,34 +497,34 @@ Request: TypeAlias = (
     | Negotiate
     | Attach
 )
-Answer: TypeAlias = (
+Response: TypeAlias = (
     Greeting
     | PublicIdentity
-    | Signed
-    | Proposed
-    | Promised
-    | Ingested
-    | Released
-    | Offered
-    | Attested
-    | ReceiptSigned
-    | DueAttested
-    | DueEnded
-    | DueRotated
-    | Alarm
+    | GenesisSignatureResponse
+    | TokenResponse
+    | PromiseResponse
+    | InstallationResponse
+    | ReleaseResponse
+    | OfferResponse
+    | DestructionResponse
+    | ReceiptResponse
+    | ExpiryStatementsResponse
+    | ScheduledDeletionResponse
+    | ScheduledRotationResponse
+    | TamperAlarmResponse
     | DiskSpace
     | ExportedRandomKey
     | ForwardedChanges
-    | PendingReplicationFound
-    | ReplicationWritten
-    | ReplicationApplied
+    | PendingReplicationResponse
+    | WriteReplicationResponse
+    | ApplyReplicationResponse
     | BoundKeysReport
-    | DamageFound
-    | DamageDiscarded
-    | ReadableLevel
-    | Negotiated
-    | Attached
-    | Refused
+    | FindDamageResponse
+    | DiscardDamageResponse
+    | FormatLevelResponse
+    | SessionResponse
+    | AttachResponse
+    | ErrorResponse
 )
 
 
@@ -539,58 +539,60 @@ class Reply(msgspec.Struct, frozen=True, array_like=True):
     """The response to the call with this number, or an unsolicited message."""
 
     number: CallNumber
-    answer: Answer
+    response: Response
 
 
-_calls: Final[encoding.StrictCodec[Call]] = encoding.StrictCodec(Call, "a call to a module")
-_replies: Final[encoding.StrictCodec[Reply]] = encoding.StrictCodec(Reply, "a reply of a module")
+_CALL_CODEC: Final[encoding.StrictCodec[Call]] = encoding.StrictCodec(Call, "a call to a module")
+_REPLY_CODEC: Final[encoding.StrictCodec[Reply]] = encoding.StrictCodec(Reply, "a reply of a module")
 
 
-def expected(kind: type[A], answer: Answer) -> A:
+def expect_response(kind: type[A], response: Response) -> A:
     """Return the response if it has this type; raises FormatError."""
-    if not isinstance(answer, kind):
-        raise FormatError(f"unexpected response from the module: expected {kind.__name__}, got {type(answer).__name__}")
-    return answer
+    if not isinstance(response, kind):
+        raise FormatError(
+            f"unexpected response from the module: expected {kind.__name__}, got {type(response).__name__}"
+        )
+    return response
 
 
-def refused(error: Refusal) -> Refused:
+def build_error_response(error: Refusal) -> ErrorResponse:
     """Return the response for a rejected request."""
-    return Refused(error.number, str(error))
+    return ErrorResponse(error.number, str(error))
 
 
-def signed_changes(incarnation: bytes, after: int, answer: ForwardedChanges) -> bytes:
+def encode_changes_for_signing(incarnation: bytes, after: int, response: ForwardedChanges) -> bytes:
     """Return the bytes that a module signs in its response to ReadForwardedChanges."""
-    return msgspec.msgpack.encode((incarnation, after, answer.last, answer.changes))
+    return msgspec.msgpack.encode((incarnation, after, response.last, response.changes))
 
 
 def encode_call(number: int, request: Request) -> bytes:
     """Encode a call as a control message."""
-    return _PREFIX + _calls.encode(Call(number, request))
+    return _PREFIX + _CALL_CODEC.encode(Call(number, request))
 
 
 def decode_call(message: Buffer) -> Call:
     """Decode the call in a control message; raises FormatError."""
-    return _calls.decode(_body(message))
+    return _CALL_CODEC.decode(_strip_prefix(message))
 
 
-def encode_reply(number: int, answer: Answer) -> bytes:
+def encode_reply(number: int, response: Response) -> bytes:
     """Encode a reply as a control message."""
-    return _PREFIX + _replies.encode(Reply(number, answer))
+    return _PREFIX + _REPLY_CODEC.encode(Reply(number, response))
 
 
 def decode_reply(message: Buffer) -> Reply:
     """Decode the reply in a control message; raises FormatError."""
-    return _replies.decode(_body(message))
+    return _REPLY_CODEC.decode(_strip_prefix(message))
 
 
-def kind_of(message: Buffer) -> int:
+def get_message_kind(message: Buffer) -> int:
     """Return CONTROL_KIND or FRAME_KIND; raises FormatError for an empty message or any other first byte."""
-    if len(message) == 0 or message[0] not in {CONTROL, FRAME}:
+    if len(message) == 0 or message[0] not in {CONTROL_KIND, FRAME_KIND}:
         raise FormatError("not a message of the module session protocol")
     return message[0]
 
 
-def _body(message: Buffer) -> Buffer:
+def _strip_prefix(message: Buffer) -> Buffer:
     if bytes(message[: len(_PREFIX)]) != _PREFIX:
         raise FormatError("not a control message of this version")
     return memoryview(message)[len(_PREFIX) :]

@@ -8,20 +8,20 @@ from typing import Final
 import msgspec
 
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.frame import FrameEnd, Route, operator_end
+from keystead.core.protocols.module_session.frame import FrameEnd, Route, create_operator_end
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import (
-    FRAME,
-    GREETING_CALL,
-    Answer,
+    FRAME_KIND,
+    UNSOLICITED_CALL_NUMBER,
     Attach,
-    Attached,
+    AttachResponse,
+    ErrorResponse,
     Greeting,
-    Refused,
     Request,
+    Response,
     decode_reply,
     encode_call,
-    kind_of,
+    get_message_kind,
 )
 from keystead.errors import FormatError, NotAttached
 
@@ -62,34 +62,34 @@ TRANSITIONS: Final[Mapping[tuple[OperatorState, OperatorEvent], OperatorState]] 
 """Any other transition violates the protocol: close the connection and open a new one."""
 
 
-class Greeted(msgspec.Struct, frozen=True):
+class GreetingEvent(msgspec.Struct, frozen=True):
     """The module sent its greeting. Calls are possible now."""
 
     greeting: Greeting
 
 
-class Answered(msgspec.Struct, frozen=True):
+class ReplyEvent(msgspec.Struct, frozen=True):
     """The response to the oldest pending call."""
 
-    answer: Answer
+    response: Response
 
 
-class FrameRefused(msgspec.Struct, frozen=True):
+class FrameRejectionEvent(msgspec.Struct, frozen=True):
     """The module has rejected a frame and is closing the connection.
 
     Like all control messages, this one is not authenticated, so it does not prove that a request failed.
     """
 
-    refusal: Refused
+    refusal: ErrorResponse
 
 
-class Responded(msgspec.Struct, frozen=True):
+class FrameResponseEvent(msgspec.Struct, frozen=True):
     """The response to the oldest pending frame."""
 
     content: bytearray
 
 
-ConnectionEvent = Greeted | Answered | FrameRefused | Responded
+ConnectionEvent = GreetingEvent | ReplyEvent | FrameRejectionEvent | FrameResponseEvent
 
 
 class OperatorEnd:
@@ -103,14 +103,14 @@ class OperatorEnd:
     def __init__(self) -> None:
         self.state = OperatorState.CONNECTING
         self.greeting: Greeting | None = None
-        self._calls: deque[tuple[int, Request]] = deque()
-        self._last_call = GREETING_CALL
+        self._pending_calls: deque[tuple[int, Request]] = deque()
+        self._last_call = UNSOLICITED_CALL_NUMBER
         self._frames: FrameEnd | None = None
 
-    def call(self, request: Request) -> bytes:
+    def encode_call(self, request: Request) -> bytes:
         """Return the message for a call. Responses arrive in the order of the calls."""
         self._last_call += 1
-        self._calls.append((self._last_call, request))
+        self._pending_calls.append((self._last_call, request))
         return encode_call(self._last_call, request)
 
     def attach(self, session: Session, client_nonce: bytes) -> bytes:
@@ -120,9 +120,9 @@ class OperatorEnd:
         """
         if self.greeting is None:
             raise FormatError("the module has not sent its greeting")
-        self._move(OperatorEvent.ATTACH)
-        self._frames = operator_end(session.key.view, Route.of(self.greeting, client_nonce))
-        return self.call(Attach(session.operator, session.operator_key_token, client_nonce))
+        self._transition(OperatorEvent.ATTACH)
+        self._frames = create_operator_end(session.key.view, Route.from_greeting(self.greeting, client_nonce))
+        return self.encode_call(Attach(session.operator, session.operator_key_token, client_nonce))
 
     def seal(self, content: Buffer) -> bytes:
         """Return the frame with this content; raises NotAttached, SessionExpired."""
@@ -132,35 +132,37 @@ class OperatorEnd:
 
     def receive(self, message: Buffer) -> ConnectionEvent:
         """Return the event for a message. A protocol violation raises a Refusal; the caller must then disconnect."""
-        if kind_of(message) == FRAME:
+        if get_message_kind(message) == FRAME_KIND:
             if self._frames is None or self.state is not OperatorState.ATTACHED:
                 raise NotAttached("a frame came before a session was attached")
-            return Responded(self._frames.receiver.open(message))
+            return FrameResponseEvent(self._frames.receiver.open(message))
         reply = decode_reply(message)
-        if reply.number == GREETING_CALL:
-            return self._uncalled(reply.answer)
-        if not self._calls or reply.number != self._calls[0][0]:
+        if reply.number == UNSOLICITED_CALL_NUMBER:
+            return self._handle_unsolicited(reply.response)
+        if not self._pending_calls or reply.number != self._pending_calls[0][0]:
             raise FormatError("the module's reply is out of order, or matches no pending call")
-        _, request = self._calls.popleft()
+        _, request = self._pending_calls.popleft()
         if isinstance(request, Attach):
-            self._move(OperatorEvent.ATTACHED if isinstance(reply.answer, Attached) else OperatorEvent.REFUSAL)
-        return Answered(reply.answer)
+            self._transition(
+                OperatorEvent.ATTACHED if isinstance(reply.response, AttachResponse) else OperatorEvent.REFUSAL
+            )
+        return ReplyEvent(reply.response)
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Close the connection and discard its keys."""
-        self._move(OperatorEvent.END)
+        self._transition(OperatorEvent.END)
         self._frames = None
 
-    def _uncalled(self, answer: Answer) -> ConnectionEvent:
-        if isinstance(answer, Refused):
-            return FrameRefused(answer)
-        if not isinstance(answer, Greeting):
+    def _handle_unsolicited(self, response: Response) -> ConnectionEvent:
+        if isinstance(response, ErrorResponse):
+            return FrameRejectionEvent(response)
+        if not isinstance(response, Greeting):
             raise FormatError("the module sent a reply without a call")
-        self._move(OperatorEvent.GREETING)
-        self.greeting = answer
-        return Greeted(answer)
+        self._transition(OperatorEvent.GREETING)
+        self.greeting = response
+        return GreetingEvent(response)
 
-    def _move(self, event: OperatorEvent) -> None:
+    def _transition(self, event: OperatorEvent) -> None:
         after = TRANSITIONS.get((self.state, event))
         if after is None:
             raise FormatError(f"unexpected {event.value} while the connection is {self.state.value}")

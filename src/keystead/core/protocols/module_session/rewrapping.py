@@ -10,29 +10,29 @@ import msgspec
 from keystead.core.encoding import Bytes16, StrictCodec
 from keystead.core.keys.record import KeyChange
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.work import after_kind
-from keystead.errors import REFUSALS, FormatError, Refusal
+from keystead.core.protocols.module_session.work import strip_kind
+from keystead.errors import REFUSALS_BY_NUMBER, FormatError, Refusal
 
-RESEAL: Final = 2
+REWRAP_KIND: Final = 2
 """The first byte of the content of a RewrapRequest or RewrapResponse."""
-USAGE: Final = 3
+USAGE_KIND: Final = 3
 """The first byte of a UsageResponse, and the only byte of the request for it."""
 MAX_RECORDS: Final = 256
 
 Count = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 
 
-class RestingKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class WrappedKeyRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The parts of a key that are sealed under domain keys."""
 
     head: bytes
     tokens: dict[int, bytes]
 
 
-class Rewrap(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class RewrapRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Requests the same records, sealed under the newest domain key."""
 
-    records: Annotated[tuple[RestingKey, ...], msgspec.Meta(max_length=MAX_RECORDS)]
+    records: Annotated[tuple[WrappedKeyRecord, ...], msgspec.Meta(max_length=MAX_RECORDS)]
 
 
 class RewrappedKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -42,23 +42,23 @@ class RewrappedKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The change to store; None if nothing changed or the record was rejected."""
     left_behind: bool = False
     """Whether tokens stay under the old domain key because the key is marked for shredding."""
-    refused: int = 0
+    refusal_number: int = 0
     """The number of the Refusal; 0 if there is none."""
 
-    def error(self) -> Refusal:
+    def to_exception(self) -> Refusal:
         """Return the module's refusal."""
-        return REFUSALS.get(self.refused, Refusal)("the module did not rewrap this record")
+        return REFUSALS_BY_NUMBER.get(self.refusal_number, Refusal)("the module did not rewrap this record")
 
 
-class Rewrapped(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class RewrapResponse(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """One outcome per record, in order."""
 
     outcomes: tuple[RewrappedKey, ...]
-    meanwhile: Count
+    customer_request_count: Count
     """The number of customers' requests since the previous rewrap frame."""
 
 
-class KeyUsage(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class DomainKeyUsage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A module's use of one domain key since its start."""
 
     domain_key: Bytes16
@@ -68,53 +68,53 @@ class KeyUsage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Number of refusals because the domain key is retired."""
 
 
-class Usages(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class UsageResponse(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The counters of every domain key that the module has used since it started."""
 
-    usages: tuple[KeyUsage, ...]
+    usages: tuple[DomainKeyUsage, ...]
 
 
-_rewrap: Final[StrictCodec[Rewrap]] = StrictCodec(Rewrap, "records to rewrap")
-_rewrapped: Final[StrictCodec[Rewrapped]] = StrictCodec(Rewrapped, "rewrapped records")
-_usages: Final[StrictCodec[Usages]] = StrictCodec(Usages, "usages")
+_REQUEST_CODEC: Final[StrictCodec[RewrapRequest]] = StrictCodec(RewrapRequest, "records to rewrap")
+_RESPONSE_CODEC: Final[StrictCodec[RewrapResponse]] = StrictCodec(RewrapResponse, "rewrapped records")
+_USAGE_CODEC: Final[StrictCodec[UsageResponse]] = StrictCodec(UsageResponse, "usages")
 
 
-def encode_rewrap(records: tuple[RestingKey, ...]) -> bytes:
+def encode_rewrap_request(records: tuple[WrappedKeyRecord, ...]) -> bytes:
     """Return the content of a request frame."""
-    return bytes((RESEAL,)) + _rewrap.encode(Rewrap(records))
+    return bytes((REWRAP_KIND,)) + _REQUEST_CODEC.encode(RewrapRequest(records))
 
 
-def decode_rewrap(content: Buffer) -> Rewrap:
+def decode_rewrap_request(content: Buffer) -> RewrapRequest:
     """Return the records in a request frame; raises FormatError, also above MAX_RECORDS."""
-    return _rewrap.decode(after_kind(RESEAL, content))
+    return _REQUEST_CODEC.decode(strip_kind(REWRAP_KIND, content))
 
 
-def encode_rewrapped(outcomes: tuple[RewrappedKey, ...], meanwhile: int) -> bytes:
+def encode_rewrap_response(outcomes: tuple[RewrappedKey, ...], customer_request_count: int) -> bytes:
     """Return the content of a response frame."""
-    return bytes((RESEAL,)) + _rewrapped.encode(Rewrapped(outcomes, meanwhile))
+    return bytes((REWRAP_KIND,)) + _RESPONSE_CODEC.encode(RewrapResponse(outcomes, customer_request_count))
 
 
-def decode_rewrapped(content: Buffer) -> Rewrapped:
+def decode_rewrap_response(content: Buffer) -> RewrapResponse:
     """Return the outcomes in a response frame; raises FormatError."""
-    return _rewrapped.decode(after_kind(RESEAL, content))
+    return _RESPONSE_CODEC.decode(strip_kind(REWRAP_KIND, content))
 
 
 def encode_usage_request() -> bytes:
     """Return the content of a request for usage counters."""
-    return bytes((USAGE,))
+    return bytes((USAGE_KIND,))
 
 
 def decode_usage_request(content: Buffer) -> None:
     """Raise FormatError unless this is a request for usage counters."""
-    if len(after_kind(USAGE, content)) > 0:
+    if len(strip_kind(USAGE_KIND, content)) > 0:
         raise FormatError("not a request for usage counters")
 
 
-def encode_usages(usages: tuple[KeyUsage, ...]) -> bytes:
+def encode_usage_response(usages: tuple[DomainKeyUsage, ...]) -> bytes:
     """Return the content of a response frame."""
-    return bytes((USAGE,)) + _usages.encode(Usages(usages))
+    return bytes((USAGE_KIND,)) + _USAGE_CODEC.encode(UsageResponse(usages))
 
 
-def decode_usages(content: Buffer) -> Usages:
+def decode_usage_response(content: Buffer) -> UsageResponse:
     """Return the usage counters in a response frame; raises FormatError."""
-    return _usages.decode(after_kind(USAGE, content))
+    return _USAGE_CODEC.decode(strip_kind(USAGE_KIND, content))

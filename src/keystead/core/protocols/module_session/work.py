@@ -21,28 +21,28 @@ if TYPE_CHECKING:
 else:
     Body = bytes  # decoding returns bytes; encoding accepts any buffer, so that a module can wipe the response
 
-WORK: Final = 1
+WORK_KIND: Final = 1
 """The first byte of the content of a RequestFrame or ResponseFrame."""
-MAX_ITEMS: Final = 64
+MAX_ITEMS_PER_FRAME: Final = 64
 MAX_KEY_STORE_REQUESTS: Final = 4
 """Maximum number of key store responses in one request. No operation needs more than two."""
-Answers: TypeAlias = Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_KEY_STORE_REQUESTS)]
-OUTDATED: Final = "Outdated"
+KeyStoreResponses: TypeAlias = Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_KEY_STORE_REQUESTS)]
+OUTDATED_CODE: Final = "Outdated"
 """The request's records were outdated: read them again and resubmit. Not an AWS error code."""
-UNFINISHED: Final = "Unfinished"
+UNFINISHED_CODE: Final = "Unfinished"
 """A batch is partly done, and the body has the results so far. Resubmit it with ``resume_batch``."""
-NOT_READY: Final = "NotReady"
+NOT_READY_CODE: Final = "NotReady"
 """The module is not ready for the request: resubmit it shortly. Not an AWS error code."""
-RETRIED_CODES: Final = frozenset((OUTDATED, NOT_READY))
+RETRIED_CODES: Final = frozenset((OUTDATED_CODE, NOT_READY_CODE))
 _encoder: Final = msgspec.msgpack.Encoder()
-_KIND: Final = bytes((WORK,))
-_COUNT: Final = 4
+_WORK_PREFIX: Final = bytes((WORK_KIND,))
+_PROGRESS_BYTES: Final = 4
 """Size of the encoded number of a batch's finished items."""
-_BEFORE_BODY: Final = 37
+_BODY_OFFSET: Final = 37
 """The number of bytes before the body in an encoded outcome that has no code and no message."""
 
 
-class Item(msgspec.Struct, frozen=True, gc=False):
+class WorkItem(msgspec.Struct, frozen=True, gc=False):
     """A customer's request, with everything that a module needs for it."""
 
     proof: bytes
@@ -52,7 +52,7 @@ class Item(msgspec.Struct, frozen=True, gc=False):
     """The encrypted records that the operation needs, in the order of its lookup."""
     names: tuple[str, ...] = ()
     """Alias names of a page, in the order of ``keys``."""
-    answers: Answers = ()
+    key_store_responses: KeyStoreResponses = ()
     """The responses of custom key stores to the requests in earlier outcomes of this item.
 
     A batch needs none, and carries the number of its finished items here instead.
@@ -73,17 +73,17 @@ class PackedItem(msgspec.Struct, frozen=True, array_like=True, gc=False):
     keys: tuple[int, ...]
     """Indexes of the records."""
     names: tuple[str, ...] = ()
-    answers: Answers = ()
+    key_store_responses: KeyStoreResponses = ()
     replication_message: bytes = b""
 
 
-class Work(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class RequestFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Content of a request frame."""
 
     vouchers: tuple[bytes, ...]
     """Operator key tokens of the authentication services that made the proofs."""
     records: tuple[KeyRecord, ...]
-    items: Annotated[tuple[PackedItem, ...], msgspec.Meta(max_length=MAX_ITEMS)]
+    items: Annotated[tuple[PackedItem, ...], msgspec.Meta(max_length=MAX_ITEMS_PER_FRAME)]
 
 
 class Outcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -104,123 +104,133 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A message for the other region, whose modules continue the request; empty if there is a response."""
 
 
-class Outcomes(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class ResponseFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The content of a response frame: one outcome per item, in order."""
 
     outcomes: tuple[Outcome, ...]
 
 
-_work: Final[StrictCodec[Work]] = StrictCodec(Work, "work")
-_outcomes: Final[StrictCodec[Outcomes]] = StrictCodec(Outcomes, "outcomes")
+_REQUEST_CODEC: Final[StrictCodec[RequestFrame]] = StrictCodec(RequestFrame, "work")
+_RESPONSE_CODEC: Final[StrictCodec[ResponseFrame]] = StrictCodec(ResponseFrame, "outcomes")
 
 
-def content_kind(content: Buffer) -> int:
+def get_content_kind(content: Buffer) -> int:
     """Return the kind of a frame's content; raises FormatError if it is empty."""
     if len(content) == 0:
         raise FormatError("a frame without content")
     return content[0]
 
 
-def after_kind(kind: int, content: Buffer) -> memoryview:
+def strip_kind(kind: int, content: Buffer) -> memoryview:
     """Return the content without its first byte; raises FormatError if it is of another kind."""
-    if content_kind(content) != kind:
+    if get_content_kind(content) != kind:
         raise FormatError("the content is of another kind")
     return memoryview(content)[1:]
 
 
-def pack_work(requests: Iterable[tuple[Item, bytes]], most: float = inf) -> Work:
+def pack_work(requests: Iterable[tuple[WorkItem, bytes]], max_bytes: float = inf) -> RequestFrame:
     """Return the content of a frame for these items, each given with the voucher of its proof.
 
     Packing stops before the size exceeds about ``max_bytes``, but includes at least one item.
     """
     vouchers: dict[bytes, int] = {}
     records: list[KeyRecord] = []
-    places: dict[tuple[object, ...], int] = {}
+    indexes: dict[tuple[object, ...], int] = {}
     items: list[PackedItem] = []
     for item, voucher in requests:
         before = len(records)
-        keys = tuple([_place(record, records, places) for record in item.keys])
-        most -= len(item.proof) + len(item.body)
+        keys = tuple([_intern_record(record, records, indexes) for record in item.keys])
+        max_bytes -= len(item.proof) + len(item.body)
         for record in records[before:]:
-            most -= len(record.head)
+            max_bytes -= len(record.head)
             for content in record.attachments.values():  # faster than sum()
-                most -= len(content)
-        if most < 0 and items:
+                max_bytes -= len(content)
+        if max_bytes < 0 and items:
             del records[before:]
             break
-        place = vouchers.setdefault(voucher, len(vouchers))
-        items.append(PackedItem(item.proof, place, item.body, keys, item.names, item.answers, item.replication_message))
-    return Work(tuple(vouchers), tuple(records), tuple(items))
+        voucher_index = vouchers.setdefault(voucher, len(vouchers))
+        items.append(
+            PackedItem(
+                item.proof,
+                voucher_index,
+                item.body,
+                keys,
+                item.names,
+                item.key_store_responses,
+                item.replication_message,
+            )
+        )
+    return RequestFrame(tuple(vouchers), tuple(records), tuple(items))
 
 
-def continued(batch: Item, done: int) -> Item:
+def resume_batch(batch: WorkItem, done: int) -> WorkItem:
     """Return the item that continues a batch after its first ``done`` items."""
-    return replace(batch, answers=(done.to_bytes(_COUNT, "big"),))
+    return replace(batch, key_store_responses=(done.to_bytes(_PROGRESS_BYTES, "big"),))
 
 
-def done_before(answers: Answers, items: int) -> int:
+def read_batch_progress(key_store_responses: KeyStoreResponses, items: int) -> int:
     """Return how many of a batch's items are finished; raises FormatError if none would be left."""
-    done = int.from_bytes(answers[0], "big") if answers else 0
-    if len(answers) > 1 or done >= items:
+    done = int.from_bytes(key_store_responses[0], "big") if key_store_responses else 0
+    if len(key_store_responses) > 1 or done >= items:
         raise FormatError("the batch is already finished, or its progress is malformed")
     return done
 
 
-def encode_work(work: Work) -> bytes:
+def encode_work(work: RequestFrame) -> bytes:
     """Return the content of a request frame."""
-    return _KIND + _work.encode(work)
+    return _WORK_PREFIX + _REQUEST_CODEC.encode(work)
 
 
-def decode_work(content: Buffer) -> Work:
+def decode_work(content: Buffer) -> RequestFrame:
     """Return the requests in a frame; raises FormatError, also if an index does not exist."""
-    work = _work.decode(after_kind(WORK, content))
+    work = _REQUEST_CODEC.decode(strip_kind(WORK_KIND, content))
     vouchers, records = range(len(work.vouchers)), range(len(work.records))
     for item in work.items:
         # The front end (T3) chooses these indexes. Reject negative ones too, which Python would accept.
-        if item.voucher not in vouchers or any(place not in records for place in item.keys):
+        if item.voucher not in vouchers or any(index not in records for index in item.keys):
             raise FormatError("a request refers to a voucher or record that is not in the frame")
     return work
 
 
-def encode_outcomes(outcomes: Outcomes) -> bytearray:
+def encode_outcomes(outcomes: ResponseFrame) -> bytearray:
     """Return the content of a response frame, in a buffer that the module wipes after encrypting it.
 
     Bodies in a ``bytearray`` are secret. The encoder leaves copies behind when it grows its buffer, so it is given
     zeros instead of these bodies. The zeros are overwritten afterwards.
     """
     if not any(type(outcome.body) is bytearray for outcome in outcomes.outcomes):
-        return bytearray(_KIND + _outcomes.encode(outcomes))
-    parts = [_encoder.encode(_blank(outcome)) for outcome in outcomes.outcomes]
-    content = bytearray(_KIND + _encoder.encode([list(map(msgspec.Raw, parts))]))
+        return bytearray(_WORK_PREFIX + _RESPONSE_CODEC.encode(outcomes))
+    parts = [_encoder.encode(_zero_secret_body(outcome)) for outcome in outcomes.outcomes]
+    content = bytearray(_WORK_PREFIX + _encoder.encode([list(map(msgspec.Raw, parts))]))
     end = len(content) - sum(map(len, parts))
     for outcome, part in zip(outcomes.outcomes, parts, strict=True):
-        body, place = outcome.body, end + _BEFORE_BODY + len(outcome.code)
+        body, offset = outcome.body, end + _BODY_OFFSET + len(outcome.code)
         end += len(part)
         if type(body) is bytearray:
-            place += len(_encoder.encode(bytes(len(body)))) - len(body)
-            content[place : place + len(body)] = body
+            offset += len(_encoder.encode(bytes(len(body)))) - len(body)
+            content[offset : offset + len(body)] = body
     return content
 
 
-def _blank(outcome: Outcome) -> Outcome:
+def _zero_secret_body(outcome: Outcome) -> Outcome:
     return replace(outcome, body=bytes(len(outcome.body))) if type(outcome.body) is bytearray else outcome
 
 
-def decode_outcomes(content: Buffer) -> Outcomes:
+def decode_outcomes(content: Buffer) -> ResponseFrame:
     """Return the outcomes that a response frame carries; raises FormatError."""
-    return _outcomes.decode(after_kind(WORK, content))
+    return _RESPONSE_CODEC.decode(strip_kind(WORK_KIND, content))
 
 
-def _place(record: KeyRecord, records: list[KeyRecord], places: dict[tuple[object, ...], int]) -> int:
+def _intern_record(record: KeyRecord, records: list[KeyRecord], indexes: dict[tuple[object, ...], int]) -> int:
     """Return the record's index in the frame, adding the record unless an equal one is already there.
 
     ``indexes`` has the first index for each metadata record with these tokens and attachments.
     """
     if records and records[-1] is record:  # many requests in a row use the same key
         return len(records) - 1
-    place = places.setdefault((record.head, *record.tokens, *record.attachments), len(records))
-    if place < len(records) and records[place] is not record and records[place] != record:
-        place = len(records)
-    if place == len(records):
+    index = indexes.setdefault((record.head, *record.tokens, *record.attachments), len(records))
+    if index < len(records) and records[index] is not record and records[index] != record:
+        index = len(records)
+    if index == len(records):
         records.append(record)
-    return place
+    return index

@@ -9,18 +9,18 @@ import msgspec
 from keystead.errors import ServiceError
 
 ALGORITHM: Final = "AWS4-HMAC-SHA256"
-ASYMMETRIC: Final = "AWS4-ECDSA-P256-SHA256"
+ASYMMETRIC_ALGORITHM: Final = "AWS4-ECDSA-P256-SHA256"
 """The algorithm of Signature Version 4A."""
-TERMINATOR: Final = "aws4_request"
-_SCOPE_PARTS: Final = 5
+SCOPE_TERMINATOR: Final = "aws4_request"
+_CREDENTIAL_PART_COUNT: Final = 5
 SIGNATURE_LENGTH: Final = 64
-_LONGEST_ASYMMETRIC: Final = 144
+_MAX_ASYMMETRIC_SIGNATURE_LENGTH: Final = 144
 """Hexadecimal digits in the longest DER-encoded ECDSA P-256 signature."""
-_DIGITS: Final = b"0123456789abcdef"
-_ACCESS_KEY: Final = re.compile(r"[A-Za-z0-9_]{16,128}")
-_HEADER_NAME: Final = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]+")
-_KEYS: Final = ("Credential", "Signature", "SignedHeaders")
-_CACHED: Final = 64
+_HEX_DIGITS: Final = b"0123456789abcdef"
+_ACCESS_KEY_ID_PATTERN: Final = re.compile(r"[A-Za-z0-9_]{16,128}")
+_HEADER_NAME_PATTERN: Final = re.compile(r"[a-z0-9!#$%&'*+.^_`|~-]+")
+_FIELD_NAMES: Final = ("Credential", "Signature", "SignedHeaders")
+_MAX_CACHE_ENTRIES: Final = 64
 """Limit on cached scopes and header lists. Clients repeat theirs; the limit is low because they can be long."""
 
 
@@ -39,16 +39,16 @@ class Authorization(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     @property
     def is_asymmetric(self) -> bool:
         """Whether the signature is of Version 4A, whose region comes from a separate header."""
-        return self.algorithm == ASYMMETRIC
+        return self.algorithm == ASYMMETRIC_ALGORITHM
 
     @property
     def scope(self) -> str:
         """The credential scope as it is signed."""
         region = "" if self.is_asymmetric else f"{self.region}/"
-        return f"{self.date}/{region}{self.service}/{TERMINATOR}"
+        return f"{self.date}/{region}{self.service}/{SCOPE_TERMINATOR}"
 
 
-def parse(header: str) -> tuple[Authorization, bytes]:
+def parse_authorization_header(header: str) -> tuple[Authorization, bytes]:
     """Return the claims and the signature of an Authorization header.
 
     The header of an asymmetric signature has no region.
@@ -57,19 +57,19 @@ def parse(header: str) -> tuple[Authorization, bytes]:
     has another terminator, UnrecognizedClientException if the access key id is malformed.
     """
     algorithm, _, rest = header.partition(" ")
-    if algorithm not in {ALGORITHM, ASYMMETRIC}:
-        raise _incomplete(f"Unsupported AWS 'algorithm': '{algorithm}'.")
-    fields = _fields(rest, header)
-    access_key_id, date, region, service = _scope(fields["Credential"], algorithm)
+    if algorithm not in {ALGORITHM, ASYMMETRIC_ALGORITHM}:
+        raise _incomplete_signature_error(f"Unsupported AWS 'algorithm': '{algorithm}'.")
+    fields = _parse_fields(rest, header)
+    access_key_id, date, region, service = _parse_credential(fields["Credential"], algorithm)
     signature = fields["Signature"].encode("latin-1")
     if not (is_signature(signature) if algorithm == ALGORITHM else _is_asymmetric_signature(signature)):
-        raise mismatch()
+        raise signature_mismatch_error()
     claims = Authorization(
         access_key_id=access_key_id,
         date=date,
         region=region,
         service=service,
-        signed_headers=signed_headers(fields["SignedHeaders"]),
+        signed_headers=parse_signed_headers(fields["SignedHeaders"]),
         algorithm=algorithm,
     )
     return claims, signature
@@ -77,16 +77,16 @@ def parse(header: str) -> tuple[Authorization, bytes]:
 
 def is_signature(text: bytes) -> bool:
     """Whether the bytes have the format of a Version 4 signature."""
-    return len(text) == SIGNATURE_LENGTH and not text.translate(None, _DIGITS)
+    return len(text) == SIGNATURE_LENGTH and not text.translate(None, _HEX_DIGITS)
 
 
 def _is_asymmetric_signature(text: bytes) -> bool:
     """Whether the bytes have the format of a Version 4A signature, and not the length of a Version 4 one."""
-    fits = SIGNATURE_LENGTH < len(text) <= _LONGEST_ASYMMETRIC and len(text) % 2 == 0
-    return fits and not text.translate(None, _DIGITS)
+    fits = SIGNATURE_LENGTH < len(text) <= _MAX_ASYMMETRIC_SIGNATURE_LENGTH and len(text) % 2 == 0
+    return fits and not text.translate(None, _HEX_DIGITS)
 
 
-def mismatch() -> ServiceError:
+def signature_mismatch_error() -> ServiceError:
     """Return the error for a wrong signature."""
     return ServiceError(
         "InvalidSignatureException",
@@ -95,62 +95,66 @@ def mismatch() -> ServiceError:
     )
 
 
-def unrecognized() -> ServiceError:
+def unrecognized_client_error() -> ServiceError:
     """Return the error for an unknown access key or session token."""
     return ServiceError("UnrecognizedClientException", "The security token included in the request is invalid.")
 
 
-def _incomplete(message: str) -> ServiceError:
+def _incomplete_signature_error(message: str) -> ServiceError:
     return ServiceError("IncompleteSignatureException", message)
 
 
-def _fields(text: str, header: str) -> dict[str, str]:
+def _parse_fields(text: str, header: str) -> dict[str, str]:
     fields: dict[str, str] = {}
     for part in text.split(","):
         key, equals, value = part.strip(" ").partition("=")
         if not equals:
-            raise _incomplete(
+            raise _incomplete_signature_error(
                 f"'{key}' not a valid key=value pair (missing equal-sign) in Authorization header: '{header}'."
             )
-        if key in fields or key not in _KEYS:
-            raise _incomplete(f"Authorization header has an unexpected '{key}' parameter. Authorization={header}")
+        if key in fields or key not in _FIELD_NAMES:
+            raise _incomplete_signature_error(
+                f"Authorization header has an unexpected '{key}' parameter. Authorization={header}"
+            )
         fields[key] = value
-    missing = [key for key in _KEYS if not fields.get(key)]
+    missing = [key for key in _FIELD_NAMES if not fields.get(key)]
     if missing:
         needs = " ".join(f"Authorization header requires '{key}' parameter." for key in missing)
-        raise _incomplete(f"{needs} Authorization={header}")
+        raise _incomplete_signature_error(f"{needs} Authorization={header}")
     return fields
 
 
-@lru_cache(_CACHED)
-def _scope(credential: str, algorithm: str) -> tuple[str, str, str, str]:
+@lru_cache(_MAX_CACHE_ENTRIES)
+def _parse_credential(credential: str, algorithm: str) -> tuple[str, str, str, str]:
     parts = credential.split("/")
     expected, form = (
-        (_SCOPE_PARTS, "keyid/date/region/service/term")
+        (_CREDENTIAL_PART_COUNT, "keyid/date/region/service/term")
         if algorithm == ALGORITHM
-        else (_SCOPE_PARTS - 1, "keyid/date/service/term")
+        else (_CREDENTIAL_PART_COUNT - 1, "keyid/date/service/term")
     )
     if len(parts) != expected:
-        raise _incomplete(
+        raise _incomplete_signature_error(
             f"Credential must have exactly {expected} slash-delimited elements, e.g. {form}, got '{credential}'"
         )
-    if algorithm == ASYMMETRIC:
+    if algorithm == ASYMMETRIC_ALGORITHM:
         parts.insert(2, "")
     access_key_id, date, region, service, terminator = parts
-    if terminator != TERMINATOR:
+    if terminator != SCOPE_TERMINATOR:
         raise ServiceError(
             "InvalidSignatureException",
-            f"Credential should be scoped with a valid terminator: '{TERMINATOR}', not '{terminator}'.",
+            f"Credential should be scoped with a valid terminator: '{SCOPE_TERMINATOR}', not '{terminator}'.",
         )
-    if _ACCESS_KEY.fullmatch(access_key_id) is None:
-        raise unrecognized()
+    if _ACCESS_KEY_ID_PATTERN.fullmatch(access_key_id) is None:
+        raise unrecognized_client_error()
     return access_key_id, date, region, service
 
 
-@lru_cache(_CACHED)
-def signed_headers(text: str) -> tuple[str, ...]:
+@lru_cache(_MAX_CACHE_ENTRIES)
+def parse_signed_headers(text: str) -> tuple[str, ...]:
     """Return the names in a list of signed headers; raises ServiceError IncompleteSignatureException."""
     names = tuple(text.split(";"))
-    if any(_HEADER_NAME.fullmatch(name) is None for name in names) or list(names) != sorted(set(names)):
-        raise _incomplete("'SignedHeaders' must list lower-case header names, sorted and without duplicates.")
+    if any(_HEADER_NAME_PATTERN.fullmatch(name) is None for name in names) or list(names) != sorted(set(names)):
+        raise _incomplete_signature_error(
+            "'SignedHeaders' must list lower-case header names, sorted and without duplicates."
+        )
     return names

@@ -12,12 +12,17 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from keystead.core.encoding import Bytes32
-from keystead.core.protocols.sigv4.authorization import ALGORITHM, TERMINATOR, Authorization, mismatch
+from keystead.core.protocols.sigv4.authorization import (
+    ALGORITHM,
+    SCOPE_TERMINATOR,
+    Authorization,
+    signature_mismatch_error,
+)
 from keystead.errors import ServiceError
 from keystead.primitives.digest import Mac, sha256
 
-Values: TypeAlias = tuple[bytes, ...]
-READ: Final = (
+HeaderValues: TypeAlias = tuple[bytes, ...]
+EXTRACTED_HEADERS: Final = (
     "authorization",
     "x-amz-date",
     "date",
@@ -26,14 +31,16 @@ READ: Final = (
     "user-agent",
 )
 """The headers that ``verification.parse_signed_request`` reads, in the order in which it unpacks them."""
-_SINGLE: Final = frozenset({*READ, "host", "content-type", "x-amz-region-set"}) - {"user-agent"}
-_CACHED: Final = 256
+_UNREPEATABLE_HEADERS: Final = frozenset({*EXTRACTED_HEADERS, "host", "content-type", "x-amz-region-set"}) - {
+    "user-agent"
+}
+_MAX_CACHE_ENTRIES: Final = 256
 """Limit on cached lists of header names. Clients repeat theirs, and front ends bound their length."""
-_SPACE: Final = ord(" ")
+_SPACE_BYTE: Final = ord(" ")
 """An integer, because ``in`` is then five times as fast as with bytes."""
 
 
-def signed(
+def sign_post_request(
     path: str,
     headers: Mapping[str, str],
     body: bytes,
@@ -57,9 +64,9 @@ def signed(
         signed_headers=names,
     )
     values = tuple(headers[name].encode("latin-1") for name in names)
-    form = template_of(claim, path.encode(), b"", {name: place for place, name in enumerate(names)})
-    text = form.string_to_sign(timestamp.encode(), values, sha256(body))
-    signature = signing_key(secret_access_key.encode(), claim.date, region, service).tag(text).hex()
+    template = build_request_template(claim, path.encode(), b"", {name: index for index, name in enumerate(names)})
+    text = template.string_to_sign(timestamp.encode(), values, sha256(body))
+    signature = derive_signing_key(secret_access_key.encode(), claim.date, region, service).compute_tag(text).hex()
     credential = f"{access_key_id}/{claim.scope}"
     value = f"{ALGORITHM} Credential={credential}, SignedHeaders={';'.join(names)}, Signature={signature}"
     return {**headers, "authorization": value}
@@ -72,30 +79,30 @@ class SignedRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """As received, without the question mark."""
     names: bytes
     """Names of all headers as received, in lower case, joined by semicolons."""
-    values: Values
+    values: HeaderValues
     """The header values, in the order of ``names``."""
     body_digest: Bytes32
     """SHA-256 of the body as received."""
 
 
-class Headers(msgspec.Struct, frozen=True, gc=False):
+class HeaderLayout(msgspec.Struct, frozen=True, gc=False):
     """The positions of the headers, shared by all requests with the same header names in the same order."""
 
     names: tuple[str, ...]
     """As received."""
-    places: dict[str, int]
+    indexes: dict[str, int]
     """Index of each name in the result of ``merge_repeated``."""
-    read: Callable[[tuple[bytes | None, ...]], Any]
+    extract: Callable[[tuple[bytes | None, ...]], Any]
     """Picks ``EXTRACTED_HEADERS`` from the merged values. The caller appends a None, which missing headers map to."""
 
-    def each_once(self, values: Values) -> Values:
+    def merge_repeated(self, values: HeaderValues) -> HeaderValues:
         """Return one value per name, joining those of a repeated header with commas as the canonical request does.
 
         Raises ServiceError InvalidSignatureException unless there is one value for each received name.
         """
         if len(values) != len(self.names):
-            raise mismatch()
-        if len(values) == len(self.places):
+            raise signature_mismatch_error()
+        if len(values) == len(self.indexes):
             return values
         joined: dict[str, bytes] = {}
         for name, value in zip(self.names, values, strict=True):
@@ -103,20 +110,20 @@ class Headers(msgspec.Struct, frozen=True, gc=False):
         return tuple(joined.values())
 
 
-@lru_cache(_CACHED)
-def headers_of(names: bytes) -> Headers:
+@lru_cache(_MAX_CACHE_ENTRIES)
+def parse_header_layout(names: bytes) -> HeaderLayout:
     """Return the layout of the headers with these names.
 
     Raises ServiceError IncompleteSignatureException if a header that must be unambiguous is repeated: another parser
     could read a different value from the signed one.
     """
     received = tuple(names.decode("latin-1").split(";")) if names else ()
-    places: dict[str, int] = {}
+    indexes: dict[str, int] = {}
     for name in received:
-        if name in places and name in _SINGLE:
+        if name in indexes and name in _UNREPEATABLE_HEADERS:
             raise ServiceError("IncompleteSignatureException", f"Header '{name}' must not be repeated.")
-        places.setdefault(name, len(places))
-    return Headers(received, places, itemgetter(*[places.get(name, -1) for name in READ]))
+        indexes.setdefault(name, len(indexes))
+    return HeaderLayout(received, indexes, itemgetter(*[indexes.get(name, -1) for name in EXTRACTED_HEADERS]))
 
 
 class RequestTemplate(msgspec.Struct, frozen=True, gc=False):
@@ -127,53 +134,57 @@ class RequestTemplate(msgspec.Struct, frozen=True, gc=False):
     scope: bytes
     canonical: bytes
     """The canonical request with ``%b`` for the value of each signed header, and for the body digest."""
-    signed: Callable[[Values], Values]
+    select_signed: Callable[[HeaderValues], HeaderValues]
     """Returns the values of the signed headers."""
 
-    def string_to_sign(self, timestamp: bytes, values: Values, body_digest: bytes) -> bytes:
+    def string_to_sign(self, timestamp: bytes, values: HeaderValues, body_digest: bytes) -> bytes:
         """Return the string to sign."""
-        parts = (*self.signed(values), hexlify(body_digest))
+        parts = (*self.select_signed(values), hexlify(body_digest))
         canonical = self.canonical % parts
-        if _SPACE in canonical:
-            canonical = self.canonical % tuple([_trimmed(part) if _SPACE in part else part for part in parts])
+        if _SPACE_BYTE in canonical:
+            canonical = self.canonical % tuple(
+                [_collapse_spaces(part) if _SPACE_BYTE in part else part for part in parts]
+            )
         return b"\n".join((self.algorithm, timestamp, self.scope, hexlify(sha256(canonical))))
 
 
-def template_of(authorization: Authorization, path: bytes, query: bytes, places: Mapping[str, int]) -> RequestTemplate:
+def build_request_template(
+    authorization: Authorization, path: bytes, query: bytes, indexes: Mapping[str, int]
+) -> RequestTemplate:
     """Return the template of POST requests with these claims.
 
     ``indexes`` has the position of every signed header, of which there are at least two.
     """
-    names = [_literal(name.encode("ascii")) for name in authorization.signed_headers]
-    target = b"\n".join((b"POST", _canonical_path(path), _canonical_query(query)))
+    names = [_escape_percent(name.encode("ascii")) for name in authorization.signed_headers]
+    target = b"\n".join((b"POST", _canonicalize_path(path), _canonicalize_query(query)))
     headers = b"".join([name + b":%b\n" for name in names])
     return RequestTemplate(
         authorization=authorization,
         algorithm=authorization.algorithm.encode(),
         scope=authorization.scope.encode("latin-1"),
-        canonical=b"\n".join((_literal(target), headers, b";".join(names), b"%b")),
-        signed=itemgetter(*[places[name] for name in authorization.signed_headers]),
+        canonical=b"\n".join((_escape_percent(target), headers, b";".join(names), b"%b")),
+        select_signed=itemgetter(*[indexes[name] for name in authorization.signed_headers]),
     )
 
 
-def signing_key(secret_access_key: bytes, date: str, region: str, service: str) -> Mac:
+def derive_signing_key(secret_access_key: bytes, date: str, region: str, service: str) -> Mac:
     """Return the signing key of a day, region and service."""
     key = b"AWS4" + secret_access_key
-    for part in (date, region, service, TERMINATOR):
-        key = Mac(key).tag(part.encode("ascii"))
+    for part in (date, region, service, SCOPE_TERMINATOR):
+        key = Mac(key).compute_tag(part.encode("ascii"))
     return Mac(key)
 
 
-def _literal(text: bytes) -> bytes:
+def _escape_percent(text: bytes) -> bytes:
     return text.replace(b"%", b"%%")
 
 
-def _trimmed(value: bytes) -> bytes:
+def _collapse_spaces(value: bytes) -> bytes:
     """Return the value without outer spaces, and with single inner ones."""
     return b" ".join([part for part in value.split(b" ") if part])
 
 
-def _canonical_path(path: bytes) -> bytes:
+def _canonicalize_path(path: bytes) -> bytes:
     """Return the normalized path. It needs no escaping, and does not end with a slash."""
     segments: list[bytes] = []
     for segment in path.split(b"/"):
@@ -184,7 +195,7 @@ def _canonical_path(path: bytes) -> bytes:
     return b"/" + b"/".join(segments)
 
 
-def _canonical_query(query: bytes) -> bytes:
+def _canonicalize_query(query: bytes) -> bytes:
     if not query:
         return b""
     pairs = [pair.partition(b"=")[::2] for pair in query.split(b"&")]

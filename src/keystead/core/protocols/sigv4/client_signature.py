@@ -10,35 +10,41 @@ from typing import Annotated, Final
 import msgspec
 
 from keystead.core.encoding import StrictCodec
-from keystead.core.protocols.aws_json.model import action_of
-from keystead.core.protocols.sigv4.authorization import ASYMMETRIC, Authorization, signed_headers
-from keystead.core.protocols.sigv4.canonical import Values, template_of
-from keystead.core.protocols.sigv4.verification import KMS, REGION_SET, WINDOW, Claimed, moment_of
+from keystead.core.protocols.aws_json.model import get_operation_name
+from keystead.core.protocols.sigv4.authorization import ASYMMETRIC_ALGORITHM, Authorization, parse_signed_headers
+from keystead.core.protocols.sigv4.canonical import HeaderValues, build_request_template
+from keystead.core.protocols.sigv4.verification import (
+    KMS,
+    MAX_REQUEST_TIME_SKEW_MS,
+    REGION_SET_HEADER,
+    UnverifiedRequest,
+    parse_signing_time,
+)
 from keystead.errors import FormatError, ProofExpired, ServiceError, SignatureError, WrongSignature
 from keystead.primitives import client_keys
 from keystead.primitives.digest import sha256
 
-_DAY: Final = 8
+_DATE_LENGTH: Final = 8
 """Characters of the date at the start of a timestamp."""
-_ID: Final = 16
-_CONTROL: Final = re.compile(rb"[\x00-\x1f\x7f]")
-_NEEDED: Final = frozenset(("host", "x-amz-date", REGION_SET, "x-amz-target"))
+_REQUEST_ID_BYTES: Final = 16
+_CONTROL_CHARACTERS: Final = re.compile(rb"[\x00-\x1f\x7f]")
+_REQUIRED_HEADERS: Final = frozenset(("host", "x-amz-date", REGION_SET_HEADER, "x-amz-target"))
 
 
 class ClientSignature(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An unverified Version 4A signature, with everything that it covers except the body."""
 
-    public: Annotated[bytes, msgspec.Meta(max_length=client_keys.SIZE)]
+    public: Annotated[bytes, msgspec.Meta(max_length=client_keys.PUBLIC_KEY_BYTES)]
     """The client's public key."""
     signature: Annotated[bytes, msgspec.Meta(max_length=72)]
     """In DER."""
     names: str
     """Names of the signed headers in lower case, sorted, joined by semicolons."""
-    values: Values
+    values: HeaderValues
     """The values of the signed headers, in the order of ``names``."""
 
 
-CODEC: Final[StrictCodec[ClientSignature]] = StrictCodec(ClientSignature, "the signature of a client")
+CLIENT_SIGNATURE_CODEC: Final[StrictCodec[ClientSignature]] = StrictCodec(ClientSignature, "the signature of a client")
 
 
 class VerifiedSignature(msgspec.Struct, frozen=True, gc=False):
@@ -56,26 +62,26 @@ class VerifiedSignature(msgspec.Struct, frozen=True, gc=False):
     """The ``X-Amz-Date`` of the request in milliseconds: a whole second, by the client's clock."""
 
 
-def signature_of(claim: Claimed, public: bytes) -> ClientSignature:
+def extract_client_signature(claim: UnverifiedRequest, public: bytes) -> ClientSignature:
     """Return the signature of a request whose access key has this public key."""
     template = claim.template
     names = ";".join(template.authorization.signed_headers)
-    return ClientSignature(public, bytes.fromhex(claim.signature.decode()), names, template.signed(claim.values))
+    return ClientSignature(public, bytes.fromhex(claim.signature.decode()), names, template.select_signed(claim.values))
 
 
-def verified(signature: ClientSignature, body_digest: bytes, now: int) -> VerifiedSignature:
+def verify_client_signature(signature: ClientSignature, body_digest: bytes, now: int) -> VerifiedSignature:
     """Verify a client's signature over a request with this body; ``now`` is in milliseconds.
 
     Raises FormatError, ProofExpired, WrongSignature.
     """
-    headers = _headers(signature)
+    headers = _parse_signed_values(signature)
     timestamp = headers["x-amz-date"]
-    date, region = timestamp[:_DAY].decode("latin-1"), headers[REGION_SET].decode("latin-1")
+    date, region = timestamp[:_DATE_LENGTH].decode("latin-1"), headers[REGION_SET_HEADER].decode("latin-1")
     try:
-        signed = moment_of(timestamp, date)
+        signed = parse_signing_time(timestamp, date)
     except ServiceError:
         raise FormatError("the client signature has an invalid timestamp") from None
-    if not -WINDOW <= now - signed <= WINDOW:
+    if not -MAX_REQUEST_TIME_SKEW_MS <= now - signed <= MAX_REQUEST_TIME_SKEW_MS:
         raise ProofExpired("the client signed the request too long ago, or in the future")
     claims = Authorization(
         access_key_id="",  # not signed: the public key identifies the signer
@@ -83,9 +89,9 @@ def verified(signature: ClientSignature, body_digest: bytes, now: int) -> Verifi
         region=region,
         service=KMS,
         signed_headers=tuple(headers),
-        algorithm=ASYMMETRIC,
+        algorithm=ASYMMETRIC_ALGORITHM,
     )
-    template = template_of(claims, b"/", b"", {name: place for place, name in enumerate(headers)})
+    template = build_request_template(claims, b"/", b"", {name: index for index, name in enumerate(headers)})
     text = template.string_to_sign(timestamp, signature.values, body_digest)
     try:
         client_keys.verify(signature.public, text, signature.signature)
@@ -93,22 +99,22 @@ def verified(signature: ClientSignature, body_digest: bytes, now: int) -> Verifi
         raise WrongSignature(str(error)) from None
     return VerifiedSignature(
         signer=sha256(signature.public),
-        id=sha256(text)[:_ID],
-        action=action_of(headers["x-amz-target"].decode("latin-1")),
+        id=sha256(text)[:_REQUEST_ID_BYTES],
+        action=get_operation_name(headers["x-amz-target"].decode("latin-1")),
         region=region,
-        expires=signed + 2 * WINDOW,  # the clocks of serving hosts may differ by one window
+        expires=signed + 2 * MAX_REQUEST_TIME_SKEW_MS,  # the clocks of serving hosts may differ by one window
         signed_at=signed,
     )
 
 
-def _headers(signature: ClientSignature) -> dict[str, bytes]:
+def _parse_signed_values(signature: ClientSignature) -> dict[str, bytes]:
     """Return the signed headers; raises FormatError unless they can be parsed in exactly one way."""
     try:
-        names = signed_headers(signature.names)
+        names = parse_signed_headers(signature.names)
     except ServiceError:
         raise FormatError("the client signature has malformed header names") from None
-    if len(names) != len(signature.values) or not _NEEDED.issubset(names):
+    if len(names) != len(signature.values) or not _REQUIRED_HEADERS.issubset(names):
         raise FormatError("the client signature does not cover all required headers")
-    if any(map(_CONTROL.search, signature.values)):  # a line break would let one header pass for two
+    if any(map(_CONTROL_CHARACTERS.search, signature.values)):  # a line break would let one header pass for two
         raise FormatError("a header in the client signature contains control characters")
     return dict(zip(names, signature.values, strict=True))

@@ -10,7 +10,7 @@ from keystead.core.ports import Clock, Disk
 from keystead.errors import FormatError, KeysteadError
 from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.shipper import Shipper
-from keystead.services.coordinator.continuous_backup.state_files import BackupSettings, Progress
+from keystead.services.coordinator.continuous_backup.state_files import BackupProgress, BackupSettings
 from keystead.services.coordinator.installation.coordinator import Reporter
 
 SHIP_INTERVAL_SECONDS: Final = 5.0
@@ -48,20 +48,20 @@ class ContinuousBackup:
     async def run(self) -> None:
         """Follow the settings until cancelled."""
         while True:
-            settings = self._read(state_files.SETTINGS)
+            settings = self._read(state_files.SETTINGS_FILE)
             self._is_enabled, self._complete_at_start = settings is not None, self._read_complete_at()
             self._shipper, self._is_failing = None, False
             # A task of its own, so that new settings also replace a shipper whose target hangs.
             shipping = None if settings is None else asyncio.create_task(self._ship_forever(settings))
             try:
-                await self._wait_for_change(state_files.SETTINGS, settings)
+                await self._wait_for_change(state_files.SETTINGS_FILE, settings)
             finally:
                 if shipping is not None:
                     shipping.cancel()
 
     async def _ship_forever(self, settings: bytes) -> None:
         while True:
-            last_full_backup = self._read(state_files.LAST_FULL_BACKUP)
+            last_full_backup = self._read(state_files.LAST_FULL_BACKUP_FILE)
             try:
                 has_backlog = not await self._ship_once(settings)
             except Exception as error:  # noqa: BLE001 - whatever a target provokes, the next round must still run
@@ -72,11 +72,11 @@ class ContinuousBackup:
                 self._is_failing = False
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_INTERVAL_SECONDS if has_backlog else SHIP_INTERVAL_SECONDS):
-                    await self._wait_for_change(state_files.LAST_FULL_BACKUP, last_full_backup)
+                    await self._wait_for_change(state_files.LAST_FULL_BACKUP_FILE, last_full_backup)
 
     async def _ship_once(self, settings: bytes) -> bool:
         if self._shipper is None:
-            decoded = state_files.decode_state_file(state_files.SETTINGS, settings, BackupSettings)
+            decoded = state_files.decode_state_file(state_files.SETTINGS_FILE, settings, BackupSettings)
             self._shipper = await self._build_shipper(decoded)
         try:
             return await self._shipper.ship()
@@ -89,9 +89,9 @@ class ContinuousBackup:
 
     def _read_complete_at(self) -> int:
         """Return when the target was last up to date, so that a restart does not hide the backup's lag."""
-        content = self._read(state_files.PROGRESS) or b""
+        content = self._read(state_files.PROGRESS_FILE) or b""
         try:
-            return state_files.decode_state_file(state_files.PROGRESS, content, Progress).complete_at
+            return state_files.decode_state_file(state_files.PROGRESS_FILE, content, BackupProgress).complete_at
         except FormatError:
             return self._clock.now()
 

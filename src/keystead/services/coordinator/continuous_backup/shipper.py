@@ -16,14 +16,14 @@ from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.errors import ChangesStopped, FormatError, KeysteadError
 from keystead.persistence.database import Database
-from keystead.persistence.domain_directory import INSTALLING
+from keystead.persistence.domain_directory import INSTALLING_FILE
 from keystead.persistence.journal import SqlJournal, contains
 from keystead.persistence.lost_changes import Verdict, check_evidence, summarize_losses
 from keystead.persistence.sealed_file import parse_header
-from keystead.primitives.sealing import NONCE
+from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.host_files import HostFiles
-from keystead.services.coordinator.continuous_backup.state_files import BackupSettings, FullBackupRecord, Progress
+from keystead.services.coordinator.continuous_backup.state_files import BackupProgress, BackupSettings, FullBackupRecord
 from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment
 from keystead.services.coordinator.installation.coordinator import Reporter
 
@@ -61,8 +61,8 @@ class Shipper:
         self._report = context.report
         self._journal = SqlJournal(context.database)
         stream_id = derive_stream_id(settings.stream_key)
-        self._progress = Progress(stream_id, NO_SEGMENT, settings.written, settings.written)
-        stored = self._read_state_file(state_files.PROGRESS, Progress)
+        self._progress = BackupProgress(stream_id, NO_SEGMENT, settings.written, settings.written)
+        stored = self._read_state_file(state_files.PROGRESS_FILE, BackupProgress)
         if stored is not None and stored.stream_id == stream_id:
             self._progress = replace(stored, settings_written=settings.written)
         self.complete_at = self._progress.complete_at
@@ -107,7 +107,7 @@ class Shipper:
 
     async def check_full_backup(self) -> None:
         """Update ``needs_full_backup`` and ``was_rolled_back``; raises KeysteadError, OSError."""
-        record = self._read_state_file(state_files.LAST_FULL_BACKUP, FullBackupRecord)
+        record = self._read_state_file(state_files.LAST_FULL_BACKUP_FILE, FullBackupRecord)
         if record is not None and record.stream_id != self._progress.stream_id:
             record = None
         chain = None if self._last is None else self._last.segment.chain
@@ -117,7 +117,7 @@ class Shipper:
         self.needs_full_backup = record is None or self.was_rolled_back or not await self._can_continue(record, chain)
 
     async def _can_continue(self, record: FullBackupRecord, chain: Chain | None) -> bool:
-        if not record.has_current_keys(self._files.read_state(), await self._files.read_registers()):
+        if not record.has_current_keys(self._files.read_state(), await self._files.read_sealed_stores()):
             return False
         position = record.checkpoint.position
         if chain is not None and position < chain.base_position:
@@ -154,7 +154,7 @@ class Shipper:
         # A crash loses the progress of one segment at most. If more are unknown, the host's files are an old snapshot,
         # even if new changes have raised their generations since.
         is_snapshot = own.segment != NO_SEGMENT and segment.previous.number > own.segment.number
-        generations = own.generations if is_snapshot else _list_generations(await self._files.read_registers())
+        generations = own.generations if is_snapshot else _list_generations(await self._files.read_sealed_stores())
         has_newer_register = any(newest > generations.get(name, 0) for name, newest in segment.generations.items())
         return has_newer_register or segment.domain_version > self._files.read_state().version
 
@@ -203,7 +203,7 @@ class Shipper:
     async def _add_files(self, segment: Segment) -> Segment:
         """Add the changed files. Reading them after the entries ensures they have every domain key the entries use."""
         version, documents, is_complete = self._read_documents(segment.domain_version)
-        registers = self._select_changed(await self._files.read_registers()) if is_complete else {}
+        registers = self._select_changed(await self._files.read_sealed_stores()) if is_complete else {}
         return replace(
             segment,
             time=self._context.clock.now(),
@@ -241,7 +241,7 @@ class Shipper:
         # Read first: a later token may replace it only after it was published as installed.
         installing = self._files.read_installing()
         newest = self._files.read_state().version
-        documents = {} if installing is None else self._select_changed({INSTALLING: installing})
+        documents = {} if installing is None else self._select_changed({INSTALLING_FILE: installing})
         while version < newest and sum(map(len, documents.values())) < BATCH_BYTES:
             version += 1
             documents |= self._files.read_version(version)
@@ -257,18 +257,20 @@ class Shipper:
         return has_changes or abs(segment.time - self._last.segment.time) >= HEARTBEAT_INTERVAL_MS
 
     async def _write(self, segment: Segment) -> None:
-        nonce = self._context.randomness.token(NONCE)
+        nonce = self._context.randomness.token(NONCE_BYTES)
         self._last = await run_in_thread(self._store.write, self._next_number, segment, nonce)
         self._next_number += 1
         self._rollback_found = False  # the chain records it from now on
         self._shipped_files |= segment.registers
-        if segment.is_complete and INSTALLING in segment.documents:
-            self._shipped_files[INSTALLING] = segment.documents[INSTALLING]
+        if segment.is_complete and INSTALLING_FILE in segment.documents:
+            self._shipped_files[INSTALLING_FILE] = segment.documents[INSTALLING_FILE]
         complete_at = segment.time if segment.is_complete else self.complete_at
         self._progress = replace(
             self._progress, segment=self._last.link, complete_at=complete_at, generations=segment.generations
         )
-        await asyncio.to_thread(self._context.disk.write, state_files.PROGRESS, msgspec.json.encode(self._progress))
+        await asyncio.to_thread(
+            self._context.disk.write, state_files.PROGRESS_FILE, msgspec.json.encode(self._progress)
+        )
 
     def _read_state_file(self, name: str, kind: type[T]) -> T | None:
         """Return a file's content; None if it is missing or damaged, since shipping works without it."""
@@ -297,8 +299,8 @@ class _ChainEvidence:
             segment = stored.segment
 
 
-def _list_generations(registers: Mapping[str, bytes]) -> dict[str, int]:
-    return {name: parse_header(sealed).generation for name, sealed in registers.items()}
+def _list_generations(stores: Mapping[str, bytes]) -> dict[str, int]:
+    return {name: parse_header(sealed).generation for name, sealed in stores.items()}
 
 
 async def run_in_thread(function: Callable[..., T], *arguments: object) -> T:

@@ -15,11 +15,11 @@ from keystead.persistence.sealed_file import parse_header
 T = TypeVar("T")
 StreamKey: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=STREAM_KEY_BYTES, max_length=STREAM_KEY_BYTES)]
 
-SETTINGS: Final = "continuous-backup.settings"
-PROGRESS: Final = "continuous-backup.progress"
-LAST_FULL_BACKUP: Final = "continuous-backup.last-full"
-START: Final = "continuous-backup.start"
-HOST_ONLY_FILES: Final = frozenset({SETTINGS, PROGRESS, LAST_FULL_BACKUP})
+SETTINGS_FILE: Final = "continuous-backup.settings"
+PROGRESS_FILE: Final = "continuous-backup.progress"
+LAST_FULL_BACKUP_FILE: Final = "continuous-backup.last-full"
+RESTORE_START_FILE: Final = "continuous-backup.start"
+HOST_ONLY_FILES: Final = frozenset({SETTINGS_FILE, PROGRESS_FILE, LAST_FULL_BACKUP_FILE})
 """Left out of full backups, so that a restored copy never writes to the target of the original."""
 
 
@@ -50,7 +50,7 @@ class BackupSettings:
     """Directory to which each service copies its sealed store, in a subdirectory; None to read the originals."""
 
 
-class Progress(msgspec.Struct, frozen=True):
+class BackupProgress(msgspec.Struct, frozen=True):
     """The last segment that the target accepted."""
 
     stream_id: str
@@ -83,18 +83,18 @@ class FullBackupRecord(msgspec.Struct, frozen=True):
 
     def has_current_keys(self, state: DomainState, registers: Mapping[str, bytes]) -> bool:
         """Whether the files in the backup still work with this domain and these sealed stores."""
-        has_register_keys = list_register_keys(registers).items() <= self.register_keys.items()
-        return has_register_keys and self.domain_parts <= list_domain_parts(state)
+        has_register_keys = list_store_key_ids(registers).items() <= self.register_keys.items()
+        return has_register_keys and self.domain_parts <= list_domain_ids(state)
 
 
-def list_domain_parts(state: DomainState) -> frozenset[str]:
+def list_domain_ids(state: DomainState) -> frozenset[str]:
     """Return the ids of the domain keys, modules and operators: a full backup is outdated once one is removed."""
     domain_keys = {key.id.hex() for key in state.domain_keys}
     modules = {member.id.hex() for member in state.members}
     return frozenset(domain_keys | modules | {operator.id.hex() for operator in state.operators})
 
 
-def list_register_keys(registers: Mapping[str, bytes]) -> dict[str, bytes]:
+def list_store_key_ids(registers: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return the ID of the sealing key of each sealed store; raises FormatError."""
     return {name: parse_header(sealed).key_id for name, sealed in registers.items()}
 

@@ -35,32 +35,32 @@ class Target(Protocol):
 class DirectoryTarget:
     """A directory on another disk or on a network file system."""
 
-    def __init__(self, folder: Path, open_disk: Callable[[Path], Disk]) -> None:
+    def __init__(self, directory: Path, open_disk: Callable[[Path], Disk]) -> None:
         """The directory is never created here: if it is missing, its file system is probably not mounted."""
-        self._folder = folder
-        self._disk = open_disk(folder)
+        self._directory = directory
+        self._disk = open_disk(directory)
 
     def list_names(self, after: str) -> list[str]:
         """See ``Target``."""
-        return [path.name for path in self._folder.iterdir() if path.name > after]
+        return [path.name for path in self._directory.iterdir() if path.name > after]
 
     def exists(self, name: str) -> bool:
         """See ``Target``."""
-        self._folder.stat()
-        return os.path.lexists(self._folder / name)
+        self._directory.stat()
+        return os.path.lexists(self._directory / name)
 
     def read(self, name: str, max_bytes: int) -> bytes | None:
         """See ``Target``. Links and named pipes that somebody has put there do not count as files."""
-        if not self.exists(name) or not stat.S_ISREG((self._folder / name).lstat().st_mode):
+        if not self.exists(name) or not stat.S_ISREG((self._directory / name).lstat().st_mode):
             return None
         flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-        with os.fdopen(os.open(self._folder / name, flags), "rb") as file:
+        with os.fdopen(os.open(self._directory / name, flags), "rb") as file:
             return file.read(min(max_bytes, os.fstat(file.fileno()).st_size))
 
     def create(self, name: str, content: bytes) -> None:
         """See ``Target``."""
         if self.exists(name):
-            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(self._folder / name))
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(self._directory / name))
         self._disk.write(name, content)
 
 

@@ -3,17 +3,17 @@
 from typing import Final
 
 from keystead.core.domain import change_request, quorum
-from keystead.core.domain.change_request import KINDS, ApprovedRequest, ChangeRequest, DomainChange
+from keystead.core.domain.change_request import REQUEST_KINDS, ApprovedRequest, ChangeRequest, DomainChange
 from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.coordination import sign_submission
-from keystead.core.protocols.module_session.messages import Propose, Proposed, expected
+from keystead.core.protocols.module_session.messages import Propose, TokenResponse, expect_response
 from keystead.errors import PeerUnavailable, Refusal
 from keystead.services.coordinator.installation.coordinator import Coordinator
-from keystead.transport.frame_client import FrameClient
-from keystead.transport.session_keeper import OperatorIdentity
+from keystead.transport.modules.frame_client import FrameClient
+from keystead.transport.modules.session_keeper import OperatorIdentity
 
-VALID: Final = 600_000
-_NONCE: Final = 16
+REQUEST_LIFETIME_MS: Final = 600_000
+_NONCE_BYTES: Final = 16
 
 
 class MachineOperator:
@@ -33,31 +33,33 @@ class MachineOperator:
         self._clock = clock
         self._randomness = randomness
 
-    async def change(self, change: DomainChange) -> None:
+    async def submit_change(self, change: DomainChange) -> None:
         """Submit a domain token that applies this change to the newest state.
 
         Raises QuorumNotMet if the rules require other signatures, PeerUnavailable if no module can create the token,
         and the errors of ``Coordinator.install``.
         """
         state, position = self._coordinator.ledger.newest
-        me = self._identity.operator
-        quorum.require(state.rules.for_kind(KINDS[type(change)]), {me})
-        expires = self._clock.now() + VALID
-        nonce = self._randomness.token(_NONCE)
+        operator_id = self._identity.operator
+        quorum.require_quorum(state.rules.get_rule(REQUEST_KINDS[type(change)]), {operator_id})
+        expires = self._clock.now() + REQUEST_LIFETIME_MS
+        nonce = self._randomness.token(_NONCE_BYTES)
         request = change_request.CODEC.encode(ChangeRequest(state.domain, position.hash, change, expires, nonce))
-        signed = change_request.sign(request, me, self._identity.key)
+        signed = change_request.sign_request(request, operator_id, self._identity.key)
         approved = change_request.APPROVED_CODEC.encode(ApprovedRequest(request, (signed,)))
-        await self._coordinator.install(sign_submission(await self._token(approved), me, self._identity.key), ())
+        await self._coordinator.install(
+            sign_submission(await self._request_token(approved), operator_id, self._identity.key), ()
+        )
 
-    async def _token(self, approved: bytes) -> bytes:
+    async def _request_token(self, approved: bytes) -> bytes:
         failure: PeerUnavailable | Refusal = PeerUnavailable("no module is connected")
         for module in self._frame_client.modules:
             if module.connection is None:
                 continue
             try:
-                answer = await module.control(Propose(approved))
+                response = await module.control(Propose(approved))
             except (PeerUnavailable, Refusal) as error:
                 failure = error
                 continue
-            return expected(Proposed, answer).token
+            return expect_response(TokenResponse, response).token
         raise failure

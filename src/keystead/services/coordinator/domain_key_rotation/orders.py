@@ -6,19 +6,19 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core.domain_key_rotation.repository import DomainKeyUsage, RotationRepository
-from keystead.core.domain_key_rotation.rotation import Cause, Rotation, RotationEvent, RotationStage
+from keystead.core.domain_key_rotation.repository import RotationRepository, TotalDomainKeyUsage
+from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationEvent, RotationStage
 from keystead.core.protocols import coordination
-from keystead.core.protocols.module_session.rewrapping import decode_usages, encode_usage_request
+from keystead.core.protocols.module_session.rewrapping import decode_usage_response, encode_usage_request
 from keystead.errors import KeysteadError, RotationDenied, WrongDomain
 from keystead.identifiers import DomainKeyId, ModuleId, OperatorId
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper
 from keystead.services.coordinator.domain_key_rotation.rotator import Rotator
 from keystead.services.coordinator.installation.ledger import Ledger
-from keystead.transport.frame_client import FrameClient
-from keystead.transport.module_client import ModuleClient
+from keystead.transport.modules.frame_client import FrameClient
+from keystead.transport.modules.module_client import ModuleClient
 
-COUNTING: Final = 5.0
+USAGE_POLL_INTERVAL_SECONDS: Final = 5.0
 
 
 class RotationHandler:
@@ -38,26 +38,26 @@ class RotationHandler:
         self._rotations = rotations
         self._frame_client = frame_client
 
-    async def order(self, request: coordination.OrderRotation) -> coordination.RotationStatus:
+    async def execute_order(self, request: coordination.SubmitRotationOrder) -> coordination.RotationStatus:
         """Execute a signed order, and return the new status.
 
         Raises UnknownOperator, NotPermitted, SignatureError, WrongDomain, RepositoryError, and RotationDenied if the
         order does not match the current rotation.
         """
-        order = self._authentic(request)
+        order = self._verify_order(request)
         if order.action is coordination.RotationAction.BEGIN:
             await self._begin(order)
         else:
-            await self._rotator.change(lambda rotation: _ordered(rotation, order))
-        return await self.status()
+            await self._rotator.update_rotation(lambda rotation: _apply_order(rotation, order))
+        return await self.read_status()
 
-    async def status(self) -> coordination.RotationStatus:
+    async def read_status(self) -> coordination.RotationStatus:
         """Return the status of the latest rotation; raises RepositoryError."""
-        rotation = await self._rotations.newest()
+        rotation = await self._rotations.get_latest()
         state, _ = self._ledger.installed
-        counts = await self._rotations.usage()
+        counts = await self._rotations.get_usage()
         listed = [DomainKeyId(entry.id) for entry in state.domain_keys]
-        usages = [(key, counts.get(key, DomainKeyUsage())) for key in listed]
+        usages = [(key, counts.get(key, TotalDomainKeyUsage())) for key in listed]
         pace = self._rewrapper.pace
         return coordination.RotationStatus(
             domain=state.domain_id,
@@ -69,35 +69,37 @@ class RotationHandler:
             paused=rotation is not None and rotation.paused,
             limit=0 if rotation is None else rotation.limit,
             done=0 if rotation is None else rotation.rewrapped,
-            left=pace.left if rotation is not None and rotation.open else 0,
+            left=pace.remaining_keys if rotation is not None and rotation.is_open else 0,
             left_behind=self._rotator.remaining.left_behind,
             rate=pace.rate,
             old=() if rotation is None else rotation.old,
-            new=_new(rotation, listed),
-            obstacles=await self._rotator.obstacles(),
-            trouble=self._trouble(rotation),
-            counts=tuple([coordination.KeyCounts(key, usage.operations, usage.refusals) for key, usage in usages]),
+            new=_find_new_domain_key(rotation, listed),
+            obstacles=await self._rotator.list_drop_blockers(),
+            trouble=self._describe_blocker(rotation),
+            counts=tuple(
+                [coordination.DomainKeyCounts(key, usage.operations, usage.refusals) for key, usage in usages]
+            ),
         )
 
-    async def count(self) -> None:
+    async def collect_usage(self) -> None:
         """Collect the domain key usage of all modules until cancelled."""
         while True:
             for module in self._frame_client.modules:
                 try:
-                    await self._count(module)
+                    await self._collect_module_usage(module)
                 except (KeysteadError, TimeoutError):
                     continue  # the next response includes this one: modules report totals since their start
-            await asyncio.sleep(COUNTING)
+            await asyncio.sleep(USAGE_POLL_INTERVAL_SECONDS)
 
-    async def _count(self, module: ModuleClient) -> None:
+    async def _collect_module_usage(self, module: ModuleClient) -> None:
         greeting = module.greeting
-        answer = decode_usages(await self._frame_client.exchange_with(module, encode_usage_request()))
+        response = decode_usage_response(await self._frame_client.exchange_with(module, encode_usage_request()))
         if greeting is not None:
-            await self._rotations.count(ModuleId(greeting.module), greeting.incarnation, answer.usages)
+            await self._rotations.record_usage(ModuleId(greeting.module), greeting.incarnation, response.usages)
 
-    def _authentic(self, request: coordination.OrderRotation) -> coordination.RotationOrder:
+    def _verify_order(self, request: coordination.SubmitRotationOrder) -> coordination.RotationOrder:
         state, _ = self._ledger.newest
-        operator = state.governor_or_carrier(OperatorId(request.operator), "the signer of the order")
+        operator = state.require_govern_or_carry(OperatorId(request.operator), "the signer of the order")
         order = coordination.verify_order(request, operator.public)
         if order.domain != state.domain:
             raise WrongDomain("the order is for another domain")
@@ -106,33 +108,35 @@ class RotationHandler:
     async def _begin(self, order: coordination.RotationOrder) -> None:
         if order.orders:
             raise RotationDenied("the order to begin a rotation must be its first one")
-        await self._rotator.begin(order.rotation, Cause.ORDER, orders=1)
+        await self._rotator.begin(order.rotation, RotationCause.ORDER, orders=1)
 
-    def _trouble(self, rotation: Rotation | None) -> str:
-        if rotation is None or not rotation.open:
+    def _describe_blocker(self, rotation: Rotation | None) -> str:
+        if rotation is None or not rotation.is_open:
             return ""
-        if rotation.stage is RotationStage.RESEALING and not self._frame_client.live:
+        if rotation.stage is RotationStage.RESEALING and not self._frame_client.live_count:
             return "no module is available to rewrap keys"
-        return self._rotator.trouble
+        return self._rotator.blocker
 
 
-def _ordered(rotation: Rotation, order: coordination.RotationOrder) -> Rotation:
+def _apply_order(rotation: Rotation, order: coordination.RotationOrder) -> Rotation:
     """Apply an order to the rotation; raises RotationDenied if it was signed for an earlier state."""
     if (order.rotation, order.orders) != (rotation.number, rotation.orders):
         raise RotationDenied("the rotation has changed since the order was signed: read the status and sign again")
-    return replace(_EFFECTS[order.action](rotation, order), orders=rotation.orders + 1)
+    return replace(_ORDER_HANDLERS[order.action](rotation, order), orders=rotation.orders + 1)
 
 
-_EFFECTS: Final[dict[coordination.RotationAction, Callable[[Rotation, coordination.RotationOrder], Rotation]]] = {
+_ORDER_HANDLERS: Final[
+    dict[coordination.RotationAction, Callable[[Rotation, coordination.RotationOrder], Rotation]]
+] = {
     coordination.RotationAction.PAUSE: lambda rotation, _: replace(rotation, paused=True),
     coordination.RotationAction.RESUME: lambda rotation, _: replace(rotation, paused=False),
     coordination.RotationAction.THROTTLE: lambda rotation, order: replace(rotation, limit=order.limit),
-    coordination.RotationAction.ABORT: lambda rotation, _: rotation.advanced(RotationEvent.ABORT_ORDERED),
+    coordination.RotationAction.ABORT: lambda rotation, _: rotation.apply_event(RotationEvent.ABORT_ORDERED),
     coordination.RotationAction.WAIVE_BACKUP: lambda rotation, _: replace(rotation, waived=True),
 }
 
 
-def _new(rotation: Rotation | None, listed: list[DomainKeyId]) -> DomainKeyId | None:
+def _find_new_domain_key(rotation: Rotation | None, listed: list[DomainKeyId]) -> DomainKeyId | None:
     if rotation is None or not listed or listed[-1] in rotation.old:
         return None
     return listed[-1]

@@ -12,44 +12,48 @@ from typing import Final
 
 from keystead.core.domain_key_rotation import repository
 from keystead.core.ports import Clock
-from keystead.core.protocols.module_session.rewrapping import RewrappedKey, decode_rewrapped, encode_rewrap
+from keystead.core.protocols.module_session.rewrapping import (
+    RewrappedKey,
+    decode_rewrap_response,
+    encode_rewrap_request,
+)
 from keystead.errors import ConflictError, FormatError
 from keystead.identifiers import DomainKeyId, KeyId
-from keystead.transport.frame_client import FrameClient
+from keystead.transport.modules.frame_client import FrameClient
 
-_WINDOW: Final = 1.0
+_RATE_WINDOW_SECONDS: Final = 1.0
 KEYS_WHILE_BUSY: Final = 32
 """Keys per frame while customers use the modules. Delays their requests by one or two milliseconds at most."""
 KEYS_WHILE_IDLE: Final = 128
 """Keys per frame while the modules are idle. Delays the next customer's request by a few milliseconds, once."""
-IDLE_AFTER: Final = 1.0
+IDLE_THRESHOLD_SECONDS: Final = 1.0
 """Modules count as idle after this long without a customer's request."""
 KEYS_PER_LISTING: Final = 1024
 """Keys to list at once, because each listing has a fixed cost."""
-FIRST: Final = KeyId("")
+MIN_KEY_ID: Final = KeyId("")
 """Sorts before every key."""
-_AHEAD: Final = 16
+_MAX_QUEUED_PAGES: Final = 16
 """Maximum number of pages that wait to be stored. Limits memory use and the size of transactions."""
-_WORKERS: Final = 3
+_WORKERS_PER_MODULE: Final = 3
 """One worker waits for the module, one is ready, and one processes a response."""
-_YIELD: Final = 4
+_BUSY_DELAY_FACTOR: Final = 4
 """Delay after a frame while customers use any module, as a multiple of the frame's duration.
 
 The delay applies to idle modules too, because they may share the host's CPUs with busy ones.
 """
-_NAMED: Final = 8
+_MAX_REPORTED_KEYS: Final = 8
 """Maximum number of rejected keys to name in the status."""
-_RECENT: Final = 0.1
+_BUSY_WINDOW_SECONDS: Final = 0.1
 """Modules count as busy for this long after a customer's request."""
 
 
-class Pace:
+class RewrapRateLimiter:
     """Measures the progress of a rotation, and limits its rate. Used on the event loop."""
 
     def __init__(self, clock: Clock) -> None:
         self.limit = 0
         """Maximum number of keys per second; 0 for no limit."""
-        self.left = 0
+        self.remaining_keys = 0
         """The number of keys still to rewrap, as far as known."""
         self._clock = clock
         self._free_at = 0.0
@@ -58,14 +62,14 @@ class Pace:
     @property
     def rate(self) -> int:
         """Keys rewrapped in the last second."""
-        self._forget()
+        self._discard_old_counts()
         return sum(count for _, count in self._recent)
 
-    def done(self, count: int) -> None:
+    def count_rewrapped(self, count: int) -> None:
         """Count rewrapped keys."""
-        self.left = max(0, self.left - count)
+        self.remaining_keys = max(0, self.remaining_keys - count)
         self._recent.append((self._clock.monotonic(), count))
-        self._forget()
+        self._discard_old_counts()
 
     async def admit(self, count: int) -> None:
         """Wait until the rate limit allows this many more keys."""
@@ -77,18 +81,18 @@ class Pace:
         if begin > now:
             await asyncio.sleep(begin - now)
 
-    def _forget(self) -> None:
-        oldest = self._clock.monotonic() - _WINDOW
+    def _discard_old_counts(self) -> None:
+        oldest = self._clock.monotonic() - _RATE_WINDOW_SECONDS
         while self._recent and self._recent[0][0] < oldest:
             self._recent.popleft()
 
 
-def keys_of_frame(calm: float) -> int:
+def choose_frame_size(idle_seconds: float) -> int:
     """Return the number of keys for the next frame, given the time since the last customer request."""
-    return KEYS_WHILE_IDLE if calm >= IDLE_AFTER else KEYS_WHILE_BUSY
+    return KEYS_WHILE_IDLE if idle_seconds >= IDLE_THRESHOLD_SECONDS else KEYS_WHILE_BUSY
 
 
-class KeyPages:
+class KeyPaginator:
     """Lists the keys to rewrap on demand, page by page. Used on the event loop."""
 
     def __init__(
@@ -96,46 +100,48 @@ class KeyPages:
     ) -> None:
         """``may_continue`` returns whether the pass may continue."""
         self._reader = reader
-        self._may_go_on = may_continue
+        self._may_continue = may_continue
         self._domain_key = domain_key
-        self._after = FIRST
-        self._turn = asyncio.Lock()
-        self._listed: list[repository.ListedKey] = []
+        self._after = MIN_KEY_ID
+        self._lock = asyncio.Lock()
+        self._buffered_keys: list[repository.KeyToRewrap] = []
         self._ended = False
 
-    async def next(self, most: int) -> list[repository.ListedKey]:
+    async def next_page(self, limit: int) -> list[repository.KeyToRewrap]:
         """Return up to ``limit`` keys; an empty list after the last one, or when the pass must stop."""
-        async with self._turn:
-            if not self._may_go_on():
+        async with self._lock:
+            if not self._may_continue():
                 return []
-            if not self._listed and not self._ended:
-                self._listed = await self._reader.page_under(self._domain_key, self._after, KEYS_PER_LISTING)
-                self._ended = len(self._listed) < KEYS_PER_LISTING
-                if self._listed:
-                    self._after = self._listed[-1].key_id
-            page, self._listed = self._listed[:most], self._listed[most:]
+            if not self._buffered_keys and not self._ended:
+                self._buffered_keys = await self._reader.list_keys_under(
+                    self._domain_key, self._after, KEYS_PER_LISTING
+                )
+                self._ended = len(self._buffered_keys) < KEYS_PER_LISTING
+                if self._buffered_keys:
+                    self._after = self._buffered_keys[-1].key_id
+            page, self._buffered_keys = self._buffered_keys[:limit], self._buffered_keys[limit:]
             return page
 
 
 class RewrapStorage:
     """Stores the rewrapped records of one pass. Used on the event loop."""
 
-    def __init__(self, writer: repository.RewrapWriter, clock: Clock, pace: Pace, rotation: int) -> None:
+    def __init__(self, writer: repository.RewrapWriter, clock: Clock, pace: RewrapRateLimiter, rotation: int) -> None:
         self._writer = writer
         self._clock = clock
         self._pace = pace
         self._rotation = rotation
-        self._waiting: asyncio.Queue[Sequence[repository.RewrapOutcome] | None] = asyncio.Queue(_AHEAD)
-        self.refused = 0
+        self._queue: asyncio.Queue[Sequence[repository.RewrapOutcome] | None] = asyncio.Queue(_MAX_QUEUED_PAGES)
+        self.skipped_count = 0
         """Keys that were skipped because a key token changed."""
 
-    async def put(self, moved: Sequence[repository.RewrapOutcome]) -> None:
+    async def put(self, rewrapped: Sequence[repository.RewrapOutcome]) -> None:
         """Queue a page; waits while the queue is full."""
-        await self._waiting.put(moved)
+        await self._queue.put(rewrapped)
 
     async def end(self) -> None:
         """Mark the end of the pass."""
-        await self._waiting.put(None)
+        await self._queue.put(None)
 
     async def run(self) -> None:
         """Store pages until the pass ends; raises RepositoryError.
@@ -145,35 +151,35 @@ class RewrapStorage:
         """
         may_continue = True
         while may_continue:
-            together, may_continue = await self._next_batch()
+            batch, may_continue = await self._next_batch()
             begun = self._clock.monotonic()
-            stored = await self._write(together)
-            self._pace.done(stored.replaced)
+            stored = await self._write(batch)
+            self._pace.count_rewrapped(stored.replaced)
             if may_continue and stored.others_wait:
                 await asyncio.sleep(self._clock.monotonic() - begun)
 
     async def _next_batch(self) -> tuple[list[repository.RewrapOutcome], bool]:
         """Return everything in the queue, at least one page, and whether more may follow."""
-        together: list[repository.RewrapOutcome] = []
-        page = await self._waiting.get()
+        batch: list[repository.RewrapOutcome] = []
+        page = await self._queue.get()
         while page is not None:
-            together += page
-            if self._waiting.empty():
-                return together, True
-            page = self._waiting.get_nowait()
-        return together, False
+            batch += page
+            if self._queue.empty():
+                return batch, True
+            page = self._queue.get_nowait()
+        return batch, False
 
-    async def _write(self, moved: Sequence[repository.RewrapOutcome]) -> repository.RewrapResult:
+    async def _write(self, rewrapped: Sequence[repository.RewrapOutcome]) -> repository.RewrapResult:
         """Store the records in one transaction. After a conflict, store them one by one, and skip conflicting ones."""
-        if not moved:
+        if not rewrapped:
             return repository.RewrapResult(0)
         try:
-            return await self._writer.rewrap(self._rotation, moved, self._clock.now())
+            return await self._writer.rewrap(self._rotation, rewrapped, self._clock.now())
         except ConflictError:
-            if len(moved) == 1:
-                self.refused += 1
+            if len(rewrapped) == 1:
+                self.skipped_count += 1
                 return repository.RewrapResult(0)
-        results = [await self._write((record,)) for record in moved]
+        results = [await self._write((record,)) for record in rewrapped]
         return repository.RewrapResult(
             sum(result.replaced for result in results), any(result.others_wait for result in results)
         )
@@ -188,7 +194,7 @@ class Rewrapper:
         writer: repository.RewrapWriter,
         frame_client: FrameClient,
         clock: Clock,
-        pace: Pace,
+        pace: RewrapRateLimiter,
     ) -> None:
         self._reader = reader
         self._writer = writer
@@ -196,18 +202,18 @@ class Rewrapper:
         self._clock = clock
         self.pace = pace
         """Progress and rate limit."""
-        self.refused = 0
+        self.rejected_count = 0
         """Number of records that modules rejected in the current pass."""
-        self.refused_keys: tuple[KeyId, ...] = ()
+        self.rejected_keys: tuple[KeyId, ...] = ()
         """The IDs of the first rejected keys."""
-        self._begun = -inf
-        self._had_customers = -inf
+        self._pass_started_at = -inf
+        self._last_busy_at = -inf
         """When a module last reported customers' requests."""
 
     async def is_complete(self, old: Sequence[DomainKeyId]) -> bool:
         """Whether no record under these domain keys needs rewrapping."""
         for domain_key in old:
-            if await self._reader.page_under(domain_key, FIRST, 1):
+            if await self._reader.list_keys_under(domain_key, MIN_KEY_ID, 1):
                 return False
         return True
 
@@ -222,63 +228,69 @@ class Rewrapper:
         await asyncio.create_task(self._run_pass(rotation, old, may_continue))
 
     async def _run_pass(self, rotation: int, old: Sequence[DomainKeyId], may_continue: Callable[[], bool]) -> None:
-        self.refused, self.refused_keys = 0, ()
-        self._begun = self._clock.monotonic()
+        self.rejected_count, self.rejected_keys = 0, ()
+        self._pass_started_at = self._clock.monotonic()
         for domain_key in old:
-            storing = RewrapStorage(self._writer, self._clock, self.pace, rotation)
+            storage = RewrapStorage(self._writer, self._clock, self.pace, rotation)
             try:
                 async with asyncio.TaskGroup() as tasks:
-                    tasks.create_task(storing.run())
-                    await self._rewrap_all(KeyPages(self._reader, domain_key, may_continue), storing)
-                    await storing.end()
+                    tasks.create_task(storage.run())
+                    await self._rewrap_all(KeyPaginator(self._reader, domain_key, may_continue), storage)
+                    await storage.end()
             except BaseExceptionGroup as group:
-                raise _first(group) from None  # the others were cancelled, or failed for the same reason
+                raise _find_first_error(group) from None  # the others were cancelled, or failed for the same reason
             finally:
-                self.refused += storing.refused
+                self.rejected_count += storage.skipped_count
 
-    async def _rewrap_all(self, pages: KeyPages, storing: RewrapStorage) -> None:
+    async def _rewrap_all(self, pages: KeyPaginator, storage: RewrapStorage) -> None:
         modules = len(self._frame_client.modules)
-        turns = asyncio.Semaphore(modules)
+        module_slots = asyncio.Semaphore(modules)
         async with asyncio.TaskGroup() as tasks:
-            for _ in range(_WORKERS * modules):
-                tasks.create_task(self._work(pages, turns, storing))
+            for _ in range(_WORKERS_PER_MODULE * modules):
+                tasks.create_task(self._run_worker(pages, module_slots, storage))
 
-    async def _work(self, pages: KeyPages, turns: asyncio.Semaphore, storing: RewrapStorage) -> None:
-        while page := await pages.next(keys_of_frame(self._seconds_since(since=max(self._begun, self._had_customers)))):
+    async def _run_worker(self, pages: KeyPaginator, module_slots: asyncio.Semaphore, storage: RewrapStorage) -> None:
+        while page := await pages.next_page(
+            choose_frame_size(self._seconds_since(since=max(self._pass_started_at, self._last_busy_at)))
+        ):
             await self.pace.admit(len(page))
-            outcomes = await self._rewrap(page, turns)
+            outcomes = await self._rewrap(page, module_slots)
             if len(outcomes) != len(page):
                 raise FormatError("the module returned a wrong number of records")
-            moved = [
-                _outcome(record, outcome) for record, outcome in zip(page, outcomes, strict=True) if not outcome.refused
+            rewrapped = [
+                _build_outcome(record, outcome)
+                for record, outcome in zip(page, outcomes, strict=True)
+                if not outcome.refusal_number
             ]
-            refused = [record.key_id for record, outcome in zip(page, outcomes, strict=True) if outcome.refused]
-            self.refused += len(refused)
-            self.refused_keys = (*self.refused_keys, *refused)[:_NAMED]
-            await storing.put(moved)
+            refused = [record.key_id for record, outcome in zip(page, outcomes, strict=True) if outcome.refusal_number]
+            self.rejected_count += len(refused)
+            self.rejected_keys = (*self.rejected_keys, *refused)[:_MAX_REPORTED_KEYS]
+            await storage.put(rewrapped)
 
     def _seconds_since(self, since: float) -> float:
         return self._clock.monotonic() - since
 
-    async def _rewrap(self, page: Sequence[repository.ListedKey], turns: asyncio.Semaphore) -> tuple[RewrappedKey, ...]:
+    async def _rewrap(
+        self, page: Sequence[repository.KeyToRewrap], module_slots: asyncio.Semaphore
+    ) -> tuple[RewrappedKey, ...]:
         """Have a module rewrap a page, and delay its next frame while customers are using the modules."""
-        content = encode_rewrap(tuple([record.resting for record in page]))
-        await turns.acquire()
-        rest = 0.0
+        content = encode_rewrap_request(tuple([record.resting for record in page]))
+        await module_slots.acquire()
+        delay = 0.0
         try:
             begun = self._clock.monotonic()
-            answer = decode_rewrapped(await self._frame_client.exchange(content))
+            response = decode_rewrap_response(await self._frame_client.exchange(content))
             now = self._clock.monotonic()
-            if answer.meanwhile:
-                self._had_customers = now
-            if self._seconds_since(since=self._had_customers) < _RECENT:
-                rest = (now - begun) * _YIELD
+            if response.customer_request_count:
+                self._last_busy_at = now
+            if self._seconds_since(since=self._last_busy_at) < _BUSY_WINDOW_SECONDS:
+                delay = (now - begun) * _BUSY_DELAY_FACTOR
         finally:
-            asyncio.get_running_loop().call_later(rest, turns.release)
-        return answer.outcomes
+            asyncio.get_running_loop().call_later(delay, module_slots.release)
+        return response.outcomes
 
 
-def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
+def _find_first_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
     """Return the first error that is not a group."""
     error: BaseException = group
     while isinstance(error, BaseExceptionGroup):
@@ -286,7 +298,7 @@ def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
     return error
 
 
-def _outcome(listed: repository.ListedKey, outcome: RewrappedKey) -> repository.RewrapOutcome:
+def _build_outcome(listed: repository.KeyToRewrap, outcome: RewrappedKey) -> repository.RewrapOutcome:
     if outcome.change is not None and outcome.change.key_id != listed.key_id:
         raise FormatError("the module returned the record of another key")
     return repository.RewrapOutcome(listed, outcome.change, outcome.left_behind)

@@ -10,18 +10,18 @@ from msgspec.structs import replace
 
 from keystead.core import metrics
 from keystead.core.domain.change_request import AddDomainKey, DomainChange, RetireDomainKey
-from keystead.core.domain.state import DomainState, Standing
+from keystead.core.domain.state import DomainKeyStatus, DomainState
 from keystead.core.domain_key_rotation.repository import RemainingKeys, RemainingKeysReader, RotationRepository
 from keystead.core.domain_key_rotation.rotation import (
-    Cause,
     Rotation,
+    RotationCause,
     RotationEvent,
     RotationLimits,
     RotationStage,
-    dropped_domain_keys,
-    event_from_state,
-    newly_retired_domain_keys,
-    obstacles,
+    detect_rotation_event,
+    find_dropped_domain_keys,
+    find_newly_retired_domain_keys,
+    list_drop_blockers,
 )
 from keystead.core.keys.repository import DomainKeyFence
 from keystead.core.metrics import Sample
@@ -31,9 +31,9 @@ from keystead.identifiers import DomainKeyId
 from keystead.services.coordinator.domain_key_rotation.machine_operator import MachineOperator
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper
 from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
-from keystead.services.coordinator.installation.ledger import Entry
+from keystead.services.coordinator.installation.ledger import LedgerEntry
 
-CHECK_INTERVAL: Final = 1.0
+POLL_INTERVAL_SECONDS: Final = 1.0
 """Polling detects changes that nothing signals, such as elapsed time and the number of remaining keys."""
 
 
@@ -41,7 +41,7 @@ class RotationRepositories(msgspec.Struct, frozen=True, kw_only=True):
     """The repositories that a rotation uses."""
 
     rotations: RotationRepository
-    resting: RemainingKeysReader
+    remaining_keys: RemainingKeysReader
     fence: DomainKeyFence
 
 
@@ -49,7 +49,7 @@ class RotationPolicy(msgspec.Struct, frozen=True, kw_only=True):
     """When rotations start, and how long old domain keys stay in use."""
 
     limits: RotationLimits
-    settle: int = 60_000
+    retirement_delay_ms: int = 60_000
     """Milliseconds between the addition of a domain key and the retirement of the old ones. Sessions and proofs that
     depend on the old ones expire in this time."""
 
@@ -77,11 +77,11 @@ class Rotator:
         """The latest rotation, as stored."""
         self.remaining = RemainingKeys(0, 0)
         """The last count of keys that depend on its old domain keys."""
-        self.trouble = ""
+        self.blocker = ""
         """Why the rotation is stuck; empty if it is not."""
         self._coordinator = coordinator
         self._rotations = repositories.rotations
-        self._reader = repositories.resting
+        self._reader = repositories.remaining_keys
         self._fence = repositories.fence
         self._rewrapper = rewrapper
         self._operator = operator
@@ -93,7 +93,7 @@ class Rotator:
         self._reason = ""
         self._handlers: Mapping[RotationStage, Callable[[Rotation, DomainState], Awaitable[bool]]] = {
             RotationStage.PLANNED: self._add_domain_key,
-            RotationStage.ADDED: self._close_writes,
+            RotationStage.ADDED: self._fence_old_keys,
             RotationStage.FENCED: self._start_rewrapping,
             RotationStage.RESEALING: self._rewrap,
             RotationStage.RESEALED: self._retire_old_keys,
@@ -102,13 +102,13 @@ class Rotator:
 
     def samples(self) -> Iterator[Sample]:
         """Return the samples of domain keys and their rotation."""
-        is_open = self.rotation is not None and self.rotation.open
+        is_open = self.rotation is not None and self.rotation.is_open
         yield metrics.ROTATION_OPEN.sample(is_open)
-        yield metrics.ROTATION_STUCK.sample(is_open and bool(self.trouble))
+        yield metrics.ROTATION_STUCK.sample(is_open and bool(self.blocker))
         yield metrics.ROTATION_KEYS_LEFT.sample(self.remaining.live if is_open else 0)
         state, _ = self._coordinator.ledger.installed
-        for standing in Standing:
-            count = sum(entry.standing is standing for entry in state.domain_keys)
+        for standing in DomainKeyStatus:
+            count = sum(entry.status is standing for entry in state.domain_keys)
             yield metrics.DOMAIN_KEYS.sample(count, standing.name.lower())
 
     async def run(self) -> None:
@@ -118,33 +118,33 @@ class Rotator:
             self._wake.clear()
             self._reason = ""
             try:
-                has_moved = await self._step()
+                has_moved = await self._run_step()
             except (KeysteadError, TimeoutError) as error:
                 has_moved = False
                 self._reason = str(error) or "a module does not answer"
-            self._report_trouble()
+            self._report_blocker()
             if not has_moved:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(CHECK_INTERVAL):
+                    async with asyncio.timeout(POLL_INTERVAL_SECONDS):
                         await self._wake.wait()
 
-    async def begin(self, number: int, cause: Cause, orders: int = 0) -> None:
+    async def begin(self, number: int, cause: RotationCause, orders: int = 0) -> None:
         """Start a rotation. It replaces one that only waits for its old domain keys to be dropped.
 
         Raises RepositoryError, and RotationDenied if another rotation is in progress, the number is not the next one,
         or the domain has no domain key.
         """
         async with self._lock:
-            last = self.rotation = await self._rotations.newest()
+            last = self.rotation = await self._rotations.get_latest()
             if number != _next_number(last):
                 raise RotationDenied(f"rotation {number} is not the next one: read the status again")
             state, _ = self._coordinator.ledger.installed
             if not state.domain_keys:
                 raise RotationDenied("the domain has no domain key yet: install one")
-            if last is not None and last.open:
+            if last is not None and last.is_open:
                 if last.stage is not RotationStage.RETIRED:
                     raise RotationDenied(f"rotation {last.number} has not ended: wait for it, or abort it")
-                await self._rotations.keep(last.advanced(RotationEvent.NEXT_ROTATION_STARTED))
+                await self._rotations.update(last.apply_event(RotationEvent.NEXT_ROTATION_STARTED))
             old = tuple([DomainKeyId(entry.id) for entry in state.domain_keys])
             rotation = Rotation(number=number, cause=cause, begun=self._clock.now(), old=old, orders=orders)
             await self._rotations.begin(rotation)
@@ -152,60 +152,64 @@ class Rotator:
             self._report("rotation_begun", number=number, cause=cause.name.lower())
         self._wake.set()
 
-    async def change(self, change: Callable[[Rotation], Rotation]) -> None:
+    async def update_rotation(self, change: Callable[[Rotation], Rotation]) -> None:
         """Apply ``change`` to the latest rotation and store the result.
 
         Raises the errors of ``change``, and ConflictError if another writer changed the rotation first.
         """
         async with self._lock:
-            before = await self._rotations.newest()
-            if before is None or not before.open:
+            before = await self._rotations.get_latest()
+            if before is None or not before.is_open:
                 raise RotationDenied("no rotation is open")
-            after = self.rotation = await self._rotations.keep(change(before))
+            after = self.rotation = await self._rotations.update(change(before))
             self._rewrapper.pace.limit = after.limit
             if after.stage is not before.stage:
                 self._report("rotation_advanced", number=after.number, stage=after.stage.name.lower())
         self._wake.set()
 
-    async def obstacles(self) -> tuple[str, ...]:
+    async def list_drop_blockers(self) -> tuple[str, ...]:
         """Return the reasons why the old domain keys of the latest rotation cannot be dropped yet."""
-        rotation = await self._rotations.newest()
-        return () if rotation is None or not rotation.open else await self._obstacles(rotation)
+        rotation = await self._rotations.get_latest()
+        return () if rotation is None or not rotation.is_open else await self._list_drop_blockers(rotation)
 
-    async def _obstacles(self, rotation: Rotation) -> tuple[str, ...]:
+    async def _list_drop_blockers(self, rotation: Rotation) -> tuple[str, ...]:
         state, _ = self._coordinator.ledger.installed
-        live = 0 if await self._rewrapper.is_complete(rotation.old) else max(1, self._rewrapper.pace.left)
-        backups = await self._rotations.domain_keys_of_backups(rotation.last_rewrap)
-        behind = await self._rotations.replicas_behind()
-        return obstacles(rotation, state, live, backups, self._clock.now(), behind)
+        live = 0 if await self._rewrapper.is_complete(rotation.old) else max(1, self._rewrapper.pace.remaining_keys)
+        backups = await self._rotations.list_backup_domain_keys(rotation.last_rewrap)
+        behind = await self._rotations.list_lagging_replicas()
+        return list_drop_blockers(rotation, state, live, backups, self._clock.now(), behind)
 
-    async def check_installation(self, entry: Entry) -> None:
+    async def check_installation(self, entry: LedgerEntry) -> None:
         """Check that an approved token does not make records unreadable.
 
         Raises DropDenied if the token retires a domain key that is still needed, or drops one too early.
         """
         before, after = entry.predecessor, entry.successor.state
-        if gone := dropped_domain_keys(before, after):
+        if gone := find_dropped_domain_keys(before, after):
             await self._check_drop(gone)
-        if retired := newly_retired_domain_keys(before, after):
+        if retired := find_newly_retired_domain_keys(before, after):
             await self._check_retirement(tuple(retired), before)
 
     async def _check_drop(self, gone: frozenset[DomainKeyId]) -> None:
-        rotation = await self._rotations.newest()
-        if rotation is None or not rotation.open or not gone <= set(rotation.old):
+        rotation = await self._rotations.get_latest()
+        if rotation is None or not rotation.is_open or not gone <= set(rotation.old):
             raise DropDenied("no rotation has replaced the domain key: begin one")
-        if reasons := await self._obstacles(rotation):
+        if reasons := await self._list_drop_blockers(rotation):
             raise DropDenied("; ".join(reasons))
 
     async def _check_retirement(self, retired: tuple[DomainKeyId, ...], before: DomainState) -> None:
         if not await self._rewrapper.is_complete(retired):
             raise DropDenied("keys still depend on the domain key that would be retired: wait until all are rewrapped")
-        if (wait := await self._time_to_settle(before)) > 0:
+        if (wait := await self._compute_retirement_wait_ms(before)) > 0:
             raise DropDenied(f"sessions may depend on the domain key for {-(-wait // 1000)} s more")
 
-    async def _time_to_settle(self, state: DomainState) -> int:
+    async def _compute_retirement_wait_ms(self, state: DomainState) -> int:
         """Return the milliseconds until all sessions and proofs under the former domain keys have expired."""
-        return await self._rotations.added(state.newest) + self._policy.settle - self._clock.now()
+        return (
+            await self._rotations.get_admission_time(state.newest_key_id)
+            + self._policy.retirement_delay_ms
+            - self._clock.now()
+        )
 
     async def _apply_event(self, seen: Rotation, event: RotationEvent, retired: int | None = None) -> bool:
         """Apply an event to the rotation in which it was observed; always returns True, to check the rotation again.
@@ -213,25 +217,25 @@ class Rotator:
         The event is discarded if the rotation changed in the meantime, because it may no longer be true.
         """
 
-        def changed(newest: Rotation) -> Rotation:
+        def apply_if_unchanged(newest: Rotation) -> Rotation:
             if (newest.number, newest.revision) != (seen.number, seen.revision):
                 raise ConflictError("the rotation has changed")
-            return replace(newest.advanced(event), retired=newest.retired if retired is None else retired)
+            return replace(newest.apply_event(event), retired=newest.retired if retired is None else retired)
 
         with suppress(ConflictError, RotationDenied):
-            await self.change(changed)
+            await self.update_rotation(apply_if_unchanged)
         return True
 
-    async def _step(self) -> bool:
+    async def _run_step(self) -> bool:
         """Do the next step; return whether to continue immediately."""
-        rotation = self.rotation = await self._rotations.newest()
-        if rotation is None or not rotation.open:
+        rotation = self.rotation = await self._rotations.get_latest()
+        if rotation is None or not rotation.is_open:
             return await self._begin_if_due(rotation)
         self._rewrapper.pace.limit = rotation.limit
         if rotation.paused:
             return False
         state, _ = self._coordinator.ledger.installed
-        event = event_from_state(rotation, state)
+        event = detect_rotation_event(rotation, state)
         if event is None:
             return await self._handlers[rotation.stage](rotation, state)
         return await self._apply_event(
@@ -242,9 +246,9 @@ class Rotator:
         state, _ = self._coordinator.ledger.installed
         if not state.domain_keys:
             return False
-        age = self._clock.now() - await self._rotations.added(state.newest)
-        usage = (await self._rotations.usage()).get(state.newest)
-        cause = self._policy.limits.cause(age, 0 if usage is None else usage.operations)
+        age = self._clock.now() - await self._rotations.get_admission_time(state.newest_key_id)
+        usage = (await self._rotations.get_usage()).get(state.newest_key_id)
+        cause = self._policy.limits.get_due_cause(age, 0 if usage is None else usage.operations)
         if cause is None:
             return False
         await self.begin(_next_number(last), cause)
@@ -254,7 +258,7 @@ class Rotator:
         del rotation
         return await self._request_change(AddDomainKey(), state, "the addition of a domain key")
 
-    async def _close_writes(self, rotation: Rotation, state: DomainState) -> bool:
+    async def _fence_old_keys(self, rotation: Rotation, state: DomainState) -> bool:
         del state
         for domain_key in rotation.old:
             await self._fence.fence(domain_key)
@@ -266,21 +270,21 @@ class Rotator:
 
     async def _rewrap(self, rotation: Rotation, state: DomainState) -> bool:
         del state
-        await self._count(rotation)
+        await self._count_remaining_keys(rotation)
         if not await self._rewrap_once(rotation):
             return True
         if await self._rewrapper.is_complete(rotation.old):
-            await self._count(rotation)
+            await self._count_remaining_keys(rotation)
             return await self._apply_event(rotation, RotationEvent.ALL_REWRAPPED)
         return not self._reason
 
     async def _retire_old_keys(self, rotation: Rotation, state: DomainState) -> bool:
         if not await self._rewrapper.is_complete(rotation.old):
             return await self._apply_event(rotation, RotationEvent.RECORDS_FOUND)
-        if await self._time_to_settle(state) > 0:
+        if await self._compute_retirement_wait_ms(state) > 0:
             return False
         for entry in state.domain_keys:
-            if entry.id in rotation.old and entry.standing is Standing.ACTIVE:
+            if entry.id in rotation.old and entry.status is DomainKeyStatus.ACTIVE:
                 return await self._request_change(
                     RetireDomainKey(entry.id), state, "the retirement of the old domain key"
                 )
@@ -291,7 +295,7 @@ class Rotator:
         if not await self._rewrapper.is_complete(rotation.old):
             # A shredded key's record counts as left behind again only after a module has checked its latest change.
             await self._rewrap_once(rotation)
-        await self._count(rotation)
+        await self._count_remaining_keys(rotation)
         return await self._begin_if_due(rotation)
 
     async def _rewrap_once(self, rotation: Rotation) -> bool:
@@ -302,9 +306,9 @@ class Rotator:
             return now is not None and not now.paused and (now.number, now.stage) == (rotation.number, rotation.stage)
 
         await self._rewrapper.run_pass(rotation.number, rotation.old, may_continue)
-        if refused := self._rewrapper.refused:
-            retired = self._coordinator.ledger.installed[0].retired.intersection(rotation.old)
-            keys = " ".join(self._rewrapper.refused_keys)
+        if refused := self._rewrapper.rejected_count:
+            retired = self._coordinator.ledger.installed[0].retired_key_ids.intersection(rotation.old)
+            keys = " ".join(self._rewrapper.rejected_keys)
             self._reason = f"modules refuse {refused} records: " + (
                 f"reinstate the domain key that they need: {' '.join(sorted(key.hex() for key in retired))}"
                 if retired
@@ -312,33 +316,34 @@ class Rotator:
             )
         return may_continue()
 
-    async def _request_change(self, change: DomainChange, state: DomainState, words: str) -> bool:
+    async def _request_change(self, change: DomainChange, state: DomainState, description: str) -> bool:
         """Request a change if this state is installed everywhere and no other token is being installed."""
         ledger = self._coordinator.ledger
         if ledger.newest[0] is not state:
             return ledger.installed[0] is not state
         try:
-            await self._operator.change(change)
+            await self._operator.submit_change(change)
         except QuorumNotMet:
             self._reason = (
-                f"{words} requires a quorum's signatures: keystead domain request {_request_arguments(change)}"
+                f"{description} requires a quorum's signatures: "
+                f"keystead domain request {_format_request_arguments(change)}"
             )
         return False
 
-    async def _count(self, rotation: Rotation) -> None:
-        counted = [await self._reader.count_under(domain_key) for domain_key in rotation.old]
+    async def _count_remaining_keys(self, rotation: Rotation) -> None:
+        counted = [await self._reader.count_keys_under(domain_key) for domain_key in rotation.old]
         self.remaining = RemainingKeys(
             sum(count.live for count in counted), sum(count.left_behind for count in counted)
         )
-        self._rewrapper.pace.left = self.remaining.live
+        self._rewrapper.pace.remaining_keys = self.remaining.live
 
-    def _report_trouble(self) -> None:
+    def _report_blocker(self) -> None:
         """Log why the rotation is blocked, if the reason has changed."""
-        if self._reason and self._reason != self.trouble:
+        if self._reason and self._reason != self.blocker:
             self._report("rotation_waits", why=self._reason)
-        self.trouble = self._reason
+        self.blocker = self._reason
 
 
-def _request_arguments(change: DomainChange) -> str:
+def _format_request_arguments(change: DomainChange) -> str:
     """Return the arguments of ``keystead domain request`` for a change that the rotation needs."""
     return f"retire-domain-key {change.key.hex()}" if isinstance(change, RetireDomainKey) else "add-domain-key"

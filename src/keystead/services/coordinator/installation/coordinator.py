@@ -5,14 +5,14 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Protocol
 
 from keystead.core.domain import domain_token, installation
-from keystead.core.domain.release import AbandonmentProof, approved_abandonment
+from keystead.core.domain.release import AbandonmentProof, verify_abandonment_request
 from keystead.core.keys.repository import DomainKeyFence
 from keystead.core.ports import Clock
-from keystead.core.protocols.coordination import Install
+from keystead.core.protocols.coordination import InstallToken
 from keystead.errors import ConflictError, InstallationDenied, PromiseMissing, Refusal
 from keystead.identifiers import ModuleId, OperatorId
-from keystead.services.coordinator.installation.ledger import Entry, Ledger
-from keystead.services.coordinator.installation.submissions import denial, evaluate_submission
+from keystead.services.coordinator.installation.ledger import Ledger, LedgerEntry
+from keystead.services.coordinator.installation.submissions import build_denial_error, evaluate_submission
 
 
 class Reporter(Protocol):
@@ -58,7 +58,7 @@ class Coordinator:
         self._documents = documents
         self._clock = clock
         self._report = report
-        self.objections: Callable[[Entry], Awaitable[None]] = _no_objections
+        self.check_installable: Callable[[LedgerEntry], Awaitable[None]] = _allow_any_token
         """Raises a Refusal if an approved token must not be installed yet, because records still depend on what it
         removes."""
         self._lock = asyncio.Lock()
@@ -74,7 +74,7 @@ class Coordinator:
             await self._catch_up()
             await self._advance()
 
-    async def install(self, request: Install, reported: Collection[installation.ChainPosition]) -> int:
+    async def install(self, request: InstallToken, reported: Collection[installation.ChainPosition]) -> int:
         """Accept a submitted token and start its installation; return its version.
 
         The installation continues even if the caller is cancelled. Submitting the same token again is harmless.
@@ -84,14 +84,14 @@ class Coordinator:
         # If the operator disconnects after the decision is stored, the ledger must still get the token.
         return await asyncio.shield(self._install(request, reported))
 
-    async def _install(self, request: Install, reported: Collection[installation.ChainPosition]) -> int:
+    async def _install(self, request: InstallToken, reported: Collection[installation.ChainPosition]) -> int:
         async with self._lock:
             evaluated = evaluate_submission(self.ledger, request, reported, self._clock.now())
             version, outcome = evaluated.position.version, evaluated.outcome
             if outcome is None:
                 return version
-            if isinstance(outcome, Entry):
-                await self.objections(outcome)
+            if isinstance(outcome, LedgerEntry):
+                await self.check_installable(outcome)
                 if evaluated.superseded is not None:
                     await self._set_stage(evaluated.superseded, installation.InstallationStage.INSTALLED)
             submission = installation.Submission(
@@ -102,10 +102,10 @@ class Coordinator:
                 decision=evaluated.decision,
                 decided=self._clock.now(),
             )
-            await self._record(submission)
+            await self._record_submission(submission)
             if isinstance(outcome, Refusal):
                 raise outcome
-            await self._begin(outcome, submission.decided)
+            await self._start_installation(outcome, submission.decided)
             return version
 
     async def install_promised(self, token: bytes) -> None:
@@ -114,27 +114,27 @@ class Coordinator:
         The submitter may never return, and no other token can be installed before this one is installed or abandoned.
         Raises what ``succession.accept`` raises, and InstallationDenied if another coordinator was first.
         """
-        await asyncio.shield(self._take_up(token))
+        await asyncio.shield(self._install_promised(token))
 
-    async def _take_up(self, token: bytes) -> None:
+    async def _install_promised(self, token: bytes) -> None:
         async with self._lock:
             await self._catch_up()
             if self.ledger.in_flight is not None:
                 return
             entry = self.ledger.verify(token, None)
-            await self.objections(entry)
-            submission = recovered_submission(entry, self._clock.now())
-            await self._record(submission)
-            await self._begin(entry, submission.decided)
+            await self.check_installable(entry)
+            submission = build_recovered_submission(entry, self._clock.now())
+            await self._record_submission(submission)
+            await self._start_installation(entry, submission.decided)
 
-    async def _begin(self, entry: Entry, decided: int) -> None:
+    async def _start_installation(self, entry: LedgerEntry, decided: int) -> None:
         """Add an accepted and stored token to the ledger, and start its installation."""
         entry.decided = decided
         self.ledger.append(entry)
         self._publish(entry)
         await self._advance()
 
-    async def promised(self, member: ModuleId, promise: bytes) -> None:
+    async def record_promise(self, member: ModuleId, promise: bytes) -> None:
         """Store a member's promise of the token in flight; raises what ``Entry.check_promise`` raises."""
         async with self._lock:
             entry = self.ledger.in_flight
@@ -145,7 +145,7 @@ class Coordinator:
             entry.promises[member] = promise
             await self._advance()
 
-    async def member_installed(self, member: ModuleId, position: installation.ChainPosition) -> None:
+    async def record_installation(self, member: ModuleId, position: installation.ChainPosition) -> None:
         """Store that a member has installed the token in flight; ignored for any other token."""
         async with self._lock:
             entry = self.ledger.in_flight
@@ -169,7 +169,7 @@ class Coordinator:
             entry = self.ledger.in_flight
             if entry is None:
                 raise InstallationDenied("no token is being installed")
-            requested = approved_abandonment(
+            requested = verify_abandonment_request(
                 entry.predecessor, entry.successor.body.predecessor, approved, self._clock.now()
             )
             if requested.successor != entry.position.hash:
@@ -187,7 +187,7 @@ class Coordinator:
             await self._advance()
             return entry.position.version
 
-    async def released(self, member: ModuleId, release: bytes) -> None:
+    async def record_release(self, member: ModuleId, release: bytes) -> None:
         """Store a module's release of the abandoned token; raises what ``Entry.check_release`` raises."""
         async with self._lock:
             entry = self.ledger.in_flight
@@ -198,7 +198,7 @@ class Coordinator:
             entry.releases[member] = release
             await self._advance()
 
-    def statement_received(self, member: ModuleId, position: installation.ChainPosition, statement: bytes) -> None:
+    def record_statement(self, member: ModuleId, position: installation.ChainPosition, statement: bytes) -> None:
         """Save a module's statement that it installed the token in flight.
 
         Modules that released the token need it to install the token after all. The newcomer's statement also lets other
@@ -228,7 +228,7 @@ class Coordinator:
             entry.newcomer_keys = b""
             self._notify()
 
-    async def newcomer_ready(self, member: ModuleId, position: installation.ChainPosition) -> None:
+    async def record_newcomer_ready(self, member: ModuleId, position: installation.ChainPosition) -> None:
         """Record that a new member has the domain keys of the token in flight, so that the next one can get them."""
         async with self._lock:
             entry = self.ledger.in_flight
@@ -237,7 +237,7 @@ class Coordinator:
                 entry.newcomer_statement = entry.newcomer_keys = b""
                 await self._advance()
 
-    async def until_installed(self, version: int) -> installation.ChainPosition:
+    async def wait_until_installed(self, version: int) -> installation.ChainPosition:
         """Wait until all members have installed this version or a later one, and return its position."""
         changed = asyncio.Event()
         self.watch(changed.set)
@@ -257,20 +257,20 @@ class Coordinator:
         """Stop calling ``changed``."""
         self._watchers.pop(changed, None)
 
-    async def _record(self, submission: installation.Submission) -> None:
+    async def _record_submission(self, submission: installation.Submission) -> None:
         try:
-            await self._repository.record(submission)
+            await self._repository.save_submission(submission)
         except ConflictError:
             await self._catch_up()
             await self._advance()
-            raise denial(installation.Decision.IN_FLIGHT) from None
+            raise build_denial_error(installation.SubmissionDecision.IN_FLIGHT) from None
         version, decision = submission.position.version, submission.decision.name.lower()
         self._report("installation_decided", version=version, decision=decision)
 
     async def _catch_up(self) -> None:
         """Add stored tokens that the ledger lacks: all at the start, later those that another coordinator accepted."""
-        for abandoned in await self._repository.abandoned():
-            self.ledger.abandonment_proofs[domain_token.token_hash(abandoned.token)] = AbandonmentProof(
+        for abandoned in await self._repository.list_abandoned():
+            self.ledger.abandonment_proofs[domain_token.hash_token(abandoned.token)] = AbandonmentProof(
                 abandoned.token,
                 abandoned.abandonment,
                 tuple(abandoned.releases[member] for member in sorted(abandoned.releases)),
@@ -278,10 +278,10 @@ class Coordinator:
         in_flight = self.ledger.in_flight
         if in_flight is not None and in_flight.position.hash in self.ledger.abandonment_proofs:
             self.ledger.entries.pop()  # abandoned by another coordinator
-        stored = await self._repository.accepted()
+        stored = await self._repository.list_accepted()
         for accepted in stored[len(self.ledger.entries) :]:
             entry = self.ledger.verify(accepted.token, None)
-            _restore(entry, accepted)
+            _restore_progress(entry, accepted)
             self.ledger.append(entry)
             self._publish(entry)
 
@@ -291,7 +291,7 @@ class Coordinator:
         if entry is not None and entry.stage is installation.InstallationStage.ABANDONING and entry.is_abandoned:
             await self._finish_abandonment(entry)
             entry = None
-        while entry is not None and (progress := entry.progress()) is not None:
+        while entry is not None and (progress := entry.detect_stage_completion()) is not None:
             following = installation.TRANSITIONS[entry.stage, progress]
             if following is installation.InstallationStage.SPREADING:
                 # The repository must accept the key before any member encrypts the first record under it.
@@ -300,13 +300,13 @@ class Coordinator:
             await self._set_stage(entry, following)
         self._notify()
 
-    async def _set_stage(self, entry: Entry, stage: installation.InstallationStage) -> None:
+    async def _set_stage(self, entry: LedgerEntry, stage: installation.InstallationStage) -> None:
         await self._repository.set_stage(entry.position.hash, stage)
         entry.stage = stage
         self._report("installation_advanced", version=entry.position.version, stage=stage.name.lower())
         self._publish(entry)
 
-    async def _finish_abandonment(self, entry: Entry) -> None:
+    async def _finish_abandonment(self, entry: LedgerEntry) -> None:
         # No member has these keys or ever will, so the repository must reject records under them.
         for key in entry.added_keys if entry.promised_by_all else ():
             await self._fence.fence(key)
@@ -319,7 +319,7 @@ class Coordinator:
         for changed in tuple(self._watchers):
             changed()
 
-    def _publish(self, entry: Entry) -> None:
+    def _publish(self, entry: LedgerEntry) -> None:
         """Publish a token before any member promises it, so that it cannot get lost, and again once it is installed."""
         if entry.stage is installation.InstallationStage.INSTALLED:
             self._documents.publish(entry.position.version, entry.successor.encoded, entry.promises)
@@ -327,7 +327,7 @@ class Coordinator:
             self._documents.begin(entry.successor.encoded)
 
 
-def recovered_submission(entry: Entry, decided: int) -> installation.Submission:
+def build_recovered_submission(entry: LedgerEntry, decided: int) -> installation.Submission:
     """Return the submission of a token that was not submitted here. The first signer counts as the submitter."""
     body = entry.successor.body
     return installation.Submission(
@@ -335,16 +335,16 @@ def recovered_submission(entry: Entry, decided: int) -> installation.Submission:
         position=entry.position,
         predecessor=body.predecessor,
         submitter=OperatorId(body.approved.signatures[0].operator),
-        decision=installation.Decision.ACCEPTED,
+        decision=installation.SubmissionDecision.ACCEPTED,
         decided=decided,
     )
 
 
-async def _no_objections(entry: Entry) -> None:
+async def _allow_any_token(entry: LedgerEntry) -> None:
     del entry
 
 
-def _restore(entry: Entry, stored: installation.AcceptedToken) -> None:
+def _restore_progress(entry: LedgerEntry, stored: installation.AcceptedToken) -> None:
     """Restore the stored progress of an installation.
 
     Promises and releases are verified, because members will see them.

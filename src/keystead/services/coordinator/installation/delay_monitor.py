@@ -7,11 +7,11 @@ from typing import Final, Literal, Protocol
 import msgspec
 
 from keystead.core.ports import Clock
-from keystead.core.protocols.coordination import Status
+from keystead.core.protocols.coordination import DomainStatus
 
-DELAYED: Final = "installation_delayed"
-ENDED: Final = "installation_delay_ended"
-INTERVAL: Final = 1.0
+DELAYED_EVENT: Final = "installation_delayed"
+DELAY_ENDED_EVENT: Final = "installation_delay_ended"
+POLL_INTERVAL_SECONDS: Final = 1.0
 
 
 class AwaitedMember(msgspec.Struct, frozen=True):
@@ -38,36 +38,36 @@ class DelayNotice(msgspec.Struct, frozen=True):
     waiting_for: tuple[AwaitedMember, ...]
 
 
-def find_delay(status: Status, now: int, patience: int) -> DelayNotice | None:
+def find_delay(status: DomainStatus, now: int, delay_threshold_ms: int) -> DelayNotice | None:
     """Return a notice if an installation has taken longer than ``delay_threshold_ms``, else None."""
-    if status.in_flight is None or status.begun is None or now - status.begun < patience:
+    if status.in_flight is None or status.begun is None or now - status.begun < delay_threshold_ms:
         return None
     awaited = tuple(
         AwaitedMember(module.name, module.module.hex(), module.reachable, module.trouble, module.since)
         for module in status.modules
         if module.waited_for
     )
-    return DelayNotice(DELAYED, status.domain.hex(), status.in_flight, status.stage, status.begun, awaited)
+    return DelayNotice(DELAYED_EVENT, status.domain.hex(), status.in_flight, status.stage, status.begun, awaited)
 
 
-def delay_ended(previous: DelayNotice) -> DelayNotice:
+def build_delay_ended_notice(previous: DelayNotice) -> DelayNotice:
     """Return the notice that a reported delay is over."""
-    return msgspec.structs.replace(previous, event=ENDED, waiting_for=())
+    return msgspec.structs.replace(previous, event=DELAY_ENDED_EVENT, waiting_for=())
 
 
-def is_news(notice: DelayNotice, previous: DelayNotice | None) -> bool:
+def has_notice_changed(notice: DelayNotice, previous: DelayNotice | None) -> bool:
     """Whether the notice differs from the last one in version, stage, members or their problems."""
-    return previous is None or _content(notice) != _content(previous)
+    return previous is None or _get_comparison_key(notice) != _get_comparison_key(previous)
 
 
-def _content(notice: DelayNotice) -> tuple[object, ...]:
+def _get_comparison_key(notice: DelayNotice) -> tuple[object, ...]:
     return notice.version, notice.stage, tuple((module.id, module.trouble) for module in notice.waiting_for)
 
 
 class DelayMetrics(Protocol):
     """Records the metrics of installations."""
 
-    def observe(self, status: Status, delayed: DelayNotice | None) -> None:
+    def observe(self, status: DomainStatus, delayed: DelayNotice | None) -> None:
         """Update the metrics from the current status."""
 
 
@@ -76,33 +76,33 @@ class DelayMonitor:
 
     def __init__(
         self,
-        status: Callable[[], Status],
+        status: Callable[[], DomainStatus],
         publish: Callable[[DelayNotice], None],
         meter: DelayMetrics,
         clock: Clock,
-        patience: int,
+        delay_threshold_ms: int,
     ) -> None:
         """``publish`` sends a notice and must not block."""
         self._status = status
         self._publish = publish
         self._meter = meter
         self._clock = clock
-        self._patience = patience
+        self._delay_threshold_ms = delay_threshold_ms
         self._previous: DelayNotice | None = None
 
     async def run(self) -> None:
         """Check until cancelled."""
         while True:
             self.check()
-            await asyncio.sleep(INTERVAL)
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     def check(self) -> None:
         """Publish a notice if a delay started, changed or ended."""
         status = self._status()
-        found = find_delay(status, self._clock.now(), self._patience)
+        found = find_delay(status, self._clock.now(), self._delay_threshold_ms)
         self._meter.observe(status, found)
-        if found is not None and is_news(found, self._previous):
+        if found is not None and has_notice_changed(found, self._previous):
             self._publish(found)
         elif found is None and self._previous is not None:
-            self._publish(delay_ended(self._previous))
+            self._publish(build_delay_ended_notice(self._previous))
         self._previous = found

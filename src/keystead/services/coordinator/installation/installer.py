@@ -15,13 +15,13 @@ from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, PeerUnavailable, Refusal, RepositoryError, WrongDomain, WrongPredecessor
 from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
 from keystead.services.coordinator.installation.ledger import Delivery
-from keystead.transport.module_connection import ModuleConnection
+from keystead.transport.modules.module_connection import ModuleConnection
 
-PATIENCE: Final = 1.0
+RESPONSE_TIMEOUT_SECONDS: Final = 1.0
 """Time in which a module must send its greeting or respond to a ping."""
-SILENCE: Final = 3.0
+PING_INTERVAL_SECONDS: Final = 3.0
 """The module is pinged after this long without activity."""
-CALL_DEADLINE: Final = 5.0
+CALL_TIMEOUT_SECONDS: Final = 5.0
 
 
 class Installer:
@@ -44,9 +44,9 @@ class Installer:
         self.reachable = False
         self.trouble = ""
         """Why the module is behind; empty if it is not."""
-        self.since: int | None = None
+        self.failing_since: int | None = None
         """When the trouble started, in milliseconds since the epoch."""
-        self.retry: int | None = None
+        self.next_retry_at: int | None = None
         """When the next attempt starts, in milliseconds since the epoch; None during an attempt."""
         self._address = address
         self._coordinator = coordinator
@@ -62,18 +62,18 @@ class Installer:
         try:
             while True:
                 await self._run_once()
-                pause = self._backoff.next_delay()
-                self.retry = self._clock.now() + round(pause * 1000)
-                await asyncio.sleep(pause)
+                delay = self._backoff.next_delay()
+                self.next_retry_at = self._clock.now() + round(delay * 1000)
+                await asyncio.sleep(delay)
         finally:
             self._coordinator.unwatch(self._wake.set)
 
-    def responded(self, connection: ModuleConnection, content: bytearray) -> None:
+    def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
         """Reject a response, because this connection sends no frames."""
         del connection, content
         raise FormatError("the module sent an unexpected response")
 
-    def ended(self, connection: ModuleConnection) -> None:
+    def on_closed(self, connection: ModuleConnection) -> None:
         """Wake up ``run`` when the connection is lost."""
         del connection
         self._wake.set()
@@ -87,16 +87,16 @@ class Installer:
             self.reachable = False
 
     async def _serve_connection(self) -> None:
-        self.retry = None
+        self.next_retry_at = None
         connection = ModuleConnection(self)
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                 await self._network.connect(self._address, connection)
                 greeting = await connection.greeting
             self._process_greeting(greeting)
-            while connection.live:
-                await self._step(connection, greeting)
-            raise connection.why_ended
+            while connection.is_live:
+                await self._run_step(connection, greeting)
+            raise connection.close_reason
         finally:
             connection.close()
 
@@ -109,22 +109,22 @@ class Installer:
             raise WrongDomain("the module belongs to another domain")
         self.position = ChainPosition(greeting.version, greeting.token_hash)
 
-    async def _step(self, connection: ModuleConnection, greeting: messages.Greeting) -> None:
+    async def _run_step(self, connection: ModuleConnection, greeting: messages.Greeting) -> None:
         """Send the module its next message, or wait for a change of the ledger."""
         self._wake.clear()
         ledger = self._coordinator.ledger
         if self.position is not None:
-            if not ledger.passes(self.position):
+            if not ledger.contains_position(self.position):
                 await self._coordinator.resume()  # another coordinator may have installed it
-            if not ledger.passes(self.position):
-                await self._take_up_installed(connection, self.position)
-            await self._coordinator.member_installed(greeting.module, self.position)
+            if not ledger.contains_position(self.position):
+                await self._recover_installed_token(connection, self.position)
+            await self._coordinator.record_installation(greeting.module, self.position)
             if ledger.lacks_promised_token(greeting):
-                await self._coordinator.install_promised(await self._promised(connection))
-        delivery = ledger.delivery_to(greeting.module, self.position, greeting.promised)
+                await self._coordinator.install_promised(await self._fetch_promised_token(connection))
+        delivery = ledger.plan_delivery(greeting.module, self.position, greeting.promised)
         if delivery is not None:
             await self._deliver(connection, greeting, delivery)
-        self.trouble, self.since = "", None
+        self.trouble, self.failing_since = "", None
         self._backoff.reset()
         if delivery is None:
             await self._wait_for_change(connection)
@@ -132,63 +132,63 @@ class Installer:
     async def _wait_for_change(self, connection: ModuleConnection) -> None:
         """Wait for a change; ping the module if there is none for a while."""
         try:
-            async with asyncio.timeout(SILENCE):
+            async with asyncio.timeout(PING_INTERVAL_SECONDS):
                 await self._wake.wait()
         except TimeoutError:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                 await connection.call(messages.Identify())
 
-    async def _take_up_installed(self, connection: ModuleConnection, position: ChainPosition) -> None:
+    async def _recover_installed_token(self, connection: ModuleConnection, position: ChainPosition) -> None:
         """Complete the installation of a token that was lost with the coordinator's database.
 
         Raises WrongPredecessor if it does not follow the newest token of the ledger.
         """
         with suppress(Refusal):
-            await self._coordinator.install_promised(await self._promised(connection))
-        if not self._coordinator.ledger.passes(position):
+            await self._coordinator.install_promised(await self._fetch_promised_token(connection))
+        if not self._coordinator.ledger.contains_position(position):
             raise WrongPredecessor("the module has installed a token that this coordinator does not know")
 
-    async def _promised(self, connection: ModuleConnection) -> bytes:
+    async def _fetch_promised_token(self, connection: ModuleConnection) -> bytes:
         """Return the token that the module promised last, whether or not it has installed it."""
-        async with asyncio.timeout(CALL_DEADLINE):
-            answer = await connection.call(messages.ReadPromised())
-        return messages.expected(messages.Proposed, answer).token
+        async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
+            response = await connection.call(messages.ReadPromised())
+        return messages.expect_response(messages.TokenResponse, response).token
 
     async def _deliver(self, connection: ModuleConnection, greeting: messages.Greeting, delivery: Delivery) -> None:
         try:
-            async with asyncio.timeout(CALL_DEADLINE):
-                answer = await connection.call(delivery)
+            async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
+                response = await connection.call(delivery)
         except Refusal:
             if isinstance(delivery, messages.ImportRandomKey) and self.position is not None:
                 self._coordinator.reject_newcomer_keys(self.position, delivery.sealed)
             raise
-        if isinstance(answer, messages.Promised):
-            await self._coordinator.promised(greeting.module, answer.promise)
-        elif isinstance(answer, messages.Released):
-            await self._coordinator.released(greeting.module, answer.release)
-        elif isinstance(answer, messages.Ingested):
-            self.position = ChainPosition(answer.version, answer.token_hash)
-            self._coordinator.statement_received(greeting.module, self.position, answer.statement)
+        if isinstance(response, messages.PromiseResponse):
+            await self._coordinator.record_promise(greeting.module, response.promise)
+        elif isinstance(response, messages.ReleaseResponse):
+            await self._coordinator.record_release(greeting.module, response.release)
+        elif isinstance(response, messages.InstallationResponse):
+            self.position = ChainPosition(response.version, response.token_hash)
+            self._coordinator.record_statement(greeting.module, self.position, response.statement)
             if isinstance(delivery, messages.ImportRandomKey):
-                await self._coordinator.newcomer_ready(greeting.module, self.position)
+                await self._coordinator.record_newcomer_ready(greeting.module, self.position)
         elif (
-            isinstance(answer, messages.ExportedRandomKey)
+            isinstance(response, messages.ExportedRandomKey)
             and isinstance(delivery, messages.ExportRandomKey)
             and self.position is not None
         ):
-            self._coordinator.save_newcomer_keys(self.position, delivery.statement, answer.sealed)
+            self._coordinator.save_newcomer_keys(self.position, delivery.statement, response.sealed)
         else:
             raise FormatError("the module sent an unexpected answer")
 
     def _report_trouble(self, trouble: str) -> None:
         if trouble != self.trouble:
             self._report("module_troubled", address=self._address, trouble=trouble)
-        if self.since is None:
-            self.since = self._clock.now()
+        if self.failing_since is None:
+            self.failing_since = self._clock.now()
         self.trouble = trouble
 
 
-class Installers:
+class InstallerPool:
     """One installer for each module. Used on the event loop."""
 
     def __init__(self, make: Callable[[str], Installer], tasks: asyncio.TaskGroup) -> None:
@@ -201,7 +201,7 @@ class Installers:
         """Iterate over the current installers."""
         return iter([installer for installer, _ in self._running.values()])
 
-    def use(self, addresses: Sequence[str]) -> None:
+    def set_addresses(self, addresses: Sequence[str]) -> None:
         """Run installers for exactly these addresses."""
         for address in self._running.keys() - set(addresses):
             _, task = self._running.pop(address)
@@ -213,4 +213,4 @@ class Installers:
 
     def stop(self) -> None:
         """Stop all installers."""
-        self.use(())
+        self.set_addresses(())

@@ -6,12 +6,12 @@ from typing import TypeAlias
 import msgspec
 
 from keystead.core.domain import release
-from keystead.core.domain.domain_token import recipients
+from keystead.core.domain.domain_token import list_recipients
 from keystead.core.domain.genesis import verify_genesis
 from keystead.core.domain.installation import ChainPosition, InstallationEvent, InstallationStage
-from keystead.core.domain.promise import required_promisers, verify_promise
+from keystead.core.domain.promise import get_required_promisers, verify_promise
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import Successor, accept
+from keystead.core.domain.succession import Successor, verify_successor
 from keystead.core.domain.token_difference import encode_difference
 from keystead.core.protocols.module_session import messages
 from keystead.errors import NotPinned, PromiseBroken, PromiseMissing, StateMismatch
@@ -27,7 +27,7 @@ Delivery: TypeAlias = (
 )
 
 
-class Entry(msgspec.Struct, kw_only=True):
+class LedgerEntry(msgspec.Struct, kw_only=True):
     """An accepted token, and the progress of its installation."""
 
     predecessor: DomainState
@@ -56,47 +56,47 @@ class Entry(msgspec.Struct, kw_only=True):
         return ChainPosition(self.successor.state.version, self.successor.hash)
 
     @property
-    def remaining(self) -> frozenset[ModuleId]:
+    def required_promisers(self) -> frozenset[ModuleId]:
         """The members that must promise the token."""
-        return required_promisers(self.predecessor, self.successor)
+        return get_required_promisers(self.predecessor, self.successor)
 
     @property
-    def awaited(self) -> frozenset[ModuleId]:
+    def required_installers(self) -> frozenset[ModuleId]:
         """The members that must install the token."""
-        return self.successor.state.active
+        return self.successor.state.active_member_ids
 
     @property
     def newcomer(self) -> ModuleId | None:
         """The new member that gets its domain keys from another member next, if there is one."""
-        return min(self._unserved, default=None)
+        return min(self._members_without_keys, default=None)
 
     @property
-    def _unserved(self) -> frozenset[ModuleId]:
+    def _members_without_keys(self) -> frozenset[ModuleId]:
         """The new members that still need the domain keys."""
         state = self.successor.state
-        having = {member.id for member in recipients(state, self.successor.request.change)}
-        return frozenset(state.members_by_id.keys() - having - self.served)
+        recipient_ids = {member.id for member in list_recipients(state, self.successor.request.change)}
+        return frozenset(state.members_by_id.keys() - recipient_ids - self.served)
 
     @property
     def installed_by_all(self) -> bool:
         """Whether all members have the token and can use its domain keys."""
-        return self.awaited <= self.installed and not self._unserved
+        return self.required_installers <= self.installed and not self._members_without_keys
 
     @property
-    def missing(self) -> frozenset[ModuleId]:
+    def pending_members(self) -> frozenset[ModuleId]:
         """The members that the current stage waits for."""
         if self.stage is InstallationStage.ACCEPTED:
-            return self.remaining - self.promises.keys()
+            return self.required_promisers - self.promises.keys()
         if self.stage is InstallationStage.ABANDONING:
-            requested = release.approved_abandonment(
+            requested = release.verify_abandonment_request(
                 self.predecessor, self.successor.body.predecessor, self.abandonment, None
             )
             return (
-                release.required_releasers(self.predecessor, self.successor)
+                release.get_required_releasers(self.predecessor, self.successor)
                 - self.releases.keys()
                 - frozenset(requested.lost)
             )
-        return (self.awaited - self.installed) | self._unserved
+        return (self.required_installers - self.installed) | self._members_without_keys
 
     @property
     def added_keys(self) -> tuple[DomainKeyId, ...]:
@@ -105,7 +105,7 @@ class Entry(msgspec.Struct, kw_only=True):
         return tuple(DomainKeyId(entry.id) for entry in self.successor.state.domain_keys if entry.id not in known)
 
     @property
-    def transport_form(self) -> bytes:
+    def wire_encoding(self) -> bytes:
         """The token as sent to modules that have its predecessor."""
         return encode_difference(self.successor) if self.predecessor.version else self.successor.encoded
 
@@ -118,7 +118,7 @@ class Entry(msgspec.Struct, kw_only=True):
     @property
     def promised_by_all(self) -> bool:
         """Whether all required members promised the token. Others may have seen the promises."""
-        return self.remaining <= self.promises.keys()
+        return self.required_promisers <= self.promises.keys()
 
     @property
     def abandonment_proof(self) -> release.AbandonmentProof:
@@ -141,15 +141,15 @@ class Entry(msgspec.Struct, kw_only=True):
 
         Raises FormatError, SignatureError, StateMismatch.
         """
-        giver = release.possible_installers(self.predecessor, self.successor).get(member)
-        if giver is None:
+        releaser = release.get_possible_installers(self.predecessor, self.successor).get(member)
+        if releaser is None:
             raise StateMismatch("the release is from a module that could not install the token")
-        requested = release.approved_abandonment(
+        requested = release.verify_abandonment_request(
             self.predecessor, self.successor.body.predecessor, self.abandonment, None
         )
-        release.verify_release(self.predecessor, self.successor.body.predecessor, requested, giver, encoded)
+        release.verify_release(self.predecessor, self.successor.body.predecessor, requested, releaser, encoded)
 
-    def progress(self) -> InstallationEvent | None:
+    def detect_stage_completion(self) -> InstallationEvent | None:
         """Return the event that completes the current stage, or None while something is missing."""
         if self.stage is InstallationStage.SPREADING and self.installed_by_all:
             return InstallationEvent.INSTALLED_BY_ALL
@@ -159,32 +159,32 @@ class Entry(msgspec.Struct, kw_only=True):
             return InstallationEvent.FOUND_INSTALLED
         return None
 
-    def delivery_to(self, member: ModuleId, abandonment_proof: release.AbandonmentProof | None) -> Delivery | None:
+    def plan_delivery(self, member: ModuleId, abandonment_proof: release.AbandonmentProof | None) -> Delivery | None:
         """Return the next message for a member that has installed the predecessor; None if it must wait."""
-        if self.stage is not InstallationStage.INSTALLED and member not in release.possible_installers(
+        if self.stage is not InstallationStage.INSTALLED and member not in release.get_possible_installers(
             self.predecessor, self.successor
         ):
             return None  # not a member, so it only gets tokens that can no longer be abandoned
         if self.stage is InstallationStage.ABANDONING and member not in self.releases:
             return messages.ReleaseSuccessor(self.abandonment)
         if self.stage in {InstallationStage.SPREADING, InstallationStage.INSTALLED}:
-            promises = tuple(self.promises[member] for member in sorted(self.remaining))
-            return messages.Ingest(self.transport_form, promises, self.statement)
-        if member in self.remaining - self.promises.keys():
+            promises = tuple(self.promises[member] for member in sorted(self.required_promisers))
+            return messages.Ingest(self.wire_encoding, promises, self.statement)
+        if member in self.required_promisers - self.promises.keys():
             # Even after a release, because the token may turn out to be installed.
-            return messages.PromiseSuccessor(self.transport_form, abandonment_proof)
+            return messages.PromiseSuccessor(self.wire_encoding, abandonment_proof)
         return None
 
-    def follow_up_to(self, member: ModuleId) -> Delivery | None:
+    def plan_follow_up(self, member: ModuleId) -> Delivery | None:
         """Return any further message for a member that has installed this token; None if there is none."""
         if self.abandonment and not self.statement:
             return messages.Ingest(self.successor.encoded, ())  # modules that released the token need its statement
-        if member in self.remaining - self.promises.keys():
+        if member in self.required_promisers - self.promises.keys():
             # A ledger restored from a backup may lack a promise that the member has made.
             return messages.PromiseSuccessor(self.successor.encoded)
-        return self._newcomer_delivery(member)
+        return self._plan_newcomer_delivery(member)
 
-    def _newcomer_delivery(self, member: ModuleId) -> Delivery | None:
+    def _plan_newcomer_delivery(self, member: ModuleId) -> Delivery | None:
         """Return the next message that gets the domain keys to the newcomer."""
         newcomer = self.newcomer
         if newcomer is None:
@@ -212,7 +212,7 @@ class Ledger:
         self._initial = verify_genesis(genesis)
         if self._initial.domain != pin:
             raise NotPinned("the genesis does not match the pinned domain")
-        self.entries: list[Entry] = []
+        self.entries: list[LedgerEntry] = []
         self.abandonment_proofs: dict[bytes, release.AbandonmentProof] = {}
         """Proofs of abandonment by token hash."""
 
@@ -232,16 +232,16 @@ class Ledger:
         return self._initial, ChainPosition(0, self._initial.domain)
 
     @property
-    def in_flight(self) -> Entry | None:
+    def in_flight(self) -> LedgerEntry | None:
         """The accepted token that is not installed everywhere yet."""
         return self.entries[-1] if self.entries and self.entries[-1].stage is not InstallationStage.INSTALLED else None
 
-    def verify(self, token: bytes, now: int | None) -> Entry:
+    def verify(self, token: bytes, now: int | None) -> LedgerEntry:
         """Verify a token against the newest one and return its entry; raises what ``succession.accept`` raises."""
         state, position = self.newest
-        return Entry(predecessor=state, successor=accept(state, position.hash, token, now))
+        return LedgerEntry(predecessor=state, successor=verify_successor(state, position.hash, token, now))
 
-    def append(self, entry: Entry) -> None:
+    def append(self, entry: LedgerEntry) -> None:
         """Add an entry that is already stored."""
         self.entries.append(entry)
 
@@ -250,11 +250,11 @@ class Ledger:
         entry = self.entries.pop()
         self.abandonment_proofs[entry.position.hash] = entry.abandonment_proof
 
-    def at(self, version: int) -> Entry | None:
+    def get_entry(self, version: int) -> LedgerEntry | None:
         """Return the entry of a version, or None."""
         return self.entries[version - 1] if 0 < version <= len(self.entries) else None
 
-    def delivery_to(
+    def plan_delivery(
         self, member: ModuleId, position: ChainPosition | None, promised: bytes | None = None
     ) -> Delivery | None:
         """Return the next message for a module, or None if it must wait.
@@ -265,18 +265,18 @@ class Ledger:
         """
         if position is None:
             return messages.AdoptGenesis(self._genesis)
-        if not self.passes(position):
+        if not self.contains_position(position):
             return None
-        following = self.at(position.version + 1)
+        following = self.get_entry(position.version + 1)
         if following is not None:
-            return following.delivery_to(member, self.abandonment_proofs.get(promised or b""))
-        return None if self.in_flight is None else self.in_flight.follow_up_to(member)
+            return following.plan_delivery(member, self.abandonment_proofs.get(promised or b""))
+        return None if self.in_flight is None else self.in_flight.plan_follow_up(member)
 
-    def passes(self, position: ChainPosition) -> bool:
+    def contains_position(self, position: ChainPosition) -> bool:
         """Whether the chain contains this version with this hash."""
         if position.version == 0:
             return position.hash == self._initial.domain
-        entry = self.at(position.version)
+        entry = self.get_entry(position.version)
         return entry is not None and entry.position == position
 
     def lacks_promised_token(self, greeting: messages.Greeting) -> bool:
@@ -288,7 +288,7 @@ class Ledger:
         follows = (greeting.version, greeting.token_hash) == (newest.version, newest.hash)
         return follows and greeting.promised not in {None, *self.abandonment_proofs} and self.in_flight is None
 
-    def modules(self) -> Iterable[ModuleId]:
+    def list_members(self) -> Iterable[ModuleId]:
         """Return the members before and after the token in flight, sorted by id."""
         state, _ = self.newest
         before = self.entries[-1].predecessor.members_by_id if self.in_flight is not None else {}

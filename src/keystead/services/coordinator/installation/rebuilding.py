@@ -7,14 +7,14 @@ only with the promises of all required members, because then no other token can 
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
-from keystead.core.domain.domain_token import token_hash
+from keystead.core.domain.domain_token import hash_token
 from keystead.core.domain.installation import InstallationStage, TokenRepository
 from keystead.core.keys.repository import DomainKeyFence
 from keystead.core.ports import Clock
 from keystead.errors import PromiseMissing, Refusal
 from keystead.identifiers import ModuleId
-from keystead.services.coordinator.installation.coordinator import Reporter, recovered_submission
-from keystead.services.coordinator.installation.ledger import Entry, Ledger
+from keystead.services.coordinator.installation.coordinator import Reporter, build_recovered_submission
+from keystead.services.coordinator.installation.ledger import Ledger, LedgerEntry
 
 
 class PublishedDocuments(Protocol):
@@ -31,7 +31,7 @@ class PublishedDocuments(Protocol):
         """Return the published promises of these members for a version."""
 
 
-async def rebuild(
+async def rebuild_repository(
     ledger: Ledger,
     documents: PublishedDocuments,
     repository: TokenRepository,
@@ -44,11 +44,11 @@ async def rebuild(
     ``ledger`` must start at the pinned genesis, and cannot be used afterwards. Invalid documents are reported and
     ignored. Raises RepositoryUnavailable.
     """
-    accepted = await repository.accepted()
-    known = {token_hash(token.token) for token in (*accepted, *await repository.abandoned())}
+    accepted = await repository.list_accepted()
+    known = {hash_token(token.token) for token in (*accepted, *await repository.list_abandoned())}
     installed = sum(token.stage is InstallationStage.INSTALLED for token in accepted)
     begun = documents.begun
-    if documents.token(installed + 1) is None and (begun is None or token_hash(begun) in known):
+    if documents.token(installed + 1) is None and (begun is None or hash_token(begun) in known):
         return
     writer, version = _RepositoryWriter(repository, fence, clock), 1
     try:
@@ -56,14 +56,14 @@ async def rebuild(
             entry = ledger.verify(token, None)
             if version > installed:
                 rival = next(
-                    (token_hash(token.token) for token in accepted[version - 1 : version]), entry.position.hash
+                    (hash_token(token.token) for token in accepted[version - 1 : version]), entry.position.hash
                 )
-                await writer.installed(entry, documents.promises(version, entry.remaining), rival)
+                await writer.store_installed(entry, documents.promises(version, entry.required_promisers), rival)
                 report("installation_found", version=version)
             ledger.append(entry)
             version += 1
-        if begun is not None and token_hash(begun) not in known | {ledger.newest[1].hash}:
-            await writer.accepted(ledger.verify(begun, None))
+        if begun is not None and hash_token(begun) not in known | {ledger.newest[1].hash}:
+            await writer.store_accepted(ledger.verify(begun, None))
     except Refusal as refusal:
         report("documents_refused", version=version, reason=str(refusal))
 
@@ -76,19 +76,19 @@ class _RepositoryWriter:
         self._fence = fence
         self._clock = clock
 
-    async def accepted(self, entry: Entry) -> None:
+    async def store_accepted(self, entry: LedgerEntry) -> None:
         """Store a token as accepted."""
-        await self._repository.record(recovered_submission(entry, self._clock.now()))
+        await self._repository.save_submission(build_recovered_submission(entry, self._clock.now()))
 
-    async def installed(self, entry: Entry, promises: Mapping[ModuleId, bytes], rival: bytes) -> None:
+    async def store_installed(self, entry: LedgerEntry, promises: Mapping[ModuleId, bytes], rival: bytes) -> None:
         """Store a token as installed, in place of an accepted rival; raises PromiseMissing if promises are missing."""
         for member, promise in promises.items():
             entry.check_promise(member, promise)
-        if entry.remaining - promises.keys():
+        if entry.required_promisers - promises.keys():
             raise PromiseMissing("required promises for the token are missing")
         if rival != entry.position.hash:
             await self._repository.mark_abandoned(rival)
-        await self.accepted(entry)
+        await self.store_accepted(entry)
         for member, promise in promises.items():
             await self._repository.save_promise(entry.position.hash, member, promise)
         for key in entry.added_keys:

@@ -8,16 +8,16 @@ and uses it immediately would be rejected. Security does not depend on this dela
 import asyncio
 from typing import Final
 
-from keystead.core.protocols.proof import WITH_SIGNATURE
-from keystead.key_requests.admission import Admitted
-from keystead.key_requests.execution import Executed
+from keystead.core.protocols.proof import SIGNED_PROOF_VERSION
+from keystead.key_requests.admission import AdmittedRequest
+from keystead.key_requests.execution import ExecutedRequest
 
 SIGNATURE_TIME_RESOLUTION_SECONDS: Final = 1.0
 
 
-async def wait_for_next_signature_time(admitted: Admitted, executed: Executed) -> None:
+async def wait_for_next_signature_time(admitted: AdmittedRequest, executed: ExecutedRequest) -> None:
     """Wait for a second if the request was signed with Signature Version 4A and has pointed an alias to a key."""
     change = executed.outcome.change
-    is_signed = admitted.authenticated.proof[0] == WITH_SIGNATURE
+    is_signed = admitted.authenticated.proof[0] == SIGNED_PROOF_VERSION
     if is_signed and change is not None and any(alias.target is not None for alias in change.aliases):
         await asyncio.sleep(SIGNATURE_TIME_RESOLUTION_SECONDS)

@@ -5,11 +5,11 @@ from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 
 from keystead.core.ports import Buffer, Randomness
-from keystead.core.tokens.envelope import Envelope, SealedClass, header
+from keystead.core.tokens.envelope import Envelope, SealedClass, encode_header
 from keystead.errors import NoDomain, RetiredKey, SealError
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE, HeldKey, Key, prepare_key, seal
+from keystead.primitives.sealing import NONCE_BYTES, Key, LongTermKey, prepare_key, seal
 from keystead.primitives.secret import Secret, wipe
 
 
@@ -19,12 +19,12 @@ class DomainKeys:
     def __init__(self, randomness: Randomness) -> None:
         """Start without keys."""
         self._randomness = randomness
-        self._keys: Mapping[DomainKeyId, HeldKey] = {}
+        self._keys: Mapping[DomainKeyId, LongTermKey] = {}
         self._newest: DomainKeyId | None = None
-        self._ready: dict[DomainKeyId, Key] = {}
-        self.operations: Counter[DomainKeyId] = Counter()
+        self._prepared: dict[DomainKeyId, Key] = {}
+        self.operation_counts: Counter[DomainKeyId] = Counter()
         """Number of seal and open operations under each domain key since the process started."""
-        self.refusals: dict[DomainKeyId, int] = {}
+        self.refusal_counts: dict[DomainKeyId, int] = {}
         """Number of rejected attempts to open data under each domain key since this module retired it."""
 
     @property
@@ -34,8 +34,8 @@ class DomainKeys:
             raise NoDomain("the domain has no domain key yet, or the module is not a member")
         return self._newest
 
-    def hold(
-        self, keys: Mapping[DomainKeyId, HeldKey], newest: DomainKeyId | None, retired: AbstractSet[DomainKeyId]
+    def replace_keys(
+        self, keys: Mapping[DomainKeyId, LongTermKey], newest: DomainKeyId | None, retired: AbstractSet[DomainKeyId]
     ) -> None:
         """Replace the domain keys. Retired keys are rejected from now on.
 
@@ -43,34 +43,34 @@ class DomainKeys:
         """
         self._keys = {key: secret for key, secret in keys.items() if key not in retired}
         self._newest = newest
-        self.refusals = {key: self.refusals.get(key, 0) for key in retired}
-        self._ready.clear()
+        self.refusal_counts = {key: self.refusal_counts.get(key, 0) for key in retired}
+        self._prepared.clear()
 
     def discard_prepared_keys(self) -> None:
         """Discard the prepared keys. Called at the end of each message."""
-        self._ready.clear()
+        self._prepared.clear()
 
-    def ready(self, domain_key: DomainKeyId) -> Key:
+    def get_prepared_key(self, domain_key: DomainKeyId) -> Key:
         """Return the domain key, prepared for repeated use until the end of the message.
 
         Raises RetiredKey if it is retired, SealError if the module does not hold it.
         """
-        ready = self._ready.get(domain_key)
-        if ready is None:
+        prepared = self._prepared.get(domain_key)
+        if prepared is None:
             key = self._keys.get(domain_key)
             if key is None:
-                raise self._refused(domain_key)
-            ready = self._ready[domain_key] = prepare_key(key.view) if isinstance(key, Secret) else key
-        self.operations[domain_key] += 1
-        return ready
+                raise self._build_missing_key_error(domain_key)
+            prepared = self._prepared[domain_key] = prepare_key(key.view) if isinstance(key, Secret) else key
+        self.operation_counts[domain_key] += 1
+        return prepared
 
     def seal(self, sealed_class: SealedClass, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
         """Return the newest domain key's id, and the content sealed under it; raises NoDomain."""
         newest = self.newest
-        nonce = self._randomness.token(NONCE)
+        nonce = self._randomness.token(NONCE_BYTES)
         # The label and associated data stop the repository (T6) from passing one sealed object off as another (M9).
-        aad = header(sealed_class, newest) + binding
-        sealed = seal(self.ready(newest), sealed_class.label, nonce, content, aad)
+        aad = encode_header(sealed_class, newest) + binding
+        sealed = seal(self.get_prepared_key(newest), sealed_class.label, nonce, content, aad)
         return newest, Envelope(sealed_class, newest, nonce, sealed).encode()
 
     def seal_and_wipe(self, sealed_class: SealedClass, content: bytearray, binding: bytes) -> bytes:
@@ -83,11 +83,11 @@ class DomainKeys:
     def open(self, sealed_class: SealedClass, encoded: bytes, binding: bytes) -> Secret:
         """Return the content of a sealed object; raises FormatError, SealError, RetiredKey."""
         envelope = Envelope.decode(encoded, sealed_class)
-        key = self.ready(envelope.domain_key)
-        return open_key(key, sealed_class.label, envelope.nonce, envelope.sealed, envelope.aad(binding))
+        key = self.get_prepared_key(envelope.domain_key)
+        return open_key(key, sealed_class.label, envelope.nonce, envelope.sealed, envelope.build_aad(binding))
 
-    def _refused(self, domain_key: DomainKeyId) -> SealError:
-        if domain_key not in self.refusals:
+    def _build_missing_key_error(self, domain_key: DomainKeyId) -> SealError:
+        if domain_key not in self.refusal_counts:
             return SealError("sealed under a domain key that is not held")
-        self.refusals[domain_key] += 1
+        self.refusal_counts[domain_key] += 1
         return RetiredKey("sealed under a domain key that is retired")

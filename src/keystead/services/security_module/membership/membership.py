@@ -22,7 +22,7 @@ import msgspec
 
 from keystead import errors
 from keystead.core.domain import domain_token, genesis, holders, promise, release, succession
-from keystead.core.domain.promise import required_promisers
+from keystead.core.domain.promise import get_required_promisers
 from keystead.core.domain.release import AbandonmentProof
 from keystead.core.domain.state import DomainState, MemberRole
 from keystead.core.domain.succession import Successor
@@ -31,16 +31,16 @@ from keystead.core.ports import Randomness
 from keystead.identifiers import DomainId, DomainKeyId
 from keystead.primitives.digest import sha256
 from keystead.primitives.hpke import RecipientKey
-from keystead.primitives.sealing import HeldKey
+from keystead.primitives.sealing import LongTermKey
 from keystead.services.security_module.membership import tokens
 from keystead.services.security_module.membership.promises import (
+    get_promised_hash,
     make_offer,
     make_promise,
     make_release,
-    promised_successor,
     require_may_ingest,
-    require_promised,
-    sealing_key_for,
+    require_no_conflicting_promise,
+    select_sealing_key,
 )
 from keystead.services.security_module.state.store import DomainKeyRetirement, MembershipRecord, StateStore
 
@@ -70,20 +70,20 @@ class Membership:
         self._current: tokens.InstalledDomain | None = None
 
     @property
-    def blank(self) -> bool:
+    def is_blank(self) -> bool:
         """Whether the module has not joined a domain yet."""
         return self._current is None
 
     @property
-    def current(self) -> tokens.InstalledDomain:
+    def installed_domain(self) -> tokens.InstalledDomain:
         """The installed domain; raises NoDomain."""
         return self._require_domain()[1]
 
     @property
-    def promised(self) -> bytes | None:
+    def promised_hash(self) -> bytes | None:
         """Hash of the token that this module promised to install next; None if there is none."""
         record = self._state_store.record
-        return None if record is None else promised_successor(record)
+        return None if record is None else get_promised_hash(record)
 
     @property
     def promised_token(self) -> bytes:
@@ -100,7 +100,7 @@ class Membership:
         if record is None:
             return
         try:
-            current = self._verified(record, self._state_store.identity.sealing)
+            current = self._verify_record(record, self._state_store.identity.sealing)
         except errors.Refusal as refusal:
             raise errors.OperatorError(
                 f"the installed domain token is refused: {refusal}", "restore the module's directory from a backup"
@@ -113,26 +113,26 @@ class Membership:
         Raises NotPinned, WrongDomain if the module belongs to a domain, NotAMember if the genesis does not list its
         keys, SignatureError, FormatError, UnsatisfiableRule.
         """
-        if not self.blank:
+        if not self.is_blank:
             raise errors.WrongDomain("the module already belongs to a domain")
         document = genesis.CODEC.decode(encoded)
-        self._require_pinned(genesis.domain_id(document.body))
+        self._require_pinned(genesis.compute_domain_id(document.body))
         state = genesis.verify_operators(document.body, document.operators)
         self._require_listed(state)
         identity = self._state_store.identity
         return genesis.sign_as_member(document.body, identity.id, identity.signing).signature
 
-    def adopt(self, encoded: bytes) -> tokens.InstalledDomain:
+    def adopt_genesis(self, encoded: bytes) -> tokens.InstalledDomain:
         """Install a fully signed genesis as version 0; return the installed domain.
 
         A module that joins later starts here as well, and follows the tokens without keys until one lists it. Raises
         NotPinned, WrongDomain if the module belongs to another domain, SignatureError, FormatError, UnsatisfiableRule.
         """
         state = genesis.verify_genesis(encoded)
-        if not self.blank:
-            if state.domain != self.current.state.domain:
+        if not self.is_blank:
+            if state.domain != self.installed_domain.state.domain:
                 raise errors.WrongDomain("the module belongs to another domain")
-            return self.current
+            return self.installed_domain
         self._require_pinned(state.domain_id)
         self._state_store.save(MembershipRecord(encoded))
         return self._install(tokens.InstalledDomain(state, state.domain_id, {}))
@@ -144,8 +144,8 @@ class Membership:
         """
         record, current = self._require_domain()
         self._require_listed(current.state)
-        self._show_device(record)
-        return tokens.issue(
+        self._send_token_to_device(record)
+        return tokens.issue_token(
             current.state, current.hash, approved, current.keys, self._state_store.identity, self._randomness, now
         )
 
@@ -157,7 +157,7 @@ class Membership:
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
         updated, signed = make_promise(self._state_store, record, current, token, abandonment_proof, now)
-        self._save(updated)
+        self._save_if_changed(updated)
         return signed
 
     def release(self, approved: bytes, now: int) -> bytes:
@@ -167,7 +167,7 @@ class Membership:
         """
         record, current = self._require_domain()
         updated, signed = make_release(self._state_store, record, current, approved, now)
-        self._save(updated)
+        self._save_if_changed(updated)
         return signed
 
     def offer(self, dropping: bytes) -> bytes:
@@ -190,12 +190,12 @@ class Membership:
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
-        if domain_token.token_hash(token) == current.hash:
+        if domain_token.hash_token(token) == current.hash:
             return current
-        successor = succession.accept(current.state, current.hash, token, None)
+        successor = succession.verify_successor(current.state, current.hash, token, None)
         # Stops the coordinator (T5) from forking the domain by installing another token than the promised one (M14).
-        if self._state_store.identity.id in required_promisers(current.state, successor):
-            require_promised(record, successor)
+        if self._state_store.identity.id in get_required_promisers(current.state, successor):
+            require_no_conflicting_promise(record, successor)
         require_may_ingest(record, current, successor, statement)
         updated = MembershipRecord(
             record.genesis,
@@ -203,11 +203,11 @@ class Membership:
             current.hash,
             token,
             promises,
-            _retirements(record, successor.state, now),
+            _update_retirement_times(record, successor.state, now),
             record.offers,
         )
-        key = sealing_key_for(self._state_store, successor)
-        installed = self._verified(updated, key)
+        key = select_sealing_key(self._state_store, successor)
+        installed = self._verify_record(updated, key)
         if key is None or key is self._state_store.identity.sealing:
             self._state_store.save(updated)
         else:
@@ -225,9 +225,9 @@ class Membership:
         member = release.verify_installation_statement(current.state, current.hash, statement)
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(record.token).body)
         identity = self._state_store.identity
-        self._show_device(record)
+        self._send_token_to_device(record)
         with tokens.open_package(body, identity.id, identity.sealing, record.imported_random_key) as package:
-            return tokens.hand_over(current, member, package, identity)
+            return tokens.hand_over_package(current, member, package, identity)
 
     def import_random_key(self, imported_random_key: bytes) -> tokens.InstalledDomain:
         """Install the domain keys that another member handed over; return the installed domain.
@@ -240,13 +240,13 @@ class Membership:
         if current.keys or not record.token:
             return current
         updated = msgspec.structs.replace(record, imported_random_key=imported_random_key)
-        installed = self._verified(updated, self._state_store.identity.sealing)
+        installed = self._verify_record(updated, self._state_store.identity.sealing)
         self._state_store.save(updated)
         return self._install(installed)
 
-    def statement(self) -> bytes:
+    def sign_installation_statement(self) -> bytes:
         """Return a signed statement that this module has installed the current token."""
-        current, identity = self.current, self._state_store.identity
+        current, identity = self.installed_domain, self._state_store.identity
         return release.INSTALLATION_STATEMENT_CODEC.encode(
             release.sign_installation_statement(current.state.domain, current.hash, identity.id, identity.signing)
         )
@@ -260,20 +260,20 @@ class Membership:
         """
         record, current = self._require_domain()
         state, identity = current.state, self._state_store.identity
-        member = state.member(identity.id)
+        member = state.find_member(identity.id)
         # The message is not authenticated, so it must never make an active member destroy the key that it still needs.
         if member is not None and member.role is MemberRole.ACTIVE:
             raise errors.StillMember(
                 "an active member destroys its former sealing key when it installs the token with the new one"
             )
         if member is None and any(
-            holder.sealing == sha256(identity.published(identity.sealing)) for holder in state.holders
+            holder.sealing == sha256(identity.encode_public_sealing_key(identity.sealing)) for holder in state.holders
         ):
             self._state_store.renew(RecipientKey.generate(self._randomness), record)
         self._state_store.require_erasure_complete()
         return holders.CODEC.encode(holders.sign_attestation(state.domain, state.version, identity.signing))
 
-    def _verified(self, record: MembershipRecord, key: RecipientKey | None) -> tokens.InstalledDomain:
+    def _verify_record(self, record: MembershipRecord, key: RecipientKey | None) -> tokens.InstalledDomain:
         """Verify a membership record, and return its domain. Stored tokens and new tokens both go through here."""
         first = genesis.verify_genesis(record.genesis)
         if record.predecessor is None:
@@ -281,28 +281,28 @@ class Membership:
         # Rejects a stored record that combines this genesis with the chain of another domain.
         if record.predecessor.domain != first.domain:
             raise errors.WrongDomain("the token's predecessor is of another domain than the genesis")
-        successor = succession.accept(record.predecessor, record.predecessor_hash, record.token, None)
+        successor = succession.verify_successor(record.predecessor, record.predecessor_hash, record.token, None)
         promise.require_promises(record.predecessor, record.predecessor_hash, successor, record.promises)
         return tokens.InstalledDomain(
-            successor.state, successor.hash, self._keys(successor, key, record.imported_random_key)
+            successor.state, successor.hash, self._open_domain_keys(successor, key, record.imported_random_key)
         )
 
-    def _keys(
+    def _open_domain_keys(
         self, successor: Successor, key: RecipientKey | None, imported_random_key: bytes
-    ) -> Mapping[DomainKeyId, HeldKey]:
+    ) -> Mapping[DomainKeyId, LongTermKey]:
         identity = self._state_store.identity
-        recipients = domain_token.recipients(successor.state, successor.request.change)
+        recipients = domain_token.list_recipients(successor.state, successor.request.change)
         if key is None or not (imported_random_key or any(member.id == identity.id for member in recipients)):
             return {}
         return tokens.open_domain_keys(successor, identity.id, key, imported_random_key, identity.device)
 
-    def _show_device(self, record: MembershipRecord) -> None:
+    def _send_token_to_device(self, record: MembershipRecord) -> None:
         """Send the installed token to the module's device, which wraps keys only for the members that it lists."""
         device = self._state_store.identity.device
         if device is not None and record.token:
-            device.follow(record.token, record.promises)
+            device.send_domain_token(record.token, record.promises)
 
-    def _save(self, record: MembershipRecord) -> None:
+    def _save_if_changed(self, record: MembershipRecord) -> None:
         if record != self._state_store.record:
             self._state_store.save(record)
 
@@ -325,12 +325,12 @@ class Membership:
 
     def _require_listed(self, state: DomainState) -> None:
         identity = self._state_store.identity
-        member = state.member(identity.id)
+        member = state.find_member(identity.id)
         # Stops an attacker from listing this module's id with a sealing key of their own, and so receiving its keys.
-        if member is None or member.sealing != identity.published(identity.sealing):
+        if member is None or member.sealing != identity.encode_public_sealing_key(identity.sealing):
             raise errors.NotAMember("the domain does not list the module with its current keys")
 
 
-def _retirements(record: MembershipRecord, state: DomainState, now: int) -> tuple[DomainKeyRetirement, ...]:
+def _update_retirement_times(record: MembershipRecord, state: DomainState, now: int) -> tuple[DomainKeyRetirement, ...]:
     earlier = {retirement.key: retirement.since for retirement in record.retired}
-    return tuple(DomainKeyRetirement(key, earlier.get(key, now)) for key in sorted(state.retired))
+    return tuple(DomainKeyRetirement(key, earlier.get(key, now)) for key in sorted(state.retired_key_ids))

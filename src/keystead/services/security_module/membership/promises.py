@@ -16,7 +16,7 @@ from keystead.core.domain import domain_token, promise, release, succession
 from keystead.core.domain.change_request import DropDomainKey
 from keystead.core.domain.offer import CODEC as OFFERS
 from keystead.core.domain.offer import sign_offer
-from keystead.core.domain.promise import required_promisers
+from keystead.core.domain.promise import get_required_promisers
 from keystead.core.domain.release import AbandonmentProof, Release, require_abandoned
 from keystead.core.domain.state import MemberRole
 from keystead.core.domain.succession import Successor
@@ -43,19 +43,19 @@ def make_promise(
     and Abandoned if this token is abandoned. Also raises NotAMember, TooEarly and OfferMissing. Errors of
     ``succession.verify_successor`` and ``open_domain_keys`` pass through.
     """
-    token_hash = domain_token.token_hash(token)
+    token_hash = domain_token.hash_token(token)
     if token_hash == current.hash:
-        return record, _own_promise(state_store, record)
-    if promised_successor(record) == token_hash:
+        return record, _find_own_promise(state_store, record)
+    if get_promised_hash(record) == token_hash:
         return record, record.promised
     # Stops the coordinator (T5) from reviving a token that a quorum has abandoned.
-    _refuse_abandoned(record, token_hash)
-    record = _without_abandoned_promise(record, current, abandonment_proof)
-    successor = succession.accept(current.state, current.hash, token, now)
+    _reject_if_abandoned(record, token_hash)
+    record = _clear_abandoned_promise(record, current, abandonment_proof)
+    successor = succession.verify_successor(current.state, current.hash, token, now)
     identity = state_store.identity
-    if identity.id not in required_promisers(current.state, successor):
+    if identity.id not in get_required_promisers(current.state, successor):
         raise NotAMember("the token does not need this module's promise")
-    _require_retired(record, current, successor, now)
+    _require_retirement_period(record, current, successor, now)
     # Stops a faulty proposer from blocking the domain forever with a token that this module could not install.
     _require_openable(state_store, successor)
     signed = promise.sign_promise(current.state.domain, current.hash, token_hash, identity.id, identity.signing)
@@ -63,7 +63,7 @@ def make_promise(
     return _replace(record, promised=encoded, promised_token=token), encoded
 
 
-def promised_successor(record: MembershipRecord) -> bytes | None:
+def get_promised_hash(record: MembershipRecord) -> bytes | None:
     """Return the hash of the promised token; None if there is none."""
     return promise.CODEC.decode(record.promised).successor if record.promised else None
 
@@ -75,7 +75,7 @@ def make_release(
 
     Errors of ``release.verify_abandonment_request`` pass through.
     """
-    abandonment = release.approved_abandonment(current.state, current.hash, approved, now)
+    abandonment = release.verify_abandonment_request(current.state, current.hash, approved, now)
     for encoded in record.releases:
         if release.CODEC.decode(encoded).abandonment == abandonment:
             return record, encoded
@@ -85,7 +85,7 @@ def make_release(
         abandonment,
         state_store.identity.id,
         state_store.identity.signing,
-        had_promised=abandonment.successor in {promised_successor(record), *record.abandoned},
+        had_promised=abandonment.successor in {get_promised_hash(record), *record.abandoned},
     )
     encoded = release.CODEC.encode(signed)
     return _replace(record, releases=(*record.releases, encoded)), encoded
@@ -100,7 +100,7 @@ def make_offer(
     PromiseBroken if a token that is sealed to an earlier offer may still be installed.
     """
     identity = state_store.identity
-    member = current.state.member(identity.id)
+    member = current.state.find_member(identity.id)
     if member is None:
         raise NotAMember("the module is not a member of the domain")
     earlier = OFFERS.decode(record.offer) if record.offer else None
@@ -118,7 +118,7 @@ def make_offer(
         current.hash,
         dropping,
         number,
-        identity.published(key),
+        identity.encode_public_sealing_key(key),
         identity.slot,
         identity.id,
         identity.signing,
@@ -137,56 +137,56 @@ def require_may_ingest(
     """
     if successor.hash in record.abandoned:
         raise Abandoned("the module has proof that the token is abandoned")
-    own = _released(record, successor.hash)
-    if own:
-        lost = frozenset(module for release in own for module in release.abandonment.lost)
+    own_releases = _find_releases(record, successor.hash)
+    if own_releases:
+        lost = frozenset(module for release in own_releases for module in release.abandonment.lost)
         if not statement:
             raise Abandoned("the module has released the token")
         release.require_installation_statement(current.state, successor, lost, statement)
 
 
-def require_promised(record: MembershipRecord, successor: Successor) -> None:
+def require_no_conflicting_promise(record: MembershipRecord, successor: Successor) -> None:
     """Raise PromiseBroken if this module promised another token."""
-    if promised_successor(record) not in {None, successor.hash}:
+    if get_promised_hash(record) not in {None, successor.hash}:
         raise PromiseBroken("the module has promised to install another token")
 
 
-def sealing_key_for(state_store: StateStore, successor: Successor) -> RecipientKey | None:
+def select_sealing_key(state_store: StateStore, successor: Successor) -> RecipientKey | None:
     """Return the private key that the token is sealed to; None if the token does not list this module.
 
     Raises OfferMissing if the module does not have that key.
     """
-    member = successor.state.member(state_store.identity.id)
+    member = successor.state.find_member(state_store.identity.id)
     if member is None:
         return None
-    for key in (state_store.identity.sealing, state_store.offered):
-        if key is not None and state_store.identity.published(key) == member.sealing:
+    for key in (state_store.identity.sealing, state_store.offered_key):
+        if key is not None and state_store.identity.encode_public_sealing_key(key) == member.sealing:
             return key
     raise OfferMissing("the token is sealed to a key that this module does not have")
 
 
-def _own_promise(state_store: StateStore, record: MembershipRecord) -> bytes:
+def _find_own_promise(state_store: StateStore, record: MembershipRecord) -> bytes:
     for encoded in record.promises:
         if promise.CODEC.decode(encoded).member == state_store.identity.id:
             return encoded
     raise NotAMember("the token did not need this module's promise")
 
 
-def _refuse_abandoned(record: MembershipRecord, token_hash: bytes) -> None:
-    if token_hash in record.abandoned or _released(record, token_hash):
+def _reject_if_abandoned(record: MembershipRecord, token_hash: bytes) -> None:
+    if token_hash in record.abandoned or _find_releases(record, token_hash):
         raise Abandoned("the module has released the token, or has proof that it is abandoned")
 
 
-def _released(record: MembershipRecord, token_hash: bytes) -> list[Release]:
+def _find_releases(record: MembershipRecord, token_hash: bytes) -> list[Release]:
     releases: Iterable[Release] = map(release.CODEC.decode, record.releases)
     return [release for release in releases if release.abandonment.successor == token_hash]
 
 
-def _without_abandoned_promise(
+def _clear_abandoned_promise(
     record: MembershipRecord, current: InstalledDomain, abandonment_proof: AbandonmentProof | None
 ) -> MembershipRecord:
     """Remove the promise of an abandoned token from the record; raises PromiseBroken if another promise remains."""
-    before = promised_successor(record)
+    before = get_promised_hash(record)
     if abandonment_proof is not None:
         abandoned = require_abandoned(current.state, current.hash, abandonment_proof)
         record = _replace(record, abandoned=tuple(sorted({*record.abandoned, abandoned})))
@@ -198,18 +198,20 @@ def _without_abandoned_promise(
     return record
 
 
-def _require_retired(record: MembershipRecord, current: InstalledDomain, successor: Successor, now: int) -> None:
+def _require_retirement_period(
+    record: MembershipRecord, current: InstalledDomain, successor: Successor, now: int
+) -> None:
     change = successor.request.change
     if not isinstance(change, DropDomainKey):
         return
     since = next((retirement.since for retirement in record.retired if retirement.key == change.key), None)
     # Dropping a domain key is irreversible. Each member times the waiting period by its own clock, so that the
     # coordinator (T5) cannot skip it.
-    if since is None or now - since < current.state.parameters.retirement:
+    if since is None or now - since < current.state.parameters.retirement_ms:
         raise TooEarly("the domain key has not been retired here for the time that the domain requires")
 
 
 def _require_openable(state_store: StateStore, successor: Successor) -> None:
-    key, identity = sealing_key_for(state_store, successor), state_store.identity
+    key, identity = select_sealing_key(state_store, successor), state_store.identity
     if key is not None:
         wipe_all(open_domain_keys(successor, identity.id, key, device=identity.device).values())

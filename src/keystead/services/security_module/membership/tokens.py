@@ -19,9 +19,9 @@ import msgspec
 
 from keystead.core.domain import change_request, domain_token, succession
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.domain.changes import new_domain_key_id
-from keystead.core.domain.domain_token import RANDOM_KEY, DomainToken, Package, SealedDomainKey, TokenBody
-from keystead.core.domain.state import DEVICE_KEY, DomainState, Member
+from keystead.core.domain.changes import derive_domain_key_id
+from keystead.core.domain.domain_token import RANDOM_KEY_BYTES, DomainToken, MemberPackage, SealedDomainKey, TokenBody
+from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainState, Member
 from keystead.core.domain.succession import Successor
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, NoDomain, NotAMember, NotExportable
@@ -30,15 +30,15 @@ from keystead.primitives.digest import Mac, require_equal
 from keystead.primitives.hpke import RecipientKey, seal_to
 from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE, HeldKey, derive, seal, usable
+from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, derive, seal
 from keystead.primitives.secret import Secret
 from keystead.primitives.wrapping import wrap_for_device
 from keystead.services.security_module.device import Device, DeviceKey
 from keystead.services.security_module.state.store import ModuleIdentity
 
-DOMAIN_KEY: Final = 32
-_COMMITMENT: Final = 32
-_MAC_KEY: Final = 32
+DOMAIN_KEY_BYTES: Final = 32
+_COMMITMENT_BYTES: Final = 32
+_MAC_KEY_BYTES: Final = 32
 
 
 class InstalledDomain(msgspec.Struct, frozen=True):
@@ -47,7 +47,7 @@ class InstalledDomain(msgspec.Struct, frozen=True):
     state: DomainState
     hash: bytes
     """SHA-256 of the token; the domain's id at version 0."""
-    keys: Mapping[DomainKeyId, HeldKey]
+    keys: Mapping[DomainKeyId, LongTermKey]
     """Empty at version 0, and while the module is not a member or has not received the keys."""
 
 
@@ -57,7 +57,7 @@ def open_domain_keys(
     sealing: RecipientKey,
     imported_random_key: bytes = b"",
     device: Device | None = None,
-) -> Mapping[DomainKeyId, HeldKey]:
+) -> Mapping[DomainKeyId, LongTermKey]:
     """Verify a token's MAC and key commitments, and return its domain keys. Changes no state.
 
     ``sealing`` is the private key that the token is sealed to. ``imported_random_key`` is a package that another member
@@ -65,36 +65,36 @@ def open_domain_keys(
     Raises NotAMember if there is no package; and SealError, SignatureError, FormatError or DeviceUnavailable.
     """
     state = successor.state
-    opened: dict[DomainKeyId, HeldKey] = {}
+    opened: dict[DomainKeyId, LongTermKey] = {}
     with open_package(successor.body, module, sealing, imported_random_key) as package:
         if device is None:
-            _check_size(package, RANDOM_KEY)
-            mac = _body_mac(mac_key(package))
+            _check_size(package, RANDOM_KEY_BYTES)
+            mac = _make_body_mac(derive_mac_key(package))
         else:
-            _check_size(package, _MAC_KEY + DEVICE_KEY * len(state.domain_keys))
-            mac = Mac(package.view[:_MAC_KEY])
+            _check_size(package, _MAC_KEY_BYTES + DEVICE_KEY_BYTES * len(state.domain_keys))
+            mac = Mac(package.view[:_MAC_KEY_BYTES])
         token = domain_token.CODEC.decode(successor.encoded)
         # Anyone can seal a package to this module. The MAC rejects one that does not contain this token's random key.
         mac.verify(token.mac, token.body)
         commitments = {entry.id: entry.commitment for entry in state.domain_keys}
         try:
-            for place, sealed in enumerate(successor.body.sealed_keys):
+            for index, sealed in enumerate(successor.body.sealed_keys):
                 key_id = DomainKeyId(sealed.id)
-                start = _MAC_KEY + DEVICE_KEY * place
+                start = _MAC_KEY_BYTES + DEVICE_KEY_BYTES * index
                 opened[key_id] = key = (
-                    _domain_key(package, state, sealed)
+                    _open_domain_key(package, state, sealed)
                     if device is None
-                    else device.unwrap(bytes(package.view[start : start + DEVICE_KEY]), key_id.hex())
+                    else device.unwrap(bytes(package.view[start : start + DEVICE_KEY_BYTES]), key_id.hex())
                 )
                 # Stops the proposer from replacing an existing domain key, or from giving members different keys.
-                require_equal(commitment(key, state.domain_id, key_id), commitments[sealed.id])
+                require_equal(compute_commitment(key, state.domain_id, key_id), commitments[sealed.id])
         except BaseException:
             wipe_all(opened.values())
             raise
     return opened
 
 
-def wipe_all(keys: Iterable[HeldKey]) -> None:
+def wipe_all(keys: Iterable[LongTermKey]) -> None:
     """Wipe domain keys that are no longer used."""
     for key in keys:
         key.wipe()
@@ -102,8 +102,8 @@ def wipe_all(keys: Iterable[HeldKey]) -> None:
 
 def open_package(body: TokenBody, module: ModuleId, sealing: RecipientKey, imported_random_key: bytes) -> Secret:
     """Return the content of a module's package; raises NotAMember, SealError."""
-    package = imported_random_key or _package(body.packages, module)
-    return sealing.open(domain_token.package_info(body.state.domain_id, body.state.version, module), package)
+    package = imported_random_key or _find_package(body.packages, module)
+    return sealing.open(domain_token.build_package_info(body.state.domain_id, body.state.version, module), package)
 
 
 def _check_size(package: Secret, size: int) -> None:
@@ -111,45 +111,47 @@ def _check_size(package: Secret, size: int) -> None:
         raise FormatError("the package in the domain token has the wrong size")
 
 
-def mac_key(random_key: Secret) -> Secret:
+def derive_mac_key(random_key: Secret) -> Secret:
     """Derive the key of the MAC over a token's body."""
-    key = Secret.blank(_MAC_KEY)
+    key = Secret.zeros(_MAC_KEY_BYTES)
     derive(random_key.view, Label.DOMAIN_TOKEN_MAC, b"", key.view)
     return key
 
 
-def _body_mac(key: Secret) -> Mac:
+def _make_body_mac(key: Secret) -> Mac:
     with key:
         return Mac(key.view)
 
 
-def commitment(key: HeldKey, domain: DomainId, key_id: DomainKeyId) -> bytes:
+def compute_commitment(key: LongTermKey, domain: DomainId, key_id: DomainKeyId) -> bytes:
     """Compute the commitment to a domain key. It is part of the domain's state, so all members hold the same key."""
-    out = bytearray(_COMMITMENT)
-    derive(usable(key), Label.DOMAIN_KEY_COMMITMENT, domain_token.commitment_context(domain, key_id), out)
+    out = bytearray(_COMMITMENT_BYTES)
+    derive(
+        as_derivation_key(key), Label.DOMAIN_KEY_COMMITMENT, domain_token.build_commitment_context(domain, key_id), out
+    )
     return bytes(out)
 
 
-def _package(packages: tuple[Package, ...], module: ModuleId) -> bytes:
+def _find_package(packages: tuple[MemberPackage, ...], module: ModuleId) -> bytes:
     for package in packages:
         if package.member == module:
             return package.sealed_random_key
     raise NotAMember("the token has no package for this module")
 
 
-def _domain_key(random_key: Secret, state: DomainState, sealed: SealedDomainKey) -> Secret:
-    aad = domain_token.sealed_key_aad(state.domain_id, state.version, DomainKeyId(sealed.id))
+def _open_domain_key(random_key: Secret, state: DomainState, sealed: SealedDomainKey) -> Secret:
+    aad = domain_token.build_sealed_key_aad(state.domain_id, state.version, DomainKeyId(sealed.id))
     key = open_key(random_key.view, Label.DOMAIN_KEY, sealed.nonce, sealed.sealed, aad)
-    if len(key) != DOMAIN_KEY:
+    if len(key) != DOMAIN_KEY_BYTES:
         raise FormatError("a domain key has the wrong size")
     return key
 
 
-def issue(
+def issue_token(
     predecessor: DomainState,
     predecessor_hash: bytes,
     encoded_request: bytes,
-    domain_keys: Mapping[DomainKeyId, HeldKey],
+    domain_keys: Mapping[DomainKeyId, LongTermKey],
     identity: ModuleIdentity,
     randomness: Randomness,
     now: int,
@@ -162,109 +164,109 @@ def issue(
     """
     approved = change_request.APPROVED_CODEC.decode(encoded_request)
     # The quorum check stops a caller from having the domain keys sealed to a member of their own choice.
-    request = succession.approve(predecessor, predecessor_hash, approved, now)
+    request = succession.verify_request(predecessor, predecessor_hash, approved, now)
     keys = dict(domain_keys)
     commitments = {entry.id: entry.commitment for entry in predecessor.domain_keys}
-    added: HeldKey | None = None
+    added: LongTermKey | None = None
     try:
         if isinstance(request.change, AddDomainKey):
-            key_id = new_domain_key_id(request)
+            key_id = derive_domain_key_id(request)
             device = identity.device
-            added = Secret.random(DOMAIN_KEY, randomness) if device is None else device.generate(key_id.hex())
+            added = Secret.random(DOMAIN_KEY_BYTES, randomness) if device is None else device.generate(key_id.hex())
             keys[key_id] = added
-            commitments[key_id] = commitment(added, predecessor.domain_id, key_id)
-        state = succession.apply(predecessor, request, commitments)
+            commitments[key_id] = compute_commitment(added, predecessor.domain_id, key_id)
+        state = succession.apply_request(predecessor, request, commitments)
         if any(entry.id not in keys for entry in state.domain_keys):
             raise NoDomain("the module does not hold all domain keys")
-        recipients = domain_token.recipients(state, request.change)
-        with Secret.random(RANDOM_KEY, randomness) as random_key, mac_key(random_key) as authenticating:
+        recipients = domain_token.list_recipients(state, request.change)
+        with Secret.random(RANDOM_KEY_BYTES, randomness) as random_key, derive_mac_key(random_key) as body_mac_key:
             body = domain_token.BODY_CODEC.encode(
                 TokenBody(
                     predecessor_hash,
                     approved,
                     identity.id,
                     state,
-                    _sealed_keys(state, keys, recipients, random_key, randomness),
+                    _seal_domain_keys(state, keys, recipients, random_key, randomness),
                     tuple(
-                        Package(member.id, _sealed_package(state, member, keys, identity, random_key, authenticating))
+                        MemberPackage(member.id, _seal_package(state, member, keys, identity, random_key, body_mac_key))
                         for member in recipients
                     ),
                 )
             )
-            mac = Mac(authenticating.view).tag(body)
+            mac = Mac(body_mac_key.view).compute_tag(body)
     finally:
         if added is not None:
             added.wipe()
-    signature = identity.signing.sign(Label.DOMAIN_TOKEN, domain_token.signed_part(body, mac))
+    signature = identity.signing.sign(Label.DOMAIN_TOKEN, domain_token.build_signed_content(body, mac))
     encoded = domain_token.CODEC.encode(DomainToken(body, mac, signature))
-    return succession.accept(predecessor, predecessor_hash, encoded, now).encoded
+    return succession.verify_successor(predecessor, predecessor_hash, encoded, now).encoded
 
 
-def _sealed_keys(
+def _seal_domain_keys(
     state: DomainState,
-    keys: Mapping[DomainKeyId, HeldKey],
+    keys: Mapping[DomainKeyId, LongTermKey],
     recipients: Sequence[Member],
     random_key: Secret,
     randomness: Randomness,
 ) -> tuple[SealedDomainKey, ...]:
     """Seal the domain keys under the random key. The entries are empty if every recipient uses a device."""
     if all(member.device_key for member in recipients):
-        return tuple([SealedDomainKey(entry.id, bytes(NONCE), b"") for entry in state.domain_keys])
+        return tuple([SealedDomainKey(entry.id, bytes(NONCE_BYTES), b"") for entry in state.domain_keys])
     sealed = []
     for entry in state.domain_keys:
         key_id = DomainKeyId(entry.id)
         key = keys[key_id]
         if not isinstance(key, Secret):
-            raise _not_exportable()
-        nonce = randomness.token(NONCE)
-        aad = domain_token.sealed_key_aad(state.domain_id, state.version, key_id)
+            raise _build_not_exportable_error()
+        nonce = randomness.token(NONCE_BYTES)
+        aad = domain_token.build_sealed_key_aad(state.domain_id, state.version, key_id)
         sealed.append(SealedDomainKey(key_id, nonce, seal(random_key.view, Label.DOMAIN_KEY, nonce, key.view, aad)))
     return tuple(sealed)
 
 
-def hand_over(installed: InstalledDomain, member: Member, package: Secret, identity: ModuleIdentity) -> bytes:
+def hand_over_package(installed: InstalledDomain, member: Member, package: Secret, identity: ModuleIdentity) -> bytes:
     """Build the package that the installed token lacks for a new member, from this module's own ``package``.
 
     Raises NotExportable, DeviceUnavailable.
     """
     if identity.device is None:
-        with mac_key(package) as authenticating:
-            return _sealed_package(installed.state, member, installed.keys, identity, package, authenticating)
-    with Secret.blank(_MAC_KEY) as authenticating:
-        authenticating.view[:] = package.view[:_MAC_KEY]
-        return _sealed_package(installed.state, member, installed.keys, identity, None, authenticating)
+        with derive_mac_key(package) as body_mac_key:
+            return _seal_package(installed.state, member, installed.keys, identity, package, body_mac_key)
+    with Secret.zeros(_MAC_KEY_BYTES) as body_mac_key:
+        body_mac_key.view[:] = package.view[:_MAC_KEY_BYTES]
+        return _seal_package(installed.state, member, installed.keys, identity, None, body_mac_key)
 
 
-def _sealed_package(
+def _seal_package(
     state: DomainState,
     member: Member,
-    keys: Mapping[DomainKeyId, HeldKey],
+    keys: Mapping[DomainKeyId, LongTermKey],
     identity: ModuleIdentity,
     random_key: Secret | None,
-    authenticating: Secret,
+    body_mac_key: Secret,
 ) -> bytes:
     """Seal to a member the secrets that it needs to open the domain keys."""
-    info = domain_token.package_info(state.domain_id, state.version, member.id)
+    info = domain_token.build_package_info(state.domain_id, state.version, member.id)
     if not member.device_key:
         if random_key is None:
-            raise _not_exportable()
+            raise _build_not_exportable_error()
         return seal_to(member.hybrid_key, info, random_key.view)
-    wrapped = [_wrapped(keys[DomainKeyId(entry.id)], member, identity) for entry in state.domain_keys]
-    with Secret.blank(_MAC_KEY + DEVICE_KEY * len(wrapped)) as content:
-        content.view[:_MAC_KEY] = authenticating.view
-        content.view[_MAC_KEY:] = b"".join(wrapped)
+    wrapped = [_wrap_for_member_device(keys[DomainKeyId(entry.id)], member, identity) for entry in state.domain_keys]
+    with Secret.zeros(_MAC_KEY_BYTES + DEVICE_KEY_BYTES * len(wrapped)) as content:
+        content.view[:_MAC_KEY_BYTES] = body_mac_key.view
+        content.view[_MAC_KEY_BYTES:] = b"".join(wrapped)
         return seal_to(member.hybrid_key, info, content.view)
 
 
-def _wrapped(key: HeldKey, member: Member, identity: ModuleIdentity) -> bytes:
+def _wrap_for_member_device(key: LongTermKey, member: Member, identity: ModuleIdentity) -> bytes:
     if isinstance(key, Secret):
         return wrap_for_device(member.device_key, key.view)
     if identity.device is None or not isinstance(key, DeviceKey):
-        raise _not_exportable()
+        raise _build_not_exportable_error()
     return identity.device.wrap(key, member.id)
 
 
-def _not_exportable() -> NotExportable:
+def _build_not_exportable_error() -> NotExportable:
     return NotExportable(
         "the module's domain keys are in a device, which exports them only to other devices: "
         "ask a module that has them in memory"

@@ -11,34 +11,36 @@ from typing import Final
 from keystead.core.keys.record import Change
 from keystead.identifiers import KeyId
 
-MOST: Final = 1_024
+MAX_QUEUED_CHANGES: Final = 1_024
 """Beyond this, the oldest change is dropped. The next use of its key is then stored instead."""
-_PAGE: Final = 64
+_MAX_CHANGES_PER_RESPONSE: Final = 64
 
 
-class RememberedChanges:
+class ForwardedChangeQueue:
     """The newest forwarded change of each key, in order of arrival. Owned by the event loop."""
 
     def __init__(self) -> None:
         """Start with an empty queue."""
         self._changes: OrderedDict[KeyId, tuple[int, Change]] = OrderedDict()
-        self._last = 0
+        self._last_number = 0
 
     def add(self, change: Change) -> None:
         """Queue a change. Last-used times of several keys are queued separately, so that none depends on another."""
         is_new = any(not key.replaces for key in change.keys)
-        for one in [change] if is_new else [Change((key,)) for key in change.keys]:
-            key = one.keys[0]
+        for entry in [change] if is_new else [Change((key,)) for key in change.keys]:
+            key = entry.keys[0]
             known = self._changes.get(key.key_id)
             if known is not None and known[1].keys[0].replaces == key.replaces:
                 continue  # many requests can use a key before its first use is stored
-            self._last += 1
+            self._last_number += 1
             self._changes.pop(key.key_id, None)
-            self._changes[key.key_id] = self._last, one
-            if len(self._changes) > MOST:
+            self._changes[key.key_id] = self._last_number, entry
+            if len(self._changes) > MAX_QUEUED_CHANGES:
                 self._changes.popitem(last=False)
 
-    def since(self, number: int) -> tuple[tuple[Change, ...], int]:
+    def read_after(self, number: int) -> tuple[tuple[Change, ...], int]:
         """Return a page of the changes after this sequence number, oldest first, and the number of the last one."""
-        found = [(place, change) for place, change in self._changes.values() if place > number][:_PAGE]
+        found = [
+            (sequence_number, change) for sequence_number, change in self._changes.values() if sequence_number > number
+        ][:_MAX_CHANGES_PER_RESPONSE]
         return tuple([change for _, change in found]), found[-1][0] if found else number

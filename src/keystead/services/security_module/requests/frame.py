@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, TypeVar
 
-from keystead.core.audit.blocks import UseBlock
+from keystead.core.audit.blocks import RecordBlock
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.operations.authorizer import PolicyAuthorizer
@@ -25,10 +25,10 @@ from keystead.core.operations.context import KeyUse
 from keystead.core.policy.budget import EvaluationThrottle
 from keystead.core.ports import Buffer, Clock
 from keystead.core.protocols.module_session.work import (
-    NOT_READY,
+    NOT_READY_CODE,
     Outcome,
-    Outcomes,
     PackedItem,
+    ResponseFrame,
     decode_work,
     encode_outcomes,
 )
@@ -46,16 +46,16 @@ from keystead.identifiers import OperatorId
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.secret import wipe
 from keystead.services.security_module.event_log import EventLog
-from keystead.services.security_module.requests.audit_trail import audit_block
-from keystead.services.security_module.requests.forwarded import RememberedChanges
+from keystead.services.security_module.requests.audit_trail import build_audit_block
+from keystead.services.security_module.requests.forwarded import ForwardedChangeQueue
 from keystead.services.security_module.requests.records import FrameRecords, OpenedKeyCache, RollbackGuard
 from keystead.services.security_module.requests.sessions import Sessions
 from keystead.services.security_module.requests.stages import (
-    Dependencies,
     ItemWithKeys,
-    Peers,
+    RequestDependencies,
+    RequestPeers,
     decode_item,
-    encode_answer,
+    encode_response,
     execute_item,
     load_keys,
     verify_item,
@@ -65,15 +65,15 @@ from keystead.services.security_module.vault.vault import DomainVault
 T = TypeVar("T")
 U = TypeVar("U")
 E = TypeVar("E")
-INTERNAL: Final = "KMSInternalException"
-FOR_BATCHES: Final = 0.01
+INTERNAL_ERROR_CODE: Final = "KMSInternalException"
+BATCH_CPU_BUDGET_SECONDS: Final = 0.01
 """CPU time after which the batches of a frame are left unfinished, so that the module can serve other clients."""
-LONGEST: Final = 0.05
+BATCH_TIMEOUT_SECONDS: Final = 0.05
 """Wall-clock time after which batches are left unfinished in any case, so that front ends do not assume a hang."""
 
 
 def run_stage(
-    stage: Callable[[T], U], items: Sequence[T | E], end: type[E], failed: Callable[[int, Exception], E]
+    stage: Callable[[T], U], items: Sequence[T | E], final_type: type[E], on_error: Callable[[int, Exception], E]
 ) -> list[U | E]:
     """Apply a stage to each item, and return the results.
 
@@ -84,39 +84,39 @@ def run_stage(
     """
     results: list[U | E] = []
     for item in items:
-        if isinstance(item, end):
+        if isinstance(item, final_type):
             results.append(item)
             continue
         try:
             results.append(stage(item))  # type: ignore[arg-type]  # not final, as checked above
         except Exception as error:  # noqa: BLE001 - no error may keep the frame's other items from being served
-            results.append(failed(len(results), error))
+            results.append(on_error(len(results), error))
     return results
 
 
-class _TimeForBatches:
+class _BatchTimeBudget:
     """The time budget that all batches of one frame share."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._start = clock.monotonic()
-        self._end = self._start + FOR_BATCHES
-        self._began = -1.0
+        self._next_check = self._start + BATCH_CPU_BUDGET_SECONDS
+        self._cpu_start = -1.0
         """CPU time at the first check."""
 
-    def is_up(self, times: float) -> bool:
+    def is_exhausted(self, factor: float) -> bool:
         """Return whether the budget, multiplied by ``factor`` (1 or slightly more), is used up.
 
         The CPU clock is read only when the budget may be used up.
         """
         now = self._clock.monotonic()
-        if self._began < 0:
-            self._began = self._clock.processor()
-        if now < self._end:
+        if self._cpu_start < 0:
+            self._cpu_start = self._clock.cpu_time()
+        if now < self._next_check:
             return False
-        left = times * FOR_BATCHES - (self._clock.processor() - self._began)
-        self._end = now + left
-        return left <= 0 or now >= self._start + times * LONGEST
+        left = factor * BATCH_CPU_BUDGET_SECONDS - (self._clock.cpu_time() - self._cpu_start)
+        self._next_check = now + left
+        return left <= 0 or now >= self._start + factor * BATCH_TIMEOUT_SECONDS
 
 
 class RequestExecutor:
@@ -127,8 +127,8 @@ class RequestExecutor:
         vault: DomainVault,
         sessions: Sessions,
         event_log: EventLog,
-        peers: Peers,
-        record: Callable[[UseBlock], None],
+        peers: RequestPeers,
+        record: Callable[[RecordBlock], None],
         clock: Clock,
     ) -> None:
         """Set up the caches and the authorizer. ``record`` appends a block to the audit trail."""
@@ -137,22 +137,22 @@ class RequestExecutor:
         self._event_log = event_log
         self._throttle = EvaluationThrottle()
         self._authorizer = PolicyAuthorizer(throttle=self._throttle)
-        self._dependencies = Dependencies(vault, self._authorizer, peers)
+        self._dependencies = RequestDependencies(vault, self._authorizer, peers)
         self._cache = OpenedKeyCache(vault)
         self._rollback_guard = RollbackGuard()
         self._record = record
-        self.forwarded = RememberedChanges()
+        self.forwarded_changes = ForwardedChangeQueue()
         """Changes that the coordinator must store for services without write access."""
-        self._refused: Counter[tuple[str, str]] = Counter()
-        self.served = 0
+        self._unlogged_refusals: Counter[tuple[str, str]] = Counter()
+        self.request_count = 0
         """Number of requests since the process started."""
-        self.altered = 0
+        self.tampered_record_count = 0
         """Number of requests that were rejected because a record was tampered with."""
-        self.alarm = ""
+        self.last_tamper_reason = ""
         """The reason for the most recent of these rejections."""
-        self.operations: Counter[str] = Counter()
+        self.operation_counts: Counter[str] = Counter()
         """Number of authenticated requests, by operation."""
-        self.refusals: Counter[str] = Counter()
+        self.refusal_counts: Counter[str] = Counter()
         """Number of rejected requests, by the name of the exception."""
         self._domain: DomainState | None = None
 
@@ -164,7 +164,7 @@ class RequestExecutor:
     def use_domain(self, domain: DomainState) -> None:
         """Use this domain from now on, and drop cached keys."""
         self._domain = domain
-        self._cache.forget()
+        self._cache.clear()
 
     def require_newest(self, metadata: KeyMetadata, now: int) -> None:
         """Raise RecordError if the module has seen a newer state of the key."""
@@ -173,55 +173,55 @@ class RequestExecutor:
         except ServiceError:
             raise RecordError("the record is outdated") from None
 
-    def work(self, content: Buffer, audience: OperatorId, now: int) -> bytearray:
+    def execute_frame(self, content: Buffer, audience: OperatorId, now: int) -> bytearray:
         """Execute a frame of requests, and return the response in a buffer that the caller wipes.
 
         Raises FormatError; NotWrittenDown if the audit trail cannot be written; and DeviceUnavailable or NotInDevice if
         another module has to execute the frame. After an error, no request of the frame gets a response.
         """
         work = decode_work(content)
-        self.served += len(work.items)
-        vouchers = [self._voucher(token, now) for token in work.vouchers]
+        self.request_count += len(work.items)
+        vouchers = [self._open_voucher(token, now) for token in work.vouchers]
         records = FrameRecords(work.records, self._cache, self._rollback_guard, self._throttle, now)
         # A frame with records but no requests is how a front end announces the changes that it has committed.
         if not work.items:
-            records.note_committed()
+            records.track_committed()
 
         def failed(index: int, error: Exception) -> Outcome:
-            return self._failed(work.items[index], error)
+            return self._convert_error_to_outcome(work.items[index], error)
 
         verified = run_stage(
             lambda item: verify_item(item, vouchers[item.voucher], audience, now), work.items, Outcome, failed
         )
         decoded = run_stage(decode_item, verified, Outcome, failed)
-        self.operations.update([item.operation.name for item in decoded if not isinstance(item, Outcome)])
+        self.operation_counts.update([item.operation.name for item in decoded if not isinstance(item, Outcome)])
         with_keys = run_stage(lambda item: load_keys(item, records), decoded, Outcome, failed)
         batches: list[tuple[ItemWithKeys, tuple[KeyUse, ...]]] = []
-        is_time_up = _TimeForBatches(self._clock).is_up
-        answered: list[Outcome] = []
+        is_time_up = _BatchTimeBudget(self._clock).is_exhausted
+        executed: list[Outcome] = []
 
         def execute(item: ItemWithKeys) -> Outcome:
-            answered.append(self._execute(item, now, batches, is_time_up))
-            return answered[-1]
+            executed.append(self._execute(item, now, batches, is_time_up))
+            return executed[-1]
 
         try:
             outcomes = run_stage(execute, with_keys, Outcome, failed)
             self._log_refusals()
             # Record before responding, so that not even a compromised front end can use a key without a trace (M25).
-            block = audit_block(verified, with_keys, outcomes, batches, now)
+            block = build_audit_block(verified, with_keys, outcomes, batches, now)
             if block is not None:
                 self._record(block)
-            self._remember_forwarded(with_keys, outcomes)
-            return encode_outcomes(Outcomes(tuple(outcomes)))
+            self._queue_forwarded_changes(with_keys, outcomes)
+            return encode_outcomes(ResponseFrame(tuple(outcomes)))
         finally:
-            for outcome in answered:
+            for outcome in executed:
                 if type(outcome.body) is bytearray:
                     wipe(outcome.body)
 
-    def _remember_forwarded(self, items: Sequence[ItemWithKeys | Outcome], outcomes: Sequence[Outcome]) -> None:
+    def _queue_forwarded_changes(self, items: Sequence[ItemWithKeys | Outcome], outcomes: Sequence[Outcome]) -> None:
         for item, outcome in zip(items, outcomes, strict=True):
             if outcome.change is not None and isinstance(item, ItemWithKeys) and item.claims.is_forwarded:
-                self.forwarded.add(outcome.change)
+                self.forwarded_changes.add(outcome.change)
 
     @property
     def _state(self) -> DomainState:
@@ -231,16 +231,16 @@ class RequestExecutor:
 
     def _log_refusals(self) -> None:
         """Log one line per kind and reason, however many items of the frame were refused."""
-        for (kind, reason), count in self._refused.items():
+        for (kind, reason), count in self._unlogged_refusals.items():
             if kind == RecordError.__name__:
-                self.altered, self.alarm = self.altered + count, reason
-            self.refusals[kind] += count
-            self._event_log.event("items refused", level="warning", kind=kind, reason=reason, count=count)
-        self._refused.clear()
+                self.tampered_record_count, self.last_tamper_reason = self.tampered_record_count + count, reason
+            self.refusal_counts[kind] += count
+            self._event_log.log("items refused", level="warning", kind=kind, reason=reason, count=count)
+        self._unlogged_refusals.clear()
 
-    def _voucher(self, token: bytes, now: int) -> Mac | Refusal:
+    def _open_voucher(self, token: bytes, now: int) -> Mac | Refusal:
         try:
-            return self._sessions.voucher(token, now)
+            return self._sessions.open_voucher(token, now)
         except Refusal as refusal:
             return refusal
 
@@ -255,12 +255,12 @@ class RequestExecutor:
 
         If the request is a batch, it is appended to ``batches`` with the results of its items.
         """
-        done = execute_item(request, now, self._state, self._dependencies, is_time_up)
-        if done.uses:
-            batches.append((request, done.uses))
-        return encode_answer(request.claims.body, done)
+        result = execute_item(request, now, self._state, self._dependencies, is_time_up)
+        if result.uses:
+            batches.append((request, result.uses))
+        return encode_response(request.claims.body, result)
 
-    def _failed(self, item: PackedItem, error: Exception) -> Outcome:
+    def _convert_error_to_outcome(self, item: PackedItem, error: Exception) -> Outcome:
         if isinstance(error, DeviceUnavailable | NotInDevice):  # another module can execute the whole frame
             raise error
         if isinstance(error, ServiceError):
@@ -268,16 +268,18 @@ class RequestExecutor:
         if isinstance(error, KeyStoreRequired):
             return Outcome(sha256(item.body), "", None, b"", key_store_request=error.key_store_request)
         if isinstance(error, NotReady):
-            return Outcome(sha256(item.body), NOT_READY, None, b"")
+            return Outcome(sha256(item.body), NOT_READY_CODE, None, b"")
         if isinstance(error, Refusal):
-            self._refused[type(error).__name__, str(error)] += 1
+            self._unlogged_refusals[type(error).__name__, str(error)] += 1
         else:
             # Log only the source location: the exception's message could contain a secret or request data.
-            self._event_log.event("item failed", level="error", kind=type(error).__name__, place=_place(error))
-        return Outcome(sha256(item.body), INTERNAL, None, b"")
+            self._event_log.log(
+                "item failed", level="error", kind=type(error).__name__, place=_get_error_location(error)
+            )
+        return Outcome(sha256(item.body), INTERNAL_ERROR_CODE, None, b"")
 
 
-def _place(error: Exception) -> str:
+def _get_error_location(error: Exception) -> str:
     """Return the file and line at which an exception was raised, without any values."""
     trace = error.__traceback__
     while trace is not None and trace.tb_next is not None:

@@ -14,14 +14,14 @@ from typing import Final
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import KeyRecord, OpenedKey
 from keystead.core.policy.budget import EvaluationThrottle
-from keystead.core.protocols.module_session.work import OUTDATED
+from keystead.core.protocols.module_session.work import OUTDATED_CODE
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import KeyId
 from keystead.services.security_module.vault.vault import DomainVault
 
-MAX_GENERATIONS: Final = 16_384
+MAX_TRACKED_KEYS: Final = 16_384
 """Number of keys whose generation is tracked. Beyond this, the least recently seen key is evicted."""
-ROLLBACK_GRACE: Final = 10_000
+ROLLBACK_GRACE_MS: Final = 10_000
 """How long an honest front end may still send an outdated record.
 
 A front end caches records for one second, retries for two, and may have to wait for a custom key store.
@@ -31,12 +31,12 @@ UNCONFIRMED_CHANGE_MS: Final = 15 * 60_000
 
 A primary that is cut off from its standbys shows such changes until it is demoted.
 """
-CAPACITY: Final = 4096
+MAX_CACHED_RECORDS: Final = 4096
 MAX_CACHED_BYTES: Final = 8 * 1024 * 1024
 """Limit of the cache's size, so that customers with long policies and tags cannot fill the module's memory."""
-FEW: Final = 2
+MAX_KEYS_PER_REQUEST: Final = 2
 """Number of keys that a request can name. A request with more records is a page of a listing."""
-OPENING: Final = 32
+RECORD_DECRYPTION_COST_STEPS: Final = 32
 """Cost of decrypting one record of a page, in steps of ``core.policy.budget``."""
 
 
@@ -56,21 +56,21 @@ class RollbackGuard:
         If a newer record appeared recently, this raises ServiceError with the code OUTDATED, so that the front end
         reads the record again. If it appeared longer ago, the repository was rolled back, and this raises RecordError.
         """
-        shown = self._generations.get(metadata.key_id)
-        if shown is None or metadata.generation > shown[0]:
+        newest_seen = self._generations.get(metadata.key_id)
+        if newest_seen is None or metadata.generation > newest_seen[0]:
             if not is_committed and now - _estimate_change_time(metadata) < UNCONFIRMED_CHANGE_MS:
                 return
-            shown = self._generations[metadata.key_id] = metadata.generation, now
+            newest_seen = self._generations[metadata.key_id] = metadata.generation, now
         self._generations.move_to_end(metadata.key_id)
-        if len(self._generations) > MAX_GENERATIONS:
+        if len(self._generations) > MAX_TRACKED_KEYS:
             self._generations.popitem(last=False)
         # Stops the replay of a record from before a key was disabled or its policy was tightened.
-        if metadata.generation < shown[0]:
-            if now - shown[1] > ROLLBACK_GRACE:
+        if metadata.generation < newest_seen[0]:
+            if now - newest_seen[1] > ROLLBACK_GRACE_MS:
                 raise RecordError(
                     f"the record is older than another one of this key that the module has seen: {metadata.arn}"
                 )
-            raise ServiceError(OUTDATED)
+            raise ServiceError(OUTDATED_CODE)
 
 
 def _estimate_change_time(metadata: KeyMetadata) -> int:
@@ -110,11 +110,11 @@ class OpenedKeyCache:
         opened = self._vault.open_record(record)
         self.cached_bytes += opened.size - (0 if found is None else found.size)
         self._opened[record.head] = opened
-        while len(self._opened) > CAPACITY or self.cached_bytes > MAX_CACHED_BYTES:
+        while len(self._opened) > MAX_CACHED_RECORDS or self.cached_bytes > MAX_CACHED_BYTES:
             self.cached_bytes -= self._opened.popitem(last=False)[1].size
         return opened
 
-    def forget(self) -> None:
+    def clear(self) -> None:
         """Clear the cache, because the domain keys changed."""
         self._opened.clear()
         self.cached_bytes = 0
@@ -139,44 +139,44 @@ class FrameRecords:
         self._now = now
         self._opened: dict[int, OpenedKey] = {}
 
-    def keys(self, places: tuple[int, ...], account: str) -> tuple[OpenedKey, ...]:
+    def open_keys(self, indexes: tuple[int, ...], account: str) -> tuple[OpenedKey, ...]:
         """Return the keys of the records at these indexes.
 
         Raises ServiceError with ThrottlingException if the account exceeds its share. Errors of ``open_key`` pass
         through.
         """
         # Stops one account from monopolizing the module with long listings (L12).
-        if len(places) > FEW:
-            uncached = sum(self._records[place] not in self._cache for place in places)
-            self._throttle.run(account, self._now, lambda budget: budget.spend(OPENING * uncached))
-        return tuple([self.key(place) for place in places])
+        if len(indexes) > MAX_KEYS_PER_REQUEST:
+            uncached = sum(self._records[index] not in self._cache for index in indexes)
+            self._throttle.run(account, self._now, lambda budget: budget.spend(RECORD_DECRYPTION_COST_STEPS * uncached))
+        return tuple([self.open_key(index) for index in indexes])
 
-    def page(self, places: tuple[int, ...]) -> tuple[OpenedKey, ...]:
+    def open_page(self, indexes: tuple[int, ...]) -> tuple[OpenedKey, ...]:
         """Return the keys of a page that was just read, even if some have changed since; raises RecordError.
 
         If keys change constantly, every page would otherwise be outdated on arrival. Other items of the frame may use
         the same records and need the newest state, so these keys are not stored for them.
         """
-        keys = tuple([self._cache.open(self._records[place]) for place in places])
+        keys = tuple([self._cache.open(self._records[index]) for index in indexes])
         for key in keys:
             with suppress(ServiceError):
                 self._rollback_guard.check(key.metadata, self._now)
         return keys
 
-    def note_committed(self) -> None:
+    def track_committed(self) -> None:
         """Track the generations of all records. A front end sends them like this after it has committed them."""
         for record in self._records:
             with suppress(ServiceError, RecordError):  # outdated, or does not decrypt
                 self._rollback_guard.check(self._cache.open(record).metadata, self._now, is_committed=True)
 
-    def key(self, place: int) -> OpenedKey:
+    def open_key(self, index: int) -> OpenedKey:
         """Return the key of the record at this index; raises RecordError.
 
         Errors of ``RollbackGuard.check`` pass through.
         """
-        key = self._opened.get(place)
+        key = self._opened.get(index)
         if key is None:
-            key = self._cache.open(self._records[place])
+            key = self._cache.open(self._records[index])
             self._rollback_guard.check(key.metadata, self._now)
-            self._opened[place] = key
+            self._opened[index] = key
         return key

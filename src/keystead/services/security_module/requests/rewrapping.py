@@ -3,12 +3,17 @@
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.keys.metadata import encode
-from keystead.core.keys.next_state import token_fields
+from keystead.core.keys.metadata import encode_metadata
+from keystead.core.keys.next_state import build_token_digest_fields
 from keystead.core.keys.record import KeyChange, KeyRecord, OpenedKey, TokenChange
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.rewrapping import RestingKey, RewrappedKey, decode_rewrap, encode_rewrapped
-from keystead.core.tokens.envelope import named_domain_key
+from keystead.core.protocols.module_session.rewrapping import (
+    RewrappedKey,
+    WrappedKeyRecord,
+    decode_rewrap_request,
+    encode_rewrap_response,
+)
+from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import DeviceUnavailable, Refusal
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.digest import sha256
@@ -22,48 +27,54 @@ class RecordRewrapper:
     def __init__(self, vault: DomainVault) -> None:
         """Use this vault for all sealing and opening."""
         self._vault = vault
-        self._served = 0
+        self._previous_request_count = 0
 
-    def work(self, content: Buffer, served: int) -> bytearray:
+    def rewrap_frame(self, content: Buffer, served: int) -> bytearray:
         """Rewrap a frame of records, and return the response; raises FormatError, NoDomain.
 
         ``served`` is the number of customers' requests since the process started. The coordinator slows down when it
         grows.
         """
-        newest = self._vault.newest
-        opened = run_stage(self._opened, decode_rewrap(content).records, RewrappedKey, _refused)
-        rewrapped = run_stage(lambda key: self._rewrap_tokens(key, newest), opened, RewrappedKey, _refused)
-        outcomes = run_stage(lambda key: self._rewrap_head(key, newest), rewrapped, RewrappedKey, _refused)
-        meanwhile, self._served = served - self._served, served
-        return bytearray(encode_rewrapped(tuple(outcomes), meanwhile))
+        newest = self._vault.newest_domain_key
+        opened = run_stage(
+            self._open_record, decode_rewrap_request(content).records, RewrappedKey, _convert_error_to_outcome
+        )
+        rewrapped = run_stage(
+            lambda key: self._rewrap_tokens(key, newest), opened, RewrappedKey, _convert_error_to_outcome
+        )
+        outcomes = run_stage(
+            lambda key: self._rewrap_metadata(key, newest), rewrapped, RewrappedKey, _convert_error_to_outcome
+        )
+        new_requests, self._previous_request_count = served - self._previous_request_count, served
+        return bytearray(encode_rewrap_response(tuple(outcomes), new_requests))
 
-    def _opened(self, key: RestingKey) -> OpenedKey:
+    def _open_record(self, key: WrappedKeyRecord) -> OpenedKey:
         return self._vault.open_record(KeyRecord(key.head, key.tokens, {}))
 
     def _rewrap_tokens(self, key: OpenedKey, newest: DomainKeyId) -> "_RewrappedTokens":
         """Rewrap the key's tokens. Tokens of a key that is marked for shredding stay under the old domain key."""
         # ``key.token`` raises for a missing token. Skipping it would lose the key together with the old domain key.
-        elsewhere = [
+        under_old_keys = [
             version.number
-            for version in key.metadata.materials
-            if version.is_there and named_domain_key(key.token(version.number)) != newest
+            for version in key.metadata.all_versions
+            if version.has_material and read_domain_key_id(key.get_token(version.number)) != newest
         ]
         # Shredding depends on this: the tokens become unreadable when the old domain key is dropped.
         if key.metadata.shredded:
-            return _RewrappedTokens(key, (), left_behind=bool(elsewhere))
+            return _RewrappedTokens(key, (), left_behind=bool(under_old_keys))
         return _RewrappedTokens(
-            key, tuple([self._vault.rewrap_token(key, number) for number in elsewhere]), left_behind=False
+            key, tuple([self._vault.rewrap_token(key, number) for number in under_old_keys]), left_behind=False
         )
 
-    def _rewrap_head(self, rewrapped: "_RewrappedTokens", newest: DomainKeyId) -> RewrappedKey:
+    def _rewrap_metadata(self, rewrapped: "_RewrappedTokens", newest: DomainKeyId) -> RewrappedKey:
         """Rewrap the metadata record, which names the new tokens."""
         key, tokens = rewrapped.key, rewrapped.tokens
-        if not tokens and named_domain_key(key.sealed) == newest:
+        if not tokens and read_domain_key_id(key.sealed) == newest:
             return RewrappedKey(left_behind=rewrapped.left_behind)
         metadata = key.metadata
         # The generation stays: the key itself has not changed.
         sealed = self._vault.seal_head(
-            encode(replace(metadata, **token_fields(metadata, tokens)) if tokens else metadata)
+            encode_metadata(replace(metadata, **build_token_digest_fields(metadata, tokens)) if tokens else metadata)
         )
         replaces = sha256(key.sealed)
         change = KeyChange(
@@ -80,11 +91,11 @@ class _RewrappedTokens(msgspec.Struct, frozen=True, gc=False):
     left_behind: bool
 
 
-def _refused(_place: int, error: Exception) -> RewrappedKey:
+def _convert_error_to_outcome(_index: int, error: Exception) -> RewrappedKey:
     """Return the outcome of a rejected record.
 
     Any other error fails the whole frame, as does the loss of the device.
     """
     if not isinstance(error, Refusal) or isinstance(error, DeviceUnavailable):
         raise error
-    return RewrappedKey(refused=error.number)
+    return RewrappedKey(refusal_number=error.number)

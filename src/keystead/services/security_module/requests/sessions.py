@@ -17,9 +17,9 @@ from keystead.core.domain.state import DomainState, Permission
 from keystead.core.encoding import Milliseconds, OperatorIdField, StrictCodec
 from keystead.core.ports import Buffer, Randomness
 from keystead.core.protocols.module_session.connection import SessionOwner
-from keystead.core.protocols.module_session.handshake import LIFETIME, GrantedSession, VerifiedHello
-from keystead.core.protocols.proof import proof_key
-from keystead.core.tokens.envelope import SealedClass, bound
+from keystead.core.protocols.module_session.handshake import SESSION_LIFETIME_MS, GrantedSession, VerifiedHello
+from keystead.core.protocols.proof import derive_proof_key
+from keystead.core.tokens.envelope import SealedClass, join_length_prefixed
 from keystead.errors import FormatError, NoDomain, SealError, UnknownVoucher
 from keystead.identifiers import DomainId, OperatorId
 from keystead.primitives.digest import Mac
@@ -27,9 +27,9 @@ from keystead.primitives.secret import Secret
 from keystead.services.security_module.membership.domain_keys import DomainKeys
 
 SESSION_KEY_SIZE: Final = 32
-CAPACITY: Final = 1024
+MAX_CACHED_SESSIONS: Final = 1024
 """Beyond this, the oldest session is evicted."""
-_PROOF_KEY: Final = 32
+_PROOF_KEY_BYTES: Final = 32
 
 
 class SessionClaims(msgspec.Struct, frozen=True, array_like=True):
@@ -40,26 +40,26 @@ class SessionClaims(msgspec.Struct, frozen=True, array_like=True):
     expires: Milliseconds
 
 
-_claims: Final[StrictCodec[SessionClaims]] = StrictCodec(SessionClaims, "the claims of a session")
+_CLAIMS_CODEC: Final[StrictCodec[SessionClaims]] = StrictCodec(SessionClaims, "the claims of a session")
 
 
-def binding(domain: DomainId) -> bytes:
+def build_associated_data(domain: DomainId) -> bytes:
     """Return the associated data of operator key tokens."""
-    return bound(domain)
+    return join_length_prefixed(domain)
 
 
-def content(session_key: Buffer, claims: SessionClaims) -> bytearray:
+def pack_token_content(session_key: Buffer, claims: SessionClaims) -> bytearray:
     """Return the plaintext of a token in a buffer that the caller wipes."""
-    written = _claims.encode(claims)
-    packed = bytearray(SESSION_KEY_SIZE + len(written))
+    encoded_claims = _CLAIMS_CODEC.encode(claims)
+    packed = bytearray(SESSION_KEY_SIZE + len(encoded_claims))
     packed[:SESSION_KEY_SIZE] = session_key
-    packed[SESSION_KEY_SIZE:] = written
+    packed[SESSION_KEY_SIZE:] = encoded_claims
     return packed
 
 
-def claims_of(packed: Buffer) -> SessionClaims:
+def unpack_claims(packed: Buffer) -> SessionClaims:
     """Return the claims in a token's plaintext, which follow the session key; raises FormatError."""
-    return _claims.decode(bytes(memoryview(packed)[SESSION_KEY_SIZE:]))
+    return _CLAIMS_CODEC.decode(bytes(memoryview(packed)[SESSION_KEY_SIZE:]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,21 +80,23 @@ class Sessions:
         self._domain_keys = domain_keys
         self._randomness = randomness
         self._state: DomainState | None = None
-        self._vouching: frozenset[OperatorId] = frozenset()
+        self._vouch_operators: frozenset[OperatorId] = frozenset()
         self._opened: dict[bytes, OpenedSession] = {}
 
     def use_domain(self, state: DomainState) -> None:
         """Use this domain from now on, and drop cached sessions."""
         self._state = state
-        self._vouching = frozenset(state.operators_with(Permission.VOUCH))
+        self._vouch_operators = frozenset(state.get_operators_with(Permission.VOUCH))
         self._opened.clear()
 
     def grant(self, admitted: VerifiedHello, now: int) -> GrantedSession:
         """Return a new session for an operator whose hello was verified; raises NoDomain without a domain key."""
         session_key = Secret.random(SESSION_KEY_SIZE, self._randomness)
-        expires = now + LIFETIME
-        packed = content(session_key.view, SessionClaims(admitted.operator, now, expires))
-        token = self._domain_keys.seal_and_wipe(SealedClass.OPERATOR_KEY_TOKEN, packed, binding(self._domain.domain_id))
+        expires = now + SESSION_LIFETIME_MS
+        packed = pack_token_content(session_key.view, SessionClaims(admitted.operator, now, expires))
+        token = self._domain_keys.seal_and_wipe(
+            SealedClass.OPERATOR_KEY_TOKEN, packed, build_associated_data(self._domain.domain_id)
+        )
         return GrantedSession(session_key=session_key, operator_key_token=token, expires=expires)
 
     def open(self, token: bytes, now: int) -> OpenedSession:
@@ -104,12 +106,12 @@ class Sessions:
         """
         opened = self._opened.get(token)
         if opened is None:
-            opened = self._open(token)
+            opened = self._decrypt_token(token)
             if opened.owner.expires > now:
-                self._remember(token, opened, now)
+                self._cache_session(token, opened, now)
         return opened
 
-    def voucher(self, token: bytes, now: int) -> Mac:
+    def open_voucher(self, token: bytes, now: int) -> Mac:
         """Return the MAC that verifies the proofs of an authentication service.
 
         Raises UnknownVoucher unless the session is valid and the domain lists its operator with the VOUCH permission.
@@ -123,14 +125,14 @@ class Sessions:
             raise UnknownVoucher("the voucher's session has expired")
         # Stops a front end (T3) from using its own session as a voucher, and locks out a removed authentication
         # service.
-        if opened.owner.operator not in self._vouching:
+        if opened.owner.operator not in self._vouch_operators:
             raise UnknownVoucher("the voucher's operator is not installed with the permission to vouch")
         return opened.proofs
 
-    def _remember(self, token: bytes, opened: OpenedSession, now: int) -> None:
+    def _cache_session(self, token: bytes, opened: OpenedSession, now: int) -> None:
         """Cache an opened session. Expired ones are dropped first, then the oldest."""
         self._opened = {token: session for token, session in self._opened.items() if session.owner.expires > now}
-        if len(self._opened) >= CAPACITY:
+        if len(self._opened) >= MAX_CACHED_SESSIONS:
             del self._opened[next(iter(self._opened))]
         self._opened[token] = opened
 
@@ -140,10 +142,12 @@ class Sessions:
             raise NoDomain("the module has not joined a domain yet")
         return self._state
 
-    def _open(self, token: bytes) -> OpenedSession:
-        with self._domain_keys.open(SealedClass.OPERATOR_KEY_TOKEN, token, binding(self._domain.domain_id)) as packed:
-            claims = claims_of(packed.view)
+    def _decrypt_token(self, token: bytes) -> OpenedSession:
+        with self._domain_keys.open(
+            SealedClass.OPERATOR_KEY_TOKEN, token, build_associated_data(self._domain.domain_id)
+        ) as packed:
+            claims = unpack_claims(packed.view)
             key = Secret.from_buffer(packed.view[:SESSION_KEY_SIZE])
-        with Secret.blank(_PROOF_KEY) as derived:
-            proof_key(key.view, derived.view)
+        with Secret.zeros(_PROOF_KEY_BYTES) as derived:
+            derive_proof_key(key.view, derived.view)
             return OpenedSession(SessionOwner(operator=claims.operator, expires=claims.expires), key, Mac(derived.view))

@@ -13,24 +13,30 @@ from keystead.core.domain.state import DomainState
 from keystead.core.keys.record import OpenedKey
 from keystead.core.keys.vault import Vault
 from keystead.core.operations.context import (
-    WHOLE,
+    WHOLE_BATCH,
     Authorizer,
     BatchPart,
+    EventPermitIssuer,
     OperationContext,
     OperationResult,
-    PermitEvents,
 )
 from keystead.core.operations.key_store_port import KeyStores
-from keystead.core.operations.lookup import AliasesPage, KeysPage, RetirablePage, SearchedPage
-from keystead.core.operations.operation import Operation, perform
-from keystead.core.operations.recipients import Attestation
+from keystead.core.operations.lookup import AliasesPage, KeysPage, RetirableGrantsPage, SearchPage
+from keystead.core.operations.operation import Operation, perform_operation
+from keystead.core.operations.recipients import RecipientVerifier
 from keystead.core.operations.table import find_operation
-from keystead.core.protocols.aws_json.decoding import decode
-from keystead.core.protocols.aws_json.extension import BATCHES
+from keystead.core.protocols.aws_json.decoding import decode_request
+from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
 from keystead.core.protocols.aws_json.model import Shape
-from keystead.core.protocols.aws_json.rendering import encode
-from keystead.core.protocols.module_session.work import OUTDATED, UNFINISHED, Outcome, PackedItem, done_before
-from keystead.core.protocols.proof import Claims, verify
+from keystead.core.protocols.aws_json.rendering import encode_response_body
+from keystead.core.protocols.module_session.work import (
+    OUTDATED_CODE,
+    UNFINISHED_CODE,
+    Outcome,
+    PackedItem,
+    read_batch_progress,
+)
+from keystead.core.protocols.proof import Claims, verify_proof
 from keystead.core.replication.message import Replication
 from keystead.core.tokens.ciphertext_blob import ServiceContext
 from keystead.errors import MaterialLost, NeedsHigherLevel, ProofError, Refusal, ServiceError
@@ -39,10 +45,14 @@ from keystead.primitives.digest import Mac
 from keystead.primitives.secret import wipe
 from keystead.services.security_module.requests.records import FrameRecords
 
-_CONTEXTS: Final = ("encryption_context", "source_encryption_context", "destination_encryption_context")
-_ROOM: Final = 2048
+_ENCRYPTION_CONTEXT_FIELDS: Final = (
+    "encryption_context",
+    "source_encryption_context",
+    "destination_encryption_context",
+)
+_MAX_RESPONSE_OVERHEAD_BYTES: Final = 2048
 """Upper bound on a response without its secrets and ciphertext, and on one item of a batch with its ciphertext."""
-_CIPHERTEXT: Final = 8192 + 4
+_MAX_ENCODED_CIPHERTEXT_BYTES: Final = 8192 + 4
 """The longest ciphertext, 6,144 bytes, in base64."""
 _encoder: Final = msgspec.json.Encoder()
 
@@ -64,7 +74,7 @@ def verify_item(item: PackedItem, voucher: Mac | Refusal, audience: OperatorId, 
         raise voucher
     # Stops a front end (T3) from inventing a request, altering its body or caller, or using a proof that has expired or
     # was made for another front end (M4, M5).
-    return VerifiedItem(item, verify(voucher, item.proof, audience, item.body, now))
+    return VerifiedItem(item, verify_proof(voucher, item.proof, audience, item.body, now))
 
 
 class DecodedItem(msgspec.Struct, frozen=True, gc=False):
@@ -82,24 +92,28 @@ def decode_item(verified: VerifiedItem) -> DecodedItem:
     # The operation comes from the proof, and the module parses the signed body itself. Nothing that the front end has
     # parsed is trusted (M4).
     operation = find_operation(claims.action)
-    request = operation.with_default_key(decode(operation.name, verified.item.body), claims)
+    request = operation.apply_default_key(decode_request(operation.name, verified.item.body), claims)
     if claims.is_forwarded:
-        request = _with_service_contexts(request)
-    if claims.elsewhere:
-        operation = _part(operation, request, claims.elsewhere)
+        request = _bind_contexts_to_service(request)
+    if claims.other_region:
+        operation = _select_regional_operation(operation, request, claims.other_region)
     return DecodedItem(verified.item, claims, operation, request)
 
 
-def _with_service_contexts(request: Shape) -> Shape:
+def _bind_contexts_to_service(request: Shape) -> Shape:
     """Mark the encryption contexts as those of a service that acts for the customer.
 
     This stops customers from making ciphertexts that the storage service would accept as its own data keys (M36).
     """
-    contexts = {name: ServiceContext(getattr(request, name) or {}) for name in _CONTEXTS if hasattr(request, name)}
+    contexts = {
+        name: ServiceContext(getattr(request, name) or {})
+        for name in _ENCRYPTION_CONTEXT_FIELDS
+        if hasattr(request, name)
+    }
     return structs.replace(request, **contexts)
 
 
-def _part(operation: Operation, request: Shape, region: str) -> Operation:
+def _select_regional_operation(operation: Operation, request: Shape, region: str) -> Operation:
     """Return the part of a multi-Region operation that this region executes."""
     # Stops a front end from running a request in a region that the signed body does not name.
     if operation.other_region is None or operation.other_region.region(request) != region:
@@ -118,7 +132,7 @@ class ItemWithKeys(msgspec.Struct, frozen=True, gc=False):
     request: Shape
     keys: tuple[OpenedKey, ...]
     names: tuple[AliasName, ...]
-    answers: tuple[bytes, ...]
+    key_store_responses: tuple[bytes, ...]
     """Responses of custom key stores, not yet verified. A batch has its progress here instead."""
     replication_message: bytes
     """A message from the other region that the request concerns, not yet verified; empty if there is none."""
@@ -131,68 +145,75 @@ def load_keys(decoded: DecodedItem, records: FrameRecords) -> ItemWithKeys:
     """
     item = decoded.item
     try:
-        keys = records.keys(item.keys, decoded.claims.account)
+        keys = records.open_keys(item.keys, decoded.claims.account)
     except ServiceError as error:
-        if error.code != OUTDATED or not _lists_page(decoded):
+        if error.code != OUTDATED_CODE or not _is_listing(decoded):
             raise
-        keys = records.page(item.keys)
+        keys = records.open_page(item.keys)
     return ItemWithKeys(
         decoded.claims,
         decoded.operation,
         decoded.request,
         keys,
         tuple(map(AliasName, item.names)),
-        item.answers,
+        item.key_store_responses,
         item.replication_message,
     )
 
 
-def _lists_page(decoded: DecodedItem) -> bool:
+def _is_listing(decoded: DecodedItem) -> bool:
     claims = decoded.claims
-    lookup = decoded.operation.lookup(decoded.request, AccountId(claims.account), claims.proven_to)
-    return isinstance(lookup, KeysPage | AliasesPage | RetirablePage | SearchedPage)
+    lookup = decoded.operation.lookup(decoded.request, AccountId(claims.account), claims.target_region)
+    return isinstance(lookup, KeysPage | AliasesPage | RetirableGrantsPage | SearchPage)
 
 
-def encode_answer(request: bytes, done: OperationResult) -> Outcome:
+def encode_response(request: bytes, result: OperationResult) -> Outcome:
     """Return the outcome of a successful request, and wipe its secrets. ``request`` is the digest of its body."""
-    code = UNFINISHED if done.is_unfinished else ""
-    if not done.secrets:
+    code = UNFINISHED_CODE if result.is_unfinished else ""
+    if not result.secrets:
         return Outcome(
-            request, code, None, encode(done.answer), done.change, replication_message=done.replication_message
+            request,
+            code,
+            None,
+            encode_response_body(result.response),
+            result.change,
+            replication_message=result.replication_message,
         )
-    items = len(getattr(done.answer, "items", ())) or 1
+    items = len(getattr(result.response, "items", ())) or 1
     # Allocate enough at once: growing the buffer would leave copies of the secrets in freed memory (L2).
-    body = bytearray(items * _ROOM + _CIPHERTEXT + 2 * sum(map(len, done.secrets)))
+    body = bytearray(
+        items * _MAX_RESPONSE_OVERHEAD_BYTES + _MAX_ENCODED_CIPHERTEXT_BYTES + 2 * sum(map(len, result.secrets))
+    )
     try:
-        _encoder.encode_into(done.answer, body)
+        _encoder.encode_into(result.response, body)
     finally:
-        for secret in done.secrets:
+        for secret in result.secrets:
             wipe(secret)
-    return Outcome(request, code, None, body, done.change)
+    return Outcome(request, code, None, body, result.change)
 
 
-class Peers(msgspec.Struct, frozen=True):
+class RequestPeers(msgspec.Struct, frozen=True):
     """The module's interfaces to the other parties of a request: recipients, key stores, regions and event readers."""
 
-    attestation: Attestation
+    attestation: RecipientVerifier
     key_stores: KeyStores
     replication: Replication
-    permit_events: PermitEvents
+    permit_events: EventPermitIssuer
 
 
-class Dependencies(msgspec.Struct, frozen=True):
+class RequestDependencies(msgspec.Struct, frozen=True):
     """The components that every request is executed with."""
 
     vault: Vault
     authorizer: Authorizer
-    peers: Peers
+    peers: RequestPeers
 
 
 def execute_item(
     opened: ItemWithKeys,
     now: int,
     domain: DomainState,
-    dependencies: Dependencies,
+    dependencies: RequestDependencies,
     is_time_up: Callable[[float], bool],
 ) -> OperationResult:
     """Check the key references, policies and key state, and execute the operation.
@@ -200,9 +221,11 @@ def execute_item(
     A batch is executed only as far as time allows. Raises ServiceError, RecordError, ProofReplayed and
     KeyStoreRequired, and FormatError for a batch that is already finished.
     """
-    part = WHOLE
-    if opened.operation.name in BATCHES:
-        part = BatchPart(done_before(opened.answers, opened.operation.size(opened.request)), is_time_up)
+    part = WHOLE_BATCH
+    if opened.operation.name in BATCH_OPERATIONS:
+        part = BatchPart(
+            read_batch_progress(opened.key_store_responses, opened.operation.size(opened.request)), is_time_up
+        )
     peers = dependencies.peers
     context = OperationContext(
         now,
@@ -214,13 +237,13 @@ def execute_item(
         opened.names,
         peers.attestation,
         key_stores=peers.key_stores,
-        answers=opened.answers,
+        answers=opened.key_store_responses,
         replication_message=opened.replication_message,
         part=part,
         permit_events=peers.permit_events,
     )
     try:
-        return perform(opened.operation, context, opened.request, opened.keys)
+        return perform_operation(opened.operation, context, opened.request, opened.keys)
     except MaterialLost as error:
         raise ServiceError("KMSInvalidStateException", str(error)) from None
     except NeedsHigherLevel as error:

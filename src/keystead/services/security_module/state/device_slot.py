@@ -16,27 +16,27 @@ class DeviceRootSlot:
         """Use this device, also for the domain keys if it is configured to have them."""
         self._device = device
         self.device = device if device.public_key else None
-        self._undestroyed: set[int] = set()
+        self._pending_deletions: set[int] = set()
         """Generations that could not be deleted because the device did not respond.
 
         The next start also deletes them.
         """
 
     @property
-    def erasure_complete(self) -> bool:
+    def is_erasure_complete(self) -> bool:
         """Whether the device has deleted every destroyed secret. Pending deletions are retried first."""
-        for generation in tuple(self._undestroyed):
+        for generation in tuple(self._pending_deletions):
             self.destroy(generation)
-        return not self._undestroyed
+        return not self._pending_deletions
 
-    def secrets(self) -> Mapping[int, DeviceKey]:
+    def load_secrets(self) -> Mapping[int, DeviceKey]:
         """Return the secrets by generation; raises DeviceUnavailable."""
-        return self._device.root_secrets()
+        return self._device.list_root_secrets()
 
-    def prepare(self, after: int) -> DeviceKey:
+    def create_next_secret(self, after: int) -> DeviceKey:
         """Create the next secret in the device."""
         secret = self._device.create_root_secret(after + 1)
-        self._undestroyed.discard(after + 1)
+        self._pending_deletions.discard(after + 1)
         return secret
 
     def destroy(self, generation: int) -> None:
@@ -44,6 +44,6 @@ class DeviceRootSlot:
         try:
             self._device.destroy_root_secret(generation)
         except DeviceUnavailable:
-            self._undestroyed.add(generation)
+            self._pending_deletions.add(generation)
         else:
-            self._undestroyed.discard(generation)
+            self._pending_deletions.discard(generation)

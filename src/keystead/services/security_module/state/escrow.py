@@ -23,7 +23,7 @@ from keystead.services.security_module.state.memory_slot import MemoryRootSlot
 
 MAX_SLOTS: Final = 256
 """Number of slots that one module stores secrets for."""
-SEARCH_INTERVAL: Final = 0.25
+DISCOVERY_INTERVAL_SECONDS: Final = 0.25
 """Interval between searches for the sockets of other modules."""
 
 
@@ -35,7 +35,7 @@ class RootSecretEscrow:
         self.randomness = randomness
         self._secrets: dict[bytes, Secret] = {}
 
-    def keep(self, slot: bytes, content: Secret) -> None:
+    def store(self, slot: bytes, content: Secret) -> None:
         """Replace the secrets of a slot, and wipe the previous ones; raises FormatError above MAX_SLOTS."""
         before = self._secrets.get(slot)
         # Stops a client from exhausting the module's locked memory.
@@ -62,41 +62,41 @@ class EscrowConnection(ChannelHandler):
     def opened(self, channel: Channel) -> None:
         """Send the public key that the client seals its first secrets to."""
         self._channel = channel
-        channel.send(root_escrow.ANSWERS.encode(self._ready()))
+        channel.send(root_escrow.RESPONSE_CODEC.encode(self._rotate_key()))
 
     def received(self, message: Buffer) -> None:
         """Respond to a request."""
         if self._channel is None:
             return
         try:
-            self._channel.send(root_escrow.ANSWERS.encode(self._answer(message)))
+            self._channel.send(root_escrow.RESPONSE_CODEC.encode(self._handle_request(message)))
         except Refusal:
             self._channel.close()
 
     def closed(self) -> None:
         """Destroy the connection's key. Stored secrets remain, because their owner may have crashed."""
         self._channel = None
-        self._forget_key()
+        self._wipe_key()
 
-    def _answer(self, message: Buffer) -> root_escrow.Answer:
-        request = root_escrow.REQUESTS.decode(message)
-        info = root_escrow.sealing_info(request.slot)
+    def _handle_request(self, message: Buffer) -> root_escrow.Response:
+        request = root_escrow.REQUEST_CODEC.decode(message)
+        info = root_escrow.build_sealing_info(request.slot)
         if isinstance(request, root_escrow.StoreSecrets):
             if self._key is None:
                 raise FormatError("the connection has ended")
-            self._escrow.keep(request.slot, self._key.open(info, request.sealed))
-            return self._ready()
+            self._escrow.store(request.slot, self._key.open(info, request.sealed))
+            return self._rotate_key()
         secrets = self._escrow.fetch(request.slot)
         return root_escrow.FetchedSecrets(b"" if secrets is None else seal_to(request.key, info, secrets.view))
 
-    def _ready(self) -> root_escrow.Ready:
-        self._forget_key()
+    def _rotate_key(self) -> root_escrow.EscrowReady:
+        self._wipe_key()
         self._key = RecipientKey.generate(self._escrow.randomness)
-        return root_escrow.Ready(self._key.public)
+        return root_escrow.EscrowReady(self._key.public)
 
-    def _forget_key(self) -> None:
+    def _wipe_key(self) -> None:
         if self._key is not None:
-            self._key.secret().wipe()
+            self._key.get_secret().wipe()
             self._key = None
 
 
@@ -115,7 +115,7 @@ class EscrowClient(ChannelHandler):
         self._has_requested = False
         self._own_key: RecipientKey | None = None
         """Private key that the requested secrets are sealed to, until they arrive."""
-        self._confirmed = self._sent = -1
+        self._confirmed_revision = self._sent_revision = -1
         """Revision that the escrow has confirmed, and the one sent last."""
         self._logged: set[str] = set()
 
@@ -134,17 +134,17 @@ class EscrowClient(ChannelHandler):
         if self._channel is None:
             return
         try:
-            answer = root_escrow.ANSWERS.decode(message)
-            if isinstance(answer, root_escrow.Ready):
-                self._key, self._confirmed = answer.key, self._sent
+            response = root_escrow.RESPONSE_CODEC.decode(message)
+            if isinstance(response, root_escrow.EscrowReady):
+                self._key, self._confirmed_revision = response.key, self._sent_revision
             else:
-                self._restore(answer)
+                self._restore(response)
         except Refusal:
             self.close()
             return
-        if self._confirmed >= 0:
+        if self._confirmed_revision >= 0:
             self._log_once("root secret kept")
-            self._slot.set_revision(self._escrow, self._confirmed)
+            self._slot.set_revision(self._escrow, self._confirmed_revision)
         self.synchronize()
 
     def closed(self) -> None:
@@ -167,20 +167,22 @@ class EscrowClient(ChannelHandler):
         if not slot.is_unsealed:
             if not self._has_requested:
                 self._has_requested, self._own_key = True, RecipientKey.generate(self._randomness)
-                channel.send(root_escrow.REQUESTS.encode(root_escrow.FetchSecrets(slot.name, self._own_key.public)))
-        elif self._confirmed != slot.revision:
-            with slot.content() as content:
-                sealed = seal_to(self._key, root_escrow.sealing_info(slot.name), content.view)
-            self._key, self._sent = b"", slot.revision
-            channel.send(root_escrow.REQUESTS.encode(root_escrow.StoreSecrets(slot.name, sealed)))
+                channel.send(
+                    root_escrow.REQUEST_CODEC.encode(root_escrow.FetchSecrets(slot.name, self._own_key.public))
+                )
+        elif self._confirmed_revision != slot.revision:
+            with slot.serialize() as content:
+                sealed = seal_to(self._key, root_escrow.build_sealing_info(slot.name), content.view)
+            self._key, self._sent_revision = b"", slot.revision
+            channel.send(root_escrow.REQUEST_CODEC.encode(root_escrow.StoreSecrets(slot.name, sealed)))
 
-    def _restore(self, answer: root_escrow.FetchedSecrets) -> None:
+    def _restore(self, response: root_escrow.FetchedSecrets) -> None:
         key, self._own_key = self._own_key, None
         if key is None:
             raise FormatError("the escrow sent secrets that were not requested")
-        with key.secret():  # wipe the key, so that a later memory dump cannot open a recorded message
-            if answer.sealed:
-                with key.open(root_escrow.sealing_info(self._slot.name), answer.sealed) as content:
+        with key.get_secret():  # wipe the key, so that a later memory dump cannot open a recorded message
+            if response.sealed:
+                with key.open(root_escrow.build_sealing_info(self._slot.name), response.sealed) as content:
                     self._slot.restore(content)
         if not self._slot.is_unsealed:
             self._log_once("root secret not kept")
@@ -189,7 +191,7 @@ class EscrowClient(ChannelHandler):
         """Log an event once per connection."""
         if event not in self._logged:
             self._logged.add(event)
-            self._event_log.event(event, keeper=self._escrow)
+            self._event_log.log(event, keeper=self._escrow)
 
 
 class EscrowClients:
@@ -207,45 +209,47 @@ class EscrowClients:
         self._slot = slot
         self._network = network
         self._escrows = escrows
-        self._make = partial(EscrowClient, slot, randomness=randomness, event_log=event_log)
+        self._make_client = partial(EscrowClient, slot, randomness=randomness, event_log=event_log)
         self._clients: dict[str, EscrowClient] = {}
         self._changed = asyncio.Event()
-        slot.changed = self._synchronize
+        slot.on_change = self._synchronize
 
     async def run(self) -> None:
         """Maintain a connection to every escrow until cancelled."""
         try:
             while True:
                 await self._connect_missing()
-                await asyncio.sleep(SEARCH_INTERVAL)
+                await asyncio.sleep(DISCOVERY_INTERVAL_SECONDS)
         finally:
             for client in self._clients.values():
                 client.close()
 
-    async def until_ready(self) -> None:
+    async def wait_until_ready(self) -> None:
         """Wait until the module can start."""
         while not self._slot.is_ready:
             self._changed.clear()
             await self._changed.wait()
 
     async def _connect_missing(self) -> None:
-        there = self._escrows()
-        for escrow in self._clients.keys() - there:
-            self._forget(escrow)
-        missing = [address for address in there if address not in self._clients or not self._clients[address].is_open]
+        addresses = self._escrows()
+        for escrow in self._clients.keys() - addresses:
+            self._remove_escrow(escrow)
+        missing = [
+            address for address in addresses if address not in self._clients or not self._clients[address].is_open
+        ]
         for escrow in missing:  # until it responds, each of them may hold a destroyed secret
             self._slot.set_revision(escrow)
         for escrow in missing:
             await self._connect(escrow)
 
     async def _connect(self, escrow: str) -> None:
-        self._clients[escrow] = self._make(escrow)
+        self._clients[escrow] = self._make_client(escrow)
         try:
             await self._network.connect(escrow, self._clients[escrow])
         except PeerUnavailable:
-            self._forget(escrow)
+            self._remove_escrow(escrow)
 
-    def _forget(self, escrow: str) -> None:
+    def _remove_escrow(self, escrow: str) -> None:
         """Remove an escrow whose process has ended."""
         self._clients.pop(escrow).close()
         self._slot.remove_escrow(escrow)

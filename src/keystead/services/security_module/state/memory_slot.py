@@ -14,10 +14,10 @@ from keystead.core.domain.state import SlotKind
 from keystead.core.ports import Randomness
 from keystead.errors import NoKeeper
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import GENERATION, SIZE
+from keystead.services.security_module.state.root_slot import GENERATION_BYTES, ROOT_SECRET_BYTES
 
-_ENTRY: Final = GENERATION + SIZE
-_UNKNOWN: Final = -1
+_ENTRY_BYTES: Final = GENERATION_BYTES + ROOT_SECRET_BYTES
+_UNKNOWN_REVISION: Final = -1
 
 
 class MemoryRootSlot:
@@ -26,7 +26,9 @@ class MemoryRootSlot:
     kind = SlotKind.MEMORY
     device = None
 
-    def __init__(self, name: bytes, generation: int, fits: Callable[[Secret], bool], randomness: Randomness) -> None:
+    def __init__(
+        self, name: bytes, generation: int, opens_file: Callable[[Secret], bool], randomness: Randomness
+    ) -> None:
         """Start without the current secret; ``restore`` loads it from escrow.
 
         ``name`` identifies the slot and is not secret. ``generation`` is the generation of the module's file, or 0 if
@@ -36,79 +38,83 @@ class MemoryRootSlot:
         self.name = name
         self.revision = 0
         """Incremented with each change of the secrets in escrow."""
-        self.changed: Callable[[], None] = lambda: None
+        self.on_change: Callable[[], None] = lambda: None
         """Called when there is a new revision, or an escrow has confirmed one."""
-        self._fits = fits
+        self._opens_file = opens_file
         self._randomness = randomness
-        self._present = generation
+        self._current_generation = generation
         self._secrets: dict[int, Secret] = {}
         self._escrows: dict[str, int] = {}
         """The revision that each escrow has confirmed, or ``_UNKNOWN_REVISION``."""
         if generation == 0:
-            self._make_next()
+            self._generate_next_secret()
 
     @property
     def is_unsealed(self) -> bool:
         """Whether the slot has the root secret that opens the module's file."""
-        return self._present == 0 or self._present in self._secrets
+        return self._current_generation == 0 or self._current_generation in self._secrets
 
     @property
     def is_ready(self) -> bool:
         """Whether the module can start. Without a file, its first secret must be in escrow."""
-        return self.is_unsealed and (self._present > 0 or self._in_escrow)
+        return self.is_unsealed and (self._current_generation > 0 or self._in_escrow)
 
     @property
-    def erasure_complete(self) -> bool:
+    def is_erasure_complete(self) -> bool:
         """Whether every escrow has confirmed the current revision, which has no destroyed secret."""
         return all(revision == self.revision for revision in self._escrows.values())
 
-    def secrets(self) -> Mapping[int, Secret]:
+    def load_secrets(self) -> Mapping[int, Secret]:
         """Return the current secret. The next one is not in use yet."""
-        return {self._present: self._secrets[self._present]} if self._present in self._secrets else {}
+        return (
+            {self._current_generation: self._secrets[self._current_generation]}
+            if self._current_generation in self._secrets
+            else {}
+        )
 
-    def prepare(self, after: int) -> Secret:
+    def create_next_secret(self, after: int) -> Secret:
         """Return the next secret; raises NoKeeper unless it is in escrow already."""
         # A file sealed under a secret that no other module holds would be lost at the next restart.
         if not self._in_escrow:
             raise NoKeeper("no other module of this host holds the next root secret yet")
-        self._present = after + 1
-        self._make_next()
-        return self._secrets[self._present]
+        self._current_generation = after + 1
+        self._generate_next_secret()
+        return self._secrets[self._current_generation]
 
     def destroy(self, generation: int) -> None:
         """Wipe the secret here. Escrows discard it with the next revision; see ``erasure_complete``."""
         self._secrets.pop(generation).wipe()
-        if generation == self._present:
-            self._present = generation - 1
+        if generation == self._current_generation:
+            self._current_generation = generation - 1
             self._secrets.pop(generation + 1).wipe()
-            self._make_next()
+            self._generate_next_secret()
         else:
-            self._revise()
+            self._increment_revision()
 
-    def content(self) -> Secret:
+    def serialize(self) -> Secret:
         """Serialize the secrets for escrow, each preceded by its generation."""
-        content = Secret.blank(_ENTRY * len(self._secrets))
-        for start, generation in zip(range(0, len(content), _ENTRY), sorted(self._secrets), strict=True):
-            content.view[start : start + GENERATION] = generation.to_bytes(GENERATION, "big")
-            content.view[start + GENERATION : start + _ENTRY] = self._secrets[generation].view
+        content = Secret.zeros(_ENTRY_BYTES * len(self._secrets))
+        for start, generation in zip(range(0, len(content), _ENTRY_BYTES), sorted(self._secrets), strict=True):
+            content.view[start : start + GENERATION_BYTES] = generation.to_bytes(GENERATION_BYTES, "big")
+            content.view[start + GENERATION_BYTES : start + _ENTRY_BYTES] = self._secrets[generation].view
         return content
 
     def restore(self, content: Secret) -> None:
         """Restore the current secret from an escrow's content, if that contains it."""
-        for start in range(0, len(content) - _ENTRY + 1, _ENTRY):
-            generation = int.from_bytes(content.view[start : start + GENERATION], "big")
-            secret = Secret.from_buffer(content.view[start + GENERATION : start + _ENTRY])
-            if generation == self._present and not self.is_unsealed and self._fits(secret):
+        for start in range(0, len(content) - _ENTRY_BYTES + 1, _ENTRY_BYTES):
+            generation = int.from_bytes(content.view[start : start + GENERATION_BYTES], "big")
+            secret = Secret.from_buffer(content.view[start + GENERATION_BYTES : start + _ENTRY_BYTES])
+            if generation == self._current_generation and not self.is_unsealed and self._opens_file(secret):
                 self._secrets[generation] = secret
-                self._make_next()
+                self._generate_next_secret()
 
-    def set_revision(self, escrow: str, revision: int = _UNKNOWN) -> None:
+    def set_revision(self, escrow: str, revision: int = _UNKNOWN_REVISION) -> None:
         """Record which revision an escrow has.
 
         If that is unknown, the escrow may hold any secret that it ever received.
         """
         self._escrows[escrow] = revision
-        self.changed()
+        self.on_change()
 
     def remove_escrow(self, escrow: str) -> None:
         """Record that an escrow's process has ended, which destroyed its copy."""
@@ -118,10 +124,10 @@ class MemoryRootSlot:
     def _in_escrow(self) -> bool:
         return self.revision in self._escrows.values()
 
-    def _make_next(self) -> None:
-        self._secrets[self._present + 1] = Secret.random(SIZE, self._randomness)
-        self._revise()
+    def _generate_next_secret(self) -> None:
+        self._secrets[self._current_generation + 1] = Secret.random(ROOT_SECRET_BYTES, self._randomness)
+        self._increment_revision()
 
-    def _revise(self) -> None:
+    def _increment_revision(self) -> None:
         self.revision += 1
-        self.changed()
+        self.on_change()

@@ -16,40 +16,44 @@ from keystead.core.ports import Buffer, Disk, FileUnchanged, Randomness
 from keystead.errors import DeviceUnavailable, NotKept, OperatorError, SealError
 from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE, HeldKey, seal, usable
+from keystead.primitives.sealing import NONCE_BYTES, LongTermKey, as_derivation_key, seal
 from keystead.primitives.secret import Secret
-from keystead.services.security_module.state.root_slot import GENERATION, RootSlot
+from keystead.services.security_module.state.root_slot import GENERATION_BYTES, RootSlot
 
-NAME: Final = "module.sealed"
-_FORMAT: Final = b"\x01"
-_HEADER: Final = len(_FORMAT) + GENERATION
-_PREFIX: Final = _HEADER + NONCE
+FILE_NAME: Final = "module.sealed"
+_FORMAT_BYTE: Final = b"\x01"
+_HEADER_BYTES: Final = len(_FORMAT_BYTE) + GENERATION_BYTES
+_CIPHERTEXT_OFFSET: Final = _HEADER_BYTES + NONCE_BYTES
 
 
-def stored_generation(disk: Disk) -> int:
+def read_generation(disk: Disk) -> int:
     """Return the generation of the root secret that the file is sealed under; 0 if there is no file."""
-    content = disk.read(NAME)
-    return 0 if content is None else int.from_bytes(content[len(_FORMAT) : _HEADER], "big")
+    content = disk.read(FILE_NAME)
+    return 0 if content is None else int.from_bytes(content[len(_FORMAT_BYTE) : _HEADER_BYTES], "big")
 
 
-def opens(disk: Disk, root: HeldKey) -> bool:
+def can_open(disk: Disk, root: LongTermKey) -> bool:
     """Whether this root secret opens the module's file."""
     try:
-        _opened(disk.read(NAME) or b"", root).wipe()
+        _decrypt_file(disk.read(FILE_NAME) or b"", root).wipe()
     except SealError:
         return False
     return True
 
 
-def _opened(content: bytes, root: HeldKey | None) -> Secret:
-    if root is None or content[: len(_FORMAT)] != _FORMAT:
+def _decrypt_file(content: bytes, root: LongTermKey | None) -> Secret:
+    if root is None or content[: len(_FORMAT_BYTE)] != _FORMAT_BYTE:
         raise SealError("not a sealed file of this format")
-    header, nonce, sealed = content[:_HEADER], content[_HEADER:_PREFIX], content[_PREFIX:]
-    return open_key(usable(root), Label.ROOT_SLOT, nonce, sealed, header)
+    header, nonce, sealed = (
+        content[:_HEADER_BYTES],
+        content[_HEADER_BYTES:_CIPHERTEXT_OFFSET],
+        content[_CIPHERTEXT_OFFSET:],
+    )
+    return open_key(as_derivation_key(root), Label.ROOT_SLOT, nonce, sealed, header)
 
 
 @contextmanager
-def _reported() -> Iterator[None]:
+def _translate_write_errors() -> Iterator[None]:
     """Raise NotKept if a write fails and has left the old file unchanged."""
     try:
         yield
@@ -68,8 +72,8 @@ class ModuleFile:
         self._slot = slot
         self._disk = disk
         self._randomness = randomness
-        secrets = dict(slot.secrets())
-        self._generation = stored_generation(disk)
+        secrets = dict(slot.load_secrets())
+        self._generation = read_generation(disk)
         root = secrets.pop(self._generation, None)
         if self._generation and root is None:
             raise OperatorError(
@@ -80,20 +84,21 @@ class ModuleFile:
         self._stale = list(secrets)
 
     @property
-    def erasure_complete(self) -> bool:
+    def is_erasure_complete(self) -> bool:
         """Whether all copies of previous root secrets are destroyed."""
-        return self._slot.erasure_complete
+        return self._slot.is_erasure_complete
 
     def read(self) -> Secret | None:
         """Return the content; None if there is no file. Raises OperatorError if it does not decrypt."""
-        content = self._disk.read(NAME)
+        content = self._disk.read(FILE_NAME)
         if content is None:
             return None
         try:
-            opened = _opened(content, self._root)
+            opened = _decrypt_file(content, self._root)
         except SealError:
             raise OperatorError(
-                f"{NAME} was changed, or belongs to another root slot", "restore the module's directory from a backup"
+                f"{FILE_NAME} was changed, or belongs to another root slot",
+                "restore the module's directory from a backup",
             ) from None
         self._destroy_stale()
         return opened
@@ -112,8 +117,8 @@ class ModuleFile:
         If this raises NotKept, NoKeeper or DeviceUnavailable, nothing has changed.
         """
         before, root = self._generation, self._root
-        with _reported(), durable(Step.SLOT_PREPARATION):
-            secret = self._slot.prepare(before)
+        with _translate_write_errors(), durable(Step.SLOT_PREPARATION):
+            secret = self._slot.create_next_secret(before)
         try:
             self._write(content, before + 1, secret)
         except (NotKept, DeviceUnavailable):
@@ -129,12 +134,12 @@ class ModuleFile:
         while self._stale:
             self._destroy(self._stale.pop())
 
-    def _write(self, content: Buffer, generation: int, root: HeldKey) -> None:
-        header = _FORMAT + generation.to_bytes(GENERATION, "big")
-        nonce = self._randomness.token(NONCE)
-        sealed = seal(usable(root), Label.ROOT_SLOT, nonce, content, header)
-        with _reported(), durable(Step.MODULE_FILE):
-            self._disk.write(NAME, header + nonce + sealed)
+    def _write(self, content: Buffer, generation: int, root: LongTermKey) -> None:
+        header = _FORMAT_BYTE + generation.to_bytes(GENERATION_BYTES, "big")
+        nonce = self._randomness.token(NONCE_BYTES)
+        sealed = seal(as_derivation_key(root), Label.ROOT_SLOT, nonce, content, header)
+        with _translate_write_errors(), durable(Step.MODULE_FILE):
+            self._disk.write(FILE_NAME, header + nonce + sealed)
 
     def _destroy(self, generation: int) -> None:
         with durable(Step.SLOT_DESTRUCTION):

@@ -13,18 +13,18 @@ from keystead.core.ports import Disk, Randomness
 from keystead.errors import ForbiddenError, OperatorError, SealError
 from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE, OVERHEAD, SALT, HeldKey, seal, stretch_passphrase
+from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, SALT_BYTES, LongTermKey, seal, stretch_passphrase
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.device import Device
 
-SIZE: Final = 32
-GENERATION: Final = 8
-_NAME: Final = "root-slot"
-_PROTECTED_NAME: Final = "passphrase-slot"
-_FORMAT: Final = b"\x01"
-_HEADER: Final = len(_FORMAT) + GENERATION + SALT
-_SEALED: Final = _HEADER + NONCE
-_LENGTH: Final = _SEALED + SIZE + OVERHEAD
+ROOT_SECRET_BYTES: Final = 32
+GENERATION_BYTES: Final = 8
+_FILE_PREFIX: Final = "root-slot"
+_PASSPHRASE_FILE_PREFIX: Final = "passphrase-slot"  # noqa: S105 - not a secret
+_FORMAT_BYTE: Final = b"\x01"
+_HEADER_BYTES: Final = len(_FORMAT_BYTE) + GENERATION_BYTES + SALT_BYTES
+_CIPHERTEXT_OFFSET: Final = _HEADER_BYTES + NONCE_BYTES
+_PASSPHRASE_FILE_BYTES: Final = _CIPHERTEXT_OFFSET + ROOT_SECRET_BYTES + OVERHEAD_BYTES
 
 
 class RootSlot(Protocol):
@@ -38,13 +38,13 @@ class RootSlot(Protocol):
         """The device that also has the domain keys; None if they are in memory."""
 
     @property
-    def erasure_complete(self) -> bool:
+    def is_erasure_complete(self) -> bool:
         """Whether no other process can still hold a secret that was destroyed here."""
 
-    def secrets(self) -> Mapping[int, HeldKey]:
+    def load_secrets(self) -> Mapping[int, LongTermKey]:
         """Return the secrets by generation; raises OperatorError if the slot is damaged."""
 
-    def prepare(self, after: int) -> HeldKey:
+    def create_next_secret(self, after: int) -> LongTermKey:
         """Create the secret of generation ``after + 1``, store it durably, and return it.
 
         The previous secret remains.
@@ -64,7 +64,7 @@ class FileRootSlot:
     """
 
     kind = SlotKind.FILE
-    erasure_complete = True
+    is_erasure_complete = True
     device = None
 
     def __init__(self, disk: Disk, randomness: Randomness) -> None:
@@ -72,35 +72,40 @@ class FileRootSlot:
         self._disk = disk
         self._randomness = randomness
 
-    def secrets(self) -> Mapping[int, Secret]:
+    def load_secrets(self) -> Mapping[int, Secret]:
         """Return the stored secrets, and complete an interrupted destruction."""
         found = {}
-        for _, content in slot_files(self._disk, _NAME):
-            if len(content) != GENERATION + SIZE:
+        for _, content in read_slot_files(self._disk, _FILE_PREFIX):
+            if len(content) != GENERATION_BYTES + ROOT_SECRET_BYTES:
                 raise OperatorError("the root slot is damaged", "restore the module's directory from a backup")
-            found[int.from_bytes(content[:GENERATION], "big")] = Secret.from_buffer(bytearray(content[GENERATION:]))
+            found[int.from_bytes(content[:GENERATION_BYTES], "big")] = Secret.from_buffer(
+                bytearray(content[GENERATION_BYTES:])
+            )
         return found
 
-    def prepare(self, after: int) -> Secret:
+    def create_next_secret(self, after: int) -> Secret:
         """Write the new secret to the file that ``after`` does not use."""
         generation = after + 1
-        secret = Secret.random(SIZE, self._randomness)
-        self._disk.write(slot_file(_NAME, generation), generation.to_bytes(GENERATION, "big") + bytes(secret.view))
+        secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
+        self._disk.write(
+            get_slot_file_name(_FILE_PREFIX, generation),
+            generation.to_bytes(GENERATION_BYTES, "big") + bytes(secret.view),
+        )
         return secret
 
     def destroy(self, generation: int) -> None:
         """Overwrite the generation's file and remove it."""
-        self._disk.remove(slot_file(_NAME, generation))
+        self._disk.remove(get_slot_file_name(_FILE_PREFIX, generation))
 
 
-def slot_file(name: str, generation: int) -> str:
+def get_slot_file_name(name: str, generation: int) -> str:
     """Return the file name of a generation. Successive generations use different files."""
     return f"{name}-{generation % 2}"
 
 
-def slot_files(disk: Disk, name: str) -> Iterator[tuple[str, bytes]]:
+def read_slot_files(disk: Disk, name: str) -> Iterator[tuple[str, bytes]]:
     """Yield name and content of a slot's files, and complete an interrupted destruction."""
-    for file in (slot_file(name, 0), slot_file(name, 1)):
+    for file in (get_slot_file_name(name, 0), get_slot_file_name(name, 1)):
         content = disk.read(file)
         if content and not any(content):  # a destruction was interrupted after the overwrite
             disk.remove(file)
@@ -117,7 +122,7 @@ class PassphraseRootSlot:
     """
 
     kind = SlotKind.FILE
-    erasure_complete = True
+    is_erasure_complete = True
     device = None
 
     def __init__(self, disk: Disk, randomness: Randomness, passphrase: Secret) -> None:
@@ -126,33 +131,39 @@ class PassphraseRootSlot:
         self._randomness = randomness
         self._passphrase = passphrase
 
-    def secrets(self) -> Mapping[int, Secret]:
+    def load_secrets(self) -> Mapping[int, Secret]:
         """Return the stored secrets; raises ForbiddenError for a wrong passphrase, OperatorError for a damaged file."""
         found = {}
-        for file, content in slot_files(self._disk, _PROTECTED_NAME):
-            if len(content) != _LENGTH or content[: len(_FORMAT)] != _FORMAT:
+        for file, content in read_slot_files(self._disk, _PASSPHRASE_FILE_PREFIX):
+            if len(content) != _PASSPHRASE_FILE_BYTES or content[: len(_FORMAT_BYTE)] != _FORMAT_BYTE:
                 raise OperatorError(f"{file} is damaged", "use another copy of the medium")
-            found[int.from_bytes(content[len(_FORMAT) : _HEADER - SALT], "big")] = self._opened(content)
+            found[int.from_bytes(content[len(_FORMAT_BYTE) : _HEADER_BYTES - SALT_BYTES], "big")] = (
+                self._decrypt_secret(content)
+            )
         return found
 
-    def prepare(self, after: int) -> Secret:
+    def create_next_secret(self, after: int) -> Secret:
         """Write the new secret to the file that ``after`` does not use."""
         generation = after + 1
-        secret = Secret.random(SIZE, self._randomness)
-        salt, nonce = self._randomness.token(SALT), self._randomness.token(NONCE)
-        header = _FORMAT + generation.to_bytes(GENERATION, "big") + salt
+        secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
+        salt, nonce = self._randomness.token(SALT_BYTES), self._randomness.token(NONCE_BYTES)
+        header = _FORMAT_BYTE + generation.to_bytes(GENERATION_BYTES, "big") + salt
         with stretch_passphrase(self._passphrase.view, salt) as key:
             sealed = seal(key.view, Label.PASSPHRASE_SLOT, nonce, secret.view, header)
-        self._disk.write(slot_file(_PROTECTED_NAME, generation), header + nonce + sealed)
+        self._disk.write(get_slot_file_name(_PASSPHRASE_FILE_PREFIX, generation), header + nonce + sealed)
         return secret
 
     def destroy(self, generation: int) -> None:
         """Overwrite the generation's file and remove it."""
-        self._disk.remove(slot_file(_PROTECTED_NAME, generation))
+        self._disk.remove(get_slot_file_name(_PASSPHRASE_FILE_PREFIX, generation))
 
-    def _opened(self, content: bytes) -> Secret:
-        header, nonce, sealed = content[:_HEADER], content[_HEADER:_SEALED], content[_SEALED:]
-        with stretch_passphrase(self._passphrase.view, header[-SALT:]) as key:
+    def _decrypt_secret(self, content: bytes) -> Secret:
+        header, nonce, sealed = (
+            content[:_HEADER_BYTES],
+            content[_HEADER_BYTES:_CIPHERTEXT_OFFSET],
+            content[_CIPHERTEXT_OFFSET:],
+        )
+        with stretch_passphrase(self._passphrase.view, header[-SALT_BYTES:]) as key:
             try:
                 return open_key(key.view, Label.PASSPHRASE_SLOT, nonce, sealed, header)
             except SealError:

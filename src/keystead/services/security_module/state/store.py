@@ -6,7 +6,13 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.domain.state import DomainState, SlotKind, module_fingerprint, module_id, shorten
+from keystead.core.domain.state import (
+    DomainState,
+    SlotKind,
+    compute_module_fingerprint,
+    derive_module_id,
+    trim_state_fields,
+)
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, NotKept, NotShredded, OperatorError
@@ -19,9 +25,9 @@ from keystead.services.security_module.device import Device
 from keystead.services.security_module.state.module_file import ModuleFile
 from keystead.services.security_module.state.root_slot import RootSlot
 
-_SEALING: Final = signatures.SECRET_SIZE
-_OFFERED: Final = _SEALING + hpke.SECRET_SIZE
-_POSITION: Final = _OFFERED + hpke.SECRET_SIZE
+_SEALING_KEY_OFFSET: Final = signatures.SECRET_SIZE
+_OFFERED_KEY_OFFSET: Final = _SEALING_KEY_OFFSET + hpke.SECRET_SIZE
+_MEMBERSHIP_OFFSET: Final = _OFFERED_KEY_OFFSET + hpke.SECRET_SIZE
 _NOTHING_OFFERED: Final = bytes(hpke.SECRET_SIZE)
 
 
@@ -41,14 +47,14 @@ class ModuleIdentity:
     @cached_property
     def id(self) -> ModuleId:
         """The module's id, derived from its signing key."""
-        return module_id(self.signing.public)
+        return derive_module_id(self.signing.public)
 
     @cached_property
     def fingerprint(self) -> str:
         """The fingerprint that operators compare before they add the module to a domain."""
-        return module_fingerprint(self.signing.public, self.published(self.sealing), self.slot)
+        return compute_module_fingerprint(self.signing.public, self.encode_public_sealing_key(self.sealing), self.slot)
 
-    def published(self, sealing: RecipientKey) -> bytes:
+    def encode_public_sealing_key(self, sealing: RecipientKey) -> bytes:
         """Return a sealing key as the domain lists it: the public key, followed by the device's key if there is one."""
         return sealing.public if self.device is None else sealing.public + self.device.public_key
 
@@ -89,14 +95,14 @@ class MembershipRecord(msgspec.Struct, frozen=True, array_like=True):
     """This module's last offer."""
 
 
-def _write(record: MembershipRecord) -> bytes:
+def _encode_record(record: MembershipRecord) -> bytes:
     fields = msgspec.to_builtins(record, builtin_types=(bytes,))
     if record.predecessor is not None:
-        shorten(fields[MembershipRecord.__struct_fields__.index("predecessor")])
+        trim_state_fields(fields[MembershipRecord.__struct_fields__.index("predecessor")])
     return msgspec.msgpack.encode(fields)
 
 
-MEMBERSHIP_RECORDS: Final[StrictCodec[MembershipRecord]] = StrictCodec(MembershipRecord, "a record", _write)
+MEMBERSHIP_RECORDS: Final[StrictCodec[MembershipRecord]] = StrictCodec(MembershipRecord, "a record", _encode_record)
 
 
 class StateStore:
@@ -111,19 +117,19 @@ class StateStore:
         """Wrap the state that is on disk, or is about to be written."""
         self._file = file
         self.identity = identity
-        self.offered = offered
+        self.offered_key = offered
         """The private key of the last offer, until an installed token makes it the sealing key."""
         self.record = record
         """None while the module belongs to no domain."""
 
     def require_erasure_complete(self) -> None:
         """Raise NotShredded while another process may hold a root secret that was destroyed here."""
-        if not self._file.erasure_complete:
+        if not self._file.is_erasure_complete:
             raise NotShredded("another module may still hold this module's former root secret: try again in a moment")
 
     def save(self, record: MembershipRecord) -> None:
         """Replace the membership."""
-        self._write(self.identity, self.offered, record)
+        self._write(self.identity, self.offered_key, record)
 
     def save_offer(self, offered: RecipientKey, record: MembershipRecord) -> None:
         """Replace the offered key and the membership."""
@@ -135,11 +141,11 @@ class StateStore:
         Old copies of the module's file cannot be opened afterwards. If the root secret cannot be replaced now, this
         raises NoKeeper and changes nothing.
         """
-        before, offered = self.identity, self.offered
+        before, offered = self.identity, self.offered_key
         self._write(replace(before, sealing=sealing), None, record, renewed=True)
-        before.sealing.secret().wipe()
+        before.sealing.get_secret().wipe()
         if offered is not None and offered is not sealing:
-            offered.secret().wipe()
+            offered.get_secret().wipe()
 
     def _write(
         self,
@@ -149,18 +155,20 @@ class StateStore:
         *,
         renewed: bool = False,
     ) -> None:
-        rest = b"" if record is None else MEMBERSHIP_RECORDS.encode(record)
-        with Secret.blank(_POSITION + len(rest)) as content:
-            content.view[:_SEALING] = identity.signing.secret().view
-            content.view[_SEALING:_OFFERED] = identity.sealing.secret().view
-            content.view[_OFFERED:_POSITION] = _NOTHING_OFFERED if offered is None else offered.secret().view
-            content.view[_POSITION:] = rest
+        encoded_record = b"" if record is None else MEMBERSHIP_RECORDS.encode(record)
+        with Secret.zeros(_MEMBERSHIP_OFFSET + len(encoded_record)) as content:
+            content.view[:_SEALING_KEY_OFFSET] = identity.signing.get_secret().view
+            content.view[_SEALING_KEY_OFFSET:_OFFERED_KEY_OFFSET] = identity.sealing.get_secret().view
+            content.view[_OFFERED_KEY_OFFSET:_MEMBERSHIP_OFFSET] = (
+                _NOTHING_OFFERED if offered is None else offered.get_secret().view
+            )
+            content.view[_MEMBERSHIP_OFFSET:] = encoded_record
             (self._file.renew if renewed else self._file.save)(content.view)
-        self.identity, self.offered, self.record = identity, offered, record
+        self.identity, self.offered_key, self.record = identity, offered, record
 
     def create(self) -> None:
         """Write the initial state."""
-        self._write(self.identity, self.offered, self.record)
+        self._write(self.identity, self.offered_key, self.record)
 
 
 def open_state_store(slot: RootSlot, disk: Disk, randomness: Randomness) -> StateStore:
@@ -172,7 +180,7 @@ def open_state_store(slot: RootSlot, disk: Disk, randomness: Randomness) -> Stat
     content = file.read()
     if content is not None:
         with content:
-            return _read(file, content, slot)
+            return _decode_state(file, content, slot)
     identity = ModuleIdentity(
         signing=IdentityKey.generate(randomness),
         sealing=RecipientKey.generate(randomness),
@@ -187,15 +195,15 @@ def open_state_store(slot: RootSlot, disk: Disk, randomness: Randomness) -> Stat
     return state_store
 
 
-def _read(file: ModuleFile, content: Secret, slot: RootSlot) -> StateStore:
-    signing = IdentityKey.from_secret(Secret.from_buffer(content.view[:_SEALING]))
-    sealing = RecipientKey.from_secret(Secret.from_buffer(content.view[_SEALING:_OFFERED]))
+def _decode_state(file: ModuleFile, content: Secret, slot: RootSlot) -> StateStore:
+    signing = IdentityKey.from_secret(Secret.from_buffer(content.view[:_SEALING_KEY_OFFSET]))
+    sealing = RecipientKey.from_secret(Secret.from_buffer(content.view[_SEALING_KEY_OFFSET:_OFFERED_KEY_OFFSET]))
     offered = None
-    if any(content.view[_OFFERED:_POSITION]):
-        offered = RecipientKey.from_secret(Secret.from_buffer(content.view[_OFFERED:_POSITION]))
-    rest = bytes(content.view[_POSITION:])
+    if any(content.view[_OFFERED_KEY_OFFSET:_MEMBERSHIP_OFFSET]):
+        offered = RecipientKey.from_secret(Secret.from_buffer(content.view[_OFFERED_KEY_OFFSET:_MEMBERSHIP_OFFSET]))
+    encoded_record = bytes(content.view[_MEMBERSHIP_OFFSET:])
     try:
-        record = MEMBERSHIP_RECORDS.decode(rest) if rest else None
+        record = MEMBERSHIP_RECORDS.decode(encoded_record) if encoded_record else None
     except FormatError as error:
         raise OperatorError(
             f"the module's state was written by another version: {error}", "start the version of Keystead that wrote it"

@@ -10,18 +10,18 @@ from typing import Final
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import OpenedKey, TokenChange
-from keystead.core.keys.vault import HandedOver, Handover
+from keystead.core.keys.vault import Handover, HandoverMaterial
 from keystead.core.ports import Randomness
 from keystead.core.tokens.envelope import SealedClass
-from keystead.core.tokens.handover import SEALED_KEY, SealedKey, SealedVersion
+from keystead.core.tokens.handover import SEALED_KEY_CODEC, SealedKey, SealedVersion
 from keystead.errors import RecordError
 from keystead.primitives.labels import Label
 from keystead.primitives.opening import open_key
-from keystead.primitives.sealing import NONCE, prepare_key, seal
+from keystead.primitives.sealing import NONCE_BYTES, prepare_key, seal
 from keystead.primitives.secret import Secret, wipe
-from keystead.services.security_module.vault.key_tokens import SealsUnderDomainKeys, TokenSealer, binding_of
+from keystead.services.security_module.vault.key_tokens import DomainKeySealer, TokenSealer, build_token_binding
 
-_HALF: Final = 32
+_HALF_BYTES: Final = 32
 
 
 class HandedOverTokens(Handover):
@@ -29,75 +29,79 @@ class HandedOverTokens(Handover):
 
     def __init__(
         self,
-        domain_keys: SealsUnderDomainKeys,
+        domain_keys: DomainKeySealer,
         randomness: Randomness,
         material: Callable[[OpenedKey, int], Secret],
         token: Callable[[KeyMetadata, int, Secret], TokenChange],
     ) -> None:
         """Use the vault's functions: ``material`` opens a regular key token, and ``token`` seals one."""
-        self._layer = TokenSealer(domain_keys, SealedClass.HANDED_OVER_KEY_TOKEN)
+        self._outer_layer = TokenSealer(domain_keys, SealedClass.HANDED_OVER_KEY_TOKEN)
         self._randomness = randomness
-        self._material = material
-        self._usable_token = token
+        self._open_material = material
+        self._seal_usable_token = token
 
-    def begin(self, key: OpenedKey) -> HandedOver:
+    def begin(self, key: OpenedKey) -> HandoverMaterial:
         """Return the sealed key for the owner, and key tokens that still contain a copy of it; raises RecordError."""
         tokens, versions = [], []
-        for number in _numbers(key.metadata):
-            binding, nonce = binding_of(key.metadata, number), self._randomness.token(NONCE)
-            with Secret.random(_HALF, self._randomness) as half, self._material(key, number) as material:
+        for number in _list_version_numbers(key.metadata):
+            binding, nonce = build_token_binding(key.metadata, number), self._randomness.token(NONCE_BYTES)
+            with Secret.random(_HALF_BYTES, self._randomness) as half, self._open_material(key, number) as material:
                 sealed = nonce + seal(prepare_key(half.view), Label.SUSPENDED_MATERIAL, nonce, material.view, binding)
-                content = bytearray(_HALF + len(sealed))
-                content[:_HALF], content[_HALF:] = half.view, sealed
+                content = bytearray(_HALF_BYTES + len(sealed))
+                content[:_HALF_BYTES], content[_HALF_BYTES:] = half.view, sealed
             try:
-                tokens.append(self._layer.seal(key.metadata, number, content))
+                tokens.append(self._outer_layer.seal(key.metadata, number, content))
             finally:
                 wipe(content)
             versions.append(SealedVersion(number, sealed))
-        return HandedOver(_sealed_key(key.metadata, versions), tuple(tokens))
+        return HandoverMaterial(_encode_sealed_key(key.metadata, versions), tuple(tokens))
 
-    def repeat(self, key: OpenedKey) -> bytes:
+    def reproduce_sealed_key(self, key: OpenedKey) -> bytes:
         """Return the sealed key again; raises RecordError if the service has deleted it."""
         versions = []
-        for number in _numbers(key.metadata):
-            with self._layer.open(key, number) as content:
-                if len(content) <= _HALF:
+        for number in _list_version_numbers(key.metadata):
+            with self._outer_layer.open(key, number) as content:
+                if len(content) <= _HALF_BYTES:
                     raise RecordError("the ciphertext of the key was deleted")
-                versions.append(SealedVersion(number, bytes(content.view[_HALF:])))
-        return _sealed_key(key.metadata, versions)
+                versions.append(SealedVersion(number, bytes(content.view[_HALF_BYTES:])))
+        return _encode_sealed_key(key.metadata, versions)
 
-    def forget(self, key: OpenedKey) -> tuple[TokenChange, ...]:
+    def discard_sealed_key(self, key: OpenedKey) -> tuple[TokenChange, ...]:
         """Return key tokens without the ciphertext; raises RecordError."""
         tokens = []
-        for number in _numbers(key.metadata):
-            with self._layer.open(key, number) as content:
-                tokens.append(self._layer.seal(key.metadata, number, content.view[:_HALF]))
+        for number in _list_version_numbers(key.metadata):
+            with self._outer_layer.open(key, number) as content:
+                tokens.append(self._outer_layer.seal(key.metadata, number, content.view[:_HALF_BYTES]))
         return tuple(tokens)
 
     def take_back(self, key: OpenedKey, sealed_key: bytes) -> tuple[TokenChange, ...]:
         """Return usable key tokens; raises FormatError, SealError, RecordError."""
-        parts = {one.number: one.sealed for one in SEALED_KEY.decode(sealed_key).versions}
+        parts = {version.number: version.sealed for version in SEALED_KEY_CODEC.decode(sealed_key).versions}
         tokens = []
-        for number in _numbers(key.metadata):
+        for number in _list_version_numbers(key.metadata):
             sealed = parts.get(number, b"")
-            binding = binding_of(key.metadata, number)
+            binding = build_token_binding(key.metadata, number)
             with (
-                self._layer.open(key, number) as content,
+                self._outer_layer.open(key, number) as content,
                 open_key(
-                    content.view[:_HALF], Label.SUSPENDED_MATERIAL, sealed[:NONCE], sealed[NONCE:], binding
+                    content.view[:_HALF_BYTES],
+                    Label.SUSPENDED_MATERIAL,
+                    sealed[:NONCE_BYTES],
+                    sealed[NONCE_BYTES:],
+                    binding,
                 ) as material,
             ):
-                tokens.append(self._usable_token(key.metadata, number, material))
+                tokens.append(self._seal_usable_token(key.metadata, number, material))
         return tuple(tokens)
 
     def rewrap(self, key: OpenedKey, version: int) -> TokenChange:
         """Return the token under the newest domain key, otherwise unchanged; raises RecordError."""
-        return self._layer.rewrap(key, version)
+        return self._outer_layer.rewrap(key, version)
 
 
-def _numbers(metadata: KeyMetadata) -> list[int]:
-    return [version.number for version in metadata.versions if version.is_there]
+def _list_version_numbers(metadata: KeyMetadata) -> list[int]:
+    return [version.number for version in metadata.versions if version.has_material]
 
 
-def _sealed_key(metadata: KeyMetadata, versions: list[SealedVersion]) -> bytes:
-    return SEALED_KEY.encode(SealedKey(1, metadata.arn, tuple(versions)))
+def _encode_sealed_key(metadata: KeyMetadata, versions: list[SealedVersion]) -> bytes:
+    return SEALED_KEY_CODEC.encode(SealedKey(1, metadata.arn, tuple(versions)))

@@ -12,7 +12,7 @@ from keystead.identifiers import DomainKeyId
 from keystead.primitives.secret import Secret
 
 
-class SealsUnderDomainKeys(Protocol):
+class DomainKeySealer(Protocol):
     """Seals and opens under domain keys."""
 
     def seal(self, sealed_class: SealedClass, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
@@ -25,20 +25,22 @@ class SealsUnderDomainKeys(Protocol):
 class TokenSealer:
     """Seals and opens the key tokens of one class."""
 
-    def __init__(self, domain_keys: SealsUnderDomainKeys, sealed_class: SealedClass) -> None:
+    def __init__(self, domain_keys: DomainKeySealer, sealed_class: SealedClass) -> None:
         """Use these domain keys."""
         self._domain_keys = domain_keys
         self._class = sealed_class
 
     def seal(self, metadata: KeyMetadata, version: int, content: Buffer) -> TokenChange:
         """Return the token of a version with this content."""
-        domain_key, token = self._domain_keys.seal(self._class, content, binding_of(metadata, version))
+        domain_key, token = self._domain_keys.seal(self._class, content, build_token_binding(metadata, version))
         return TokenChange(version, domain_key, token)
 
     def open(self, key: OpenedKey, version: int) -> Secret:
         """Return the content of a version's token, which the caller wipes; raises RecordError."""
         try:
-            return self._domain_keys.open(self._class, key.token(version), binding_of(key.metadata, version))
+            return self._domain_keys.open(
+                self._class, key.get_token(version), build_token_binding(key.metadata, version)
+            )
         except (FormatError, SealError) as error:
             raise RecordError("the key token does not open for this key") from error
 
@@ -48,9 +50,9 @@ class TokenSealer:
             return self.seal(key.metadata, version, content.view)
 
 
-def binding_of(metadata: KeyMetadata, version: int) -> bytes:
+def build_token_binding(metadata: KeyMetadata, version: int) -> bytes:
     """Return the associated data of a version's key token.
 
     It stops the repository (T6) from moving key material to another account, region, key, version or usage (M9).
     """
-    return key_token.binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
+    return key_token.build_binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)

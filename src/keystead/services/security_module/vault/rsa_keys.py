@@ -19,19 +19,19 @@ from keystead.primitives import private_keys
 from keystead.primitives.digest import sha256
 from keystead.primitives.secret import Buffer, Secret, wipe
 
-READY: Final[Mapping[str, int]] = MappingProxyType({"RSA_2048": 8, "RSA_3072": 4, "RSA_4096": 2})
+POOL_SIZES: Final[Mapping[str, int]] = MappingProxyType({"RSA_2048": 8, "RSA_3072": 4, "RSA_4096": 2})
 """Number of keys to generate in advance for each spec, once it has been requested."""
-_LARGEST: Final = 2560
-_LOWEST_PRIORITY: Final = 19
-AWAITED_PRIORITY: Final = 5
+_MAX_PRIVATE_KEY_BYTES: Final = 2560
+_BACKGROUND_NICENESS: Final = 19
+URGENT_NICENESS: Final = 5
 """Niceness of the thread that generates keys for waiting callers.
 
 At the lowest priority, a busy host would starve it.
 """
 
-_REST: Final = 4
+_CHECK_COOLDOWN_FACTOR: Final = 4
 """After validating a key, wait this many times as long as it took before validating another."""
-_REMEMBERED: Final = 64
+_MAX_CACHED_CHECKS: Final = 64
 """Number of validated keys whose digest is cached, so that they need no second check."""
 
 Job: TypeAlias = Callable[[], None]
@@ -40,7 +40,7 @@ Job: TypeAlias = Callable[[], None]
 class BackgroundWorker:
     """Runs jobs one by one in a daemon thread."""
 
-    def __init__(self, priority: int = _LOWEST_PRIORITY) -> None:
+    def __init__(self, priority: int = _BACKGROUND_NICENESS) -> None:
         """Start the thread."""
         self._priority = priority
         self._jobs: SimpleQueue[Job] = SimpleQueue()
@@ -56,7 +56,7 @@ class BackgroundWorker:
             self._jobs.get()()
 
 
-class RsaKeys:
+class RsaKeyPool:
     """Pools of unused RSA keys. Owned by the event loop; a background job only fills the buffer that it was given."""
 
     def __init__(
@@ -68,66 +68,66 @@ class RsaKeys:
         """
         self._background = background
         self._awaited = awaited or background
-        self._ready: dict[str, deque[tuple[Secret, int]]] = {}
+        self._pools: dict[str, deque[tuple[Secret, int]]] = {}
         """The pool of each spec that has been requested."""
-        self._under_way: set[str] = set()
+        self._urgent_specs: set[str] = set()
         self._next_check = 0.0
-        self._found_good: dict[bytes, None] = {}
+        self._validated_digests: dict[bytes, None] = {}
 
-    def take(self, spec: str) -> Secret:
+    def take_key(self, spec: str) -> Secret:
         """Return the material of an unused key. Raises NotReady if there is none, and starts to generate one."""
         if self._background is None or self._awaited is None:
             return Secret.from_buffer(private_keys.generate_rsa(spec))
-        if spec not in self._ready:
-            self._ready[spec] = deque()
-            for _ in range(READY[spec]):
-                self._make(self._background, spec)
+        if spec not in self._pools:
+            self._pools[spec] = deque()
+            for _ in range(POOL_SIZES[spec]):
+                self._schedule_generation(self._background, spec)
         try:
-            room, size = self._ready[spec].popleft()
+            buffer, size = self._pools[spec].popleft()
         except IndexError:
-            if spec not in self._under_way:
-                self._under_way.add(spec)
-                self._make(self._awaited, spec)
+            if spec not in self._urgent_specs:
+                self._urgent_specs.add(spec)
+                self._schedule_generation(self._awaited, spec)
             raise NotReady("no RSA key of this size is ready") from None
-        if spec in self._under_way:
-            self._under_way.remove(spec)  # the extra key that a caller waited for has replaced it
+        if spec in self._urgent_specs:
+            self._urgent_specs.remove(spec)  # the extra key that a caller waited for has replaced it
         else:
-            self._make(self._background, spec)
-        with room:
-            material = Secret.blank(size)
-            material.view[:] = room.view[:size]
+            self._schedule_generation(self._background, spec)
+        with buffer:
+            material = Secret.zeros(size)
+            material.view[:] = buffer.view[:size]
         return material
 
-    def check(self, spec: str, private: Buffer) -> None:
+    def validate_key(self, spec: str, private: Buffer) -> None:
         """Raise FormatError unless this externally generated key is a valid RSA key of this spec.
 
         A check blocks the module for up to a second. A cooldown follows, during which this raises NotReady. Valid keys
         are cached, so a retried request does not need a second check.
         """
         digest = sha256(spec.encode(), private)
-        if digest in self._found_good:
+        if digest in self._validated_digests:
             return
-        began = monotonic()
+        started = monotonic()
         # Stops a client (T2) from blocking the module with a stream of imports (L12).
-        if began < self._next_check:
+        if started < self._next_check:
             raise NotReady("another RSA key was checked just now")
         try:
-            private_keys.check(spec, private)
+            private_keys.validate_material(spec, private)
         finally:
             if self._background is not None:
                 ended = monotonic()
-                self._next_check = ended + _REST * (ended - began)
-        self._found_good[digest] = None
-        if len(self._found_good) > _REMEMBERED:
-            del self._found_good[next(iter(self._found_good))]
+                self._next_check = ended + _CHECK_COOLDOWN_FACTOR * (ended - started)
+        self._validated_digests[digest] = None
+        if len(self._validated_digests) > _MAX_CACHED_CHECKS:
+            del self._validated_digests[next(iter(self._validated_digests))]
 
-    def _make(self, background: Callable[[Job], None], spec: str) -> None:
-        room, ready = Secret.blank(_LARGEST), self._ready[spec]
+    def _schedule_generation(self, background: Callable[[Job], None], spec: str) -> None:
+        buffer, ready = Secret.zeros(_MAX_PRIVATE_KEY_BYTES), self._pools[spec]
 
         def fill() -> None:
             key = private_keys.generate_rsa(spec)
-            room.view[: len(key)] = key
+            buffer.view[: len(key)] = key
             wipe(key)
-            ready.append((room, len(key)))
+            ready.append((buffer, len(key)))
 
         background(fill)

@@ -5,7 +5,7 @@ from contextlib import nullcontext
 import pytest
 
 from keystead.identifiers import KeyId
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
 
 ARN = f"arn:aws:kms:{REGION}:{ACCOUNT}:"
 PREFIX = (
@@ -53,7 +53,7 @@ def test_an_alias_keeps_its_creation_date(service: SimulatedService) -> None:
         service.call("UpdateAlias", alias_name="alias/app", target_key_id=target)
     (entry,) = service.call("ListAliases").aliases
     assert (entry.alias_arn, entry.target_key_id) == (f"{ARN}alias/app", other)
-    assert (entry.creation_date, entry.last_updated_date) == (START / 1000, (START + 10) / 1000)
+    assert (entry.creation_date, entry.last_updated_date) == (START_TIME_MS / 1000, (START_TIME_MS + 10) / 1000)
 
 
 def test_an_alias_name_is_unique_per_account(service: SimulatedService) -> None:

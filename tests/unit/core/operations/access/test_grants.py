@@ -9,20 +9,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from keystead.core.keys.attachments import read_grants, write_grants
-from keystead.core.keys.metadata import encode
-from keystead.core.keys.record import GRANTS, KeyRecord
+from keystead.core.keys.attachments import decode_grants, encode_grants
+from keystead.core.keys.metadata import encode_metadata
+from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyRecord
 from keystead.core.operations.access import grants
 from keystead.core.operations.access.grant_index import GrantIndex
-from keystead.core.operations.access.grant_tokens import GrantToken, decode
+from keystead.core.operations.access.grant_tokens import GrantToken, decode_grant_token
 from keystead.core.operations.authorizer import PolicyAuthorizer
-from keystead.core.policy.principals import principal
+from keystead.core.policy.principals import build_principal
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.aws_json.shapes import GrantConstraints
 from keystead.core.protocols.proof import AttachedClaims
 from keystead.errors import RecordError
 from keystead.identifiers import AccountId, KeyId, PrincipalArn, Region, root_arn
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
 
 ALICE = f"arn:aws:iam::{ACCOUNT}:user/alice"
 BOB = f"arn:aws:iam::{ACCOUNT}:user/bob"
@@ -259,7 +259,7 @@ def test_repeated_requests_with_a_name_create_one_grant(service: SimulatedServic
     ]
     assert len({first.grant_id, *(one.grant_id for one in others)}) == 7
     for token in (first.grant_token, again.grant_token):
-        assert decode(token).grant_id == first.grant_id
+        assert decode_grant_token(token).grant_id == first.grant_id
 
 
 def test_list_grants_returns_all_members(service: SimulatedService, key_id: KeyId) -> None:
@@ -276,7 +276,7 @@ def test_list_grants_returns_all_members(service: SimulatedService, key_id: KeyI
     )
     (entry,) = service.call("ListGrants", key_id=key_id).grants
     assert entry.key_id == service.key_metadata(key_id).arn
-    assert (entry.name, entry.creation_date, entry.issuing_account) == ("app", START / 1000, ROOT)
+    assert (entry.name, entry.creation_date, entry.issuing_account) == ("app", START_TIME_MS / 1000, ROOT)
     assert (entry.grantee_principal, entry.retiring_principal) == (ALICE, BOB)
     assert entry.operations == ["Decrypt", "Encrypt"]
     assert entry.constraints == _constraints("Equals", a="1", b="2")
@@ -310,7 +310,7 @@ def test_grants_are_listed_in_pages_and_found_by_id_and_grantee(service: Simulat
 def test_reading_grants_is_throttled(key_id: KeyId, service: SimulatedService) -> None:
     """RevokeGrant is exempt, so that a grantee cannot prevent revocation by listing grants."""
     grant = _grant(service, key_id, "Encrypt")
-    service.policies, service.authorizer.patience = None, 0
+    service.policies, service.authorizer.step_budget = None, 0
     for name in ("ListGrants", "RetireGrant"):
         with refused("ThrottlingException"):
             service.call(name, key_id=key_id, grant_id=grant)
@@ -400,7 +400,7 @@ def test_retire_grant_needs_either_token_or_ids(service: SimulatedService, key_i
     ):
         with refused("ValidationException", "Specify either GrantToken, or KeyId and GrantId."):
             service.call("RetireGrant", **members)
-    elsewhere = msgspec.structs.replace(decode(token), region=Region("eu-west-1")).encode()
+    elsewhere = msgspec.structs.replace(decode_grant_token(token), region=Region("eu-west-1")).encode()
     for text in (elsewhere, "x"):
         with refused("InvalidGrantTokenException"):
             service.call("RetireGrant", grant_token=text)
@@ -505,7 +505,7 @@ def test_grantable_operations_depend_on_key_usage(service: SimulatedService, key
     record = service.records[key_id]
     metadata = msgspec.structs.replace(service.key_metadata(key_id), spec="ECC_NIST_P256", usage="SIGN_VERIFY")
     service.records[key_id] = KeyRecord(
-        service.vault.seal_head(encode(metadata)).head, record.tokens, record.attachments
+        service.vault.seal_head(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
     with refused("ValidationException"):
         _grant(service, key_id, "Encrypt")
@@ -520,7 +520,7 @@ def test_the_grants_of_a_key_have_a_limit(
 ) -> None:
     """A dry run reports it as well."""
     _grant(service, key_id, "Encrypt")
-    monkeypatch.setattr(grants, "MAX_GRANTS_SIZE", 2 * len(service.records[key_id].attachments[GRANTS]) - 3)
+    monkeypatch.setattr(grants, "MAX_GRANTS_BYTES", 2 * len(service.records[key_id].attachments[GRANTS_ATTACHMENT]) - 3)
     for dry_run in (False, True):
         with refused("LimitExceededException"):
             _grant(service, key_id, "Encrypt", dry_run=dry_run)
@@ -541,14 +541,14 @@ def test_only_encoded_grant_tokens_decode(octets: bytes, text: str) -> None:
     """All other text raises the same error."""
     for candidate in (text, b64encode(octets).decode(), b64encode(b"1/" + octets).decode()):
         with refused("InvalidGrantTokenException"):
-            decode(candidate)
+            decode_grant_token(candidate)
     written = GrantToken(ACCOUNT, REGION, KeyId("1234abcd-12ab-34cd-56ef-1234567890ab"), NO_GRANT, NO_GRANT).encode()
-    assert decode(written).encode() == written
+    assert decode_grant_token(written).encode() == written
     for place in range(len(b64decode(written))):
         key_change = bytearray(b64decode(written))
         key_change[place] ^= 0x80
         with refused("InvalidGrantTokenException"):
-            decode(b64encode(key_change).decode())
+            decode_grant_token(b64encode(key_change).decode())
 
 
 @pytest.mark.parametrize("place", [0, 1, 3, 4, 5])
@@ -556,25 +556,25 @@ def test_each_part_of_a_grant_token_is_validated(place: int) -> None:
     """Except for the region and the version."""
     parts = ["1", ACCOUNT, REGION, "1234abcd-12ab-34cd-56ef-1234567890ab", NO_GRANT, NO_GRANT]
     written = b64encode("/".join(parts).encode()).decode()
-    assert decode(written).encode() == written
+    assert decode_grant_token(written).encode() == written
     parts[place] = "2"
     for wrong in (b64encode("/".join(parts).encode()).decode(), written.replace("A=", "B=")):
         with refused("InvalidGrantTokenException"):
-            decode(wrong)
+            decode_grant_token(wrong)
 
 
 def test_a_repository_cannot_add_or_remove_grants(service: SimulatedService, key_id: KeyId) -> None:
     """The key metadata contains their digest; records that do not match are refused."""
     service.call("CreateAlias", alias_name="alias/app", target_key_id=key_id)
     _grant(service, key_id, "Encrypt")
-    (stored,) = read_grants(service.records[key_id].attachments[GRANTS])
-    forged = write_grants((msgspec.structs.replace(stored, grantee=BOB),))
+    (stored,) = decode_grants(service.records[key_id].attachments[GRANTS_ATTACHMENT])
+    forged = encode_grants((msgspec.structs.replace(stored, grantee=BOB),))
 
     def key_change(content: bytes | None) -> Any:
         def tamper(records: tuple[KeyRecord, ...]) -> tuple[KeyRecord, ...]:
             (record,) = records
-            kept = {kind: text for kind, text in record.attachments.items() if kind != GRANTS}
-            more = {} if content is None else {GRANTS: content}
+            kept = {kind: text for kind, text in record.attachments.items() if kind != GRANTS_ATTACHMENT}
+            more = {} if content is None else {GRANTS_ATTACHMENT: content}
             return (KeyRecord(record.head, record.tokens, kept | more),)
 
         return tamper
@@ -589,10 +589,10 @@ def test_unsorted_or_duplicate_grants_are_refused(service: SimulatedService, key
     """The encoding is canonical."""
     for _ in range(2):
         _grant(service, key_id, "Encrypt")
-    first, second = read_grants(service.records[key_id].attachments[GRANTS])
+    first, second = decode_grants(service.records[key_id].attachments[GRANTS_ATTACHMENT])
     for wrong in ((second, first), (first, first)):
         with pytest.raises(RecordError):
-            read_grants(msgspec.msgpack.encode(wrong))
+            decode_grants(msgspec.msgpack.encode(wrong))
 
 
 def test_grants_of_other_principals_add_no_cost(service: SimulatedService, key_id: KeyId) -> None:
@@ -600,12 +600,12 @@ def test_grants_of_other_principals_add_no_cost(service: SimulatedService, key_i
     for number in range(200):
         service.clock += 200
         _grant(service, key_id, "Encrypt", grantee=f"arn:aws:iam::{ACCOUNT}:user/u{number}")
-    written = service.records[key_id].attachments[GRANTS]
+    written = service.records[key_id].attachments[GRANTS_ATTACHMENT]
     ready = GrantIndex(written)
-    (grant,) = ready.matching("kms:Encrypt", principal(f"arn:aws:iam::{ACCOUNT}:user/u7"))
+    (grant,) = ready.find_matching("kms:Encrypt", build_principal(f"arn:aws:iam::{ACCOUNT}:user/u7"))
     assert grant.grantee.endswith("u7")
-    assert ready.matching("kms:Decrypt", principal(f"arn:aws:iam::{ACCOUNT}:user/u7")) == ()
-    assert ready.matching("kms:PutKeyPolicy", principal(ROOT)) == ()
+    assert ready.find_matching("kms:Decrypt", build_principal(f"arn:aws:iam::{ACCOUNT}:user/u7")) == ()
+    assert ready.find_matching("kms:PutKeyPolicy", build_principal(ROOT)) == ()
     authorizer = PolicyAuthorizer()
     service.policies = authorizer
     _encrypt(service, key_id, f"arn:aws:iam::{ACCOUNT}:user/u7")

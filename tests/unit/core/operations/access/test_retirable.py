@@ -5,10 +5,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.core.keys.metadata import encode
-from keystead.core.keys.record import GRANTS, KeyRecord
-from keystead.core.operations.listing import KEYS
-from keystead.core.operations.paging import write_marker
+from keystead.core.keys.metadata import encode_metadata
+from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyRecord
+from keystead.core.operations.listing import RETIRABLE_KEYS_PER_PAGE
+from keystead.core.operations.paging import encode_marker
 from keystead.errors import RecordError
 from keystead.identifiers import AccountId, Region
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, refused
@@ -89,7 +89,7 @@ def test_an_account_must_be_given_as_the_arn_of_its_root_user(service: Simulated
 @pytest.mark.parametrize("limit", [1, 2, 3, 50, 100])
 def test_pages_contain_every_grant_once(service: SimulatedService, limit: int) -> None:
     """For all page sizes, including pages that end within a key or at the maximum number of keys."""
-    keys = sorted(service.create() for _ in range(2 * KEYS + 3))
+    keys = sorted(service.create() for _ in range(2 * RETIRABLE_KEYS_PER_PAGE + 3))
     wanted = [
         (service.key_metadata(key).arn, one) for key in keys for one in sorted(grant(service, key) for _ in range(2))
     ]
@@ -107,22 +107,22 @@ def test_a_page_ends_when_the_account_is_throttled(service: SimulatedService) ->
     """Reading all grants of a page could take a module a tenth of a second."""
     keys = sorted(service.create() for _ in range(4))
     wanted = [grant(service, key) for key in keys]
-    before = service.authorizer.patience
+    before = service.authorizer.step_budget
     service.call("ListRetirableGrants", retiring_principal=BOB)
-    taken = before - service.authorizer.patience
-    service.authorizer.patience = taken * 3 // 4
+    taken = before - service.authorizer.step_budget
+    service.authorizer.step_budget = taken * 3 // 4
     first = service.call("ListRetirableGrants", retiring_principal=BOB)
     assert [one.grant_id for one in first.grants] == wanted[:3]
     with refused("ThrottlingException"):
         service.call("ListRetirableGrants", retiring_principal=BOB, marker=first.next_marker)
-    service.authorizer.patience = taken
+    service.authorizer.step_budget = taken
     rest = service.call("ListRetirableGrants", retiring_principal=BOB, marker=first.next_marker)
     assert [one.grant_id for one in rest.grants] == wanted[3:]
 
 
 def test_an_empty_page_can_have_a_marker(service: SimulatedService) -> None:
     """All of its keys may be deleted."""
-    keys = sorted(service.create() for _ in range(KEYS + 1))
+    keys = sorted(service.create() for _ in range(RETIRABLE_KEYS_PER_PAGE + 1))
     *_, last = [grant(service, key) for key in keys]
     for key in keys[:-1]:
         service.call("ScheduleKeyDeletion", key_id=key, pending_window_in_days=7)
@@ -162,8 +162,8 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
     "an ARN of something else": ({"retiring_principal": f"arn:aws:iam::{ACCOUNT}:policy/x"}, "InvalidArnException"),
     "a limit that is too high": ({"limit": 101}, "ValidationException"),
     "garbage for a marker": ({"marker": "garbage"}, "InvalidMarkerException"),
-    "an invalid position": ({"marker": write_marker("ListRetirableGrants", "1/")}, "InvalidMarkerException"),
-    "a marker of another list": ({"marker": write_marker("ListGrants", "1")}, "InvalidMarkerException"),
+    "an invalid position": ({"marker": encode_marker("ListRetirableGrants", "1/")}, "InvalidMarkerException"),
+    "a marker of another list": ({"marker": encode_marker("ListGrants", "1")}, "InvalidMarkerException"),
 }
 
 
@@ -182,7 +182,7 @@ def test_markers_contain_a_key_and_optionally_a_grant(service: SimulatedService)
             service.call(
                 "ListRetirableGrants",
                 retiring_principal=BOB,
-                marker=write_marker("ListRetirableGrants", f"{key_id}{end}"),
+                marker=encode_marker("ListRetirableGrants", f"{key_id}{end}"),
             )
 
 
@@ -190,14 +190,19 @@ def test_a_repository_cannot_invent_grants(service: SimulatedService) -> None:
     """Records without grants are skipped. Grants that do not match the metadata, and wrong orders, are refused."""
     one, two = sorted(service.create() for _ in range(2))
     wanted = [(service.key_metadata(key).arn, grant(service, key)) for key in (one, two)]
-    other, crowd = service.create(), [service.records[key] for key in sorted(service.create() for _ in range(KEYS + 2))]
+    other, crowd = (
+        service.create(),
+        [service.records[key] for key in sorted(service.create() for _ in range(RETIRABLE_KEYS_PER_PAGE + 2))],
+    )
     grant(service, other, CAROL)
     honest = [service.records[key] for key in (one, two)]
-    heads = [KeyRecord(record.head, {}, {GRANTS: record.attachments[GRANTS]}) for record in honest]
+    heads = [
+        KeyRecord(record.head, {}, {GRANTS_ATTACHMENT: record.attachments[GRANTS_ATTACHMENT]}) for record in honest
+    ]
     service.tamper = lambda _: tuple(heads[:1])
     assert listed(service) == wanted[:1]
     bare = service.records[other]
-    service.tamper = lambda _: (KeyRecord(bare.head, {}, {GRANTS: bare.attachments[GRANTS]}),)
+    service.tamper = lambda _: (KeyRecord(bare.head, {}, {GRANTS_ATTACHMENT: bare.attachments[GRANTS_ATTACHMENT]}),)
     assert listed(service) == []
     lies: list[tuple[KeyRecord, ...]] = [
         (KeyRecord(heads[0].head, {}, heads[1].attachments),),
@@ -220,14 +225,14 @@ def test_a_page_is_of_one_region_and_begins_at_its_marker(service: SimulatedServ
     first = service.call("ListRetirableGrants", retiring_principal=BOB, limit=1)
     record = service.records[two]
     foreign = service.vault.seal_head(
-        encode(msgspec.structs.replace(service.key_metadata(two), region=Region("us-west-2")))
+        encode_metadata(msgspec.structs.replace(service.key_metadata(two), region=Region("us-west-2")))
     ).head
-    service.tamper = lambda _: (KeyRecord(foreign, {}, {GRANTS: record.attachments[GRANTS]}),)
+    service.tamper = lambda _: (KeyRecord(foreign, {}, {GRANTS_ATTACHMENT: record.attachments[GRANTS_ATTACHMENT]}),)
     with pytest.raises(RecordError):
         listed(service)
     early = service.records[one]
-    marker = write_marker("ListRetirableGrants", f"{two}/")
-    service.tamper = lambda _: (KeyRecord(early.head, {}, {GRANTS: early.attachments[GRANTS]}),)
+    marker = encode_marker("ListRetirableGrants", f"{two}/")
+    service.tamper = lambda _: (KeyRecord(early.head, {}, {GRANTS_ATTACHMENT: early.attachments[GRANTS_ATTACHMENT]}),)
     with pytest.raises(RecordError):
         service.call("ListRetirableGrants", retiring_principal=BOB, marker=marker)
     service.tamper = lambda records: records

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from keystead.core.keys.record import POLICY
+from keystead.core.keys.record import POLICY_ATTACHMENT
 from keystead.core.protocols.aws_json.extension import CREATE_KEY, REKEY
-from keystead.core.protocols.aws_json.rendering import encode
+from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.aws_json.shapes import CreateKeyRequest, Tag
 from keystead.errors import DuplicateError
 from keystead.identifiers import is_key_id
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
 
 MEMBERS = (
     "aws_account_id",
@@ -122,10 +122,10 @@ def service() -> SimulatedService:
 def test_a_new_key_has_the_metadata_of_aws_kms(service: SimulatedService) -> None:
     """CreateKey and DescribeKey return exactly the members of a symmetric key."""
     told = service.call("CreateKey").key_metadata
-    assert told.present() == MEMBERS
+    assert told.list_present_members() == MEMBERS
     assert is_key_id(told.key_id)
     assert told.arn == f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{told.key_id}"
-    assert told.creation_date == START / 1000
+    assert told.creation_date == START_TIME_MS / 1000
     assert (told.enabled, told.key_state, told.description) == (True, "Enabled", "")
     assert (told.key_usage, told.key_spec, told.origin) == ("ENCRYPT_DECRYPT", "SYMMETRIC_DEFAULT", "AWS_KMS")
     assert (told.key_manager, told.multi_region) == ("CUSTOMER", False)
@@ -136,7 +136,7 @@ def test_a_new_key_has_the_metadata_of_aws_kms(service: SimulatedService) -> Non
 def test_timestamps_are_seconds_with_milliseconds(service: SimulatedService) -> None:
     """Absent members are omitted."""
     answer = service.call("DescribeKey", key_id=service.create())
-    written = json.loads(encode(answer))["KeyMetadata"]
+    written = json.loads(encode_response_body(answer))["KeyMetadata"]
     assert written["CreationDate"] == 1_790_000_000.123
     assert written["AWSAccountId"] == ACCOUNT
     assert "DeletionDate" not in written
@@ -210,7 +210,7 @@ def test_the_lockout_check_can_be_bypassed(service: SimulatedService) -> None:
     with refused("MalformedPolicyDocumentException"):
         service.create(policy="{}")
     key_id = service.create(policy="{}", bypass_policy_lockout_safety_check=True)
-    assert service.records[key_id].attachments[POLICY] == b"{}"
+    assert service.records[key_id].attachments[POLICY_ATTACHMENT] == b"{}"
 
 
 def test_a_replayed_request_cannot_create_a_second_key(service: SimulatedService) -> None:

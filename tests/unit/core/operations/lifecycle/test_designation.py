@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.operations.authorizer import PolicyAuthorizer
-from keystead.core.operations.lifecycle.designation import SUPERSEDED
+from keystead.core.operations.lifecycle.named_material import MATERIAL_SUPERSEDED_ERROR
 from keystead.core.protocols.aws_json import extension
 from keystead.core.protocols.aws_json.extension import CREATE_KEY, ENCRYPT
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, refused
@@ -37,7 +37,7 @@ def test_a_new_name_makes_material_that_alone_encrypts_from_then_on(service: Sim
     second = encrypt(service, key_id, **named)
     assert second.key_material_id == "2027"
     with refused(
-        SUPERSEDED,
+        MATERIAL_SUPERSEDED_ERROR,
         f"Key material {first.key_material_id} of {first.key_id} is not current. The current key material is 2027.",
     ):
         encrypt(service, key_id, key_material_id=first.key_material_id)
@@ -71,9 +71,9 @@ def test_names_are_never_used_again(service: SimulatedService, key_id: str) -> N
     current = encrypt(service, key_id).key_material_id
     for name in ("a", "b"):
         current = encrypt(service, key_id, key_material_id=name, current_key_material_id=current).key_material_id
-    with refused(SUPERSEDED):
+    with refused(MATERIAL_SUPERSEDED_ERROR):
         encrypt(service, key_id, key_material_id="a", current_key_material_id="b")
-    newest = service.key_metadata(key_id).newest.material_id.hex()
+    newest = service.key_metadata(key_id).newest_version.material_id.hex()
     assert encrypt(service, key_id, key_material_id=newest).key_material_id == "b"
 
 
@@ -82,7 +82,7 @@ def test_a_client_with_a_wrong_name_changes_nothing(service: SimulatedService, k
     generation = service.key_metadata(key_id).generation
     with refused("NotFoundException"):
         encrypt(service, key_id, key_material_id="typo")
-    with refused(SUPERSEDED):
+    with refused(MATERIAL_SUPERSEDED_ERROR):
         encrypt(service, key_id, key_material_id="2027", current_key_material_id="2025")
     with refused("ValidationException"):
         encrypt(service, key_id, key_material_id="0" * 64, current_key_material_id="x")
@@ -139,7 +139,7 @@ def test_a_free_name_makes_a_key_and_a_taken_one_new_material(service: Simulated
     second = create(service, key_material_id="2027")
     assert (first.key_id, first.key_material_id) == (second.key_id, "2026")
     assert service.call("DescribeKey", key_id="alias/payments").key_metadata.description == "card numbers"
-    with refused(SUPERSEDED):
+    with refused(MATERIAL_SUPERSEDED_ERROR):
         encrypt(service, "alias/payments", key_material_id="2026")
     assert encrypt(service, "alias/payments", key_material_id="2027").key_id == first.key_id
     assert service.decrypt(sealed) == b"attack at dawn"
@@ -151,7 +151,7 @@ def test_a_repeated_request_makes_nothing_twice(service: SimulatedService) -> No
     assert create(service, key_material_id="2026") == first
     assert len(service.key_metadata(first.key_id.rpartition("/")[2]).versions) == 1
     assert create(service).key_material_id != create(service).key_material_id
-    with refused(SUPERSEDED):
+    with refused(MATERIAL_SUPERSEDED_ERROR):
         create(service, key_material_id="2026")
 
 

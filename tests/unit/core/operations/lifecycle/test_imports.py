@@ -9,23 +9,31 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import KeyRecord
-from keystead.core.operations.lifecycle.imports import LONGEST
-from keystead.core.operations.lifecycle.rotation import MAX_ON_DEMAND
-from keystead.core.tokens.import_token import LIFETIME
-from keystead.core.tokens.key_token import material_id
+from keystead.core.operations.lifecycle.imports import MAX_MATERIAL_VALIDITY_MS
+from keystead.core.operations.lifecycle.rotation import MAX_ON_DEMAND_ROTATIONS
+from keystead.core.tokens.import_token import IMPORT_TOKEN_LIFETIME_MS
+from keystead.core.tokens.key_token import compute_material_id
 from keystead.errors import RecordError, RetiredKey
 from keystead.identifiers import DomainKeyId, KeyId
-from tests.simulators.importing import HYBRID_256, OAEP_256, pkcs8, wrap
-from tests.simulators.operations import OTHER_ACCOUNT, START, refused
+from tests.simulators.key_import import HYBRID_256, OAEP_256, encode_pkcs8, wrap_key_material
+from tests.simulators.operations import OTHER_ACCOUNT, START_TIME_MS, refused
 from tests.simulators.vault import SimulatedVault
-from tests.unit.core.operations.importers import DAY, FIRST, FOREVER, MEMBERS, SECOND, THIRD, Importer
+from tests.unit.core.operations.importers import (
+    FIRST_MATERIAL,
+    KEY_PARAMETERS,
+    NO_EXPIRATION,
+    ONE_DAY_MS,
+    SECOND_MATERIAL,
+    THIRD_MATERIAL,
+    Importer,
+)
 
 OPERATIONS: dict[str, dict[str, Any]] = {
     "GetParametersForImport": {"wrapping_algorithm": OAEP_256, "wrapping_key_spec": "RSA_2048"},
-    "ImportKeyMaterial": {"import_token": b"token", "encrypted_key_material": b"wrapped"} | FOREVER,
+    "ImportKeyMaterial": {"import_token": b"token", "encrypted_key_material": b"wrapped"} | NO_EXPIRATION,
     "DeleteImportedKeyMaterial": {},
 }
-TO_COME = (START + DAY) / 1000
+TO_COME = (START_TIME_MS + ONE_DAY_MS) / 1000
 
 
 @pytest.fixture
@@ -41,8 +49,8 @@ def key_metadata(customer: Importer, key_id: KeyId) -> KeyMetadata:
 
 def test_a_new_key_of_external_origin_has_no_material(customer: Importer) -> None:
     """Its state is PendingImport, it has no key token, and operations that need material fail."""
-    key_id = customer.awaiting()
-    told = customer.told(key_id)
+    key_id = customer.create_pending_key()
+    told = customer.describe(key_id)
     assert (told.origin, told.key_state, told.enabled) == ("EXTERNAL", "PendingImport", False)
     assert told.expiration_model is told.valid_to is told.current_key_material_id is None
     assert customer.service.records[key_id].tokens == {}
@@ -58,18 +66,18 @@ def test_a_new_key_of_external_origin_has_no_material(customer: Importer) -> Non
 
 def test_imported_material_encrypts(customer: Importer) -> None:
     """The import enables the key. Its token contains exactly the imported bytes."""
-    key_id = customer.awaiting()
-    answer = customer.put(key_id, FIRST, **FOREVER)
-    told = customer.told(key_id)
+    key_id = customer.create_pending_key()
+    answer = customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
+    told = customer.describe(key_id)
     assert (told.key_state, told.enabled) == ("Enabled", True)
     assert (told.expiration_model, told.valid_to) == ("KEY_MATERIAL_DOES_NOT_EXPIRE", None)
-    assert customer.service.vault.materials == [FIRST]
-    assert answer.present() == ("key_id", "key_material_id")
+    assert customer.service.vault.materials == [FIRST_MATERIAL]
+    assert answer.list_present_members() == ("key_id", "key_material_id")
     assert answer.key_id == told.arn
     assert (
         answer.key_material_id
         == told.current_key_material_id
-        == key_metadata(customer, key_id).newest.material_id.hex()
+        == key_metadata(customer, key_id).newest_version.material_id.hex()
     )
     assert customer.service.decrypt(customer.service.encrypt(key_id)) == b"attack at dawn"
 
@@ -77,7 +85,7 @@ def test_imported_material_encrypts(customer: Importer) -> None:
 def test_the_same_bytes_in_another_key_are_another_material(customer: Importer) -> None:
     """The material id differs, and ciphertexts of one key do not decrypt with the other."""
     one, other = customer.imported(), customer.imported()
-    assert customer.told(one).current_key_material_id != customer.told(other).current_key_material_id
+    assert customer.describe(one).current_key_material_id != customer.describe(other).current_key_material_id
     with refused("IncorrectKeyException"):
         customer.service.decrypt(customer.service.encrypt(one), key_id=other)
 
@@ -87,16 +95,21 @@ def test_the_same_bytes_in_another_key_are_another_material(customer: Importer) 
 @pytest.mark.parametrize("algorithm", ["RSAES_OAEP_SHA_1", OAEP_256, "RSA_AES_KEY_WRAP_SHA_1", HYBRID_256])
 def test_every_supported_wrapping_algorithm_works(customer: Importer, algorithm: str, spec: str) -> None:
     """With the requested wrapping key spec. The parameters are valid for a day."""
-    key_id = customer.awaiting()
+    key_id = customer.create_pending_key()
     given = customer.parameters(key_id, algorithm, spec)
     public_key = load_der_public_key(given.public_key)
     assert isinstance(public_key, RSAPublicKey)
     assert public_key.key_size == int(spec.removeprefix("RSA_"))
-    assert given.present() == ("key_id", "import_token", "public_key", "parameters_valid_to")
-    assert (given.key_id, given.parameters_valid_to) == (customer.told(key_id).arn, (START + LIFETIME) / 1000)
+    assert given.list_present_members() == ("key_id", "import_token", "public_key", "parameters_valid_to")
+    assert (given.key_id, given.parameters_valid_to) == (
+        customer.describe(key_id).arn,
+        (START_TIME_MS + IMPORT_TOKEN_LIFETIME_MS) / 1000,
+    )
     assert len(given.import_token) <= 6144
-    customer.send(key_id, given.import_token, wrap(given.public_key, algorithm, FIRST), **FOREVER)
-    assert customer.service.vault.materials == [FIRST]
+    customer.send(
+        key_id, given.import_token, wrap_key_material(given.public_key, algorithm, FIRST_MATERIAL), **NO_EXPIRATION
+    )
+    assert customer.service.vault.materials == [FIRST_MATERIAL]
 
 
 UNSUPPORTED = {
@@ -122,7 +135,7 @@ def test_unsupported_wrapping_algorithms_are_refused(
     customer: Importer, kind: str, algorithm: str, spec: str, message: str
 ) -> None:
     """With the error of the service model."""
-    key_id = customer.awaiting(**MEMBERS[kind])
+    key_id = customer.create_pending_key(**KEY_PARAMETERS[kind])
     with refused("UnsupportedOperationException", message):
         customer.parameters(key_id, algorithm, spec)
 
@@ -130,7 +143,7 @@ def test_unsupported_wrapping_algorithms_are_refused(
 @pytest.mark.parametrize("algorithm", ["RSAES_OAEP_SHA_1", OAEP_256])
 def test_p_521_keys_do_not_fit_under_rsa_2048(customer: Importer, algorithm: str) -> None:
     """They fit under a longer wrapping key, and with an AES key in between."""
-    key_id = customer.awaiting(key_spec="ECC_NIST_P521", key_usage="SIGN_VERIFY")
+    key_id = customer.create_pending_key(key_spec="ECC_NIST_P521", key_usage="SIGN_VERIFY")
     with refused("UnsupportedOperationException"):
         customer.parameters(key_id, algorithm, "RSA_2048")
     customer.parameters(key_id, algorithm, "RSA_3072")
@@ -140,7 +153,7 @@ def test_p_521_keys_do_not_fit_under_rsa_2048(customer: Importer, algorithm: str
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_import_needs_a_usable_key_of_external_origin(customer: Importer, operation: str) -> None:
     """Refused for other origins and accounts, for aliases, and while deletion is pending."""
-    own, key_id = customer.service.create(), customer.awaiting()
+    own, key_id = customer.service.create(), customer.create_pending_key()
     arn = key_metadata(customer, key_id).arn
     message = f"{key_metadata(customer, own).arn} origin is AWS_KMS which is not valid for this operation."
     with refused("UnsupportedOperationException", message):
@@ -160,36 +173,36 @@ def test_import_needs_a_usable_key_of_external_origin(customer: Importer, operat
 
 def test_an_import_token_can_be_reused_for_a_day(customer: Importer) -> None:
     """Newer tokens do not invalidate it."""
-    key_id = customer.awaiting()
+    key_id = customer.create_pending_key()
     given, _ = customer.parameters(key_id), customer.parameters(key_id)
-    sent = given.import_token, wrap(given.public_key, OAEP_256, FIRST)
-    customer.send(key_id, *sent, **FOREVER)
+    sent = given.import_token, wrap_key_material(given.public_key, OAEP_256, FIRST_MATERIAL)
+    customer.send(key_id, *sent, **NO_EXPIRATION)
     customer.remove(key_id)
-    customer.service.clock = START + LIFETIME - 1
-    customer.send(key_id, *sent, **FOREVER)
+    customer.service.clock = START_TIME_MS + IMPORT_TOKEN_LIFETIME_MS - 1
+    customer.send(key_id, *sent, **NO_EXPIRATION)
     customer.service.clock += 1
     with refused("ExpiredImportTokenException"):
-        customer.send(key_id, *sent, **FOREVER)
+        customer.send(key_id, *sent, **NO_EXPIRATION)
 
 
 def test_an_import_token_works_for_its_key_only(customer: Importer) -> None:
     """Altered tokens and other sealed data are refused as well."""
-    key_id, other = customer.awaiting(), customer.awaiting()
+    key_id, other = customer.create_pending_key(), customer.create_pending_key()
     given = customer.parameters(key_id)
-    wrapped = wrap(given.public_key, OAEP_256, FIRST)
+    wrapped = wrap_key_material(given.public_key, OAEP_256, FIRST_MATERIAL)
     token = given.import_token
     for wrong in (token[:-1], token[:-1] + bytes((token[-1] ^ 1,)), customer.service.records[key_id].head, b"token"):
         with refused("InvalidImportTokenException"):
-            customer.send(key_id, wrong, wrapped, **FOREVER)
+            customer.send(key_id, wrong, wrapped, **NO_EXPIRATION)
     with refused("InvalidImportTokenException"):
-        customer.send(other, token, wrapped, **FOREVER)
+        customer.send(other, token, wrapped, **NO_EXPIRATION)
     assert customer.state(key_id) == customer.state(other) == "PendingImport"
     assert customer.service.vault.materials == []
 
 
 def test_a_token_under_a_retired_domain_key_has_expired(customer: Importer, monkeypatch: pytest.MonkeyPatch) -> None:
     """The customer must request new parameters, as after a day."""
-    key_id = customer.awaiting()
+    key_id = customer.create_pending_key()
     given = customer.parameters(key_id)
 
     def retired(_head: KeyMetadata, _token: bytes) -> None:
@@ -197,39 +210,48 @@ def test_a_token_under_a_retired_domain_key_has_expired(customer: Importer, monk
 
     monkeypatch.setattr(customer.service.vault, "open_import_token", retired)
     with refused("ExpiredImportTokenException"):
-        customer.send(key_id, given.import_token, wrap(given.public_key, OAEP_256, FIRST), **FOREVER)
+        customer.send(
+            key_id, given.import_token, wrap_key_material(given.public_key, OAEP_256, FIRST_MATERIAL), **NO_EXPIRATION
+        )
 
 
 @pytest.mark.parametrize("algorithm", [OAEP_256, HYBRID_256])
 def test_material_that_cannot_be_unwrapped_is_refused(customer: Importer, algorithm: str) -> None:
     """Wrapped for another key or with another algorithm, altered or truncated."""
-    key_id = customer.awaiting()
+    key_id = customer.create_pending_key()
     given = customer.parameters(key_id, algorithm)
-    good = wrap(given.public_key, algorithm, FIRST)
-    foreign = wrap(customer.parameters(key_id, algorithm, "RSA_3072").public_key, algorithm, FIRST)
-    other = wrap(given.public_key, HYBRID_256 if algorithm == OAEP_256 else OAEP_256, FIRST)
-    sha_1 = wrap(given.public_key, algorithm.replace("SHA_256", "SHA_1"), FIRST)
+    good = wrap_key_material(given.public_key, algorithm, FIRST_MATERIAL)
+    foreign = wrap_key_material(
+        customer.parameters(key_id, algorithm, "RSA_3072").public_key, algorithm, FIRST_MATERIAL
+    )
+    other = wrap_key_material(given.public_key, HYBRID_256 if algorithm == OAEP_256 else OAEP_256, FIRST_MATERIAL)
+    sha_1 = wrap_key_material(given.public_key, algorithm.replace("SHA_256", "SHA_1"), FIRST_MATERIAL)
     key_change = [bytes((*good[:at], good[at] ^ 1, *good[at + 1 :])) for at in (0, 255, -1 % len(good))]
     for wrong in (foreign, other, sha_1, good[:-1], good + b"\x00", b"x", *key_change):
         with refused("InvalidCiphertextException"):
-            customer.send(key_id, given.import_token, wrong, **FOREVER)
+            customer.send(key_id, given.import_token, wrong, **NO_EXPIRATION)
     assert customer.state(key_id) == "PendingImport"
 
 
 def test_the_aes_wrapping_key_must_have_256_bits(customer: Importer) -> None:
     """It may protect an RSA key for decades."""
-    key_id = customer.awaiting()
+    key_id = customer.create_pending_key()
     given = customer.parameters(key_id, HYBRID_256)
     with refused("InvalidCiphertextException"):
-        customer.send(key_id, given.import_token, wrap(given.public_key, HYBRID_256, FIRST, 128), **FOREVER)
+        customer.send(
+            key_id,
+            given.import_token,
+            wrap_key_material(given.public_key, HYBRID_256, FIRST_MATERIAL, 128),
+            **NO_EXPIRATION,
+        )
 
 
 @pytest.mark.parametrize("size", [0, 1, 16, 31, 33, 64])
 def test_symmetric_material_must_have_256_bits(customer: Importer, size: int) -> None:
     """Other lengths are refused."""
-    key_id = customer.awaiting()
+    key_id = customer.create_pending_key()
     with refused("IncorrectKeyMaterialException"):
-        customer.put(key_id, bytes(size), **FOREVER)
+        customer.put(key_id, bytes(size), **NO_EXPIRATION)
     assert customer.state(key_id) == "PendingImport"
 
 
@@ -249,19 +271,19 @@ def test_mac_material_is_as_long_as_the_digest_or_longer(customer: Importer, spe
 EXPIRIES: dict[str, dict[str, Any]] = {
     "no date": {},
     "no date, said": {"expiration_model": "KEY_MATERIAL_EXPIRES"},
-    "a date of what never expires": FOREVER | {"valid_to": TO_COME},
-    "now": {"valid_to": START / 1000},
-    "a day ago": {"valid_to": (START - DAY) / 1000},
-    "more than a year to come": {"valid_to": (START + LONGEST + 1) / 1000},
+    "a date of what never expires": NO_EXPIRATION | {"valid_to": TO_COME},
+    "now": {"valid_to": START_TIME_MS / 1000},
+    "a day ago": {"valid_to": (START_TIME_MS - ONE_DAY_MS) / 1000},
+    "more than a year to come": {"valid_to": (START_TIME_MS + MAX_MATERIAL_VALIDITY_MS + 1) / 1000},
 }
 
 
 @pytest.mark.parametrize("members", EXPIRIES.values(), ids=EXPIRIES)
 def test_invalid_expiry_dates_are_refused(customer: Importer, members: dict[str, Any]) -> None:
     """Before anything is decrypted."""
-    key_id = customer.awaiting()
+    key_id = customer.create_pending_key()
     with refused("ValidationException"):
-        customer.put(key_id, FIRST, **members)
+        customer.put(key_id, FIRST_MATERIAL, **members)
     assert customer.state(key_id) == "PendingImport"
 
 
@@ -269,24 +291,24 @@ def test_an_expiry_date_is_required_by_default(customer: Importer) -> None:
     """The message is that of AWS KMS."""
     message = "A validTo date must be set if the ExpirationModel is KEY_MATERIAL_EXPIRES"
     with refused("ValidationException", message):
-        customer.put(customer.awaiting(), FIRST)
+        customer.put(customer.create_pending_key(), FIRST_MATERIAL)
 
 
 def test_expired_material_is_unusable_immediately(customer: Importer) -> None:
     """Even before it is removed. After another import its ciphertexts decrypt again."""
-    key_id = customer.awaiting()
-    customer.put(key_id, FIRST, valid_to=TO_COME)
-    told = customer.told(key_id)
+    key_id = customer.create_pending_key()
+    customer.put(key_id, FIRST_MATERIAL, valid_to=TO_COME)
+    told = customer.describe(key_id)
     assert (told.expiration_model, told.valid_to) == ("KEY_MATERIAL_EXPIRES", TO_COME)
     ciphertext = customer.service.encrypt(key_id)
-    customer.service.clock = START + DAY - 1
+    customer.service.clock = START_TIME_MS + ONE_DAY_MS - 1
     assert customer.service.decrypt(ciphertext) == b"attack at dawn"
     customer.service.clock += 1
-    told = customer.told(key_id)
+    told = customer.describe(key_id)
     assert (told.key_state, told.enabled, told.expiration_model, told.valid_to) == ("PendingImport", False, None, None)
     with refused("KMSInvalidStateException", f"{told.arn} is pending import."):
         customer.service.decrypt(ciphertext)
-    customer.put(key_id, FIRST, **FOREVER)
+    customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
     assert (customer.state(key_id), customer.service.decrypt(ciphertext)) == ("Enabled", b"attack at dawn")
 
 
@@ -294,10 +316,10 @@ def test_importing_the_same_material_changes_the_expiry_date(customer: Importer)
     """A disabled key stays disabled."""
     key_id = customer.imported()
     customer.call("DisableKey", key_id=key_id)
-    before = key_metadata(customer, key_id).newest
-    customer.put(key_id, FIRST, valid_to=TO_COME)
-    after = key_metadata(customer, key_id).newest
-    assert (after.expires, customer.state(key_id)) == (START + DAY, "Disabled")
+    before = key_metadata(customer, key_id).newest_version
+    customer.put(key_id, FIRST_MATERIAL, valid_to=TO_COME)
+    after = key_metadata(customer, key_id).newest_version
+    assert (after.expires, customer.state(key_id)) == (START_TIME_MS + ONE_DAY_MS, "Disabled")
     assert after.token != before.token
     assert (after.material_id, after.created, after.domain_key) == (
         before.material_id,
@@ -309,17 +331,17 @@ def test_importing_the_same_material_changes_the_expiry_date(customer: Importer)
 def test_deleting_material_deletes_its_token(customer: Importer) -> None:
     """The material id stays, so that only the same material can be imported again."""
     key_id = customer.imported()
-    ciphertext, material_id = customer.service.encrypt(key_id), customer.told(key_id).current_key_material_id
+    ciphertext, material_id = customer.service.encrypt(key_id), customer.describe(key_id).current_key_material_id
     answer = customer.remove(key_id)
-    assert (answer.key_id, answer.key_material_id) == (customer.told(key_id).arn, material_id)
+    assert (answer.key_id, answer.key_material_id) == (customer.describe(key_id).arn, material_id)
     assert customer.service.records[key_id].tokens == {}
-    told = customer.told(key_id)
+    told = customer.describe(key_id)
     assert (told.key_state, told.expiration_model, told.current_key_material_id) == ("PendingImport", None, material_id)
     with refused("KMSInvalidStateException"):
         customer.service.decrypt(ciphertext)
     with refused("IncorrectKeyMaterialException"):
-        customer.put(key_id, SECOND, **FOREVER)
-    customer.put(key_id, FIRST, **FOREVER)
+        customer.put(key_id, SECOND_MATERIAL, **NO_EXPIRATION)
+    customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
     assert (customer.state(key_id), customer.service.decrypt(ciphertext)) == ("Enabled", b"attack at dawn")
 
 
@@ -336,12 +358,12 @@ def test_a_deleted_token_cannot_be_replayed(customer: Importer) -> None:
 
 def test_deleting_missing_material_changes_nothing(customer: Importer, monkeypatch: pytest.MonkeyPatch) -> None:
     """For a key without any import, and for a second deletion."""
-    key_id = customer.awaiting()
-    assert customer.remove(key_id).present() == ("key_id",)
-    customer.put(key_id, FIRST, **FOREVER)
+    key_id = customer.create_pending_key()
+    assert customer.remove(key_id).list_present_members() == ("key_id",)
+    customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
     customer.remove(key_id)
     before = key_metadata(customer, key_id)
-    monkeypatch.setattr(SimulatedVault, "newest", DomainKeyId(bytes(16)))
+    monkeypatch.setattr(SimulatedVault, "newest_domain_key", DomainKeyId(bytes(16)))
     customer.remove(key_id)
     after = key_metadata(customer, key_id)
     assert (after.versions, after.state) == (before.versions, before.state)
@@ -355,7 +377,7 @@ def test_material_can_be_deleted_while_deletion_is_pending(customer: Importer) -
     assert customer.state(key_id) == "PendingDeletion"
     customer.call("CancelKeyDeletion", key_id=key_id)
     assert customer.state(key_id) == "PendingImport"
-    customer.put(key_id, FIRST, **FOREVER)
+    customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
     assert customer.state(key_id) == "Enabled"
 
 
@@ -367,50 +389,50 @@ def test_material_can_be_deleted_while_deletion_is_pending(customer: Importer) -
 )
 def test_only_symmetric_keys_have_several_materials(customer: Importer, kind: str, members: dict[str, Any]) -> None:
     """Members about several materials are refused for other keys."""
-    key_id = customer.awaiting(**MEMBERS[kind])
+    key_id = customer.create_pending_key(**KEY_PARAMETERS[kind])
     with refused("UnsupportedOperationException"):
-        customer.send(key_id, b"token", b"wrapped", **(FOREVER | members))
+        customer.send(key_id, b"token", b"wrapped", **(NO_EXPIRATION | members))
 
 
 def test_new_material_is_pending_until_rotation(customer: Importer) -> None:
     """The first material encrypts until then. Afterwards both decrypt."""
     key_id = customer.imported()
-    first = customer.told(key_id).current_key_material_id
+    first = customer.describe(key_id).current_key_material_id
     before = customer.service.encrypt(key_id)
-    second = customer.add(key_id, SECOND).key_material_id
-    assert (customer.state(key_id), customer.told(key_id).current_key_material_id) == ("Enabled", first)
+    second = customer.add(key_id, SECOND_MATERIAL).key_material_id
+    assert (customer.state(key_id), customer.describe(key_id).current_key_material_id) == ("Enabled", first)
     assert sorted(customer.service.records[key_id].tokens) == [0, 1]
     between = customer.service.encrypt(key_id)
-    customer.service.clock += DAY
+    customer.service.clock += ONE_DAY_MS
     customer.call("RotateKeyOnDemand", key_id=key_id)
-    assert customer.told(key_id).current_key_material_id == second != first
+    assert customer.describe(key_id).current_key_material_id == second != first
     assert sorted(customer.service.records[key_id].tokens) == [1, 2]
     for ciphertext, material in ((before, first), (between, first), (customer.service.encrypt(key_id), second)):
         answer = customer.call("Decrypt", ciphertext_blob=ciphertext)
         assert (answer.plaintext, answer.key_material_id) == (b"attack at dawn", material)
-    newest = key_metadata(customer, key_id).newest
-    assert (newest.number, newest.kind, newest.created) == (2, "ON_DEMAND", START + DAY)
+    newest = key_metadata(customer, key_id).newest_version
+    assert (newest.number, newest.kind, newest.created) == (2, "ON_DEMAND", START_TIME_MS + ONE_DAY_MS)
 
 
 def test_rotation_needs_pending_material(customer: Importer) -> None:
     """It fails if that has expired, was deleted, or was used."""
     key_id = customer.imported()
-    message = f"No available key material pending rotation for the key: {customer.told(key_id).arn}."
+    message = f"No available key material pending rotation for the key: {customer.describe(key_id).arn}."
 
     def not_rotated() -> None:
         with refused("KMSInvalidStateException", message):
             customer.call("RotateKeyOnDemand", key_id=key_id)
 
     not_rotated()
-    customer.add(key_id, SECOND, valid_to=TO_COME, expiration_model="KEY_MATERIAL_EXPIRES")
-    customer.service.clock += DAY
+    customer.add(key_id, SECOND_MATERIAL, valid_to=TO_COME, expiration_model="KEY_MATERIAL_EXPIRES")
+    customer.service.clock += ONE_DAY_MS
     assert customer.state(key_id) == "Enabled"
     not_rotated()
-    second = customer.add(key_id, SECOND).key_material_id
+    second = customer.add(key_id, SECOND_MATERIAL).key_material_id
     customer.remove(key_id, key_material_id=second)
     assert customer.state(key_id) == "Enabled"
     not_rotated()
-    customer.add(key_id, THIRD)
+    customer.add(key_id, THIRD_MATERIAL)
     customer.call("RotateKeyOnDemand", key_id=key_id)
     not_rotated()
 
@@ -418,7 +440,7 @@ def test_rotation_needs_pending_material(customer: Importer) -> None:
 def test_pending_material_is_not_a_rotation_in_progress(customer: Importer) -> None:
     """Rotation happens on request, at once."""
     key_id = customer.imported()
-    customer.add(key_id, SECOND)
+    customer.add(key_id, SECOND_MATERIAL)
     assert customer.call("GetKeyRotationStatus", key_id=key_id).on_demand_rotation_start_date is None
     customer.call("RotateKeyOnDemand", key_id=key_id)
     assert customer.call("GetKeyRotationStatus", key_id=key_id).on_demand_rotation_start_date is None
@@ -427,31 +449,35 @@ def test_pending_material_is_not_a_rotation_in_progress(customer: Importer) -> N
 def test_only_one_material_can_be_pending(customer: Importer) -> None:
     """Another one is refused; the same replaces it; deleting it makes room."""
     key_id = customer.imported()
-    second = customer.add(key_id, SECOND).key_material_id
-    third = material_id(key_id, THIRD, b"").hex()
+    second = customer.add(key_id, SECOND_MATERIAL).key_material_id
+    third = compute_material_id(key_id, THIRD_MATERIAL, b"").hex()
     message = (
         f"New key material (id: {third}) cannot be imported into KMS key {key_metadata(customer, key_id).arn}, "
         f"because another key material (id: {second}) is pending rotation."
     )
     with refused("KMSInvalidStateException", message):
-        customer.add(key_id, THIRD)
-    customer.put(key_id, SECOND, import_type="EXISTING_KEY_MATERIAL", valid_to=TO_COME)
+        customer.add(key_id, THIRD_MATERIAL)
+    customer.put(key_id, SECOND_MATERIAL, import_type="EXISTING_KEY_MATERIAL", valid_to=TO_COME)
     pending = key_metadata(customer, key_id).pending
     assert pending is not None
-    assert (pending.expires, pending.material_id.hex()) == (START + DAY, second)
+    assert (pending.expires, pending.material_id.hex()) == (START_TIME_MS + ONE_DAY_MS, second)
     customer.remove(key_id, key_material_id=second)
     assert key_metadata(customer, key_id).pending is None
-    assert customer.add(key_id, THIRD).key_material_id == third
+    assert customer.add(key_id, THIRD_MATERIAL).key_material_id == third
     assert customer.materials(key_id)[-1].key_material_id == third
 
 
 WRONG: dict[str, tuple[bytes, dict[str, Any], str]] = {
-    "another than before": (SECOND, {}, "IncorrectKeyMaterialException"),
-    "another, said to be known": (SECOND, {"import_type": "EXISTING_KEY_MATERIAL"}, "IncorrectKeyMaterialException"),
-    "the same, said to be new": (FIRST, {"import_type": "NEW_KEY_MATERIAL"}, "IncorrectKeyMaterialException"),
-    "the id of another": (FIRST, {"key_material_id": "ab" * 32}, "IncorrectKeyMaterialException"),
+    "another than before": (SECOND_MATERIAL, {}, "IncorrectKeyMaterialException"),
+    "another, said to be known": (
+        SECOND_MATERIAL,
+        {"import_type": "EXISTING_KEY_MATERIAL"},
+        "IncorrectKeyMaterialException",
+    ),
+    "the same, said to be new": (FIRST_MATERIAL, {"import_type": "NEW_KEY_MATERIAL"}, "IncorrectKeyMaterialException"),
+    "the id of another": (FIRST_MATERIAL, {"key_material_id": "ab" * 32}, "IncorrectKeyMaterialException"),
     "new with an id": (
-        SECOND,
+        SECOND_MATERIAL,
         {"import_type": "NEW_KEY_MATERIAL", "key_material_id": "ab" * 32},
         "ValidationException",
     ),
@@ -466,16 +492,16 @@ def test_material_must_match_the_request(
     key_id = customer.imported()
     before = customer.service.records[key_id]
     with refused(code):
-        customer.put(key_id, material, **(FOREVER | members))
+        customer.put(key_id, material, **(NO_EXPIRATION | members))
     assert customer.service.records[key_id] == before
 
 
 def test_the_first_material_cannot_be_existing_material(customer: Importer) -> None:
     """By default it is new."""
-    key_id = customer.awaiting()
+    key_id = customer.create_pending_key()
     with refused("IncorrectKeyMaterialException"):
-        customer.put(key_id, FIRST, import_type="EXISTING_KEY_MATERIAL", **FOREVER)
-    customer.put(key_id, FIRST, import_type="NEW_KEY_MATERIAL", **FOREVER)
+        customer.put(key_id, FIRST_MATERIAL, import_type="EXISTING_KEY_MATERIAL", **NO_EXPIRATION)
+    customer.put(key_id, FIRST_MATERIAL, import_type="NEW_KEY_MATERIAL", **NO_EXPIRATION)
     assert customer.state(key_id) == "Enabled"
 
 
@@ -483,15 +509,15 @@ def test_a_key_needs_all_of_its_materials(customer: Importer) -> None:
     """Importing the last missing one enables it."""
     key_id = customer.imported()
     old = customer.service.encrypt(key_id)
-    customer.add(key_id, SECOND)
+    customer.add(key_id, SECOND_MATERIAL)
     customer.call("RotateKeyOnDemand", key_id=key_id)
     first, second = (one.key_material_id for one in customer.materials(key_id))
     assert customer.remove(key_id).key_material_id == second
     customer.remove(key_id, key_material_id=first)
     assert customer.service.records[key_id].tokens == {}
-    for material, state in ((FIRST, "PendingImport"), (SECOND, "Enabled")):
+    for material, state in ((FIRST_MATERIAL, "PendingImport"), (SECOND_MATERIAL, "Enabled")):
         assert customer.state(key_id) == "PendingImport"
-        customer.put(key_id, material, **FOREVER)
+        customer.put(key_id, material, **NO_EXPIRATION)
         assert customer.state(key_id) == state
     assert customer.service.decrypt(old) == b"attack at dawn"
 
@@ -499,19 +525,19 @@ def test_a_key_needs_all_of_its_materials(customer: Importer) -> None:
 def test_describe_key_reports_the_earliest_expiry(customer: Importer) -> None:
     """Pending material does not count."""
     key_id = customer.imported()
-    customer.add(key_id, SECOND, expiration_model="KEY_MATERIAL_EXPIRES", valid_to=TO_COME + 60)
-    assert customer.told(key_id).expiration_model == "KEY_MATERIAL_DOES_NOT_EXPIRE"
+    customer.add(key_id, SECOND_MATERIAL, expiration_model="KEY_MATERIAL_EXPIRES", valid_to=TO_COME + 60)
+    assert customer.describe(key_id).expiration_model == "KEY_MATERIAL_DOES_NOT_EXPIRE"
     customer.call("RotateKeyOnDemand", key_id=key_id)
-    assert customer.told(key_id).valid_to == TO_COME + 60
-    customer.put(key_id, FIRST, valid_to=TO_COME)
-    assert customer.told(key_id).valid_to == TO_COME
+    assert customer.describe(key_id).valid_to == TO_COME + 60
+    customer.put(key_id, FIRST_MATERIAL, valid_to=TO_COME)
+    assert customer.describe(key_id).valid_to == TO_COME
 
 
 def test_all_materials_are_listed(customer: Importer) -> None:
     """With state, import, expiry and description. By default only completed rotations are listed."""
-    key_id = customer.awaiting()
-    customer.put(key_id, FIRST, key_material_description="first half", valid_to=TO_COME)
-    customer.add(key_id, SECOND, key_material_description="other half")
+    key_id = customer.create_pending_key()
+    customer.put(key_id, FIRST_MATERIAL, key_material_description="first half", valid_to=TO_COME)
+    customer.add(key_id, SECOND_MATERIAL, key_material_description="other half")
     entries = customer.materials(key_id)
     assert [
         (
@@ -540,33 +566,33 @@ def test_all_materials_are_listed(customer: Importer) -> None:
 
 def test_expired_material_is_listed_as_pending_import(customer: Importer) -> None:
     """Even before it is removed. Expired pending material is not listed."""
-    key_id = customer.awaiting()
-    customer.put(key_id, FIRST, valid_to=TO_COME)
-    customer.add(key_id, SECOND, expiration_model="KEY_MATERIAL_EXPIRES", valid_to=TO_COME)
+    key_id = customer.create_pending_key()
+    customer.put(key_id, FIRST_MATERIAL, valid_to=TO_COME)
+    customer.add(key_id, SECOND_MATERIAL, expiration_model="KEY_MATERIAL_EXPIRES", valid_to=TO_COME)
     assert [one.import_state for one in customer.materials(key_id)] == ["IMPORTED", "IMPORTED"]
-    customer.service.clock = START + DAY
+    customer.service.clock = START_TIME_MS + ONE_DAY_MS
     (first,) = customer.materials(key_id)
     assert (first.key_material_state, first.import_state, first.valid_to) == ("CURRENT", "PENDING_IMPORT", None)
 
 
 def test_a_description_stays_until_it_is_replaced(customer: Importer) -> None:
     """Even while the material is missing."""
-    key_id = customer.awaiting()
-    customer.put(key_id, FIRST, **FOREVER)
+    key_id = customer.create_pending_key()
+    customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
     assert customer.materials(key_id)[0].key_material_description is None
-    customer.put(key_id, FIRST, key_material_description="first half", **FOREVER)
+    customer.put(key_id, FIRST_MATERIAL, key_material_description="first half", **NO_EXPIRATION)
     customer.remove(key_id)
     assert customer.materials(key_id)[0].key_material_description == "first half"
-    customer.put(key_id, FIRST, **FOREVER)
+    customer.put(key_id, FIRST_MATERIAL, **NO_EXPIRATION)
     assert customer.materials(key_id)[0].key_material_description == "first half"
-    customer.put(key_id, FIRST, key_material_description="only half", **FOREVER)
+    customer.put(key_id, FIRST_MATERIAL, key_material_description="only half", **NO_EXPIRATION)
     assert customer.materials(key_id)[0].key_material_description == "only half"
 
 
 def test_unknown_materials_cannot_be_deleted(customer: Importer) -> None:
     """They are identified by material id."""
     key_id, other = customer.imported(), customer.imported()
-    foreign = customer.told(other).current_key_material_id
+    foreign = customer.describe(other).current_key_material_id
     with refused("NotFoundException"):
         customer.remove(key_id, key_material_id=foreign)
     assert customer.state(key_id) == "Enabled"
@@ -575,9 +601,9 @@ def test_unknown_materials_cannot_be_deleted(customer: Importer) -> None:
 def test_a_key_is_rotated_25_times_on_demand(customer: Importer) -> None:
     """The same limit as for generated material."""
     key_id = customer.imported()
-    for number in range(MAX_ON_DEMAND + 1):
+    for number in range(MAX_ON_DEMAND_ROTATIONS + 1):
         customer.add(key_id, number.to_bytes(32, "big"))
-        if number < MAX_ON_DEMAND:
+        if number < MAX_ON_DEMAND_ROTATIONS:
             customer.call("RotateKeyOnDemand", key_id=key_id)
     with refused("LimitExceededException"):
         customer.call("RotateKeyOnDemand", key_id=key_id)
@@ -585,8 +611,8 @@ def test_a_key_is_rotated_25_times_on_demand(customer: Importer) -> None:
 
 def test_policies_can_test_wrapping_and_expiry(customer: Importer) -> None:
     """With the condition keys of AWS KMS."""
-    key_id = customer.awaiting()
-    customer.put(key_id, FIRST, HYBRID_256, "RSA_3072", valid_to=TO_COME)
+    key_id = customer.create_pending_key()
+    customer.put(key_id, FIRST_MATERIAL, HYBRID_256, "RSA_3072", valid_to=TO_COME)
     parameters, given = (customer.service.authorizer.conditions(place) for place in (-2, -1))
     assert parameters["kms:wrappingalgorithm"] == HYBRID_256
     assert parameters["kms:wrappingkeyspec"] == "RSA_3072"
@@ -615,13 +641,13 @@ def test_an_imported_private_key_signs(customer: Importer, spec: str) -> None:
     """The service derives its public key, and accepts only the same private key again."""
     algorithm, make = PAIRS[spec]
     private, other = make(), make()
-    key_id = customer.awaiting(key_spec=spec, key_usage="SIGN_VERIFY")
+    key_id = customer.create_pending_key(key_spec=spec, key_usage="SIGN_VERIFY")
     arn = key_metadata(customer, key_id).arn
     with refused("KMSInvalidStateException", f"{arn} is pending import."):
         customer.call("GetPublicKey", key_id=key_id)
-    answer = customer.put(key_id, pkcs8(private), HYBRID_256, **FOREVER)
-    assert answer.present() == ("key_id",)
-    told = customer.told(key_id)
+    answer = customer.put(key_id, encode_pkcs8(private), HYBRID_256, **NO_EXPIRATION)
+    assert answer.list_present_members() == ("key_id",)
+    told = customer.describe(key_id)
     assert (told.key_state, told.current_key_material_id) == ("Enabled", None)
     public = private.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     assert customer.call("GetPublicKey", key_id=key_id).public_key == public
@@ -632,28 +658,32 @@ def test_an_imported_private_key_signs(customer: Importer, spec: str) -> None:
     with refused("KMSInvalidStateException"):
         customer.call("Verify", signature=signature, **members)
     with refused("IncorrectKeyMaterialException"):
-        customer.put(key_id, pkcs8(other), HYBRID_256, **FOREVER)
-    customer.put(key_id, pkcs8(private), HYBRID_256, **FOREVER)
+        customer.put(key_id, encode_pkcs8(other), HYBRID_256, **NO_EXPIRATION)
+    customer.put(key_id, encode_pkcs8(private), HYBRID_256, **NO_EXPIRATION)
     assert customer.call("Verify", signature=signature, **members).signature_valid
 
 
 @pytest.mark.parametrize("wrong", ["a symmetric key", "another curve", "text"])
 def test_private_keys_of_another_spec_are_refused(customer: Importer, wrong: str) -> None:
     """Even if they unwrap correctly."""
-    key_id = customer.awaiting(**MEMBERS["curve"])
+    key_id = customer.create_pending_key(**KEY_PARAMETERS["curve"])
     p384 = ec.generate_private_key(ec.SECP384R1())
-    material = {"a symmetric key": FIRST, "another curve": pkcs8(p384), "text": b"-----BEGIN PRIVATE KEY-----"}[wrong]
+    material = {
+        "a symmetric key": FIRST_MATERIAL,
+        "another curve": encode_pkcs8(p384),
+        "text": b"-----BEGIN PRIVATE KEY-----",
+    }[wrong]
     with refused("IncorrectKeyMaterialException", "The key material is not valid for key spec ECC_NIST_P256."):
-        customer.put(key_id, material, HYBRID_256, **FOREVER)
+        customer.put(key_id, material, HYBRID_256, **NO_EXPIRATION)
     assert customer.state(key_id) == "PendingImport"
 
 
 @pytest.mark.parametrize(("spec", "wrapping"), [("ECC_NIST_P256", "RSA_2048"), ("ECC_NIST_P521", "RSA_3072")])
 def test_elliptic_curve_keys_fit_directly_under_rsa(customer: Importer, spec: str, wrapping: str) -> None:
     """As PKCS #8 with the public key."""
-    key_id = customer.awaiting(key_spec=spec, key_usage="KEY_AGREEMENT")
+    key_id = customer.create_pending_key(key_spec=spec, key_usage="KEY_AGREEMENT")
     private = PAIRS[spec][1]()
-    customer.put(key_id, pkcs8(private), OAEP_256, wrapping, **FOREVER)
+    customer.put(key_id, encode_pkcs8(private), OAEP_256, wrapping, **NO_EXPIRATION)
     peer = PAIRS[spec][1]()
     public = peer.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     answer = customer.call("DeriveSharedSecret", key_id=key_id, key_agreement_algorithm="ECDH", public_key=public)

@@ -112,7 +112,7 @@ def test_material_that_cannot_end_alone_is_refused(rotated: Rotated) -> None:
     with refused("NotFoundException"):
         rotated.service.call(END_KEY_MATERIAL, key_id=rotated.key, key_material_id="2026")
     related = rotated.service.create(multi_region=True)
-    material = rotated.service.key_metadata(related).newest.material_id.hex()
+    material = rotated.service.key_metadata(related).newest_version.material_id.hex()
     with refused("UnsupportedOperationException"):
         rotated.service.call(END_KEY_MATERIAL, key_id=related, key_material_id=material)
     rotated.service.authorizer.denied = {"keystead:ShredKey"}

@@ -4,15 +4,15 @@ from typing import Any, get_args
 
 import pytest
 
-from keystead.core.keys.metadata import DAY, GRAIN
-from keystead.core.operations.lifecycle.last_usage import TRACKED
+from keystead.core.keys.metadata import DAY_MS, LAST_USED_RESOLUTION_MS
+from keystead.core.operations.lifecycle.last_usage import TRACKED_OPERATIONS
 from keystead.core.operations.table import OPERATIONS
-from keystead.core.policy.condition_keys import Values
+from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.protocols.aws_json.shapes import KeyLastUsageTrackingOperation
-from keystead.core.request_ids import event_id, format_request_id
+from keystead.core.request_ids import derive_event_id, format_request_id
 from keystead.errors import ServiceError
 from keystead.identifiers import KeyId
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
 
 
 @pytest.fixture
@@ -35,19 +35,19 @@ def last(service: SimulatedService, key_id: KeyId) -> tuple[str | None, float | 
 
 def test_an_unused_key_has_an_empty_last_usage(service: SimulatedService, key_id: KeyId) -> None:
     """The element is present, because uses are tracked from the creation on."""
-    service.clock += DAY
+    service.clock += DAY_MS
     answer = service.call("GetKeyLastUsage", key_id=key_id)
     assert answer.key_id == key_id
-    assert answer.tracking_start_date == answer.key_creation_date == START / 1000
+    assert answer.tracking_start_date == answer.key_creation_date == START_TIME_MS / 1000
     assert last(service, key_id) == (None, None)
 
 
 def test_the_last_use_is_reported(service: SimulatedService, key_id: KeyId) -> None:
     """With operation and time, whoever the caller was."""
-    service.clock += DAY
+    service.clock += DAY_MS
     ciphertext = service.encrypt(key_id)
     assert last(service, key_id) == ("Encrypt", service.clock / 1000)
-    service.clock += DAY
+    service.clock += DAY_MS
     service.decrypt(ciphertext)
     assert last(service, key_id) == ("Decrypt", service.clock / 1000)
 
@@ -57,15 +57,18 @@ def test_the_last_use_has_request_id_and_event_id(service: SimulatedService, key
     service.encrypt(key_id)
     request = service.proofs.to_bytes(16, "big")
     told = service.call("GetKeyLastUsage", key_id=key_id).key_last_usage
-    assert (told.kms_request_id, told.cloud_trail_event_id) == (format_request_id(request).decode(), event_id(request))
+    assert (told.kms_request_id, told.cloud_trail_event_id) == (
+        format_request_id(request).decode(),
+        derive_event_id(request),
+    )
 
 
 def test_uses_are_recorded_once_an_hour(service: SimulatedService, key_id: KeyId) -> None:
     """So frequent use does not cause frequent writes."""
-    service.clock += DAY
+    service.clock += DAY_MS
     service.encrypt(key_id)
     noted, generation = service.clock, service.key_metadata(key_id).generation
-    service.clock += GRAIN - 1
+    service.clock += LAST_USED_RESOLUTION_MS - 1
     service.call("GenerateDataKey", key_id=key_id, key_spec="AES_256")
     assert last(service, key_id) == ("Encrypt", noted / 1000)
     assert service.key_metadata(key_id).generation == generation
@@ -79,10 +82,10 @@ def test_reencrypt_is_a_use_of_both_keys(service: SimulatedService, key_id: KeyI
     """If both are the same key, it is recorded once."""
     other = service.create()
     ciphertext = service.encrypt(key_id)
-    service.clock += DAY
+    service.clock += DAY_MS
     moved = service.call("ReEncrypt", ciphertext_blob=ciphertext, destination_key_id=other).ciphertext_blob
     assert last(service, key_id) == last(service, other) == ("ReEncrypt", service.clock / 1000)
-    service.clock += DAY
+    service.clock += DAY_MS
     service.call("ReEncrypt", ciphertext_blob=moved, destination_key_id=other)
     assert last(service, other) == ("ReEncrypt", service.clock / 1000)
 
@@ -101,7 +104,7 @@ def test_only_successful_uses_are_recorded(
     service: SimulatedService, key_id: KeyId, operation: str, members: dict[str, Any]
 ) -> None:
     """Reads, changes and dry runs are not."""
-    service.clock += DAY
+    service.clock += DAY_MS
     if members.get("dry_run"):
         with refused("DryRunOperationException"):
             service.call(operation, key_id=key_id, **members)
@@ -114,7 +117,7 @@ def test_a_failed_use_is_not_recorded(service: SimulatedService, key_id: KeyId) 
     """Such as decryption with a wrong encryption context."""
     ciphertext = service.encrypt(key_id)
     noted = last(service, key_id)
-    service.clock += DAY
+    service.clock += DAY_MS
     with pytest.raises(ServiceError, match="InvalidCiphertext"):
         service.decrypt(ciphertext, encryption_context={"other": "context"})
     assert last(service, key_id) == noted
@@ -122,9 +125,9 @@ def test_a_failed_use_is_not_recorded(service: SimulatedService, key_id: KeyId) 
 
 def test_every_tracked_operation_exists() -> None:
     """The service model lists them, and each works on a key."""
-    assert set(get_args(KeyLastUsageTrackingOperation)) == TRACKED
-    assert set(OPERATIONS) >= TRACKED
-    assert all(OPERATIONS[name].effect == "use" for name in TRACKED)
+    assert set(get_args(KeyLastUsageTrackingOperation)) == TRACKED_OPERATIONS
+    assert set(OPERATIONS) >= TRACKED_OPERATIONS
+    assert all(OPERATIONS[name].effect == "use" for name in TRACKED_OPERATIONS)
 
 
 def test_last_usage_needs_a_permission_in_the_keys_account(service: SimulatedService, key_id: KeyId) -> None:
@@ -139,15 +142,15 @@ def test_last_usage_needs_a_permission_in_the_keys_account(service: SimulatedSer
 def test_policies_can_test_how_long_a_key_was_unused(service: SimulatedService, key_id: KeyId, operation: str) -> None:
     """In whole days since the last use or creation, for DisableKey and ScheduleKeyDeletion."""
 
-    def told() -> Values | None:
+    def told() -> ConditionValue | None:
         service.call(operation, key_id=key_id)
         service.call("CancelKeyDeletion" if operation == "ScheduleKeyDeletion" else "EnableKey", key_id=key_id)
         service.call("EnableKey", key_id=key_id)
         asked = next(one for one in reversed(service.authorizer.asked) if one.action == f"kms:{operation}")
         return asked.conditions().get("kms:trailingdayswithoutkeyusage")
 
-    service.clock += 4 * DAY - 1
+    service.clock += 4 * DAY_MS - 1
     assert told() == "3"
     service.encrypt(key_id)
-    service.clock += 2 * DAY
+    service.clock += 2 * DAY_MS
     assert told() == "2"

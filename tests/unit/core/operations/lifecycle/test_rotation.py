@@ -6,7 +6,7 @@ import pytest
 from keystead.core.keys.record import KeyRecord
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.identifiers import KeyId
-from tests.simulators.operations import START, SimulatedService, refused
+from tests.simulators.operations import START_TIME_MS, SimulatedService, refused
 
 
 @pytest.fixture
@@ -95,7 +95,7 @@ def test_a_key_can_be_rotated_on_demand_25_times(service: SimulatedService, key_
 def test_rotations_are_listed_oldest_first(service: SimulatedService, key_id: KeyId) -> None:
     """Completed rotations, or all materials with their state, in pages."""
     for day in (1, 2):
-        service.clock = START + day
+        service.clock = START_TIME_MS + day
         service.call("RotateKeyOnDemand", key_id=key_id)
     first, second, third = service.key_metadata(key_id).versions
     answer = service.call("ListKeyRotations", key_id=key_id)
@@ -104,8 +104,8 @@ def test_rotations_are_listed_oldest_first(service: SimulatedService, key_id: Ke
         (entry.key_id, entry.key_material_id, entry.key_material_state, entry.rotation_date, entry.rotation_type)
         for entry in answer.rotations
     ] == [
-        (key_id, second.material_id.hex(), "NON_CURRENT", (START + 1) / 1000, "ON_DEMAND"),
-        (key_id, third.material_id.hex(), "CURRENT", (START + 2) / 1000, "ON_DEMAND"),
+        (key_id, second.material_id.hex(), "NON_CURRENT", (START_TIME_MS + 1) / 1000, "ON_DEMAND"),
+        (key_id, third.material_id.hex(), "CURRENT", (START_TIME_MS + 2) / 1000, "ON_DEMAND"),
     ]
     every = service.call("ListKeyRotations", key_id=key_id, include_key_material="ALL_KEY_MATERIAL", limit=2)
     assert [entry.key_material_id for entry in every.rotations] == [first.material_id.hex(), second.material_id.hex()]
@@ -124,5 +124,5 @@ def test_rotations_are_listed_oldest_first(service: SimulatedService, key_id: Ke
 def test_automatic_rotation_is_off_by_default(service: SimulatedService, key_id: KeyId) -> None:
     """GetKeyRotationStatus reports it."""
     answer = service.call("GetKeyRotationStatus", key_id=key_id)
-    assert answer.present() == ("key_rotation_enabled", "key_id")
+    assert answer.list_present_members() == ("key_rotation_enabled", "key_id")
     assert (answer.key_id, answer.key_rotation_enabled) == (key_id, False)

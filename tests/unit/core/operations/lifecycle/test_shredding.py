@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedKey, Fate, Standing
-from keystead.core.keys.metadata import DAY, GRAIN, encode
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainState, DroppedKey, HolderStatus
+from keystead.core.keys.metadata import DAY_MS, LAST_USED_RESOLUTION_MS, encode_metadata
 from keystead.core.keys.record import KeyRecord
-from keystead.core.keys.shredding import shredding_progress
+from keystead.core.keys.shredding import compute_shredding_progress
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.aws_json.extension import (
     DELETE_SHREDDING_RULE,
@@ -19,7 +19,7 @@ from keystead.core.protocols.aws_json.extension import (
 from keystead.errors import RecordError
 from keystead.identifiers import DomainKeyId, KeyId, Region
 from keystead.primitives.digest import sha256
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
 
 
 @pytest.fixture
@@ -49,15 +49,17 @@ def described(service: SimulatedService, key_id: str) -> Any:
 def retired(domain: DomainState) -> DomainState:
     """Return the domain with its domain key retired."""
     (entry,) = domain.domain_keys
-    return replace(domain, version=3, domain_keys=(replace(entry, standing=Standing.RETIRED),))
+    return replace(domain, version=3, domain_keys=(replace(entry, status=DomainKeyStatus.RETIRED),))
 
 
-def dropped(domain: DomainState, fate: Fate = Fate.RENEWED) -> DomainState:
+def dropped(domain: DomainState, fate: HolderStatus = HolderStatus.RENEWED) -> DomainState:
     """Return the domain with its domain key dropped, and this fate of the sealing key that had it."""
     (entry,) = domain.domain_keys
     (holder,) = domain.holders
-    gone = replace(holder, fate=fate, until=0 if fate is Fate.HOLDS else 4)
-    return replace(domain, version=4, domain_keys=(), dropped=(DroppedKey(entry.id, entry.since, 4),), holders=(gone,))
+    gone = replace(holder, fate=fate, until=0 if fate is HolderStatus.HOLDS else 4)
+    return replace(
+        domain, version=4, domain_keys=(), dropped=(DroppedKey(entry.id, entry.added_version, 4),), holders=(gone,)
+    )
 
 
 def test_a_key_is_shredded_by_an_api_call(service: SimulatedService, key_id: KeyId) -> None:
@@ -65,7 +67,7 @@ def test_a_key_is_shredded_by_an_api_call(service: SimulatedService, key_id: Key
     answer = shred(service, key_id)
     assert answer.shredding_status == "SHRED_PENDING"
     assert answer.key_id == f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}"
-    assert service.key_metadata(key_id).shredded == START
+    assert service.key_metadata(key_id).shredded == START_TIME_MS
     assert service.authorizer.permissions[-1] == ("keystead:ShredKey", answer.key_id)
 
 
@@ -153,14 +155,14 @@ def test_shredding_needs_its_own_permission(service: SimulatedService, key_id: K
 @pytest.mark.parametrize(
     ("fate", "status"),
     [
-        (Fate.HOLDS, "SHRED_PENDING"),
-        (Fate.RENEWED, "SHRED_COMPLETE"),
-        (Fate.OUTSTANDING, "SHRED_PENDING"),
-        (Fate.DESTROYED, "SHRED_COMPLETE"),
+        (HolderStatus.HOLDS, "SHRED_PENDING"),
+        (HolderStatus.RENEWED, "SHRED_COMPLETE"),
+        (HolderStatus.OUTSTANDING, "SHRED_PENDING"),
+        (HolderStatus.DESTROYED, "SHRED_COMPLETE"),
     ],
 )
 def test_shredding_is_complete_when_nobody_can_have_the_domain_key(
-    service: SimulatedService, key_id: KeyId, fate: Fate, status: str
+    service: SimulatedService, key_id: KeyId, fate: HolderStatus, status: str
 ) -> None:
     """It is pending while the domain key is active or retired. Afterwards it depends on who held it."""
     assert described(service, key_id).shredding_status == "NONE"
@@ -174,7 +176,7 @@ def test_shredding_is_complete_when_nobody_can_have_the_domain_key(
     service.domain = dropped(service.domain, fate)
     after = described(service, key_id)
     assert after.shredding_status == status
-    assert after.marked_date == START / 1000
+    assert after.marked_date == START_TIME_MS / 1000
     assert after.domain_version == 4
     (material,) = after.materials
     assert (material.domain_key_id, material.domain_key_status) == (entry.id.hex(), "DROPPED")
@@ -199,23 +201,31 @@ def test_shredding_waits_for_earlier_domain_keys(service: SimulatedService, key_
     domain = service.domain
     (entry,) = domain.domain_keys
     (holder,) = domain.holders
-    later = DomainKeyEntry(bytes(15) + b"l", bytes(32), entry.since + 1)
-    other = replace(holder, sealing=bytes(32), since=entry.since, until=entry.since + 1, fate=Fate.OUTSTANDING)
+    later = DomainKeyEntry(bytes(15) + b"l", bytes(32), entry.added_version + 1)
+    other = replace(
+        holder,
+        sealing=bytes(32),
+        since=entry.added_version,
+        until=entry.added_version + 1,
+        fate=HolderStatus.OUTSTANDING,
+    )
     record = service.records[key_id]
     moved = record.tokens[1][:2] + later.id + record.tokens[1][18:]
     (version,) = service.key_metadata(key_id).versions
     metadata = replace(service.key_metadata(key_id), versions=(replace(version, token=sha256(moved)),))
-    service.records[key_id] = KeyRecord(service.vault.seal_head(encode(metadata)).head, {1: moved}, record.attachments)
-    gone = DroppedKey(later.id, later.since, 9)
-    renewed = replace(holder, fate=Fate.RENEWED, until=9)
+    service.records[key_id] = KeyRecord(
+        service.vault.seal_head(encode_metadata(metadata)).head, {1: moved}, record.attachments
+    )
+    gone = DroppedKey(later.id, later.added_version, 9)
+    renewed = replace(holder, fate=HolderStatus.RENEWED, until=9)
     service.domain = replace(domain, version=9, dropped=(gone,), holders=(other, renewed))
     first = described(service, key_id)
     assert (first.shredding_status, first.awaited_domain_keys) == ("SHRED_PENDING", [entry.id.hex()])
     assert first.materials[0].domain_key_status == "DROPPED"
-    both = (gone, DroppedKey(entry.id, entry.since, 10))
+    both = (gone, DroppedKey(entry.id, entry.added_version, 10))
     service.domain = replace(domain, version=10, domain_keys=(), dropped=both, holders=(other, renewed))
     assert described(service, key_id).shredding_status == "SHRED_PENDING"
-    service.domain = replace(service.domain, holders=(replace(other, fate=Fate.DESTROYED), renewed))
+    service.domain = replace(service.domain, holders=(replace(other, fate=HolderStatus.DESTROYED), renewed))
     assert described(service, key_id).shredding_status == "SHRED_COMPLETE"
 
 
@@ -244,10 +254,15 @@ def test_material_cannot_be_older_than_its_domain_key(service: SimulatedService,
     """Modules encrypt only under the newest domain key, so such a record is forged."""
     shred(service, key_id)
     (entry,) = service.domain.domain_keys
-    earlier, (version,) = DomainKeyEntry(bytes(16), bytes(32), entry.since - 1), service.key_metadata(key_id).versions
+    earlier, (version,) = (
+        DomainKeyEntry(bytes(16), bytes(32), entry.added_version - 1),
+        service.key_metadata(key_id).versions,
+    )
     resting = {version.number: DomainKeyId(earlier.id)}
     with pytest.raises(RecordError, match="older domain key"):
-        shredding_progress(service.key_metadata(key_id), resting, replace(service.domain, domain_keys=(earlier, entry)))
+        compute_shredding_progress(
+            service.key_metadata(key_id), resting, replace(service.domain, domain_keys=(earlier, entry))
+        )
 
 
 def put_rule(service: SimulatedService, key_id: KeyId, **members: Any) -> Any:
@@ -257,10 +272,10 @@ def put_rule(service: SimulatedService, key_id: KeyId, **members: Any) -> Any:
 
 def test_a_rule_shreds_a_key_by_age(service: SimulatedService, key_id: KeyId) -> None:
     """Counted from the key's creation, even if the rule is newer."""
-    service.clock += 80 * DAY
+    service.clock += 80 * DAY_MS
     answer = put_rule(service, key_id, age_in_days=90)
-    assert answer.due_date == (START + 90 * DAY) / 1000
-    service.clock = START + 90 * DAY - 1
+    assert answer.due_date == (START_TIME_MS + 90 * DAY_MS) / 1000
+    service.clock = START_TIME_MS + 90 * DAY_MS - 1
     ciphertext = service.encrypt(key_id)
     service.decrypt(ciphertext, key_id=key_id)
     service.clock += 1
@@ -274,11 +289,11 @@ def test_a_rule_shreds_a_key_by_age(service: SimulatedService, key_id: KeyId) ->
 def test_a_rule_shreds_an_unused_key(service: SimulatedService, key_id: KeyId) -> None:
     """Each use restarts the period, even one that was not recorded because another was within the hour."""
     put_rule(service, key_id, unused_in_days=30)
-    service.clock += 29 * DAY
+    service.clock += 29 * DAY_MS
     service.encrypt(key_id)
-    service.clock += GRAIN - 1
+    service.clock += LAST_USED_RESOLUTION_MS - 1
     service.encrypt(key_id)
-    service.clock += 30 * DAY
+    service.clock += 30 * DAY_MS
     assert service.call("DescribeKey", key_id=key_id).key_metadata.enabled
     service.clock += 1
     with refused("NotFoundException"):
@@ -295,7 +310,7 @@ def test_a_primary_key_with_replicas_cannot_be_shredded(
     assert metadata.multi_region is not None
     metadata = replace(metadata, multi_region=replace(metadata.multi_region, replicas=(Region("us-west-2"),)))
     service.records[key_id] = KeyRecord(
-        service.vault.seal_head(encode(metadata)).head, record.tokens, record.attachments
+        service.vault.seal_head(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
     with refused("KMSInvalidStateException", f"{metadata.arn} has replica keys."):
         service.call(operation, key_id=key_id, **members)
@@ -306,7 +321,10 @@ def test_a_rule_can_be_described_replaced_and_deleted(service: SimulatedService,
     put_rule(service, key_id, age_in_days=400, unused_in_days=50)
     told = described(service, key_id)
     assert (told.shredding_status, told.rule.age_in_days, told.rule.unused_in_days) == ("NONE", 400, 50)
-    assert (told.rule.put_date, told.due_date) == (START / 1000, (START + 50 * DAY + GRAIN) / 1000)
+    assert (told.rule.put_date, told.due_date) == (
+        START_TIME_MS / 1000,
+        (START_TIME_MS + 50 * DAY_MS + LAST_USED_RESOLUTION_MS) / 1000,
+    )
     put_rule(service, key_id, unused_in_days=50)
     assert described(service, key_id).rule.age_in_days is None
     put_rule(service, key_id, age_in_days=500)
@@ -315,7 +333,7 @@ def test_a_rule_can_be_described_replaced_and_deleted(service: SimulatedService,
     assert service.authorizer.permissions[-1] == ("kms:CancelKeyDeletion", told.key_id)
     after = described(service, key_id)
     assert (after.rule, after.due_date) == (None, None)
-    service.clock += 600 * DAY
+    service.clock += 600 * DAY_MS
     service.encrypt(key_id)
 
 
@@ -331,7 +349,7 @@ def test_a_rule_needs_a_condition_and_a_week(
     service: SimulatedService, key_id: KeyId, members: dict[str, int], said: str
 ) -> None:
     """So there is time to notice a mistake."""
-    service.clock += 90 * DAY
+    service.clock += 90 * DAY_MS
     with refused("ValidationException", f"1 validation error detected: {said}"):
         put_rule(service, key_id, **members)
     assert service.key_metadata(key_id).rule is None
@@ -349,9 +367,9 @@ def test_an_earlier_deletion_takes_precedence_over_a_rule(service: SimulatedServ
     """If the deletion is cancelled, the rule is still in force."""
     put_rule(service, key_id, age_in_days=90)
     service.call("ScheduleKeyDeletion", key_id=key_id, pending_window_in_days=7)
-    assert described(service, key_id).due_date == (START + 7 * DAY) / 1000
+    assert described(service, key_id).due_date == (START_TIME_MS + 7 * DAY_MS) / 1000
     service.call("CancelKeyDeletion", key_id=key_id)
-    assert described(service, key_id).due_date == (START + 90 * DAY) / 1000
+    assert described(service, key_id).due_date == (START_TIME_MS + 90 * DAY_MS) / 1000
 
 
 def test_a_shredded_key_has_no_rule(service: SimulatedService, key_id: KeyId) -> None:

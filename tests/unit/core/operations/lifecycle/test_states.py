@@ -3,7 +3,7 @@
 import pytest
 
 from keystead.identifiers import KeyId
-from tests.simulators.operations import START, SimulatedService, refused
+from tests.simulators.operations import START_TIME_MS, SimulatedService, refused
 
 DAY = 86_400
 
@@ -49,7 +49,7 @@ def test_enabling_an_enabled_key_succeeds_and_records_the_proof(service: Simulat
 def test_deletion_has_a_waiting_period(service: SimulatedService, key_id: KeyId, asked: int | None, days: int) -> None:
     """The response has the date. The key cannot be used from now on."""
     answer = service.call("ScheduleKeyDeletion", key_id=key_id, pending_window_in_days=asked)
-    due = START / 1000 + days * DAY
+    due = START_TIME_MS / 1000 + days * DAY
     told = service.call("DescribeKey", key_id=key_id).key_metadata
     assert (answer.key_id, answer.deletion_date) == (told.arn, due)
     assert (answer.key_state, answer.pending_window_in_days) == ("PendingDeletion", days)

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicNumbers
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_der_public_key
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DroppedKey, Fate
+from keystead.core.domain.state import DroppedKey, HolderStatus
 from keystead.core.protocols.aws_json.extension import (
     DESCRIBE_SUSPENSION,
     PUT_SHREDDING_RULE,
@@ -21,7 +21,7 @@ from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
 from keystead.primitives.private_keys import PrivateKey
 from tests.simulators.fixed_rsa_keys import private_key, public_key
-from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START, SimulatedService, refused
+from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
 
 NO_PRIVATE_KEY = "not a private key of this spec as PKCS #8"
 
@@ -58,7 +58,11 @@ def test_the_private_key_reinstates_a_suspended_key(service: SimulatedService) -
     ciphertexts.append(service.encrypt(key_id))
     answer = suspend(service, key_id)
     arn = f"arn:aws:kms:{REGION}:{ACCOUNT}:key/{key_id}"
-    assert (answer.key_id, answer.suspension_status, answer.suspended_date) == (arn, "SUSPEND_PENDING", START / 1000)
+    assert (answer.key_id, answer.suspension_status, answer.suspended_date) == (
+        arn,
+        "SUSPEND_PENDING",
+        START_TIME_MS / 1000,
+    )
     for ciphertext in ciphertexts:
         with refused("DisabledException", f"{arn} is disabled."):
             service.decrypt(ciphertext)
@@ -241,10 +245,10 @@ def test_a_suspended_key_can_be_deleted_and_shredded(service: SimulatedService, 
 
 
 @pytest.mark.parametrize(
-    ("fate", "status"), [(Fate.RENEWED, "SUSPEND_COMPLETE"), (Fate.OUTSTANDING, "SUSPEND_PENDING")]
+    ("fate", "status"), [(HolderStatus.RENEWED, "SUSPEND_COMPLETE"), (HolderStatus.OUTSTANDING, "SUSPEND_PENDING")]
 )
 def test_describe_suspension_reports_usable_copies(
-    service: SimulatedService, key_id: KeyId, fate: Fate, status: str
+    service: SimulatedService, key_id: KeyId, fate: HolderStatus, status: str
 ) -> None:
     """Older copies may decrypt as long as their domain key exists."""
 
@@ -264,7 +268,7 @@ def test_describe_suspension_reports_usable_copies(
         service.domain,
         version=4,
         domain_keys=(),
-        dropped=(DroppedKey(entry.id, entry.since, 4),),
+        dropped=(DroppedKey(entry.id, entry.added_version, 4),),
         holders=(replace(holder, fate=fate, until=4),),
     )
     after = described()

@@ -49,7 +49,7 @@ def test_both_sides_derive_the_same_secret(service: SimulatedService, spec: str)
     public = load_der_public_key(told.public_key)
     assert isinstance(public, ec.EllipticCurvePublicKey)
     assert answer.shared_secret == peer.exchange(ec.ECDH(), public)
-    assert answer.present() == ("key_id", "shared_secret", "key_agreement_algorithm", "key_origin")
+    assert answer.list_present_members() == ("key_id", "shared_secret", "key_agreement_algorithm", "key_origin")
     assert (answer.key_id, answer.key_origin) == (service.key_metadata(key_id).arn, "AWS_KMS")
     assert told.key_agreement_algorithms == ["ECDH"]
     assert isinstance(answer.shared_secret, bytearray)
@@ -84,11 +84,16 @@ def test_an_encapsulated_secret_is_recovered(service: SimulatedService, spec: st
     """It has 32 bytes and is wiped after the response is encoded. The encapsulation has the size of FIPS 203."""
     key_id = encapsulating(service, spec)
     made = service.call("Encapsulate", key_id=key_id, **ML_KEM)
-    assert made.present() == ("key_id", "shared_secret", "shared_secret_ciphertext_blob", "encapsulation_algorithm")
+    assert made.list_present_members() == (
+        "key_id",
+        "shared_secret",
+        "shared_secret_ciphertext_blob",
+        "encapsulation_algorithm",
+    )
     assert (len(made.shared_secret), len(made.shared_secret_ciphertext_blob)) == (32, ENCAPSULATIONS[spec])
     members = {"key_id": key_id, "shared_secret_ciphertext_blob": made.shared_secret_ciphertext_blob, **ML_KEM}
     opened = service.call("Decapsulate", **members)
-    assert opened.present() == ("key_id", "shared_secret", "encapsulation_algorithm")
+    assert opened.list_present_members() == ("key_id", "shared_secret", "encapsulation_algorithm")
     assert opened.shared_secret == made.shared_secret
     assert isinstance(opened.shared_secret, bytearray)
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.protocols.aws_json.decoding import decode
+from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.extension import (
     DECRYPT_BATCH,
     ENCRYPT_BATCH,
@@ -184,7 +184,7 @@ def test_secrets_are_wiped_if_the_batch_breaks_off(service: SimulatedService, mo
         made.append(bytearray(b"x" * size))
         return made[0]
 
-    monkeypatch.setattr(service.vault, "generate", break_off)
+    monkeypatch.setattr(service.vault, "generate_random", break_off)
     with pytest.raises(RecordError):
         service.call(GENERATE_DATA_KEY_BATCH, key_id=key_id, items=[DataKeyToGenerate()] * 2, key_spec="AES_256")
     assert made == [bytearray(32)]
@@ -205,4 +205,4 @@ def test_secrets_are_wiped_if_the_batch_breaks_off(service: SimulatedService, mo
 def test_invalid_batches_are_refused_whole(items: str, code: str) -> None:
     """Before anything is encrypted."""
     with refused(code):
-        decode(ENCRYPT_BATCH, f'{{"KeyId":"alias/a","Items":{items}}}'.encode())
+        decode_request(ENCRYPT_BATCH, f'{{"KeyId":"alias/a","Items":{items}}}'.encode())

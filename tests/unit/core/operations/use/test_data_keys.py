@@ -30,11 +30,11 @@ def test_a_data_key_has_plaintext_and_ciphertext(service: SimulatedService, memb
     """Both contain the same new key of the requested size."""
     key_id = service.create()
     answer = service.call("GenerateDataKey", key_id=key_id, encryption_context={"a": "1"}, **members)
-    assert answer.present() == ("ciphertext_blob", "plaintext", "key_id", "key_material_id")
+    assert answer.list_present_members() == ("ciphertext_blob", "plaintext", "key_id", "key_material_id")
     assert len(answer.plaintext) == size
     assert (answer.key_id, answer.key_material_id) == (
         service.key_metadata(key_id).arn,
-        service.key_metadata(key_id).newest.material_id.hex(),
+        service.key_metadata(key_id).newest_version.material_id.hex(),
     )
     assert service.result is not None
     assert service.result.secrets == (answer.plaintext,)
@@ -54,7 +54,7 @@ def test_data_keys_are_not_stored(service: SimulatedService) -> None:
 def test_the_plaintext_can_be_omitted(service: SimulatedService, members: dict[str, Any], size: int) -> None:
     """The response then has only the ciphertext."""
     answer = service.call("GenerateDataKeyWithoutPlaintext", key_id=service.create(), **members)
-    assert answer.present() == ("ciphertext_blob", "key_id", "key_material_id")
+    assert answer.list_present_members() == ("ciphertext_blob", "key_id", "key_material_id")
     assert len(service.decrypt(answer.ciphertext_blob)) == size
 
 
@@ -86,7 +86,7 @@ def test_a_dry_run_returns_no_data_key(service: SimulatedService, operation: str
 def test_random_bytes_have_the_requested_size(service: SimulatedService, size: int) -> None:
     """They are wiped after the response is encoded."""
     answer = service.call("GenerateRandom", number_of_bytes=size)
-    assert answer.present() == ("plaintext",)
+    assert answer.list_present_members() == ("plaintext",)
     assert len(answer.plaintext) == size
     assert service.result is not None
     assert service.result.secrets == (answer.plaintext,)
@@ -106,13 +106,13 @@ def test_a_data_key_that_cannot_be_encrypted_is_wiped(
 ) -> None:
     """Such as with a record without the newest key token."""
     made: list[bytearray] = []
-    generate = service.vault.generate
+    generate = service.vault.generate_random
 
     def remembering(size: int) -> bytearray:
         made.append(generate(size))
         return made[-1]
 
-    monkeypatch.setattr(service.vault, "generate", remembering)
+    monkeypatch.setattr(service.vault, "generate_random", remembering)
     key_id = service.create()
     record = service.records[key_id]
     service.records[key_id] = KeyRecord(record.head, {}, record.attachments)
@@ -125,7 +125,7 @@ def test_a_data_key_without_plaintext_is_wiped(service: SimulatedService, monkey
     """After it is encrypted."""
     made = bytearray(b"\x01" * 32)
     key_id = service.create()
-    monkeypatch.setattr(service.vault, "generate", lambda _: made)
+    monkeypatch.setattr(service.vault, "generate_random", lambda _: made)
     ciphertext = service.call("GenerateDataKeyWithoutPlaintext", key_id=key_id, key_spec="AES_256").ciphertext_blob
     assert made == bytearray(32)
     assert service.decrypt(ciphertext) == b"\x01" * 32

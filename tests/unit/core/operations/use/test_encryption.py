@@ -6,9 +6,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from keystead.core.keys.metadata import encode
+from keystead.core.keys.metadata import encode_metadata
 from keystead.core.keys.record import KeyRecord, OpenedKey
-from keystead.core.operations.preconditions import MAX_ENCRYPTION_CONTEXT, is_too_long
+from keystead.core.operations.preconditions import MAX_ENCRYPTION_CONTEXT_BYTES, is_encryption_context_too_long
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, refused
 
@@ -28,13 +28,13 @@ def test_decryption_does_not_need_the_key_id(service: SimulatedService) -> None:
     """The ciphertext names the key and its version, and the response reports both."""
     key_id = service.create()
     answer = service.call("Encrypt", key_id=key_id, plaintext=b"attack at dawn")
-    assert answer.present() == ("ciphertext_blob", "key_id", "encryption_algorithm")
+    assert answer.list_present_members() == ("ciphertext_blob", "key_id", "encryption_algorithm")
     assert (answer.key_id, answer.encryption_algorithm) == (service.key_metadata(key_id).arn, "SYMMETRIC_DEFAULT")
     opened = service.call("Decrypt", ciphertext_blob=answer.ciphertext_blob)
-    assert opened.present() == ("key_id", "plaintext", "encryption_algorithm", "key_material_id")
+    assert opened.list_present_members() == ("key_id", "plaintext", "encryption_algorithm", "key_material_id")
     assert opened.plaintext == b"attack at dawn"
     assert opened.key_id == service.key_metadata(key_id).arn
-    assert opened.key_material_id == service.key_metadata(key_id).newest.material_id.hex()
+    assert opened.key_material_id == service.key_metadata(key_id).newest_version.material_id.hex()
 
 
 @pytest.mark.parametrize(
@@ -149,7 +149,7 @@ def test_keys_of_other_usages_do_not_encrypt(service: SimulatedService) -> None:
     record = service.records[key_id]
     metadata = msgspec.structs.replace(service.key_metadata(key_id), usage="SIGN_VERIFY")
     service.records[key_id] = KeyRecord(
-        service.vault.seal_head(encode(metadata)).head, record.tokens, record.attachments
+        service.vault.seal_head(encode_metadata(metadata)).head, record.tokens, record.attachments
     )
     requests: dict[str, dict[str, Any]] = {
         "Encrypt": {"key_id": key_id, "plaintext": b"x"},
@@ -182,7 +182,7 @@ def test_the_number_of_encryption_context_pairs_is_checked_first() -> None:
             """Fail, because nothing may read the pairs."""
             raise AssertionError
 
-    assert is_too_long(Names.fromkeys(map(str, range(MAX_ENCRYPTION_CONTEXT + 1)), ""))
+    assert is_encryption_context_too_long(Names.fromkeys(map(str, range(MAX_ENCRYPTION_CONTEXT_BYTES + 1)), ""))
 
 
 def test_reencrypt_changes_key_and_encryption_context(service: SimulatedService) -> None:
@@ -202,8 +202,8 @@ def test_reencrypt_changes_key_and_encryption_context(service: SimulatedService)
         service.key_metadata(destination).arn,
     )
     assert answer.source_encryption_algorithm == answer.destination_encryption_algorithm == "SYMMETRIC_DEFAULT"
-    assert answer.source_key_material_id == service.key_metadata(source).newest.material_id.hex()
-    assert answer.destination_key_material_id == service.key_metadata(destination).newest.material_id.hex()
+    assert answer.source_key_material_id == service.key_metadata(source).newest_version.material_id.hex()
+    assert answer.destination_key_material_id == service.key_metadata(destination).newest_version.material_id.hex()
     assert (
         service.decrypt(answer.ciphertext_blob, key_id=destination, encryption_context={"b": "2"}) == b"attack at dawn"
     )
@@ -305,8 +305,8 @@ def test_plaintexts_are_in_wipeable_buffers(service: SimulatedService) -> None:
     (secret,) = service.result.secrets
     assert isinstance(secret, bytearray)
     assert secret == b"attack at dawn"
-    assert service.result.answer is not None
-    assert "attack" not in repr(service.result.answer)
+    assert service.result.response is not None
+    assert "attack" not in repr(service.result.response)
 
 
 def test_unreturned_plaintexts_are_wiped(service: SimulatedService, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ from keystead.core.keys.record import Change
 from keystead.core.protocols.aws_json import shapes
 from keystead.core.protocols.aws_json.extension import REKEY, REKEY_BATCH, ItemToReKey
 from keystead.identifiers import KeyId, key_arn
-from tests.simulators.key_stores import HSM, XKS, simulated_key_stores
+from tests.simulators.key_stores import HSM_STORE_PARAMETERS, XKS_STORE_PARAMETERS, simulated_key_stores
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, SimulatedService, refused
 from tests.unit.core.operations.importers import Importer
 
@@ -169,13 +169,13 @@ def test_data_in_the_hsms_moves_to_a_key_in_the_hsms(service: SimulatedService) 
         rekey(service, old, service.create(policy=POLICY))
 
 
-@pytest.mark.parametrize("store", [HSM, XKS])
+@pytest.mark.parametrize("store", [HSM_STORE_PARAMETERS, XKS_STORE_PARAMETERS])
 def test_data_leaves_a_custom_key_store_with_the_old_keys_permission(
     store: dict[str, Any], service: SimulatedService
 ) -> None:
     """Both when the new key is made, which is an ordinary one, and afterwards."""
     with simulated_key_stores(service) as stores:
-        members = {"origin": "EXTERNAL_KEY_STORE", "xks_key_id": "payments"} if store is XKS else {}
+        members = {"origin": "EXTERNAL_KEY_STORE", "xks_key_id": "payments"} if store is XKS_STORE_PARAMETERS else {}
         place = {"origin": "AWS_CLOUDHSM", "custom_key_store_id": stores.create(**store)}
         old = service.create(policy=POLICY, **place | members)
         service.authorizer.denied = {AWAY}
@@ -198,7 +198,7 @@ def test_a_key_may_be_its_own_successor(service: SimulatedService, old: KeyId) -
     service.authorizer.denied = {AWAY}
     done = service.call(REKEY, ciphertext_blob=sealed, old_key_id=old, new_key_id=old)
     assert service.call("Decrypt", ciphertext_blob=done.ciphertext_blob).key_material_id == (
-        service.key_metadata(old).newest.material_id.hex()
+        service.key_metadata(old).newest_version.material_id.hex()
     )
 
 

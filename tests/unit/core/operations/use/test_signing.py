@@ -11,14 +11,14 @@ from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from cryptography.hazmat.primitives.serialization import load_der_public_key
 
 from keystead.core.keys.record import KeyRecord
-from keystead.core.keys.specs import ALGORITHMS, SIGN
+from keystead.core.keys.specs import ALGORITHMS, SIGN_VERIFY
 from keystead.errors import RecordError
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
 from tests.simulators.operations import SimulatedService, refused
 
 MESSAGE = b"pay 100 to Alice"
-PAIRS = [(spec, algorithm) for spec, row in ALGORITHMS.items() for algorithm in row.get(SIGN, ())]
+PAIRS = [(spec, algorithm) for spec, row in ALGORITHMS.items() for algorithm in row.get(SIGN_VERIFY, ())]
 DIGESTING = [(spec, algorithm) for spec, algorithm in PAIRS if algorithm.startswith(("RSASSA", "ECDSA"))]
 HASHES = {"256": hashes.SHA256(), "384": hashes.SHA384(), "512": hashes.SHA512()}
 
@@ -30,9 +30,9 @@ class Signers(SimulatedService):
         """Return the key with this spec."""
         for key_id in self.records:
             metadata = self.key_metadata(key_id)
-            if (metadata.spec, metadata.usage) == (spec, SIGN):
+            if (metadata.spec, metadata.usage) == (spec, SIGN_VERIFY):
                 return key_id
-        return self.create(key_spec=spec, key_usage=SIGN)
+        return self.create(key_spec=spec, key_usage=SIGN_VERIFY)
 
     def sign(self, spec: str, algorithm: str, message: bytes = MESSAGE, **members: Any) -> bytes:
         """Sign."""
@@ -73,7 +73,7 @@ def test_signatures_verify_with_the_public_key(signers: Signers, spec: str, algo
     answer = signers.call(
         "Verify", key_id=signers.key(spec), message=MESSAGE, signature=signature, signing_algorithm=algorithm
     )
-    assert answer.present() == ("key_id", "signature_valid", "signing_algorithm")
+    assert answer.list_present_members() == ("key_id", "signature_valid", "signing_algorithm")
     assert (answer.key_id, answer.signature_valid) == (signers.key_metadata(signers.key(spec)).arn, True)
 
 
@@ -182,9 +182,9 @@ def test_get_public_key_needs_no_private_key(signers: Signers, spec: str) -> Non
     key_id = signers.key(spec)
     answer = signers.call("GetPublicKey", key_id=key_id)
     metadata = signers.key_metadata(key_id)
-    assert sha256(answer.public_key) == metadata.newest.material_id
-    assert (answer.key_id, answer.key_spec, answer.key_usage) == (metadata.arn, spec, SIGN)
-    assert tuple(answer.signing_algorithms) == ALGORITHMS[spec][SIGN]
+    assert sha256(answer.public_key) == metadata.newest_version.material_id
+    assert (answer.key_id, answer.key_spec, answer.key_usage) == (metadata.arn, spec, SIGN_VERIFY)
+    assert tuple(answer.signing_algorithms) == ALGORITHMS[spec][SIGN_VERIFY]
     assert answer.customer_master_key_spec == (None if "25519" in spec or "ML" in spec else spec)
     assert answer.encryption_algorithms is answer.key_agreement_algorithms is None
     told = signers.call("DescribeKey", key_id=key_id).key_metadata

@@ -5,8 +5,8 @@ from base64 import b64encode
 
 import pytest
 
-from keystead.core.protocols.aws_json.constraints import LEAST_BODY_LIMIT, body_limit
-from keystead.core.protocols.aws_json.decoding import decode
+from keystead.core.protocols.aws_json.constraints import MIN_BODY_LIMIT_BYTES, get_body_limit
+from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.shapes import OPERATIONS
 
 
@@ -38,11 +38,11 @@ LONGEST = {
 def test_the_longest_request_passes(operation: str) -> None:
     """With every member at its maximum length."""
     body = json.dumps(LONGEST[operation]).encode()
-    assert len(body) <= body_limit(operation)
-    assert isinstance(decode(operation, body), OPERATIONS[operation].input)
+    assert len(body) <= get_body_limit(operation)
+    assert isinstance(decode_request(operation, body), OPERATIONS[operation].input)
 
 
 @pytest.mark.parametrize("operation", sorted(OPERATIONS))
 def test_every_limit_is_below_a_mebibyte(operation: str) -> None:
     """For all operations."""
-    assert LEAST_BODY_LIMIT <= body_limit(operation) < 2**20
+    assert MIN_BODY_LIMIT_BYTES <= get_body_limit(operation) < 2**20

@@ -9,8 +9,8 @@ from contextlib import suppress
 import pytest
 
 from keystead.core.protocols.aws_json import shapes
-from keystead.core.protocols.aws_json.constraints import body_limit
-from keystead.core.protocols.aws_json.decoding import decode
+from keystead.core.protocols.aws_json.constraints import get_body_limit
+from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.errors import ServiceError
 
 ENCRYPT = shapes.EncryptRequest(key_id="k", plaintext=b"a")
@@ -186,19 +186,19 @@ INVALID = {
 def refusal(operation: str, body: bytes) -> ServiceError:
     """Return the error for an invalid body."""
     with pytest.raises(ServiceError) as refused:
-        decode(operation, body)
+        decode_request(operation, body)
     return refused.value
 
 
 @pytest.mark.parametrize("body", ACCEPTED.values(), ids=ACCEPTED.keys())
 def test_accepted(body: bytes) -> None:
     """All of these bodies encode the same request."""
-    assert decode("Encrypt", body) == ENCRYPT
+    assert decode_request("Encrypt", body) == ENCRYPT
 
 
 def test_an_empty_object_is_the_empty_request() -> None:
     """For operations without required members."""
-    assert decode("ListKeys", b"{}") == shapes.ListKeysRequest()
+    assert decode_request("ListKeys", b"{}") == shapes.ListKeysRequest()
 
 
 @pytest.mark.parametrize("body", UNREADABLE.values(), ids=UNREADABLE.keys())
@@ -235,7 +235,7 @@ def test_only_letters_without_stray_bits_stand_before_padding(pads: int) -> None
     read = []
     for replication_message in replication_messages:
         with suppress(ServiceError):
-            decode(
+            decode_request(
                 "Encrypt", f'{{"KeyId":"k","Plaintext":"{"Y" * (3 - pads)}{replication_message}{"=" * pads}"}}'.encode()
             )
             read.append(replication_message)
@@ -259,7 +259,7 @@ def test_stray_bits_are_found_despite_much_padding() -> None:
 def test_text_that_looks_like_base64_is_accepted() -> None:
     """Only blobs must be canonical."""
     members = {"KeyId": "k=", "Plaintext": "YQ==", "EncryptionContext": {"a=": "R==", "b": "==="}}
-    request = decode("Encrypt", json.dumps(members).encode())
+    request = decode_request("Encrypt", json.dumps(members).encode())
     assert request == shapes.EncryptRequest(key_id="k=", plaintext=b"a", encryption_context={"a=": "R==", "b": "==="})
 
 
@@ -358,8 +358,8 @@ def test_unknown_operation() -> None:
 def test_a_body_over_the_limit_is_refused() -> None:
     """By a single octet."""
     body = b'{"KeyId":"k","Plaintext":"YQ=="}'
-    limit = body_limit("Encrypt")
-    assert decode("Encrypt", body.ljust(limit)) == ENCRYPT
+    limit = get_body_limit("Encrypt")
+    assert decode_request("Encrypt", body.ljust(limit)) == ENCRYPT
     refused = refusal("Encrypt", body.ljust(limit + 1))
     assert refused.code == "RequestEntityTooLargeException"
     assert refused.message == f"The request body exceeds {limit} bytes."

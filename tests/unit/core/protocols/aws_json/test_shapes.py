@@ -10,7 +10,7 @@ import pytest
 from botocore import xform_name
 
 from keystead.core.protocols.aws_json import shapes
-from keystead.core.protocols.aws_json.constraints import kind_of
+from keystead.core.protocols.aws_json.constraints import get_member_type
 from tests.properties.kms_model import OPERATIONS, PATTERNS, SERVICE
 
 GENERATOR = Path(__file__).parents[5] / "tools/generate_shapes.py"
@@ -69,10 +69,10 @@ def test_every_pattern_of_the_model_has_examples() -> None:
 @pytest.mark.parametrize("name", sorted(PATTERNS))
 def test_patterns_match_whole_strings_as_in_java(name: str) -> None:
     """Bad examples include line ends and non-ASCII letters."""
-    kind = kind_of(msgspec.inspect.type_info(getattr(shapes, name)))
+    kind = get_member_type(msgspec.inspect.type_info(getattr(shapes, name)))
     assert isinstance(kind.type, msgspec.inspect.StrType)
     assert kind.type.pattern is not None
-    assert kind.notes["pattern"] == SERVICE.shape_for(name).metadata["pattern"]
+    assert kind.annotations["pattern"] == SERVICE.shape_for(name).metadata["pattern"]
     good, bad = PATTERNS[name]
     assert [text for text in good if not re.search(kind.type.pattern, text)] == []
     assert [text for text in bad if re.search(kind.type.pattern, text)] == []

@@ -3,17 +3,17 @@
 from collections.abc import Callable
 
 from keystead.core.protocols.module_session.connection import ModuleEnd
-from keystead.core.protocols.module_session.handshake import Session, SessionOffer, offer
+from keystead.core.protocols.module_session.handshake import Session, SessionOffer, create_hello
 from keystead.core.protocols.module_session.messages import (
-    GREETING_CALL,
+    UNSOLICITED_CALL_NUMBER,
     Attach,
-    Attached,
+    AttachResponse,
     Call,
     Negotiate,
     decode_call,
     encode_reply,
 )
-from keystead.core.protocols.module_session.operator_connection import Answered, OperatorEnd, Responded
+from keystead.core.protocols.module_session.operator_connection import FrameResponseEvent, OperatorEnd, ReplyEvent
 from keystead.identifiers import ModuleId
 from keystead.primitives.hpke import RecipientKey
 from tests.simulators.session_modules import SessionDomain, SessionModule
@@ -39,7 +39,7 @@ class Peers:
     def offer(self, wire: "Wire") -> SessionOffer:
         """Return a hello for the greeting on this connection."""
         identity = self.domain.identity
-        return offer(
+        return create_hello(
             identity.key,
             identity.operator,
             self.domain.domain,
@@ -53,7 +53,7 @@ class Peers:
         """Return a session that was negotiated on this connection."""
         offered = self.offer(wire)
         answer = wire.module.negotiate(Negotiate(offered.hello), wire.far.greeting)
-        return offered.accepted(answer.accept, self.members, self.clock.time)
+        return offered.verify_accept(answer.accept, self.members, self.clock.time)
 
     def attached(self, module: SessionModule | None = None, session: Session | None = None) -> "Wire":
         """Return a connection with an attached session."""
@@ -73,8 +73,8 @@ class Wire:
         self.module = module
         self.far = ModuleEnd(module.greeting())
         self.near = OperatorEnd()
-        self.bend: Callable[[bytes], bytes] = lambda message: message
-        self.near.receive(encode_reply(GREETING_CALL, self.far.greeting))
+        self.tamper: Callable[[bytes], bytes] = lambda message: message
+        self.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, self.far.greeting))
 
     def attach(self, session: Session, client_nonce: bytes) -> None:
         """Attach the session at both ends."""
@@ -83,9 +83,9 @@ class Wire:
         assert isinstance(call.request, Attach)
         answer = self.answer_attach(call)
         heard = self.near.receive(encode_reply(call.number, answer))
-        assert heard == Answered(answer)
+        assert heard == ReplyEvent(answer)
 
-    def answer_attach(self, call: Call) -> Attached:
+    def answer_attach(self, call: Call) -> AttachResponse:
         """Respond to Attach as the module does."""
         assert isinstance(call.request, Attach)
         owner, key = self.module.opened(call.request.operator_key_token)
@@ -98,10 +98,10 @@ class Wire:
     def deliver(self, frame: bytes) -> bytes:
         """Let the module decrypt a frame."""
         now = self.module.domain.clock.now()
-        return bytes(self.far.open(self.bend(frame), self.module.operators, now)[1])
+        return bytes(self.far.open(self.tamper(frame), self.module.operators, now)[1])
 
     def respond(self, content: bytes) -> bytes:
         """Return the response as the operator decrypts it."""
-        heard = self.near.receive(self.bend(self.far.seal(content)))
-        assert isinstance(heard, Responded)
+        heard = self.near.receive(self.tamper(self.far.seal(content)))
+        assert isinstance(heard, FrameResponseEvent)
         return bytes(heard.content)

@@ -13,23 +13,23 @@ from hypothesis import strategies as st
 from keystead.core.protocols.module_session import connection, operator_connection
 from keystead.core.protocols.module_session.connection import ModuleEnd
 from keystead.core.protocols.module_session.frame import (
-    FRAMES_PER_CONNECTION,
     HEADER_SIZE,
+    MAX_FRAMES_PER_CONNECTION,
     Direction,
     FrameSender,
     Route,
-    module_end,
+    create_module_end,
 )
 from keystead.core.protocols.module_session.messages import (
-    GREETING_CALL,
+    UNSOLICITED_CALL_NUMBER,
     Attach,
-    Attached,
+    AttachResponse,
+    ErrorResponse,
     Identify,
-    Refused,
     decode_call,
     encode_reply,
 )
-from keystead.core.protocols.module_session.operator_connection import FrameRefused, OperatorEnd
+from keystead.core.protocols.module_session.operator_connection import FrameRejectionEvent, OperatorEnd
 from keystead.errors import (
     AlreadyAttached,
     ForgedFrame,
@@ -68,7 +68,7 @@ def test_frames_carry_content_in_both_directions() -> None:
     for module in peers.modules:
         wire = peers.attached(module, session)
         seen: list[bytes] = []
-        wire.bend = keeping(seen)
+        wire.tamper = keeping(seen)
         for number in range(3):
             assert wire.request(b"request %d" % number) == b"request %d" % number
             assert wire.respond(b"response %d" % number) == b"response %d" % number
@@ -83,9 +83,9 @@ def test_a_module_needs_only_the_operator_s_messages() -> None:
     attach = decode_call(wire.near.attach(session, bytes(16)))
     assert isinstance(attach.request, Attach)
     owner, key = peers.modules[1].opened(attach.request.operator_key_token)
-    wire.near.receive(encode_reply(attach.number, Attached(owner.expires)))
+    wire.near.receive(encode_reply(attach.number, AttachResponse(owner.expires)))
     frame = wire.near.seal(b"request")
-    far = module_end(key, Route.of(wire.far.greeting, attach.request.client_nonce))
+    far = create_module_end(key, Route.from_greeting(wire.far.greeting, attach.request.client_nonce))
     assert far.receiver.open(frame) == b"request"
 
 
@@ -156,9 +156,9 @@ def _under_another_session(wire: Wire) -> None:
     other = peers.negotiate(wire)
     greeting = wire.far.greeting
     near = OperatorEnd()
-    near.receive(encode_reply(GREETING_CALL, greeting))
+    near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, greeting))
     call = decode_call(near.attach(other, wire.client_nonce))
-    near.receive(encode_reply(call.number, Attached(other.expires)))
+    near.receive(encode_reply(call.number, AttachResponse(other.expires)))
     wire.deliver(near.seal(b"same place, other key"))
 
 
@@ -215,7 +215,7 @@ def test_each_invalid_frame_has_its_own_error(break_it: Callable[[Wire], None], 
     with pytest.raises(error) as refusal:
         break_it(wire)
     assert type(refusal.value) is error
-    assert wire.far.state is connection.State.CLOSED
+    assert wire.far.state is connection.ConnectionState.CLOSED
     with pytest.raises(NotAttached):
         wire.request(b"after all")
 
@@ -248,7 +248,7 @@ def test_a_refused_frame_does_not_change_the_receiver() -> None:
     forged = true[:-1] + bytes((true[-1] ^ 1,))
     with pytest.raises(ForgedFrame):
         wire.near.receive(forged)
-    assert wire.near.receive(true) == operator_connection.Responded(bytearray(b"true"))
+    assert wire.near.receive(true) == operator_connection.FrameResponseEvent(bytearray(b"true"))
 
 
 def test_a_session_of_another_operator_is_refused() -> None:
@@ -271,7 +271,7 @@ def test_an_expired_token_is_refused() -> None:
     peers.clock.time = session.expires
     with pytest.raises(SessionExpired):
         wire.attach(session, bytes(16))
-    assert wire.far.state is connection.State.GREETED
+    assert wire.far.state is connection.ConnectionState.GREETED
 
 
 def test_a_forged_token_is_refused() -> None:
@@ -316,7 +316,7 @@ def test_no_nonce_repeats_under_a_key(replayed: str) -> None:
     first, second = peers.connect(), peers.connect()
     if replayed == "greeting":
         second.near = OperatorEnd()
-        second.near.receive(encode_reply(GREETING_CALL, first.far.greeting))
+        second.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, first.far.greeting))
         second.far = ModuleEnd(first.far.greeting)
         nonces = [bytes(16), bytes(range(16))]
     else:
@@ -340,9 +340,9 @@ def test_the_number_of_frames_is_limited() -> None:
     peers = Peers()
     wire = peers.attached()
     session = wire.session
-    route = Route.of(wire.far.greeting, wire.client_nonce)
-    cipher = route.cipher(session.key.view, Direction.REQUEST)
-    sender = FrameSender(cipher, route.header(Direction.REQUEST), FRAMES_PER_CONNECTION - 1)
+    route = Route.from_greeting(wire.far.greeting, wire.client_nonce)
+    cipher = route.derive_cipher(session.key.view, Direction.REQUEST)
+    sender = FrameSender(cipher, route.build_header(Direction.REQUEST), MAX_FRAMES_PER_CONNECTION - 1)
     sender.seal(b"last")
     with pytest.raises(SessionExpired):
         sender.seal(b"too many")
@@ -362,7 +362,7 @@ def test_a_flipped_bit_never_opens(data: st.DataObject) -> None:
         bit = data.draw(st.integers(0, len(frame) * 8 - 1))
         return frame[: bit // 8] + bytes((frame[bit // 8] ^ 1 << bit % 8,)) + frame[bit // 8 + 1 :]
 
-    wire.bend = flip
+    wire.tamper = flip
     with pytest.raises(Refusal):
         (wire.request if towards_module else wire.respond)(b"content")
 
@@ -380,14 +380,14 @@ def test_garbage_is_refused(garbage: bytes, framed: bool) -> None:  # noqa: FBT0
 def test_answers_come_in_the_order_of_calls() -> None:
     """An answer with another number, or without a call, violates the protocol."""
     wire = Peers().connect()
-    first = decode_call(wire.near.call(Identify()))
-    second = decode_call(wire.near.call(Identify()))
+    first = decode_call(wire.near.encode_call(Identify()))
+    second = decode_call(wire.near.encode_call(Identify()))
     with pytest.raises(FormatError):
-        wire.near.receive(encode_reply(second.number, Refused(1, "")))
-    wire.near.receive(encode_reply(first.number, Refused(1, "")))
-    wire.near.receive(encode_reply(second.number, Refused(1, "")))
+        wire.near.receive(encode_reply(second.number, ErrorResponse(1, "")))
+    wire.near.receive(encode_reply(first.number, ErrorResponse(1, "")))
+    wire.near.receive(encode_reply(second.number, ErrorResponse(1, "")))
     with pytest.raises(FormatError):
-        wire.near.receive(encode_reply(second.number, Refused(1, "")))
+        wire.near.receive(encode_reply(second.number, ErrorResponse(1, "")))
 
 
 def _carries_no_frame(near: OperatorEnd) -> None:
@@ -403,7 +403,7 @@ def test_a_refused_attach_leaves_the_connection_greeted() -> None:
     session = peers.negotiate(wire)
     call = decode_call(wire.near.attach(session, bytes(16)))
     _carries_no_frame(wire.near)
-    wire.near.receive(encode_reply(call.number, Refused(SessionExpired.number, "")))
+    wire.near.receive(encode_reply(call.number, ErrorResponse(SessionExpired.number, "")))
     _carries_no_frame(wire.near)
     assert wire.near.state is operator_connection.OperatorState.GREETED
     wire.attach(session, bytes(16))
@@ -413,12 +413,12 @@ def test_unexpected_answers_violate_the_protocol() -> None:
     """Such as a second greeting."""
     wire = Peers().connect()
     with pytest.raises(FormatError):
-        wire.near.receive(encode_reply(GREETING_CALL, wire.far.greeting))
+        wire.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, wire.far.greeting))
     for near in (wire.near, OperatorEnd()):
         with pytest.raises(FormatError):
-            near.receive(encode_reply(GREETING_CALL, Attached(1)))
-    refused = Refused(ForgedFrame.number, "")
-    assert wire.near.receive(encode_reply(GREETING_CALL, refused)) == FrameRefused(refused)
+            near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, AttachResponse(1)))
+    refused = ErrorResponse(ForgedFrame.number, "")
+    assert wire.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, refused)) == FrameRejectionEvent(refused)
 
 
 def test_nothing_is_attached_before_the_greeting() -> None:
@@ -429,8 +429,8 @@ def test_nothing_is_attached_before_the_greeting() -> None:
 
 def test_every_state_can_end() -> None:
     """A connection can be lost in any state, and stays closed."""
-    for far in connection.State:
-        assert connection.TRANSITIONS[far, connection.Event.END] is connection.State.CLOSED
+    for far in connection.ConnectionState:
+        assert connection.TRANSITIONS[far, connection.ConnectionTransition.END] is connection.ConnectionState.CLOSED
     for near in operator_connection.OperatorState:
         assert (
             operator_connection.TRANSITIONS[near, operator_connection.OperatorEvent.END]
@@ -438,14 +438,17 @@ def test_every_state_can_end() -> None:
         )
     out_of_far = {after for (state, _), after in connection.TRANSITIONS.items() if state.value == "closed"}
     out_of_near = {after for (state, _), after in operator_connection.TRANSITIONS.items() if state.value == "closed"}
-    assert (out_of_far, out_of_near) == ({connection.State.CLOSED}, {operator_connection.OperatorState.CLOSED})
+    assert (out_of_far, out_of_near) == (
+        {connection.ConnectionState.CLOSED},
+        {operator_connection.OperatorState.CLOSED},
+    )
 
 
 def test_an_ended_connection_has_no_keys() -> None:
     """It neither encrypts nor decrypts."""
     wire = Peers().attached()
-    wire.near.end()
-    wire.far.end()
+    wire.near.close()
+    wire.far.close()
     for seal in (wire.near.seal, wire.far.seal):
         with pytest.raises(NotAttached):
             seal(b"after the end")

@@ -8,12 +8,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.core.protocols.module_session.handshake import (
-    FRESHNESS,
+    MAX_CLOCK_SKEW_MS,
     Session,
     SessionOffer,
     VerifiedHello,
-    admit,
-    offer,
+    create_hello,
+    verify_hello,
 )
 from keystead.core.protocols.module_session.messages import Greeting, Negotiate
 from keystead.errors import (
@@ -41,7 +41,7 @@ PEERS = Peers()
 
 def admitted(offered: SessionOffer, greeting: Greeting, now: int = NOW) -> VerifiedHello:
     """Let the module verify the hello."""
-    return admit(offered.hello, greeting, PEERS.modules[0].operators, now)
+    return verify_hello(offered.hello, greeting, PEERS.modules[0].operators, now)
 
 
 def test_both_ends_get_the_same_session_key() -> None:
@@ -67,7 +67,7 @@ def test_the_repr_of_a_session_has_no_secret() -> None:
 def test_a_session_is_renewed_after_two_thirds_of_its_lifetime() -> None:
     """Before it expires."""
     session = PEERS.negotiate(PEERS.connect())
-    assert session.due == NOW + PEERS.domain.lifetime * 2 // 3
+    assert session.renew_at == NOW + PEERS.domain.lifetime * 2 // 3
 
 
 def test_no_hello_without_a_domain() -> None:
@@ -87,7 +87,7 @@ def test_no_hello_to_another_domain() -> None:
 def _offer(greeting: Greeting, domain: DomainId) -> SessionOffer:
     identity = PEERS.domain.identity
     ephemeral = RecipientKey.generate(PEERS.randomness)
-    return offer(identity.key, identity.operator, domain, greeting, ephemeral, bytes(16), NOW)
+    return create_hello(identity.key, identity.operator, domain, greeting, ephemeral, bytes(16), NOW)
 
 
 def _other(field: str, value: bytes) -> Callable[[Greeting], Greeting]:
@@ -118,7 +118,7 @@ def _greeted(greeting: Greeting) -> Wire:
     return wire
 
 
-@pytest.mark.parametrize("late", [FRESHNESS + 1, -FRESHNESS - 1])
+@pytest.mark.parametrize("late", [MAX_CLOCK_SKEW_MS + 1, -MAX_CLOCK_SKEW_MS - 1])
 def test_a_stale_hello_is_refused(late: int) -> None:
     """More than FRESHNESS before or after the module's time."""
     wire = PEERS.connect()
@@ -132,7 +132,7 @@ def test_an_operator_that_is_not_installed_is_refused() -> None:
     """The installed domain token decides."""
     wire = PEERS.connect()
     with pytest.raises(UnknownOperator):
-        admit(PEERS.offer(wire).hello, wire.far.greeting, {}, NOW)
+        verify_hello(PEERS.offer(wire).hello, wire.far.greeting, {}, NOW)
 
 
 def test_a_hello_signed_with_another_key_is_refused() -> None:
@@ -141,7 +141,9 @@ def test_a_hello_signed_with_another_key_is_refused() -> None:
     stranger = OperatorKey.generate(PEERS.randomness, "stranger")
     identity = PEERS.domain.identity
     ephemeral = RecipientKey.generate(PEERS.randomness)
-    offered = offer(stranger, identity.operator, PEERS.domain.domain, wire.far.greeting, ephemeral, bytes(16), NOW)
+    offered = create_hello(
+        stranger, identity.operator, PEERS.domain.domain, wire.far.greeting, ephemeral, bytes(16), NOW
+    )
     with pytest.raises(SignatureError):
         admitted(offered, wire.far.greeting)
 
@@ -151,7 +153,7 @@ def _accept(wire: Wire, offered: SessionOffer) -> bytes:
 
 
 def _session(offered: SessionOffer, accept: bytes, now: int = NOW) -> Session:
-    return offered.accepted(accept, PEERS.members, now)
+    return offered.verify_accept(accept, PEERS.members, now)
 
 
 def test_an_accept_of_a_non_member_is_refused() -> None:
@@ -160,7 +162,7 @@ def test_an_accept_of_a_non_member_is_refused() -> None:
     offered = PEERS.offer(wire)
     accept = _accept(wire, offered)
     with pytest.raises(NotAMember):
-        offered.accepted(accept, {}, NOW)
+        offered.verify_accept(accept, {}, NOW)
 
 
 def test_an_accept_signed_by_another_member_is_refused() -> None:
@@ -228,7 +230,9 @@ def test_a_hello_with_an_invalid_public_key_is_refused() -> None:
     ephemeral = RecipientKey.generate(PEERS.randomness)
     ephemeral.public = b"no key"
     identity = PEERS.domain.identity
-    offered = offer(identity.key, identity.operator, PEERS.domain.domain, wire.far.greeting, ephemeral, bytes(16), NOW)
+    offered = create_hello(
+        identity.key, identity.operator, PEERS.domain.domain, wire.far.greeting, ephemeral, bytes(16), NOW
+    )
     with pytest.raises(FormatError):
         _accept(wire, offered)
 
@@ -248,7 +252,7 @@ def test_a_flipped_bit_is_refused(data: st.DataObject) -> None:
 
 
 def _both(wire: Wire, offered: SessionOffer, hello: bytes, accept: bytes) -> None:
-    admit(hello, wire.far.greeting, PEERS.modules[0].operators, NOW)
+    verify_hello(hello, wire.far.greeting, PEERS.modules[0].operators, NOW)
     _session(offered, accept)
 
 
@@ -257,7 +261,7 @@ def test_garbage_is_refused(garbage: bytes) -> None:
     """With typed refusals only."""
     wire = PEERS.connect()
     with pytest.raises(Refusal):
-        admit(garbage, wire.far.greeting, PEERS.modules[0].operators, NOW)
+        verify_hello(garbage, wire.far.greeting, PEERS.modules[0].operators, NOW)
     with pytest.raises(Refusal):
         _session(PEERS.offer(wire), garbage)
 
@@ -267,4 +271,4 @@ def test_another_version_is_refused() -> None:
     wire = PEERS.connect()
     offered = PEERS.offer(wire)
     with pytest.raises(FormatError):
-        admit(b"\x02" + offered.hello[1:], wire.far.greeting, PEERS.modules[0].operators, NOW)
+        verify_hello(b"\x02" + offered.hello[1:], wire.far.greeting, PEERS.modules[0].operators, NOW)

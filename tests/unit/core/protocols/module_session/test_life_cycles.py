@@ -29,7 +29,7 @@ def printed(title: str, transitions: Mapping[tuple[State, Event], State], events
     "table",
     [
         printed("Operator's end", operator_connection.TRANSITIONS, operator_connection.OperatorEvent),
-        printed("Module's end", connection.TRANSITIONS, connection.Event),
+        printed("Module's end", connection.TRANSITIONS, connection.ConnectionTransition),
     ],
     ids=["operator", "module"],
 )

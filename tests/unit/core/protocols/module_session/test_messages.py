@@ -14,71 +14,71 @@ from keystead.core.protocols.key_store_requests import KeyBinding
 from keystead.core.protocols.module_session import messages, work
 from keystead.core.protocols.module_session.messages import (
     AdoptGenesis,
-    Alarm,
-    Answer,
     ApplyReplication,
+    ApplyReplicationResponse,
     Attach,
-    Attached,
+    AttachResponse,
     AttestDestruction,
     AttestDue,
-    Attested,
     BoundKeysReport,
-    DamageDiscarded,
-    DamageFound,
+    DestructionResponse,
     DiscardDamage,
+    DiscardDamageResponse,
     DiskSpace,
-    DueAttested,
-    DueEnded,
-    DueRotated,
     EndDue,
+    ErrorResponse,
+    ExpiryStatementsResponse,
     ExportedRandomKey,
     ExportRandomKey,
     FindDamage,
+    FindDamageResponse,
     FindPendingReplication,
+    FormatLevelResponse,
+    GenesisSignatureResponse,
     Greeting,
     Identify,
     ImportRandomKey,
     Ingest,
-    Ingested,
+    InstallationResponse,
     MakeOffer,
     Negotiate,
-    Negotiated,
-    Offered,
-    PendingReplicationFound,
-    Promised,
+    OfferResponse,
+    PendingReplicationResponse,
+    PromiseResponse,
     PromiseSuccessor,
     Propose,
-    Proposed,
     PublicIdentity,
-    ReadableLevel,
     ReadAlarm,
     ReadDiskSpace,
     ReadPromised,
-    ReceiptSigned,
-    Refused,
-    Released,
+    ReceiptResponse,
+    ReleaseResponse,
     ReleaseSuccessor,
-    ReplicationApplied,
-    ReplicationWritten,
     ReportBoundKeys,
     Request,
+    Response,
     RotateDue,
-    Signed,
+    ScheduledDeletionResponse,
+    ScheduledRotationResponse,
+    SessionResponse,
     SignGenesis,
     SignReceipt,
+    TamperAlarmResponse,
+    TokenResponse,
     UseFormatLevel,
     WriteReplication,
+    WriteReplicationResponse,
 )
 from keystead.core.protocols.module_session.work import (
-    MAX_ITEMS,
+    MAX_ITEMS_PER_FRAME,
     MAX_KEY_STORE_REQUESTS,
-    Item,
     Outcome,
-    Outcomes,
     PackedItem,
-    Work,
+    RequestFrame,
+    ResponseFrame,
+    WorkItem,
 )
-from keystead.errors import REFUSALS, FormatError, Refusal, WrongBody
+from keystead.errors import REFUSALS_BY_NUMBER, FormatError, Refusal, WrongBody
 from keystead.identifiers import AccountId, AliasName, DomainId, DomainKeyId, KeyId, ModuleId, OperatorId, Region
 
 REQUESTS: list[Request] = [
@@ -113,38 +113,38 @@ REQUESTS: list[Request] = [
     Negotiate(b"hello"),
     Attach(OperatorId(bytes(16)), b"token", bytes(16)),
 ]
-ANSWERS: list[Answer] = [
+ANSWERS: list[Response] = [
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), None, 0, None, None),
     Greeting(ModuleId(bytes(16)), bytes(16), bytes(16), DomainId(bytes(32)), 7, bytes(32), bytes(32)),
     PublicIdentity(bytes(32), b"mldsa", b"sealing", SlotKind.FILE, "fingerprint"),
-    Signed(b"signature"),
-    Proposed(b"token"),
-    Promised(b"promise"),
-    Released(b"release"),
-    Offered(b"offer"),
-    Attested(b"attestation"),
-    ReceiptSigned(b"body", b"signature"),
-    DueAttested((b"statement", b"")),
-    DueEnded(Change(())),
-    DueRotated((Change(()), None)),
-    Alarm(ModuleId(bytes(16)), bytes(16), 3, "the metadata record does not open"),
+    GenesisSignatureResponse(b"signature"),
+    TokenResponse(b"token"),
+    PromiseResponse(b"promise"),
+    ReleaseResponse(b"release"),
+    OfferResponse(b"offer"),
+    DestructionResponse(b"attestation"),
+    ReceiptResponse(b"body", b"signature"),
+    ExpiryStatementsResponse((b"statement", b"")),
+    ScheduledDeletionResponse(Change(())),
+    ScheduledRotationResponse((Change(()), None)),
+    TamperAlarmResponse(ModuleId(bytes(16)), bytes(16), 3, "the metadata record does not open"),
     DiskSpace(ModuleId(bytes(16)), 10, 90, 2**40),
     ExportedRandomKey(b"sealed"),
     messages.ForwardedChanges((Change(()),), 7),
-    PendingReplicationFound((True, False)),
-    ReplicationWritten(Change(())),
-    ReplicationWritten(None, {Region("us-west-2"): b"letter"}),
-    ReplicationApplied(None, b"reply"),
+    PendingReplicationResponse((True, False)),
+    WriteReplicationResponse(Change(())),
+    WriteReplicationResponse(None, {Region("us-west-2"): b"letter"}),
+    ApplyReplicationResponse(None, b"reply"),
     BoundKeysReport(b"order"),
-    DamageFound("arn", (1, 2)),
-    DamageFound(None),
-    DamageDiscarded(Change(())),
-    DamageDiscarded(None, is_lost=True),
-    ReadableLevel(2, {OperatorId(bytes(16)): 1}),
-    Ingested(1, bytes(32), b"statement"),
-    Negotiated(b"accept"),
-    Attached(1_700_000_000_000),
-    Refused(44, "another body"),
+    FindDamageResponse("arn", (1, 2)),
+    FindDamageResponse(None),
+    DiscardDamageResponse(Change(())),
+    DiscardDamageResponse(None, is_lost=True),
+    FormatLevelResponse(2, {OperatorId(bytes(16)): 1}),
+    InstallationResponse(1, bytes(32), b"statement"),
+    SessionResponse(b"accept"),
+    AttachResponse(1_700_000_000_000),
+    ErrorResponse(44, "another body"),
 ]
 RECORD = KeyRecord(b"head", {1: b"old", 2: b"new"}, {"policy": b"{}"})
 CHANGE = Change(
@@ -162,12 +162,12 @@ CHANGE = Change(
     ),
     (AliasChange(AccountId("1" * 12), Region("eu-west-1"), AliasName("alias/a"), KeyId("k"), None),),
 )
-WORK = Work(
+WORK = RequestFrame(
     (b"voucher",),
     (RECORD,),
     (PackedItem(b"proof", 0, b"body", (0,)), PackedItem(b"proof", 0, b"page", (), ("alias/a",))),
 )
-OUTCOMES = Outcomes(
+OUTCOMES = ResponseFrame(
     (
         Outcome(bytes(32), "", None, b'{"Plaintext":"eA=="}', CHANGE),
         Outcome(bytes(32), "NotFoundException", "no such key ä", b""),
@@ -182,7 +182,7 @@ def test_calls_round_trip(request_: Request) -> None:
 
 
 @pytest.mark.parametrize("answer", ANSWERS, ids=lambda value: type(value).__name__)
-def test_replies_round_trip(answer: Answer) -> None:
+def test_replies_round_trip(answer: Response) -> None:
     """Decoding returns the encoded reply."""
     assert messages.decode_reply(messages.encode_reply(7, answer)) == messages.Reply(7, answer)
 
@@ -190,28 +190,30 @@ def test_replies_round_trip(answer: Answer) -> None:
 def test_every_message_is_tested() -> None:
     """Add new messages here too."""
     assert {type(one) for one in REQUESTS} == set(get_args(Request))
-    assert {type(one) for one in ANSWERS} == set(get_args(Answer))
+    assert {type(one) for one in ANSWERS} == set(get_args(Response))
 
 
-@pytest.mark.parametrize("number", sorted(REFUSALS))
+@pytest.mark.parametrize("number", sorted(REFUSALS_BY_NUMBER))
 def test_a_refusal_keeps_its_type(number: int) -> None:
     """The operator raises the module's exception."""
-    raised = REFUSALS[number]("why")
-    error = messages.refused(raised).error()
+    raised = REFUSALS_BY_NUMBER[number]("why")
+    error = messages.build_error_response(raised).to_exception()
     assert (type(error), str(error)) == (type(raised), "why")
 
 
 def test_an_unknown_refusal_is_a_refusal() -> None:
     """It may be from a later version."""
-    assert type(Refused(60_000, "new").error()) is Refusal
-    assert messages.refused(WrongBody("x")) == Refused(44, "x")
+    assert type(ErrorResponse(60_000, "new").to_exception()) is Refusal
+    assert messages.build_error_response(WrongBody("x")) == ErrorResponse(44, "x")
 
 
 def test_an_answer_of_the_wrong_type_is_refused() -> None:
     """With FormatError."""
-    assert messages.expected(Signed, Signed(b"signature")) == Signed(b"signature")
+    assert messages.expect_response(
+        GenesisSignatureResponse, GenesisSignatureResponse(b"signature")
+    ) == GenesisSignatureResponse(b"signature")
     with pytest.raises(FormatError):
-        messages.expected(Signed, Promised(b"promise"))
+        messages.expect_response(GenesisSignatureResponse, PromiseResponse(b"promise"))
 
 
 def test_other_kinds_and_versions_are_refused() -> None:
@@ -220,7 +222,7 @@ def test_other_kinds_and_versions_are_refused() -> None:
     assert call[:2] == b"\x01\x01"
     for wrong in (b"", b"\x00", b"\x03" + call[1:]):
         with pytest.raises(FormatError):
-            messages.kind_of(wrong)
+            messages.get_message_kind(wrong)
     for wrong in (b"", b"\x01", b"\x01\x02" + call[2:], b"\x02\x01" + call[2:]):
         with pytest.raises(FormatError):
             messages.decode_call(wrong)
@@ -248,7 +250,7 @@ def test_a_malformed_call_is_refused(encoded: bytes) -> None:
 def test_work_round_trips() -> None:
     """It starts with its kind."""
     encoded = work.encode_work(WORK)
-    assert encoded[0] == work.content_kind(encoded) == work.WORK
+    assert encoded[0] == work.get_content_kind(encoded) == work.WORK_KIND
     assert work.decode_work(encoded) == WORK
 
 
@@ -260,10 +262,10 @@ def test_shared_records_are_included_once() -> None:
         KeyRecord(RECORD.head, {}, {}),
     )
     asked = [
-        (Item(b"1", b"body", (RECORD,)), b"one"),
-        (Item(b"2", b"body", (again, other)), b"two"),
-        (Item(b"3", b"body", (bare,), ("alias/a",), (b"answer",), b"letter"), b"one"),
-        (Item(b"4", b"body", (other, RECORD)), b"two"),
+        (WorkItem(b"1", b"body", (RECORD,)), b"one"),
+        (WorkItem(b"2", b"body", (again, other)), b"two"),
+        (WorkItem(b"3", b"body", (bare,), ("alias/a",), (b"answer",), b"letter"), b"one"),
+        (WorkItem(b"4", b"body", (other, RECORD)), b"two"),
     ]
     made = work.pack_work(asked)
     assert made.vouchers == (b"one", b"two")
@@ -277,14 +279,14 @@ def test_shared_records_are_included_once() -> None:
 def test_a_record_with_and_without_tokens_is_included_twice() -> None:
     """One item needs no token, and others need the newest."""
     bare = KeyRecord(RECORD.head, {}, RECORD.attachments)
-    asked = [(Item(b"1", b"body", (record,)), b"one") for record in (bare, RECORD, RECORD, bare, RECORD)]
+    asked = [(WorkItem(b"1", b"body", (record,)), b"one") for record in (bare, RECORD, RECORD, bare, RECORD)]
     assert work.pack_work(asked).records == (bare, RECORD)
 
 
 def test_the_size_of_work_is_limited() -> None:
     """Shared data counts once. At least one item is included."""
     records = [KeyRecord(b"%d" % number, {}, {"grants": bytes(1000)}) for number in range(3)]
-    asked = [(Item(b"", b"body", (records[place],)), b"%d" % place) for place in (0, 0, 0, 1, 2)]
+    asked = [(WorkItem(b"", b"body", (records[place],)), b"%d" % place) for place in (0, 0, 0, 1, 2)]
     for most, items, vouchers in ((0, 1, 1), (1100, 3, 1), (2100, 4, 2), (9999, 5, 3)):
         assert work.pack_work(asked, most) == work.pack_work(asked[:items])
         assert len(work.pack_work(asked, most).vouchers) == len(work.pack_work(asked, most).records) == vouchers
@@ -300,7 +302,7 @@ def test_outcomes_round_trip() -> None:
 def test_bodies_can_be_buffers() -> None:
     """So that the module can wipe them."""
     outcome = Outcome(bytes(32), "", None, bytearray(b"{}"))
-    assert work.decode_outcomes(work.encode_outcomes(Outcomes((outcome,)))).outcomes[0].body == b"{}"
+    assert work.decode_outcomes(work.encode_outcomes(ResponseFrame((outcome,)))).outcomes[0].body == b"{}"
 
 
 @given(st.lists(st.tuples(st.sampled_from([0, 1, 255, 256, 412, 65_535, 65_536]), st.booleans()), max_size=9))
@@ -310,7 +312,7 @@ def test_secret_bodies_are_encoded_like_others(bodies: list[tuple[int, bool]]) -
     def encoded(*, hidden: bool) -> bytearray:
         written = [(b"x" * size, secret and hidden) for size, secret in bodies]
         return work.encode_outcomes(
-            Outcomes(
+            ResponseFrame(
                 tuple(
                     Outcome(bytes(32), "", None, bytearray(body) if secret else body, CHANGE)
                     for body, secret in written
@@ -324,13 +326,17 @@ def test_secret_bodies_are_encoded_like_others(bodies: list[tuple[int, bool]]) -
 @pytest.mark.parametrize(
     "wrong",
     [
-        Work((b"voucher",), (), (PackedItem(b"proof", 1, b"body", ()),)),
-        Work((b"voucher",), (), (PackedItem(b"proof", -1, b"body", ()),)),
-        Work((), (), (PackedItem(b"proof", 0, b"body", ()),)),
-        Work((b"voucher",), (RECORD,), (PackedItem(b"proof", 0, b"body", (0, 1)),)),
-        Work((b"voucher",), (RECORD,), (PackedItem(b"proof", 0, b"body", (-1,)),)),
-        Work((b"voucher",), (), (PackedItem(b"proof", 0, b"body", ()),) * (MAX_ITEMS + 1)),
-        Work((b"voucher",), (), (PackedItem(b"proof", 0, b"body", (), answers=(b"",) * (MAX_KEY_STORE_REQUESTS + 1)),)),
+        RequestFrame((b"voucher",), (), (PackedItem(b"proof", 1, b"body", ()),)),
+        RequestFrame((b"voucher",), (), (PackedItem(b"proof", -1, b"body", ()),)),
+        RequestFrame((), (), (PackedItem(b"proof", 0, b"body", ()),)),
+        RequestFrame((b"voucher",), (RECORD,), (PackedItem(b"proof", 0, b"body", (0, 1)),)),
+        RequestFrame((b"voucher",), (RECORD,), (PackedItem(b"proof", 0, b"body", (-1,)),)),
+        RequestFrame((b"voucher",), (), (PackedItem(b"proof", 0, b"body", ()),) * (MAX_ITEMS_PER_FRAME + 1)),
+        RequestFrame(
+            (b"voucher",),
+            (),
+            (PackedItem(b"proof", 0, b"body", (), key_store_responses=(b"",) * (MAX_KEY_STORE_REQUESTS + 1)),),
+        ),
     ],
     ids=[
         "voucher beyond",
@@ -342,7 +348,7 @@ def test_secret_bodies_are_encoded_like_others(bodies: list[tuple[int, bool]]) -
         "too many answers",
     ],
 )
-def test_invalid_work_is_refused(wrong: Work) -> None:
+def test_invalid_work_is_refused(wrong: RequestFrame) -> None:
     """With an index that does not exist, or too many items."""
     with pytest.raises(FormatError):
         work.decode_work(work.encode_work(wrong))

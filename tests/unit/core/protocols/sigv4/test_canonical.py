@@ -5,7 +5,7 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from keystead.core.protocols.sigv4.canonical import signed
+from keystead.core.protocols.sigv4.canonical import sign_post_request
 
 HOST = "xks.example.org"
 
@@ -23,7 +23,7 @@ def test_a_proxy_verifies_what_we_sign(path: str) -> None:
     """Also if an external key is called as a way up in the path."""
     request = AWSRequest(method="POST", url=f"https://{HOST}{path}", data=b"{}", headers={"Host": HOST})
     SigV4Auth(Credentials("AKIA", "secret"), "kms-xks-proxy", "eu-central-1").add_auth(request)
-    ours = signed(
+    ours = sign_post_request(
         path,
         {"host": HOST, "x-amz-date": request.headers["X-Amz-Date"]},
         b"{}",

@@ -1,28 +1,28 @@
 """Forms of requests: how much of what came before is remembered."""
 
 from keystead.core.protocols.sigv4.canonical import SignedRequest
-from keystead.core.protocols.sigv4.verification import MAX_TEMPLATES, RequestTemplates
+from keystead.core.protocols.sigv4.verification import MAX_CACHED_TEMPLATES, RequestTemplateCache
 
 REGION = "eu-central-1"
 NAMES = "host;x-amz-date;x-amz-target"
 
 
-def recognized(forms: RequestTemplates, access_key_id: str, query: bytes = b"") -> str:
+def recognized(forms: RequestTemplateCache, access_key_id: str, query: bytes = b"") -> str:
     """Return whose request it is, signed with an access key."""
     scope = f"{access_key_id}/20260101/{REGION}/kms/aws4_request"
     header = f"AWS4-HMAC-SHA256 Credential={scope}, SignedHeaders={NAMES}, Signature={'0' * 64}"
     names = f"{NAMES};authorization".encode()
     request = SignedRequest(query, names, (b"h", b"d", b"t", header.encode()), bytes(32))
-    form, signature = forms.template_for(request, header.encode())
+    form, signature = forms.get_template(request, header.encode())
     assert signature == b"0" * 64
     return form.authorization.access_key_id
 
 
 def test_strangers_fill_no_memory() -> None:
     """However many access keys are claimed, and however much is sent, little is remembered, and all is recognized."""
-    forms = RequestTemplates(frozenset({REGION}))
+    forms = RequestTemplateCache(frozenset({REGION}))
     known = vars(forms)["_cache"]
-    for number in range(MAX_TEMPLATES + 10):
+    for number in range(MAX_CACHED_TEMPLATES + 10):
         assert recognized(forms, f"AKIA{number:016}") == f"AKIA{number:016}"
     assert len(known) == 10
     assert recognized(forms, "AKIAEXAMPLEEXAMPLE22", b"x" * 2_000) == "AKIAEXAMPLEEXAMPLE22"

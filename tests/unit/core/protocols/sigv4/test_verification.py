@@ -9,15 +9,15 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from keystead.core.protocols.aws_json.model import action_of
-from keystead.core.protocols.sigv4.canonical import SignedRequest, signing_key
-from keystead.core.protocols.sigv4.verification import RequestTemplates, claimed, verify
+from keystead.core.protocols.aws_json.model import get_operation_name
+from keystead.core.protocols.sigv4.canonical import SignedRequest, derive_signing_key
+from keystead.core.protocols.sigv4.verification import RequestTemplateCache, parse_signed_request, verify
 from keystead.errors import ServiceError
-from tests.simulators.front_end import apart
+from tests.simulators.front_end import split_headers
 
 ACCESS_KEY = "AKIAEXAMPLEEXAMPLE22"
 SECRET = "an/example+secret/of/forty/characters/xx"
-FORMS = RequestTemplates(frozenset({"eu-central-1"}))
+FORMS = RequestTemplateCache(frozenset({"eu-central-1"}))
 BODY = b'{"KeyId": "alias/one", "Plaintext": "AAAA"}'
 TOKEN = "a/session/token=="
 
@@ -53,7 +53,7 @@ def signed(
 
 def request_of(headers: Headers, *, body: bytes = BODY, query: bytes = b"") -> SignedRequest:
     """Return the request as a front end would pass it on."""
-    return SignedRequest(query, *apart(headers), hashlib.sha256(body).digest())
+    return SignedRequest(query, *split_headers(headers), hashlib.sha256(body).digest())
 
 
 def stamp(headers: Headers) -> int:
@@ -64,10 +64,10 @@ def stamp(headers: Headers) -> int:
 
 def judge(request: SignedRequest, now: int, secret: str = SECRET) -> str:
     """Return the action of a request that verifies, empty without a target; raises ServiceError otherwise."""
-    claim = claimed(request, FORMS, now)
+    claim = parse_signed_request(request, FORMS, now)
     authorization = claim.template.authorization
-    verify(claim, signing_key(secret.encode(), authorization.date, authorization.region, authorization.service))
-    return action_of((claim.target or b"").decode())
+    verify(claim, derive_signing_key(secret.encode(), authorization.date, authorization.region, authorization.service))
+    return get_operation_name((claim.target or b"").decode())
 
 
 def code_of(request: SignedRequest, now: int, secret: str = SECRET) -> str:
@@ -147,7 +147,7 @@ def test_host_and_date_are_signed_for_sts(name: str, sent_as: str) -> None:
 def test_a_session_token_is_signed_too() -> None:
     """A request with a session token verifies with the token among the signed headers."""
     headers = signed(token=TOKEN)
-    claim = claimed(request_of(headers), FORMS, stamp(headers))
+    claim = parse_signed_request(request_of(headers), FORMS, stamp(headers))
     assert claim.token == TOKEN.encode()
     assert "x-amz-security-token" in claim.template.authorization.signed_headers
     assert judge(request_of(headers), stamp(headers)) == "Encrypt"

@@ -4,16 +4,16 @@ import asyncio
 
 import pytest
 
-from keystead.services.coordinator.domain_key_rotation.rewrapping import Pace
+from keystead.services.coordinator.domain_key_rotation.rewrapping import RewrapRateLimiter
 from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.simulated_host import SimClock
 
 
-def clocked() -> Pace:
+def clocked() -> RewrapRateLimiter:
     """Return a pace in virtual time."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, SimLoop)
-    return Pace(SimClock(loop))
+    return RewrapRateLimiter(SimClock(loop))
 
 
 @pytest.mark.parametrize("limit", [10, 100, 640])
@@ -59,13 +59,13 @@ def test_the_rate_covers_the_last_second() -> None:
 
     async def scenario() -> tuple[list[int], int]:
         pace = clocked()
-        pace.left = 150
+        pace.remaining_keys = 150
         rates = []
         for _ in range(4):
-            pace.done(50)
+            pace.count_rewrapped(50)
             rates.append(pace.rate)
             await asyncio.sleep(0.6)
         await asyncio.sleep(2)
-        return [*rates, pace.rate], pace.left
+        return [*rates, pace.rate], pace.remaining_keys
 
     assert simulate(scenario, 1) == ([50, 100, 100, 100, 0], 0)

@@ -5,25 +5,30 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from keystead.core.domain_key_rotation.repository import ListedKey, RemainingKeys, RewrapOutcome, RewrapResult
+from keystead.core.domain_key_rotation.repository import KeyToRewrap, RemainingKeys, RewrapOutcome, RewrapResult
 from keystead.core.keys.record import KeyChange
-from keystead.core.protocols.module_session.rewrapping import RestingKey, RewrappedKey, decode_rewrap, encode_rewrapped
+from keystead.core.protocols.module_session.rewrapping import (
+    RewrappedKey,
+    WrappedKeyRecord,
+    decode_rewrap_request,
+    encode_rewrap_response,
+)
 from keystead.errors import ConflictError, FormatError, RecordError
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.domain_key_rotation.rewrapping import (
-    IDLE_AFTER,
+    IDLE_THRESHOLD_SECONDS,
     KEYS_PER_LISTING,
     KEYS_WHILE_IDLE,
-    Pace,
     Rewrapper,
+    RewrapRateLimiter,
 )
 from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_WHILE_BUSY as PAGE
 from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.simulated_host import SettableClock, SimClock
 
 OLD, NEW = DomainKeyId(bytes(16)), DomainKeyId(b"n" * 16)
-Answer = Callable[[tuple[RestingKey, ...]], Sequence[RewrappedKey]]
+Answer = Callable[[tuple[WrappedKeyRecord, ...]], Sequence[RewrappedKey]]
 
 
 class FakeRepository:
@@ -36,14 +41,14 @@ class FakeRepository:
         self.written: list[int] = []
         self.now: Callable[[], int] = SettableClock().now
 
-    async def page_under(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[ListedKey]:
+    async def list_keys_under(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
         """Return a page."""
         assert domain_key == OLD
         found = [key for key in sorted(self.waiting) if key > after][:limit]
         self.pages.append(len(found))
-        return [ListedKey(key, RestingKey(self.waiting[key], {1: b"token"})) for key in found]
+        return [KeyToRewrap(key, WrappedKeyRecord(self.waiting[key], {1: b"token"})) for key in found]
 
-    async def count_under(self, domain_key: DomainKeyId) -> RemainingKeys:
+    async def count_keys_under(self, domain_key: DomainKeyId) -> RemainingKeys:
         """Return the number of remaining keys."""
         assert domain_key == OLD
         return RemainingKeys(len(self.waiting), 0)
@@ -70,10 +75,10 @@ class FakeFrameClient:
     async def exchange(self, content: bytes) -> bytes:
         """Answer a frame."""
         await asyncio.sleep(0)
-        return encode_rewrapped(tuple(self.answer(decode_rewrap(content).records)), 0)
+        return encode_rewrap_response(tuple(self.answer(decode_rewrap_request(content).records)), 0)
 
 
-def sealed(resting: RestingKey) -> RewrappedKey:
+def sealed(resting: WrappedKeyRecord) -> RewrappedKey:
     """Return the answer of an honest module."""
     number = int(resting.head.removeprefix(b"head "))
     key = KeyId(f"key-{number:06}")
@@ -81,7 +86,7 @@ def sealed(resting: RestingKey) -> RewrappedKey:
     return RewrappedKey(KeyChange(key, *owner, sha256(resting.head), b"new " + resting.head, NEW))
 
 
-def honest(records: tuple[RestingKey, ...]) -> list[RewrappedKey]:
+def honest(records: tuple[WrappedKeyRecord, ...]) -> list[RewrappedKey]:
     """Answer honestly."""
     return [sealed(one) for one in records]
 
@@ -91,7 +96,7 @@ def passed(
 ) -> Rewrapper:
     """Run one pass."""
     clock = SettableClock()
-    rewrapping = Rewrapper(repository, repository, FakeFrameClient(answer), clock, Pace(clock))  # type: ignore[arg-type]
+    rewrapping = Rewrapper(repository, repository, FakeFrameClient(answer), clock, RewrapRateLimiter(clock))  # type: ignore[arg-type]
     asyncio.run(rewrapping.run_pass(1, (OLD,), may_go_on))
     return rewrapping
 
@@ -106,16 +111,16 @@ def test_a_pass_rewraps_every_key(keys: int) -> None:
     assert repository.waiting == {}
     assert sum(repository.written) == keys
     assert max(repository.pages, default=0) <= KEYS_PER_LISTING
-    assert rewrapping.refused == 0
+    assert rewrapping.rejected_count == 0
     assert asyncio.run(rewrapping.is_complete((OLD,)))
 
 
 def test_refused_records_are_counted_and_skipped() -> None:
     """All others are rewrapped."""
     repository = FakeRepository(PAGE)
-    refusal = RewrappedKey(refused=RecordError.number)
+    refusal = RewrappedKey(refusal_number=RecordError.number)
     rewrapping = passed(repository, lambda records: [refusal, *honest(records[1:])])
-    assert (len(repository.waiting), rewrapping.refused) == (1, 1)
+    assert (len(repository.waiting), rewrapping.rejected_count) == (1, 1)
     assert not asyncio.run(rewrapping.is_complete((OLD,)))
 
 
@@ -123,7 +128,7 @@ def test_keys_left_behind_count_as_done() -> None:
     """A key marked for shredding is unchanged, but not refused."""
     repository = FakeRepository(PAGE)
     left = RewrappedKey(left_behind=True)
-    assert passed(repository, lambda records: [left, *honest(records[1:])]).refused == 0
+    assert passed(repository, lambda records: [left, *honest(records[1:])]).rejected_count == 0
     assert repository.waiting == {}
 
 
@@ -147,7 +152,7 @@ def test_the_caller_of_a_failed_pass_can_wait_with_a_timeout() -> None:
         clock = SettableClock()
         repository = FakeRepository(1)
         clients = FakeFrameClient(lambda _: ())
-        rewrapping = Rewrapper(repository, repository, clients, clock, Pace(clock))  # type: ignore[arg-type]
+        rewrapping = Rewrapper(repository, repository, clients, clock, RewrapRateLimiter(clock))  # type: ignore[arg-type]
         with pytest.raises(FormatError):
             await rewrapping.run_pass(1, (OLD,), lambda: True)
         with pytest.raises(TimeoutError):
@@ -164,7 +169,7 @@ def test_a_key_whose_token_changed_is_skipped() -> None:
     rewrapping = passed(repository)
     assert set(repository.waiting) == repository.lies
     assert repository.written == [1, 1, 1, 1]
-    assert rewrapping.refused == 1
+    assert rewrapping.rejected_count == 1
 
 
 def test_a_pass_stops_when_it_must() -> None:
@@ -203,7 +208,7 @@ class Timed:
         self.most = max(self.most, self.at_once)
         await asyncio.sleep(0.01)
         self.at_once -= 1
-        return encode_rewrapped(tuple(honest(decode_rewrap(content).records)), self.served(frame))
+        return encode_rewrap_response(tuple(honest(decode_rewrap_request(content).records)), self.served(frame))
 
 
 class TimedInTurns(Timed):
@@ -228,7 +233,7 @@ def test_modules_rest_while_they_have_customers(
         assert isinstance(loop, SimLoop)
         clock, repository, frame_client = SimClock(loop), FakeRepository(20 * PAGE), timed(modules, meanwhile)
         repository.now = clock.now
-        rewrapping = Rewrapper(repository, repository, frame_client, clock, Pace(clock))  # type: ignore[arg-type]
+        rewrapping = Rewrapper(repository, repository, frame_client, clock, RewrapRateLimiter(clock))  # type: ignore[arg-type]
         begun = loop.time()
         await rewrapping.run_pass(1, (OLD,), lambda: True)
         frame_client.asked = [one - begun for one in frame_client.asked]
@@ -246,7 +251,7 @@ def test_frames_grow_while_modules_are_idle() -> None:
 
     class Noting(Timed):
         async def exchange(self, content: bytes) -> bytes:
-            sizes.append((asyncio.get_running_loop().time() - begun[0], len(decode_rewrap(content).records)))
+            sizes.append((asyncio.get_running_loop().time() - begun[0], len(decode_rewrap_request(content).records)))
             self.meanwhile = 1 if len(sizes) == comes else 0
             return await super().exchange(content)
 
@@ -255,7 +260,7 @@ def test_frames_grow_while_modules_are_idle() -> None:
         assert isinstance(loop, SimLoop)
         clock, repository = SimClock(loop), FakeRepository(200 * PAGE)
         repository.now = clock.now
-        rewrapping = Rewrapper(repository, repository, Noting(1, 0), clock, Pace(clock))  # type: ignore[arg-type]
+        rewrapping = Rewrapper(repository, repository, Noting(1, 0), clock, RewrapRateLimiter(clock))  # type: ignore[arg-type]
         begun.append(loop.time())
         await rewrapping.run_pass(1, (OLD,), lambda: True)
         assert repository.waiting == {}
@@ -265,6 +270,6 @@ def test_frames_grow_while_modules_are_idle() -> None:
     comes = 110
     simulate(scenario, 1)
     under_way = 3  # pages that were made before it was known
-    assert max(size for when, size in sizes if when < IDLE_AFTER) == PAGE
+    assert max(size for when, size in sizes if when < IDLE_THRESHOLD_SECONDS) == PAGE
     assert max(size for _, size in sizes[comes - 5 : comes]) == KEYS_WHILE_IDLE
     assert max(size for _, size in sizes[comes + under_way :]) == PAGE

@@ -18,22 +18,22 @@ from keystead.core.domain.quorum import KOfOperators, Rules
 from keystead.core.domain.state import Operator, Permission
 from keystead.core.domain_key_rotation.repository import RemainingKeys
 from keystead.core.domain_key_rotation.rotation import RotationStage
-from keystead.core.keys.metadata import decode, encode
+from keystead.core.keys.metadata import decode_metadata, encode_metadata
 from keystead.core.keys.record import Change, KeyChange, TokenChange
-from keystead.core.protocols.coordination import OrderRotation, RotationAction, RotationStatus, sign_order
+from keystead.core.protocols.coordination import RotationAction, RotationStatus, SubmitRotationOrder, sign_order
 from keystead.errors import DropDenied, RotationDenied, WrongDomain
 from keystead.identifiers import DomainId, DomainKeyId, KeyId
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
 from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_WHILE_BUSY
-from keystead.services.coordinator.domain_key_rotation.rotator import CHECK_INTERVAL
-from keystead.transport.session_keeper import OperatorIdentity
-from tests.simulation.rotating import SETTLE, RotationResources, rotate
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from keystead.services.coordinator.domain_key_rotation.rotator import POLL_INTERVAL_SECONDS
+from keystead.transport.modules.session_keeper import OperatorIdentity
+from tests.simulation.rotating import SESSION_RENEWAL_MS, RotationResources, start_rotation
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.memory_rotations import MemoryRotationRepository
-from tests.simulators.modules import ACCOUNT, REGION, SHREDDABLE, FrontEnd
+from tests.simulators.modules import ACCOUNT, REGION, SHREDDABLE_POLICY, FrontEnd
 from tests.simulators.simulated_host import SeededRandomness
 
 
@@ -45,31 +45,31 @@ class Rotating:
         self.kept = kept
         self.handler = handler
 
-    async def signed(self, action: RotationAction, limit: int = 0, **told: object) -> OrderRotation:
+    async def signed(self, action: RotationAction, limit: int = 0, **told: object) -> SubmitRotationOrder:
         """Return a signed order for the current rotation, or for another status."""
-        domain, status = self.world.domain, replace(await self.handler.status(), **told)
+        domain, status = self.world.domain, replace(await self.handler.read_status(), **told)
         return sign_order(status, action, domain.operators["officer"].id, domain.keys["officer"], limit)
 
     async def order(self, action: RotationAction, limit: int = 0) -> RotationStatus:
         """Send an order and return the new status."""
-        return await self.handler.order(await self.signed(action, limit))
+        return await self.handler.execute_order(await self.signed(action, limit))
 
     async def at(self, stage: str) -> RotationStatus:
         """Wait for a stage and return the status."""
-        while (status := await self.handler.status()).stage != stage:  # noqa: ASYNC110 - as who asks does
+        while (status := await self.handler.read_status()).stage != stage:  # noqa: ASYNC110 - as who asks does
             await asyncio.sleep(0.1)
         return status
 
     async def install(self, change: DomainChange) -> DomainKeyId:
         """Install a change at every member and return the newest domain key."""
         await self.world.install(self.world.request(change))
-        return self.world.state.newest
+        return self.world.state.newest_key_id
 
     async def retire(self, key: DomainKeyId) -> None:
         """Retire a domain key once sessions under it have expired."""
         self.settle()
         await self.install(RetireDomainKey(key))
-        self.world.domain.clock.time += self.world.state.parameters.retirement
+        self.world.domain.clock.time += self.world.state.parameters.retirement_ms
 
     async def drop(self, key: DomainKeyId) -> None:
         """Drop a domain key at every member."""
@@ -77,7 +77,7 @@ class Rotating:
 
     def settle(self) -> None:
         """Wait until sessions under the old domain key have expired."""
-        self.world.domain.clock.time += SETTLE
+        self.world.domain.clock.time += SESSION_RENEWAL_MS
 
     async def keep_records(self, count: int = 1) -> None:
         """Store customers' keys under the newest domain key."""
@@ -90,21 +90,21 @@ class Rotating:
     async def keep_shredded(self) -> KeyId:
         """Store a key that is marked for shredding."""
         front = FrontEnd(self.world.domain)
-        key = front.create(Policy=SHREDDABLE)
+        key = front.create(Policy=SHREDDABLE_POLICY)
         front.answer("Keystead.ShredKey", {"KeyId": key}, front.records[key])
         sealed, state = front.records[key], self.world.state
-        tokens = tuple([TokenChange(number, state.newest, token) for number, token in sealed.tokens.items()])
-        change = KeyChange(key, ACCOUNT, REGION, b"", sealed.head, state.newest, tokens, sealed.attachments)
+        tokens = tuple([TokenChange(number, state.newest_key_id, token) for number, token in sealed.tokens.items()])
+        change = KeyChange(key, ACCOUNT, REGION, b"", sealed.head, state.newest_key_id, tokens, sealed.attachments)
         await self.world.keys.apply(Change((change,)))
         return key
 
     async def write_again(self, key: KeyId) -> None:
         """Have a module write the next generation of a key's metadata record."""
-        record = await self.world.keys.record(key)
+        record = await self.world.keys.get_record(key)
         assert record is not None
         vault = self.world.domain.hosts[0].module.vault
-        metadata = decode(vault.open_head(record.head))
-        sealed = vault.seal_head(encode(replace(metadata, generation=metadata.generation + 1)))
+        metadata = decode_metadata(vault.open_head(record.head))
+        sealed = vault.seal_head(encode_metadata(replace(metadata, generation=metadata.generation + 1)))
         change = KeyChange(key, metadata.account, metadata.region, sha256(record.head), sealed.head, sealed.domain_key)
         await self.world.keys.apply(Change((change,)))
 
@@ -123,14 +123,14 @@ async def rotating(world: CoordinationWorld, *, alone: bool = False) -> Rotating
     if alone:
         identity = await governing(world)
     dice = SeededRandomness(world.seed, "rotator")
-    handler = rotate(process, world.coordinator, around, network, identity, clock, dice, world.report)
+    handler = start_rotation(process, world.coordinator, around, network, identity, clock, dice, world.report)
     return Rotating(world, kept, handler)
 
 
 async def governing(world: CoordinationWorld) -> OperatorIdentity:
     """Return a new operator that may carry, and may change the domain alone, like the officer."""
     key = OperatorKey.generate(world.domain.randomness, "machine")
-    machine = Operator.of("machine", key.public, frozenset({Permission.GOVERN, Permission.CARRY}))
+    machine = Operator.from_public_key("machine", key.public, frozenset({Permission.GOVERN, Permission.CARRY}))
     either = tuple(sorted((machine.id, world.domain.operators["officer"].id)))
     await world.install(world.request(AddOperator(machine)))
     await world.install(world.request(ChangeRules(Rules(KOfOperators(1, either)))))
@@ -154,7 +154,7 @@ def test_a_domain_key_in_use_cannot_be_retired() -> None:
             await rotation.install(RetireDomainKey(old))
         await rotation.retire(old)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_drop_requires_a_backup_after_the_rewrap() -> None:
@@ -169,18 +169,18 @@ def test_a_drop_requires_a_backup_after_the_rewrap() -> None:
         await rotation.at("resealed")
         await rotation.retire(old)
         await rotation.at("retired")
-        world.domain.clock.time += world.state.parameters.retirement
+        world.domain.clock.time += world.state.parameters.retirement_ms
         with pytest.raises(DropDenied, match=r"^there is no backup"):
             await rotation.drop(old)
         now = world.domain.clock.now()
-        rotation.kept.backups.append((now, frozenset({old, world.state.newest})))
+        rotation.kept.backups.append((now, frozenset({old, world.state.newest_key_id})))
         with pytest.raises(DropDenied, match=r"does not need the old domain keys$"):
             await rotation.drop(old)
-        rotation.kept.backups.append((now, frozenset({world.state.newest})))
+        rotation.kept.backups.append((now, frozenset({world.state.newest_key_id})))
         await rotation.drop(old)
         await rotation.at("dropped")
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_shredded_key_does_not_block_a_drop_when_its_record_changes() -> None:
@@ -196,14 +196,14 @@ def test_a_shredded_key_does_not_block_a_drop_when_its_record_changes() -> None:
         await rotation.retire(old)
         await rotation.at("retired")
         await rotation.write_again(key)
-        assert await world.keys.count_under(old) == RemainingKeys(1, 0)
-        await asyncio.sleep(2 * CHECK_INTERVAL)
-        assert await world.keys.count_under(old) == RemainingKeys(0, 1)
-        world.domain.clock.time += world.state.parameters.retirement
-        rotation.kept.backups.append((world.domain.clock.now(), frozenset({world.state.newest})))
+        assert await world.keys.count_keys_under(old) == RemainingKeys(1, 0)
+        await asyncio.sleep(2 * POLL_INTERVAL_SECONDS)
+        assert await world.keys.count_keys_under(old) == RemainingKeys(0, 1)
+        world.domain.clock.time += world.state.parameters.retirement_ms
+        rotation.kept.backups.append((world.domain.clock.now(), frozenset({world.state.newest_key_id})))
         await rotation.drop(old)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_an_event_does_not_apply_to_a_newer_rotation() -> None:
@@ -216,9 +216,9 @@ def test_an_event_does_not_apply_to_a_newer_rotation() -> None:
 
         async def fence_slowly(key: DomainKeyId) -> None:
             if not fenced:
-                first = await rotation.kept.newest()
+                first = await rotation.kept.get_latest()
                 assert first is not None
-                await rotation.kept.keep(replace(first, stage=RotationStage.ABORTED))
+                await rotation.kept.update(replace(first, stage=RotationStage.ABORTED))
                 await rotation.kept.begin(replace(first, number=2, revision=0, old=tuple(keys)))
             fenced.append(key)
             await fence(key)
@@ -230,7 +230,7 @@ def test_an_event_does_not_apply_to_a_newer_rotation() -> None:
         assert (await rotation.at("resealed")).number == 2
         assert fenced == [keys[0], *keys]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.parametrize(
@@ -251,7 +251,7 @@ def test_a_drop_requires_a_rotation(orders: Sequence[RotationAction], dropped: i
         with pytest.raises(DropDenied, match="no rotation has replaced"):
             await rotation.drop(keys[dropped])
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_each_order_is_executed_once_and_for_its_rotation() -> None:
@@ -263,25 +263,27 @@ def test_each_order_is_executed_once_and_for_its_rotation() -> None:
             await rotation.order(RotationAction.BEGIN)
         await rotation.install(AddDomainKey())
         begin = await rotation.signed(RotationAction.BEGIN)
-        await rotation.handler.order(begin)
+        await rotation.handler.execute_order(begin)
         with pytest.raises(RotationDenied, match="has not ended"):
             await rotation.order(RotationAction.BEGIN)
         with pytest.raises(WrongDomain):
-            await rotation.handler.order(await rotation.signed(RotationAction.ABORT, domain=DomainId(bytes(32))))
+            await rotation.handler.execute_order(
+                await rotation.signed(RotationAction.ABORT, domain=DomainId(bytes(32)))
+            )
         pause = await rotation.signed(RotationAction.PAUSE)
-        assert (await rotation.handler.order(pause)).paused
+        assert (await rotation.handler.execute_order(pause)).paused
         assert not (await rotation.order(RotationAction.RESUME)).paused
         with pytest.raises(RotationDenied, match="has changed since"):
-            await rotation.handler.order(pause)
+            await rotation.handler.execute_order(pause)
         aborted = await rotation.order(RotationAction.ABORT)
         assert (aborted.stage, aborted.obstacles) == ("aborted", ())
         with pytest.raises(RotationDenied, match="is not the next one"):
-            await rotation.handler.order(begin)
+            await rotation.handler.execute_order(begin)
         with pytest.raises(RotationDenied, match="no rotation is open"):
             await rotation.order(RotationAction.PAUSE)
         assert (await rotation.order(RotationAction.BEGIN)).number == 2
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.parametrize(("action", "stage"), [(RotationAction.PAUSE, "resealing"), (RotationAction.ABORT, "aborted")])
@@ -298,11 +300,11 @@ def test_a_paused_or_aborted_rotation_stops_immediately(action: RotationAction, 
         await rotation.at("resealing")
         await rotation.order(action)
         await asyncio.sleep(60)
-        status = await rotation.handler.status()
+        status = await rotation.handler.read_status()
         assert status.stage == stage
         assert 0 < status.done < keys
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_coordinator_that_may_govern_alone_completes_rotations() -> None:
@@ -316,11 +318,11 @@ def test_a_coordinator_that_may_govern_alone_completes_rotations() -> None:
             assert (await rotation.order(RotationAction.BEGIN)).number == number
             await rotation.at("resealed")
             await asyncio.sleep(5)
-            assert (await rotation.handler.status()).stage == "resealed"
+            assert (await rotation.handler.read_status()).stage == "resealed"
             rotation.settle()
-            assert set((await rotation.at("retired")).old) == world.state.retired
+            assert set((await rotation.at("retired")).old) == world.state.retired_key_ids
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_rotation_reports_that_it_waits_for_modules() -> None:
@@ -333,14 +335,14 @@ def test_a_rotation_reports_that_it_waits_for_modules() -> None:
             process.kill()
         await rotation.order(RotationAction.BEGIN)
         await asyncio.sleep(5)
-        assert (await rotation.handler.status()).trouble == "no module is connected"
+        assert (await rotation.handler.read_status()).trouble == "no module is connected"
         assert measured(rotation) == {"open": 1, "stuck": 1, "remaining_keys": 0, "active": 1, "retired": 0}
         for number in range(len(world.hosts)):
             await world.start_module(number)
         assert (await rotation.at("resealed")).trouble == ""
         assert measured(rotation) == {"open": 1, "stuck": 0, "remaining_keys": 0, "active": 2, "retired": 0}
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def measured(rotation: Rotating) -> dict[str, float]:
@@ -358,7 +360,7 @@ def test_a_rotation_reports_missing_signatures_once() -> None:
         rotation = await rotating(world)
         await rotation.install(AddDomainKey())
         assert (await rotation.order(RotationAction.BEGIN)).new is None
-        (old,) = (await rotation.handler.status()).old
+        (old,) = (await rotation.handler.read_status()).old
         await asyncio.sleep(5)
         new = await rotation.install(AddDomainKey())
         assert (await rotation.at("resealed")).new == new
@@ -372,4 +374,4 @@ def test_a_rotation_reports_missing_signatures_once() -> None:
             ),
         ]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)

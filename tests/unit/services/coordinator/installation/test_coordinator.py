@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey, AddOperator, ChangeRules, RemoveMember
-from keystead.core.domain.installation import Decision
+from keystead.core.domain.installation import SubmissionDecision
 from keystead.core.domain.quorum import KOfOperators, Rules
 from keystead.core.domain.state import Operator, Permission
-from keystead.core.protocols.coordination import Install, sign_submission
+from keystead.core.protocols.coordination import InstallToken, sign_submission
 from keystead.errors import (
     FormatError,
     InstallationDenied,
@@ -18,7 +18,7 @@ from keystead.errors import (
     UnknownOperator,
 )
 from keystead.primitives.openssh import OperatorKey
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.modules import ModuleDomain
 
 STEPS = [
@@ -44,7 +44,7 @@ def test_a_token_is_installed_at_every_member() -> None:
         assert world.published == {1: request.token}
         assert world.steps == STEPS
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_the_repository_has_submitter_decision_and_installations() -> None:
@@ -53,13 +53,13 @@ def test_the_repository_has_submitter_decision_and_installations() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         await world.install(world.request(by="carrier"))
-        (kept,) = await world.tokens.accepted()
+        (kept,) = await world.tokens.list_accepted()
         (submission,) = world.tokens.submissions.values()
         assert kept.submitter == submission.submitter == world.domain.operators["carrier"].id
-        assert submission.decision is Decision.ACCEPTED
+        assert submission.decision is SubmissionDecision.ACCEPTED
         assert kept.installed.keys() == {host.module.identity.id for host in world.hosts}
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_the_repository_accepts_a_new_domain_key_before_modules_have_it() -> None:
@@ -68,9 +68,9 @@ def test_the_repository_accepts_a_new_domain_key_before_modules_have_it() -> Non
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         await world.install(world.request())
-        assert world.admitted == {world.state.newest: [0, 0]}
+        assert world.admitted == {world.state.newest_key_id: [0, 0]}
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.parametrize("moment", ["before", "after"])
@@ -94,7 +94,7 @@ def test_a_killed_coordinator_continues_the_installation(step: int, moment: str)
         assert world.versions == [1, 1]
         assert len(world.admitted) == 1
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.parametrize("step", range(len(STEPS)))
@@ -111,7 +111,7 @@ def test_a_killed_module_continues_the_installation(step: int) -> None:
         assert (await asking).version == 1
         assert world.versions == [1, 1]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_an_unreachable_member_blocks_the_change_visibly() -> None:
@@ -131,7 +131,7 @@ def test_an_unreachable_member_blocks_the_change_visibly() -> None:
         await world.start_module(1)
         assert (await asking).version == 1
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_the_status_includes_members_that_never_answered() -> None:
@@ -146,7 +146,7 @@ def test_the_status_includes_members_that_never_answered() -> None:
         assert (second.name, second.reachable, second.version, second.trouble) == ("module-2", True, 0, "")
         assert second.incarnation == world.hosts[1].module.incarnation
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_second_token_is_denied_during_an_installation() -> None:
@@ -164,9 +164,9 @@ def test_a_second_token_is_denied_during_an_installation() -> None:
         await asking
         assert world.published == {1: first.token}
         decisions = [submission.decision for submission in world.tokens.submissions.values()]
-        assert decisions == [Decision.ACCEPTED, Decision.IN_FLIGHT]
+        assert decisions == [SubmissionDecision.ACCEPTED, SubmissionDecision.IN_FLIGHT]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_token_that_is_submitted_twice_is_installed_once() -> None:
@@ -179,7 +179,7 @@ def test_a_token_that_is_submitted_twice_is_installed_once() -> None:
         assert [answer.version for answer in answers] == [1, 1, 1]
         assert world.steps == STEPS
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_token_that_does_not_follow_is_denied() -> None:
@@ -198,7 +198,7 @@ def test_a_token_that_does_not_follow_is_denied() -> None:
             await world.install(sign_submission(foreign, officer, world.domain.keys["officer"]))
         assert world.versions == [1, 1]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_only_operators_that_may_govern_or_carry_can_submit() -> None:
@@ -213,12 +213,12 @@ def test_only_operators_that_may_govern_or_carry_can_submit() -> None:
         with pytest.raises(NotPermitted):
             await world.install(world.request(by="front-end"))
         with pytest.raises(SignatureError):
-            await world.install(Install(world.request().token, officer.id, world.request().signature))
+            await world.install(InstallToken(world.request().token, officer.id, world.request().signature))
         with pytest.raises(FormatError):
             await world.install(sign_submission(b"no token", officer.id, domain.keys["officer"]))
         assert not world.tokens.submissions
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_token_that_modules_would_refuse_is_denied() -> None:
@@ -230,10 +230,10 @@ def test_a_token_that_modules_would_refuse_is_denied() -> None:
         world.domain.clock.time += 3_600_001
         with pytest.raises(RequestExpired):
             await world.install(request)
-        assert [one.decision for one in world.tokens.submissions.values()] == [Decision.INVALID]
+        assert [one.decision for one in world.tokens.submissions.values()] == [SubmissionDecision.INVALID]
         assert world.versions == [0, 0]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -249,11 +249,11 @@ def test_one_of_two_competing_coordinators_wins(seed: int) -> None:
         won = [answer for answer in answers if not isinstance(answer, BaseException)]
         lost = [answer for answer in answers if isinstance(answer, BaseException)]
         assert [type(one) for one in lost] == [InstallationDenied]
-        assert {host.module.membership.current.hash for host in world.hosts} == {won[0].token_hash}
+        assert {host.module.membership.installed_domain.hash for host in world.hosts} == {won[0].token_hash}
         await world.until(lambda: len(world.published) == 1)
-        assert len(await world.tokens.accepted()) == 1
+        assert len(await world.tokens.list_accepted()) == 1
 
-    in_coordination(scenario, seed)
+    run_coordination_scenario(scenario, seed)
 
 
 def test_a_coordinator_finds_what_another_one_installed() -> None:
@@ -271,7 +271,7 @@ def test_a_coordinator_finds_what_another_one_installed() -> None:
         assert [one.trouble for one in status.modules] == ["", ""]
         assert (await world.install(world.request(), "other")).version == 2
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_restored_coordinator_does_not_replace_installed_versions() -> None:
@@ -294,7 +294,7 @@ def test_a_restored_coordinator_does_not_replace_installed_versions() -> None:
         }
         assert world.versions == [2, 2]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_removed_member_installs_the_removal_and_deletes_its_keys() -> None:
@@ -306,10 +306,10 @@ def test_a_removed_member_installs_the_removal_and_deletes_its_keys() -> None:
         removed = world.hosts[2].module
         await world.install(world.request(RemoveMember(removed.identity.id)))
         await world.until(lambda: world.versions == [2, 2, 2])
-        assert not removed.membership.current.keys
-        assert all(host.module.membership.current.keys for host in world.hosts[:2])
+        assert not removed.membership.installed_domain.keys
+        assert all(host.module.membership.installed_domain.keys for host in world.hosts[:2])
 
-    in_coordination(scenario, modules=3)
+    run_coordination_scenario(scenario, modules=3)
 
 
 def test_a_dead_member_can_be_removed() -> None:
@@ -321,7 +321,7 @@ def test_a_dead_member_can_be_removed() -> None:
         installed = await world.install(world.request(RemoveMember(world.hosts[2].module.identity.id)))
         assert (installed.version, world.versions) == (1, [1, 1, 0])
 
-    in_coordination(scenario, modules=3)
+    run_coordination_scenario(scenario, modules=3)
 
 
 def test_operators_and_rules_are_changed_in_the_same_way() -> None:
@@ -330,12 +330,12 @@ def test_operators_and_rules_are_changed_in_the_same_way() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         await world.start_coordinator()
         key = OperatorKey.generate(world.domain.randomness, "auditor")
-        auditor = Operator.of("auditor", key.public, frozenset({Permission.GOVERN}))
+        auditor = Operator.from_public_key("auditor", key.public, frozenset({Permission.GOVERN}))
         await world.install(world.request(AddOperator(auditor)))
         either = tuple(sorted((auditor.id, world.domain.operators["officer"].id)))
         await world.install(world.request(ChangeRules(Rules(KOfOperators(1, either)))))
-        states = [host.module.membership.current.state for host in world.hosts]
-        assert [state.operator(auditor.id) for state in states] == [auditor] * len(states)
+        states = [host.module.membership.installed_domain.state for host in world.hosts]
+        assert [state.find_operator(auditor.id) for state in states] == [auditor] * len(states)
         assert [state.rules for state in states] == [Rules(KOfOperators(1, either))] * len(states)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)

@@ -6,17 +6,17 @@ import msgspec
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey
-from keystead.core.protocols.coordination import ModuleStatus, Status
+from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.identifiers import DomainId, ModuleId
 from keystead.services.coordinator.installation.delay_monitor import (
-    DELAYED,
-    ENDED,
+    DELAY_ENDED_EVENT,
+    DELAYED_EVENT,
     DelayMonitor,
     DelayNotice,
     find_delay,
-    is_news,
+    has_notice_changed,
 )
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 
 PATIENCE = 30_000
 BEGUN = 1_000_000
@@ -33,7 +33,7 @@ def module(number: int, *, waited_for: bool = False, trouble: str = "") -> Modul
     )
 
 
-WAITING = Status(
+WAITING = DomainStatus(
     DomainId(bytes(32)),
     3,
     bytes(32),
@@ -49,7 +49,7 @@ def test_an_installation_is_delayed_after_the_set_time() -> None:
     assert find_delay(WAITING, BEGUN + PATIENCE - 1, PATIENCE) is None
     notice = find_delay(WAITING, BEGUN + PATIENCE, PATIENCE)
     assert notice is not None
-    assert (notice.event, notice.version, notice.stage, notice.begun) == (DELAYED, 4, "accepted", BEGUN)
+    assert (notice.event, notice.version, notice.stage, notice.begun) == (DELAYED_EVENT, 4, "accepted", BEGUN)
     assert [(one.name, one.trouble) for one in notice.waiting_for] == [("module-2", "no answer")]
     quiet = msgspec.structs.replace(WAITING, in_flight=None, stage="", begun=None)
     assert find_delay(quiet, BEGUN + 10 * PATIENCE, PATIENCE) is None
@@ -66,12 +66,12 @@ def test_an_installation_is_delayed_after_the_set_time() -> None:
         (msgspec.structs.replace(WAITING, modules=WAITING.modules[::-1]), False),
     ],
 )
-def test_the_same_delay_is_reported_once(later: Status, *, new: bool) -> None:
+def test_the_same_delay_is_reported_once(later: DomainStatus, *, new: bool) -> None:
     """A change of version, stage, members or trouble is reported again."""
     first, second = (find_delay(one, BEGUN + PATIENCE, PATIENCE) for one in (WAITING, later))
     assert second is not None
-    assert is_news(second, None)
-    assert is_news(second, first) is new
+    assert has_notice_changed(second, None)
+    assert has_notice_changed(second, first) is new
 
 
 class Notified:
@@ -81,7 +81,7 @@ class Notified:
         self.notices: list[DelayNotice] = []
         self.observed: list[list[object]] = []
 
-    def observe(self, status: Status, delayed: DelayNotice | None) -> None:
+    def observe(self, status: DomainStatus, delayed: DelayNotice | None) -> None:
         """Record the status."""
         self.observed.append([status.in_flight, delayed is not None])
 
@@ -109,7 +109,11 @@ def test_a_failing_installation_is_reported_and_retried() -> None:
 
         (delayed,) = notified.notices
         missing = world.hosts[1].module.identity.id.hex()
-        assert (delayed.event, delayed.version, [one.id for one in delayed.waiting_for]) == (DELAYED, 1, [missing])
+        assert (delayed.event, delayed.version, [one.id for one in delayed.waiting_for]) == (
+            DELAYED_EVENT,
+            1,
+            [missing],
+        )
         assert notified.observed[-1] == [1, True]
         first, second = (await world.status()).modules
         assert (first.promised, first.waited_for, first.since) == (True, False, None)
@@ -118,11 +122,11 @@ def test_a_failing_installation_is_reported_and_retried() -> None:
         await world.start_module(1)
         assert (await asking).version == 1
         await asyncio.sleep(2)
-        assert [one.event for one in notified.notices] == [DELAYED, ENDED]
+        assert [one.event for one in notified.notices] == [DELAYED_EVENT, DELAY_ENDED_EVENT]
         assert notified.observed[-1] == [None, False]
         assert world.versions == [1, 1]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_member_that_fails_later_is_reported_with_times() -> None:
@@ -145,7 +149,7 @@ def test_a_member_that_fails_later_is_reported_with_times() -> None:
         (second,) = [one for one in (await world.status()).modules if one.name == "module-2"]
         assert (second.trouble, second.since, second.retry) == ("", None, None)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def retry_of_second(world: CoordinationWorld) -> int | None:

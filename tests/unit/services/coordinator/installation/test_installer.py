@@ -8,31 +8,36 @@ import pytest
 from keystead.core.domain.installation import ChainPosition
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.module_session.messages import (
-    GREETING_CALL,
-    Answer,
+    UNSOLICITED_CALL_NUMBER,
+    GenesisSignatureResponse,
     Greeting,
-    Ingested,
-    Promised,
-    Signed,
+    InstallationResponse,
+    PromiseResponse,
+    Response,
     decode_call,
     encode_reply,
 )
 from keystead.errors import FormatError, PromiseMissing
 from keystead.identifiers import DomainId
 from keystead.services.coordinator.installation.coordinator import Coordinator
-from keystead.services.coordinator.installation.installer import CALL_DEADLINE, PATIENCE, SILENCE, Installer
+from keystead.services.coordinator.installation.installer import (
+    CALL_TIMEOUT_SECONDS,
+    PING_INTERVAL_SECONDS,
+    RESPONSE_TIMEOUT_SECONDS,
+    Installer,
+)
 from keystead.services.coordinator.installation.ledger import Ledger
 from keystead.services.security_module.state.root_slot import FileRootSlot
 from keystead.services.security_module.state.store import open_state_store
-from keystead.transport.module_connection import ModuleConnection
-from tests.simulators.coordination import CoordinationWorld, KillableRepositories, in_coordination
+from keystead.transport.modules.module_connection import ModuleConnection
+from tests.simulators.coordination import CoordinationWorld, KillableRepositories, run_coordination_scenario
 from tests.simulators.simulated_host import SimProcess
 
 
 class ScriptedModule(ChannelHandler):
     """A module with a scripted greeting and answer."""
 
-    def __init__(self, greeting: Greeting, answer: Answer | None) -> None:
+    def __init__(self, greeting: Greeting, answer: Response | None) -> None:
         self.greeting = greeting
         self.answer = answer
         self.calls: list[object] = []
@@ -40,7 +45,7 @@ class ScriptedModule(ChannelHandler):
     def opened(self, channel: Channel) -> None:
         """Send the greeting."""
         self.channel = channel
-        channel.send(encode_reply(GREETING_CALL, self.greeting))
+        channel.send(encode_reply(UNSOLICITED_CALL_NUMBER, self.greeting))
 
     def received(self, message: Buffer) -> None:
         """Send the answer."""
@@ -53,10 +58,10 @@ class ScriptedModule(ChannelHandler):
         """Do nothing."""
 
 
-async def trouble_with(world: CoordinationWorld, answer: Answer | None, seconds: float = 1, **said: object) -> str:
+async def trouble_with(world: CoordinationWorld, answer: Response | None, seconds: float = 1, **said: object) -> str:
     """Return the trouble that the status reports for module-2 with this greeting and answer, during an installation."""
     world.modules["module-2"].kill()
-    true = world.hosts[1].module.greeting()
+    true = world.hosts[1].module.make_greeting()
     impostor = SimProcess("module-2", world.loop)
     scripted = ScriptedModule(msgspec.structs.replace(true, **said), answer)
 
@@ -76,18 +81,18 @@ async def trouble_with(world: CoordinationWorld, answer: Answer | None, seconds:
 @pytest.mark.parametrize(
     ("answer", "trouble"),
     [
-        (Signed(b"signature"), "unexpected answer"),
-        (Promised(b"no promise"), "not a keystead promise"),
+        (GenesisSignatureResponse(b"signature"), "unexpected answer"),
+        (PromiseResponse(b"no promise"), "not a keystead promise"),
     ],
     ids=["an answer of another kind", "no promise"],
 )
-def test_an_invalid_promise_is_refused(answer: Answer, trouble: str) -> None:
+def test_an_invalid_promise_is_refused(answer: Response, trouble: str) -> None:
     """The token is not installed."""
 
     async def scenario(world: CoordinationWorld) -> None:
         assert trouble in await trouble_with(world, answer)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_another_members_promise_is_refused() -> None:
@@ -96,18 +101,18 @@ def test_another_members_promise_is_refused() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         world.modules["module-2"].kill()
         promise = world.hosts[0].module.membership.promise(world.request().token, None, world.domain.clock.now())
-        assert "not from a member" in await trouble_with(world, Promised(promise))
+        assert "not from a member" in await trouble_with(world, PromiseResponse(promise))
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_false_report_of_an_installation_does_not_count() -> None:
     """The module reports an unknown token hash."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        assert "does not know" in await trouble_with(world, Ingested(1, bytes(32), b""))
+        assert "does not know" in await trouble_with(world, InstallationResponse(1, bytes(32), b""))
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_module_of_another_domain_gets_nothing() -> None:
@@ -116,16 +121,16 @@ def test_a_module_of_another_domain_gets_nothing() -> None:
     async def scenario(world: CoordinationWorld) -> None:
         assert "another domain" in await trouble_with(world, None, domain=DomainId(bytes(32)))
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_module_that_does_not_answer_is_retried() -> None:
     """After the deadline the installer reconnects and reports the trouble."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        assert "does not answer" in await trouble_with(world, None, seconds=CALL_DEADLINE + 1)
+        assert "does not answer" in await trouble_with(world, None, seconds=CALL_TIMEOUT_SECONDS + 1)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_hanging_module_is_reported_even_without_changes() -> None:
@@ -136,16 +141,16 @@ def test_a_hanging_module_is_reported_even_without_changes() -> None:
             return [one.reachable for one in (await world.status()).modules]
 
         await world.start_coordinator()
-        await asyncio.sleep(SILENCE)
+        await asyncio.sleep(PING_INTERVAL_SECONDS)
         assert await reachable() == [True, True]
         world.modules["module-2"].pause()
-        await asyncio.sleep(SILENCE + PATIENCE + 0.5)
+        await asyncio.sleep(PING_INTERVAL_SECONDS + RESPONSE_TIMEOUT_SECONDS + 0.5)
         assert await reachable() == [True, False]
         world.modules["module-2"].resume()
-        await asyncio.sleep(SILENCE)
+        await asyncio.sleep(PING_INTERVAL_SECONDS)
         assert await reachable() == [True, True]
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_module_without_state_gets_all_tokens_from_the_genesis_on() -> None:
@@ -163,11 +168,11 @@ def test_a_module_without_state_gets_all_tokens_from_the_genesis_on() -> None:
         await world.start_module(1)
         assert world.versions == [2, None]
         await world.until(lambda: world.versions == [2, 2])
-        first, second = (host.module.membership.current for host in world.hosts)
+        first, second = (host.module.membership.installed_domain for host in world.hosts)
         assert first.hash == second.hash
         assert first.keys.keys() == second.keys.keys()
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def coordinating(world: CoordinationWorld) -> Coordinator:
@@ -184,11 +189,11 @@ def test_unexpected_frames_and_promises_are_refused() -> None:
         coordinator, node = coordinating(world), world.network.of(world.operator)
         installer = Installer(coordinator, node, "module-1", world.domain.clock, world.domain.randomness, world.report)
         with pytest.raises(FormatError):
-            installer.responded(ModuleConnection(installer), bytearray())
+            installer.on_response(ModuleConnection(installer), bytearray())
         with pytest.raises(PromiseMissing):
-            await coordinator.promised(world.hosts[0].module.identity.id, b"promise")
+            await coordinator.record_promise(world.hosts[0].module.identity.id, b"promise")
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_late_answers_change_nothing() -> None:
@@ -199,11 +204,11 @@ def test_late_answers_change_nothing() -> None:
 
         async def late() -> None:
             before = ChainPosition(1, bytes(32))
-            await coordinator.member_installed(member, before)
-            await coordinator.released(member, b"release")
-            coordinator.statement_received(member, before, b"statement")
+            await coordinator.record_installation(member, before)
+            await coordinator.record_release(member, b"release")
+            coordinator.record_statement(member, before, b"statement")
             coordinator.save_newcomer_keys(before, b"", b"sealed")
-            await coordinator.newcomer_ready(member, before)
+            await coordinator.record_newcomer_ready(member, before)
 
         await late()
         await coordinator.install(world.request(), ())
@@ -213,4 +218,4 @@ def test_late_answers_change_nothing() -> None:
         learned = entry.installed, entry.releases, entry.statement, entry.newcomer_keys, entry.served
         assert not any(learned)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)

@@ -6,11 +6,11 @@ from copy import deepcopy
 import pytest
 
 from keystead.core.domain import domain_token
-from keystead.core.domain.installation import ChainPosition, Decision, InstallationStage, Submission
+from keystead.core.domain.installation import ChainPosition, InstallationStage, Submission, SubmissionDecision
 from keystead.identifiers import OperatorId
 from keystead.services.security_module.state.root_slot import FileRootSlot
 from keystead.services.security_module.state.store import open_state_store
-from tests.simulators.coordination import CoordinationWorld, in_coordination
+from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
 from tests.simulators.memory_keys import MemoryKeyRepository
 from tests.simulators.simulated_host import SimProcess
@@ -34,12 +34,12 @@ async def begin(world: CoordinationWorld, module: int) -> None:
 
 async def goes_on(world: CoordinationWorld) -> None:
     """Check that the next change is installed, also at a module that starts without state."""
-    version = world.hosts[0].module.membership.current.state.version
+    version = world.hosts[0].module.membership.installed_domain.state.version
     await begin(world, 1)
     await world.until(lambda: world.versions == [version, version])
     await world.install(world.request())
     assert world.versions == [version + 1, version + 1]
-    assert world.state.newest in world.admitted
+    assert world.state.newest_key_id in world.admitted
 
 
 def test_a_lost_database_is_restored() -> None:
@@ -53,11 +53,11 @@ def test_a_lost_database_is_restored() -> None:
         world.admitted.clear()
         await world.start_coordinator()
         assert [entry.id in world.admitted for entry in world.state.domain_keys] == [True, True]
-        assert [one.stage for one in await world.tokens.accepted()] == [InstallationStage.INSTALLED] * 2
+        assert [one.stage for one in await world.tokens.list_accepted()] == [InstallationStage.INSTALLED] * 2
         assert "documents_refused" not in [event for event, _ in world.events]
         await goes_on(world)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_an_outdated_database_is_completed() -> None:
@@ -67,14 +67,14 @@ def test_an_outdated_database_is_completed() -> None:
         coordinator = await world.start_coordinator()
         await world.install(world.request())
         early = deepcopy(world.tokens)
-        rival = domain_token.token_hash(given_up := world.request().token)
-        await early.record(
+        rival = domain_token.hash_token(given_up := world.request().token)
+        await early.save_submission(
             Submission(
                 token=given_up,
                 position=ChainPosition(2, rival),
-                predecessor=world.hosts[0].module.membership.current.hash,
+                predecessor=world.hosts[0].module.membership.installed_domain.hash,
                 submitter=OperatorId(bytes(16)),
-                decision=Decision.ACCEPTED,
+                decision=SubmissionDecision.ACCEPTED,
                 decided=0,
             )
         )
@@ -83,10 +83,10 @@ def test_an_outdated_database_is_completed() -> None:
         world.tokens = early
         world.documents.withdraw()  # as when the last token was given up
         await world.start_coordinator()
-        assert [one.token for one in await early.abandoned()] == [given_up]
+        assert [one.token for one in await early.list_abandoned()] == [given_up]
         await goes_on(world)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.parametrize("promised", [False, True])
@@ -112,7 +112,7 @@ def test_an_installation_in_progress_continues(*, promised: bool) -> None:
         await world.until(lambda: len(world.published) == 2)
         await goes_on(world)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 def test_a_published_token_without_promises_is_not_installed() -> None:
@@ -123,9 +123,9 @@ def test_a_published_token_without_promises_is_not_installed() -> None:
         world.documents.publish(1, request.token, {})
         await world.start_coordinator()
         assert [event for event, _ in world.events] == ["documents_refused"]
-        assert await world.tokens.accepted() == []
+        assert await world.tokens.list_accepted() == []
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)
 
 
 @pytest.mark.slow
@@ -147,4 +147,4 @@ def test_an_interrupted_restore_can_be_repeated(step: int, moment: str) -> None:
         await world.start_coordinator()
         await goes_on(world)
 
-    in_coordination(scenario)
+    run_coordination_scenario(scenario)

@@ -9,13 +9,13 @@ from keystead.core.domain import domain_token, genesis, promise
 from keystead.core.domain.change_request import AddDomainKey, RemoveMember, RemoveOperator
 from keystead.core.domain.domain_token import DomainToken
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.messages import Answer, Refused
+from keystead.core.protocols.module_session.messages import ErrorResponse, Response
 from keystead.errors import OperatorError, SealError
 from keystead.identifiers import DomainId, ModuleId
 from keystead.primitives.labels import Label
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.membership import tokens
-from keystead.services.security_module.membership.tokens import DOMAIN_KEY
+from keystead.services.security_module.membership.tokens import DOMAIN_KEY_BYTES
 from keystead.services.security_module.state.root_slot import FileRootSlot
 from keystead.services.security_module.state.store import open_state_store
 from tests.simulators.modules import ModuleDomain, ModuleHost
@@ -36,13 +36,13 @@ NUMBERS = {
 }
 
 
-def _refusal(answer: Answer) -> str:
-    assert isinstance(answer, Refused), answer
+def _refusal(answer: Response) -> str:
+    assert isinstance(answer, ErrorResponse), answer
     return next(name for name, number in NUMBERS.items() if number == answer.number)
 
 
 def _standing(host: ModuleHost) -> tuple[int, bytes, dict[str, bytes]]:
-    current = host.module.membership.current
+    current = host.module.membership.installed_domain
     return current.state.version, current.hash, host.disk.snapshot()
 
 
@@ -50,14 +50,14 @@ def test_a_token_that_all_promised_is_installed_everywhere() -> None:
     """Both modules have the same state and domain key, also after a restart."""
     domain = ModuleDomain().with_key()
     one, other = domain.hosts
-    assert one.module.membership.current.state == other.module.membership.current.state
-    (key,) = one.module.membership.current.keys.values()
-    (same,) = other.module.membership.current.keys.values()
+    assert one.module.membership.installed_domain.state == other.module.membership.installed_domain.state
+    (key,) = one.module.membership.installed_domain.keys.values()
+    (same,) = other.module.membership.installed_domain.keys.values()
     assert key.equals(same)
     before = _standing(other)
     other.start()
     assert _standing(other) == before
-    assert other.module.membership.current.keys.popitem()[1].equals(key)  # type: ignore[attr-defined]
+    assert other.module.membership.installed_domain.keys.popitem()[1].equals(key)  # type: ignore[attr-defined]
 
 
 def test_a_new_module_accepts_only_the_pinned_genesis() -> None:
@@ -68,7 +68,7 @@ def test_a_new_module_accepts_only_the_pinned_genesis() -> None:
         stranger.pinned = pinned
         assert _refusal(stranger.call(messages.SignGenesis(domain.drafted))) == "NotPinned"
         assert _refusal(stranger.call(messages.AdoptGenesis(domain.genesis))) == "NotPinned"
-        assert stranger.module.membership.blank
+        assert stranger.module.membership.is_blank
         slot = FileRootSlot(stranger.disk, stranger.randomness)
         assert open_state_store(slot, stranger.disk, stranger.randomness).record is None
 
@@ -78,7 +78,7 @@ def test_a_module_signs_only_a_genesis_that_lists_it_and_that_all_operators_sign
     domain = ModuleDomain().found()
     stranger = ModuleHost("stranger", domain, 9)
     document = genesis.CODEC.decode(domain.drafted)
-    stranger.pinned = genesis.domain_id(document.body)
+    stranger.pinned = genesis.compute_domain_id(document.body)
     assert _refusal(stranger.call(messages.SignGenesis(domain.drafted))) == "NotAMember"
     unsigned = genesis.CODEC.encode(msgspec.structs.replace(document, operators=document.operators[1:]))
     assert _refusal(stranger.call(messages.SignGenesis(unsigned))) == "SignatureError"
@@ -89,7 +89,7 @@ def test_a_genesis_with_the_wrong_sealing_key_is_refused(monkeypatch: pytest.Mon
     """Otherwise the owner of that key would receive every domain key."""
     domain = ModuleDomain(1)
     sealing = ModuleHost("stranger", domain, 9).member.sealing
-    monkeypatch.setattr(domain, "_listed", lambda host: msgspec.structs.replace(host.member, sealing=sealing))
+    monkeypatch.setattr(domain, "_make_member", lambda host: msgspec.structs.replace(host.member, sealing=sealing))
     with pytest.raises(AssertionError, match=f"number={NUMBERS['NotAMember']}"):
         domain.found()
 
@@ -102,7 +102,7 @@ def test_a_module_belongs_to_one_domain() -> None:
     host.pinned = other.state.domain_id
     assert _refusal(host.call(messages.SignGenesis(other.drafted))) == "WrongDomain"
     assert _refusal(host.call(messages.AdoptGenesis(other.genesis))) == "WrongDomain"
-    assert isinstance(host.call(messages.AdoptGenesis(domain.genesis)), messages.Ingested)
+    assert isinstance(host.call(messages.AdoptGenesis(domain.genesis)), messages.InstallationResponse)
     assert _standing(host) == before
 
 
@@ -117,7 +117,7 @@ def test_unexpected_domain_keys_are_ignored() -> None:
     """By a module that has them, and in a domain without any."""
     for domain in (ModuleDomain().found(), ModuleDomain().with_key()):
         before = _standing(domain.hosts[0])
-        assert isinstance(domain.hosts[0].call(messages.ImportRandomKey(b"anything")), messages.Ingested)
+        assert isinstance(domain.hosts[0].call(messages.ImportRandomKey(b"anything")), messages.InstallationResponse)
         assert _standing(domain.hosts[0]) == before
 
 
@@ -129,7 +129,7 @@ def test_one_promise_for_each_predecessor() -> None:
     assert _refusal(host.call(messages.ReadPromised())) == "PromiseMissing"
     given = host.call(messages.PromiseSuccessor(first))
     host.start()
-    assert host.call(messages.ReadPromised()) == messages.Proposed(first)
+    assert host.call(messages.ReadPromised()) == messages.TokenResponse(first)
     assert host.call(messages.PromiseSuccessor(first)) == given
     assert _refusal(host.call(messages.PromiseSuccessor(second))) == "PromiseBroken"
     assert _refusal(host.call(messages.Ingest(second, ()))) == "PromiseBroken"
@@ -142,7 +142,7 @@ def test_nothing_is_installed_without_every_promise() -> None:
     token = domain.propose(AddDomainKey())
     promises = domain.promises(token)
     before = _standing(host)
-    assert host.module.membership.current.state.version == 0
+    assert host.module.membership.installed_domain.state.version == 0
     for given in ((), promises[:1], promises[1:]):
         assert _refusal(host.call(messages.Ingest(token, given))) == "PromiseMissing"
     assert _standing(host) == before
@@ -171,7 +171,7 @@ def _resigned(
     parts = domain_token.CODEC.decode(token)
     body = domain_token.BODY_CODEC.encode(change(domain_token.BODY_CODEC.decode(parts.body)))
     signing = domain.hosts[0].module.identity.signing
-    signature = signing.sign(Label.DOMAIN_TOKEN, domain_token.signed_part(body, parts.mac))
+    signature = signing.sign(Label.DOMAIN_TOKEN, domain_token.build_signed_content(body, parts.mac))
     return domain_token.CODEC.encode(DomainToken(body, parts.mac, signature))
 
 
@@ -228,8 +228,8 @@ def test_a_token_that_its_issuer_forged_is_refused(
 
 def _promised_blindly(host: ModuleHost, token: bytes) -> bytes:
     """Return the promise that the module would make if it did not verify the token."""
-    current, identity = host.module.membership.current, host.module.identity
-    successor = domain_token.token_hash(token)
+    current, identity = host.module.membership.installed_domain, host.module.identity
+    successor = domain_token.hash_token(token)
     word = promise.sign_promise(current.state.domain, current.hash, successor, identity.id, identity.signing)
     return promise.CODEC.encode(word)
 
@@ -259,9 +259,9 @@ def test_a_power_cut_leaves_the_old_or_the_new_token() -> None:
     with pytest.raises(PowerCut):
         host.call(messages.Ingest(token, promises))
     host.start()
-    assert host.module.membership.current.state.version in {0, 1}
-    assert isinstance(host.call(messages.Ingest(token, promises)), messages.Ingested)
-    assert host.module.membership.current.state.version == 1
+    assert host.module.membership.installed_domain.state.version in {0, 1}
+    assert isinstance(host.call(messages.Ingest(token, promises)), messages.InstallationResponse)
+    assert host.module.membership.installed_domain.state.version == 1
 
 
 def test_a_changed_file_stops_the_module() -> None:
@@ -281,9 +281,9 @@ def test_a_removed_member_has_no_domain_keys() -> None:
     promises = (promise_of(domain.hosts[0], token),)
     assert _refusal(leaving.call(messages.PromiseSuccessor(token))) == "NotAMember"
     for host in domain.hosts:
-        assert isinstance(host.call(messages.Ingest(token, promises)), messages.Ingested)
-    assert not leaving.module.membership.current.keys
-    assert domain.hosts[0].module.membership.current.keys
+        assert isinstance(host.call(messages.Ingest(token, promises)), messages.InstallationResponse)
+    assert not leaving.module.membership.installed_domain.keys
+    assert domain.hosts[0].module.membership.installed_domain.keys
     removal = domain.approved(RemoveOperator(domain.operators["carrier"].id))
     assert _refusal(leaving.call(messages.Propose(removal))) == "NotAMember"
 
@@ -291,14 +291,14 @@ def test_a_removed_member_has_no_domain_keys() -> None:
 def promise_of(host: ModuleHost, token: bytes) -> bytes:
     """Return the module's promise."""
     answer = host.call(messages.PromiseSuccessor(token))
-    assert isinstance(answer, messages.Promised), answer
+    assert isinstance(answer, messages.PromiseResponse), answer
     return answer.promise
 
 
 def test_stopping_wipes_the_domain_keys() -> None:
     """No domain key can be used after ``close``."""
     module = ModuleDomain().with_key().hosts[0].module
-    (key,) = module.membership.current.keys.values()
+    (key,) = module.membership.installed_domain.keys.values()
     module.close()
     with pytest.raises(ValueError, match="released"):
         key.view[0]
@@ -316,7 +316,7 @@ def test_a_failed_disk_stops_the_module(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(host.disk, "write", fail)
     peer = host.peer()
     heard = len(peer.raw)
-    peer.handler.received(peer.connection.call(messages.PromiseSuccessor(token)))
+    peer.handler.received(peer.connection.encode_call(messages.PromiseSuccessor(token)))
     assert (len(peer.raw), peer.open, host.halted) == (heard, False, 1)
     assert host.event_log.events("disk failed")[0]["number"] == 5
 
@@ -331,14 +331,14 @@ def test_a_token_contains_no_key_in_clear() -> None:
     assert body.state.operators == domain.state.operators
     assert body.state.version == 1
     domain.install(token)
-    (key,) = domain.hosts[0].module.membership.current.keys.values()
+    (key,) = domain.hosts[0].module.membership.installed_domain.keys.values()
     assert bytes(key.view) not in token
     for package in body.packages:
         for host in domain.hosts:
             identity = host.module.identity
-            info = domain_token.package_info(body.state.domain_id, 1, ModuleId(package.member))
+            info = domain_token.build_package_info(body.state.domain_id, 1, ModuleId(package.member))
             if identity.id == package.member:
-                assert len(identity.sealing.open(info, package.sealed_random_key)) == domain_token.RANDOM_KEY
+                assert len(identity.sealing.open(info, package.sealed_random_key)) == domain_token.RANDOM_KEY_BYTES
             else:
                 with pytest.raises(SealError):
                     identity.sealing.open(info, package.sealed_random_key)
@@ -363,9 +363,9 @@ def test_a_replaced_domain_key_is_refused() -> None:
     """Otherwise an issuer could make the others lose everything under the true one."""
     domain = ModuleDomain().with_key()
     issuer, other = domain.hosts
-    keys = issuer.module.membership.current.keys
+    keys = issuer.module.membership.installed_domain.keys
     assert isinstance(keys, dict)
-    keys.update(dict.fromkeys(keys, Secret.blank(DOMAIN_KEY)))
+    keys.update(dict.fromkeys(keys, Secret.zeros(DOMAIN_KEY_BYTES)))
     token = domain.propose(AddDomainKey())
     promises = tuple(_promised_blindly(host, token) for host in domain.hosts)
     before = _standing(other)

@@ -6,12 +6,12 @@ import pytest
 
 from keystead.core.audit import blocks
 from keystead.core.audit import writing as trail
-from keystead.core.audit.blocks import DIGEST, FIRST_DIGEST, PartHeader, write_block
+from keystead.core.audit.blocks import DIGEST_BYTES, FIRST_DIGEST, PartHeader, encode_block
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.messages import Attached, Refused
+from keystead.core.protocols.module_session.messages import AttachResponse, ErrorResponse
 from keystead.core.protocols.module_session.work import encode_work, pack_work
-from keystead.core.protocols.proof import id_of
+from keystead.core.protocols.proof import get_proof_id
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.primitives.digest import Mac
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
@@ -39,10 +39,10 @@ class Used:
     def use(self) -> None:
         """Send a request."""
         item = self.front_end.item(*LIST)
-        self.ids.append(id_of(item.proof))
+        self.ids.append(get_proof_id(item.proof))
         self.front_end.submit(item)
 
-    def refused(self) -> Refused | None:
+    def refused(self) -> ErrorResponse | None:
         """Return the refusal of a frame; None if the connection was closed without one."""
         peer = self.front_end.peer
         told = len(peer.heard)
@@ -50,7 +50,7 @@ class Used:
         answer = peer.exchange(peer.connection.seal(encode_work(work)))
         if len(peer.heard) == told:
             return None
-        assert isinstance(answer, Refused)
+        assert isinstance(answer, ErrorResponse)
         return answer
 
     def restart(self) -> None:
@@ -94,7 +94,7 @@ def test_a_module_without_a_writable_trail_refuses_sessions(used: Used) -> None:
     """Also if its first part could not be created."""
     used.restart()
     used.log.is_broken = True
-    assert used.refused() == Refused(NotWrittenDown.number, "broken")
+    assert used.refused() == ErrorResponse(NotWrittenDown.number, "broken")
     with pytest.raises(AssertionError, match="broken"):
         FrontEnd(used.domain)
 
@@ -105,11 +105,11 @@ def test_requests_that_cannot_be_recorded_are_not_answered(used: Used) -> None:
     When the disk accepts data again, the module continues. The failed block, which may be on disk, is cut off first.
     """
     used.log.is_broken = True
-    assert used.refused() == Refused(NotWrittenDown.number, "broken")
+    assert used.refused() == ErrorResponse(NotWrittenDown.number, "broken")
     with pytest.raises(AssertionError, match="broken"):
         FrontEnd(used.domain)
     carrier = used.domain.session("carrier")  # what that has done is not written down
-    assert isinstance(used.host.peer().attach(carrier, bytes(16)), Attached)
+    assert isinstance(used.host.peer().attach(carrier, bytes(16)), AttachResponse)
     assert not used.host.halted
     used.log.is_broken = False
     used.front_end = FrontEnd(used.domain)
@@ -121,14 +121,14 @@ def test_sessions_survive_a_disk_failure(used: Used) -> None:
     """Requests succeed again as soon as the disk does, and nothing is written after the failed block."""
     attached = FrontEnd(used.domain)
     used.log.is_broken = True
-    assert used.refused() == Refused(NotWrittenDown.number, "broken")
+    assert used.refused() == ErrorResponse(NotWrittenDown.number, "broken")
     used.log.is_broken = False
     used.front_end = attached
     used.use()
     assert used.written == used.ids
 
 
-@pytest.mark.parametrize("torn", [0, 1, DIGEST, DIGEST + 5])
+@pytest.mark.parametrize("torn", [0, 1, DIGEST_BYTES, DIGEST_BYTES + 5])
 def test_a_restart_continues_the_trail(used: Used, torn: int) -> None:
     """In a new part. An incomplete last block, whose requests were not answered, is skipped."""
     used.use()
@@ -155,7 +155,7 @@ def test_a_restart_without_requests_writes_nothing(used: Used) -> None:
 
 def test_a_full_part_ends_with_a_signature(used: Used, monkeypatch: pytest.MonkeyPatch) -> None:
     """The next part continues the chain, so reading the last part is enough."""
-    monkeypatch.setattr(trail, "PART", 3000)
+    monkeypatch.setattr(trail, "MAX_PART_BYTES", 3000)
     while len(used.log.files) < 4:
         used.use()
     assert used.written == used.ids
@@ -212,12 +212,12 @@ def test_blocks_of_others_are_not_signed(used: Used, part: int) -> None:
     reader = TrailReader()
     assert list(used.entries(reader))
     forger, public = Mac(bytes(32)), used.host.module.identity.signing.public
-    invented = write_block(blocks.UseBlock(used.domain.clock.now(), (), (), ()), reader.digest, forger)[0]
+    invented = encode_block(blocks.RecordBlock(used.domain.clock.now(), (), (), ()), reader.digest, forger)[0]
     if part == 1:
         used.log.files[1] += invented
     else:
         begun = PartHeader(1, public.ed25519, public.mldsa65, 2, 1, reader.digest)
-        used.log.files[2] = bytearray(write_block(begun, FIRST_DIGEST, forger)[0])
+        used.log.files[2] = bytearray(encode_block(begun, FIRST_DIGEST, forger)[0])
     with pytest.raises(OperatorError, match=rf"part {part} .* was changed"):
         used.restart()
 

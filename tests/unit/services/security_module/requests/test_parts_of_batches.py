@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.protocols.module_session.work import UNFINISHED, Item, Outcome, continued
+from keystead.core.protocols.module_session.work import UNFINISHED_CODE, Outcome, WorkItem, resume_batch
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.services.security_module.requests.frame import FOR_BATCHES
+from keystead.services.security_module.requests.frame import BATCH_CPU_BUDGET_SECONDS
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
 TWELVE = [{"Plaintext": "QQ==", "EncryptionContext": {"number": str(number)}} for number in range(12)]
@@ -32,14 +32,14 @@ class SlowModule:
     def monotonic(self) -> float:
         """Return a later time than before."""
         self.quick -= 1
-        self.time += FOR_BATCHES / 2.5 if self.quick < 0 else 0.0
+        self.time += BATCH_CPU_BUDGET_SECONDS / 2.5 if self.quick < 0 else 0.0
         return self.time
 
-    def processor(self) -> float:
+    def cpu_time(self) -> float:
         """Return the processor time until now."""
         return self.time * self.share
 
-    def batch(self, items: Any = TWELVE) -> Item:
+    def batch(self, items: Any = TWELVE) -> WorkItem:
         """Return a request to encrypt these."""
         body = json.dumps({"KeyId": self.key, "Items": items}).encode()
         return self.front_end.item("Keystead.EncryptBatch", body, self.front_end.records[self.key])
@@ -60,16 +60,20 @@ def test_a_long_batch_is_done_in_parts(slow: SlowModule) -> None:
     """Each item is done once. A part does not stop shortly before the end."""
     batch, parts = slow.batch(), []
     (outcome,) = slow.front_end.submit(batch)
-    while outcome.code == UNFINISHED:
+    while outcome.code == UNFINISHED_CODE:
         parts.append(results(outcome))
-        (outcome,) = slow.front_end.submit(continued(batch, sum(parts)))
+        (outcome,) = slow.front_end.submit(resume_batch(batch, sum(parts)))
     assert (outcome.code, [*parts, results(outcome)]) == ("", [4, 4, 4])
 
 
 def test_all_batches_of_a_frame_share_the_time(slow: SlowModule) -> None:
     """So a frame is answered as soon with many of them; each makes some progress."""
     first, second, single = slow.front_end.submit(slow.batch(), slow.batch(), slow.batch(TWELVE[:1]))
-    assert [(one.code, results(one)) for one in (first, second, single)] == [(UNFINISHED, 4), (UNFINISHED, 1), ("", 1)]
+    assert [(one.code, results(one)) for one in (first, second, single)] == [
+        (UNFINISHED_CODE, 4),
+        (UNFINISHED_CODE, 1),
+        ("", 1),
+    ]
 
 
 def test_time_without_a_processor_does_not_count(slow: SlowModule) -> None:
@@ -87,14 +91,14 @@ def test_slow_items_at_the_end_do_not_hold_up_others(slow: SlowModule) -> None:
     slow.quick = 90
     items = TWELVE * 9
     (outcome,) = slow.front_end.submit(slow.batch(items))
-    assert outcome.code == UNFINISHED
+    assert outcome.code == UNFINISHED_CODE
     assert 85 < results(outcome) < 97
 
 
 @pytest.mark.parametrize("answers", [(b"\x0c",), (b"\x01", b"\x02"), (b"\xff" * 9,)])
 def test_a_front_end_cannot_go_on_where_nothing_is_left(slow: SlowModule, answers: tuple[bytes, ...]) -> None:
     """Its other numbers only leave out items, which it could do with results as well."""
-    (outcome,) = slow.front_end.submit(replace(slow.batch(), answers=answers))
+    (outcome,) = slow.front_end.submit(replace(slow.batch(), key_store_responses=answers))
     assert outcome.code == "KMSInternalException"
 
 
@@ -105,7 +109,7 @@ def test_secrets_of_a_part_arrive_whole(slow: SlowModule) -> None:
         "Keystead.GenerateDataKeyBatch", json.dumps(members).encode(), slow.front_end.records[slow.key]
     )
     outcomes = slow.front_end.submit(item, item)
-    assert [(one.code, results(one)) for one in outcomes] == [(UNFINISHED, 4), (UNFINISHED, 1)]
+    assert [(one.code, results(one)) for one in outcomes] == [(UNFINISHED_CODE, 4), (UNFINISHED_CODE, 1)]
 
 
 def test_no_nonce_is_used_twice(slow: SlowModule) -> None:

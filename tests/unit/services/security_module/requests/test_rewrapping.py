@@ -8,23 +8,23 @@ import msgspec
 import pytest
 
 from keystead.core.domain.change_request import AddDomainKey, RetireDomainKey
-from keystead.core.keys.metadata import KeyMetadata, decode, encode
-from keystead.core.keys.record import KeyChange, KeyRecord, merged
-from keystead.core.protocols.module_session.messages import Attached, Refused
+from keystead.core.keys.metadata import KeyMetadata, decode_metadata, encode_metadata
+from keystead.core.keys.record import KeyChange, KeyRecord, apply_key_change
+from keystead.core.protocols.module_session.messages import AttachResponse, ErrorResponse
 from keystead.core.protocols.module_session.rewrapping import (
     MAX_RECORDS,
-    RestingKey,
     RewrappedKey,
-    decode_rewrapped,
-    decode_usages,
-    encode_rewrap,
+    WrappedKeyRecord,
+    decode_rewrap_response,
+    decode_usage_response,
+    encode_rewrap_request,
     encode_usage_request,
 )
-from keystead.core.tokens.envelope import named_domain_key
+from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import FormatError, MayNotRewrap, RecordError, Refusal
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.primitives.digest import sha256
-from tests.simulators.modules import FrontEnd, ModuleDomain, Peer
+from tests.simulators.modules import FrontEnd, ModuleDomain, OperatorPeer
 
 PLAIN = "YXR0YWNrIGF0IGRhd24="
 
@@ -35,7 +35,7 @@ class Rotation:
 
     domain: ModuleDomain
     front_end: FrontEnd
-    carrier: Peer
+    carrier: OperatorPeer
     key: KeyId
     blob: str
     old: DomainKeyId
@@ -47,36 +47,36 @@ class Rotation:
         return self.front_end.records[self.key]
 
     @property
-    def resting(self) -> RestingKey:
+    def resting(self) -> WrappedKeyRecord:
         """The parts that the coordinator sends."""
-        return RestingKey(self.record.head, self.record.tokens)
+        return WrappedKeyRecord(self.record.head, self.record.tokens)
 
     def key_metadata(self) -> KeyMetadata:
         """The decrypted metadata record."""
-        return decode(self.domain.hosts[0].module.vault.open_head(self.record.head))
+        return decode_metadata(self.domain.hosts[0].module.vault.open_head(self.record.head))
 
-    def ask(self, content: bytes) -> bytes | Refused:
+    def ask(self, content: bytes) -> bytes | ErrorResponse:
         """Return the module's response to the coordinator."""
         return self.carrier.exchange(self.carrier.connection.seal(content))
 
-    def rewrap(self, *records: RestingKey) -> tuple[RewrappedKey, ...]:
+    def rewrap(self, *records: WrappedKeyRecord) -> tuple[RewrappedKey, ...]:
         """Return the outcomes."""
-        answer = self.ask(encode_rewrap(records))
+        answer = self.ask(encode_rewrap_request(records))
         assert isinstance(answer, bytes), answer
-        return decode_rewrapped(answer).outcomes
+        return decode_rewrap_response(answer).outcomes
 
     def apply(self, change: KeyChange) -> None:
         """Store the rewrapped record."""
-        self.front_end.records[self.key] = merged(self.record, change)
+        self.front_end.records[self.key] = apply_key_change(self.record, change)
 
     def mark(self, **fields: object) -> None:
         """Change the metadata record, sealed under the old domain key."""
         module = self.domain.hosts[0].module
         metadata = msgspec.structs.replace(self.key_metadata(), **fields)
-        current = module.membership.current
-        module.domain_keys.hold(current.keys, self.old, frozenset())
-        sealed = module.vault.seal_head(encode(metadata))
-        module.domain_keys.hold(current.keys, self.new, frozenset())
+        current = module.membership.installed_domain
+        module.domain_keys.replace_keys(current.keys, self.old, frozenset())
+        sealed = module.vault.seal_head(encode_metadata(metadata))
+        module.domain_keys.replace_keys(current.keys, self.new, frozenset())
         self.front_end.records[self.key] = msgspec.structs.replace(self.record, head=sealed.head)
 
     def describe(self) -> None:
@@ -90,11 +90,11 @@ class Rotation:
         return bool(answer["Plaintext"] == PLAIN)
 
 
-def attached(domain: ModuleDomain, name: str) -> Peer:
+def attached(domain: ModuleDomain, name: str) -> OperatorPeer:
     """Return an operator's connection with a session."""
     session = domain.session(name)
     peer = domain.hosts[0].peer()
-    assert isinstance(peer.attach(session, domain.randomness.token(16)), Attached)
+    assert isinstance(peer.attach(session, domain.randomness.token(16)), AttachResponse)
     return peer
 
 
@@ -106,15 +106,15 @@ def rotation() -> Rotation:
     key = front_end.create()
     blob = front_end.answer("Encrypt", {"KeyId": key, "Plaintext": PLAIN}, front_end.records[key])["CiphertextBlob"]
     front_end.answer("RotateKeyOnDemand", {"KeyId": key}, front_end.records[key])
-    old = domain.state.newest
+    old = domain.state.newest_key_id
     domain.install(domain.propose(AddDomainKey()))
-    return Rotation(domain, front_end, attached(domain, "carrier"), key, blob, old, domain.state.newest)
+    return Rotation(domain, front_end, attached(domain, "carrier"), key, blob, old, domain.state.newest_key_id)
 
 
 def domain_keys(record: KeyRecord) -> set[DomainKeyId]:
     """Return the domain keys that a record is sealed under."""
-    tokens = {named_domain_key(token) for token in record.tokens.values()}
-    return tokens | {named_domain_key(record.head)}
+    tokens = {read_domain_key_id(token) for token in record.tokens.values()}
+    return tokens | {read_domain_key_id(record.head)}
 
 
 def test_the_whole_key_is_rewrapped(rotation: Rotation) -> None:
@@ -143,9 +143,9 @@ def test_a_response_has_the_number_of_customers_requests(rotation: Rotation) -> 
     """Since the previous frame, and nothing about them."""
 
     def meanwhile() -> int:
-        answer = rotation.ask(encode_rewrap((rotation.resting,)))
+        answer = rotation.ask(encode_rewrap_request((rotation.resting,)))
         assert isinstance(answer, bytes)
-        return decode_rewrapped(answer).meanwhile
+        return decode_rewrap_response(answer).customer_request_count
 
     assert meanwhile() > 0
     assert meanwhile() == 0
@@ -158,7 +158,7 @@ def test_keys_work_under_both_domain_keys(rotation: Rotation) -> None:
     """New objects are sealed only under the new one."""
     assert rotation.decrypts()
     rotation.describe()
-    assert named_domain_key(rotation.record.head) == rotation.new
+    assert read_domain_key_id(rotation.record.head) == rotation.new
     assert domain_keys(rotation.record) == {rotation.old, rotation.new}
     assert rotation.decrypts()
     fresh = rotation.front_end.create()
@@ -194,65 +194,65 @@ def test_the_tokens_of_a_key_marked_for_shredding_are_left_behind(rotation: Rota
     rotation.apply(outcome.change)
     assert rotation.record.tokens == tokens
     assert rotation.key_metadata() == metadata
-    assert named_domain_key(rotation.record.head) == rotation.new
+    assert read_domain_key_id(rotation.record.head) == rotation.new
     assert rotation.rewrap(rotation.resting) == (RewrappedKey(left_behind=True),)
 
 
-def _changed_head(resting: RestingKey) -> RestingKey:
-    return RestingKey(resting.head[:-1] + bytes((resting.head[-1] ^ 1,)), resting.tokens)
+def _changed_head(resting: WrappedKeyRecord) -> WrappedKeyRecord:
+    return WrappedKeyRecord(resting.head[:-1] + bytes((resting.head[-1] ^ 1,)), resting.tokens)
 
 
-def _lacking_a_token(resting: RestingKey) -> RestingKey:
-    return RestingKey(resting.head, {1: resting.tokens[1]})
+def _lacking_a_token(resting: WrappedKeyRecord) -> WrappedKeyRecord:
+    return WrappedKeyRecord(resting.head, {1: resting.tokens[1]})
 
 
-def _swapped_tokens(resting: RestingKey) -> RestingKey:
-    return RestingKey(resting.head, {1: resting.tokens[2], 2: resting.tokens[1]})
+def _swapped_tokens(resting: WrappedKeyRecord) -> WrappedKeyRecord:
+    return WrappedKeyRecord(resting.head, {1: resting.tokens[2], 2: resting.tokens[1]})
 
 
-def _without_tokens(resting: RestingKey) -> RestingKey:
-    return RestingKey(resting.head, {})
+def _without_tokens(resting: WrappedKeyRecord) -> WrappedKeyRecord:
+    return WrappedKeyRecord(resting.head, {})
 
 
 @pytest.mark.parametrize("spoil", [_changed_head, _lacking_a_token, _swapped_tokens, _without_tokens])
-def test_a_bad_record_fails_alone(rotation: Rotation, spoil: Callable[[RestingKey], RestingKey]) -> None:
+def test_a_bad_record_fails_alone(rotation: Rotation, spoil: Callable[[WrappedKeyRecord], WrappedKeyRecord]) -> None:
     """Whatever a malicious coordinator or repository changes, the record is refused and the others are rewrapped."""
     bad, good = rotation.rewrap(spoil(rotation.resting), rotation.resting)
-    assert bad == RewrappedKey(refused=RecordError.number)
-    assert isinstance(bad.error(), RecordError)
+    assert bad == RewrappedKey(refusal_number=RecordError.number)
+    assert isinstance(bad.to_exception(), RecordError)
     assert good.change is not None
 
 
 def test_a_record_under_an_unknown_domain_key_is_refused(rotation: Rotation) -> None:
     """For instance one of another domain."""
     head = rotation.record.head
-    (outcome,) = rotation.rewrap(RestingKey(head[:2] + bytes(16) + head[18:], rotation.record.tokens))
-    assert outcome.refused == RecordError.number
+    (outcome,) = rotation.rewrap(WrappedKeyRecord(head[:2] + bytes(16) + head[18:], rotation.record.tokens))
+    assert outcome.refusal_number == RecordError.number
 
 
 @pytest.mark.parametrize("name", ["front-end", "voucher", "officer"])
-@pytest.mark.parametrize("what", [encode_usage_request, lambda: encode_rewrap(())])
+@pytest.mark.parametrize("what", [encode_usage_request, lambda: encode_rewrap_request(())])
 def test_only_the_coordinator_may_rewrap(rotation: Rotation, name: str, what: Callable[[], bytes]) -> None:
     """Other operators get MayNotRewrap, and the connection closes."""
     peer = attached(rotation.domain, name)
     answer = peer.exchange(peer.connection.seal(what()))
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, ErrorResponse)
     assert answer.number == MayNotRewrap.number
 
 
 def test_prepared_domain_keys_are_dropped_after_a_frame(rotation: Rotation) -> None:
     """They are in the library's memory."""
     domain_keys = rotation.domain.hosts[0].module.domain_keys
-    before = dict(domain_keys.operations)
+    before = dict(domain_keys.operation_counts)
     rotation.rewrap(rotation.resting)
-    assert domain_keys.operations != before
+    assert domain_keys.operation_counts != before
     assert vars(domain_keys)["_ready"] == {}
 
 
 def test_too_many_records_are_refused(rotation: Rotation) -> None:
     """A frame must not block the module for long."""
-    answer = rotation.ask(encode_rewrap((rotation.resting,) * (MAX_RECORDS + 1)))
-    assert isinstance(answer, Refused)
+    answer = rotation.ask(encode_rewrap_request((rotation.resting,) * (MAX_RECORDS + 1)))
+    assert isinstance(answer, ErrorResponse)
     assert answer.number == FormatError.number
 
 
@@ -260,7 +260,7 @@ def test_too_many_records_are_refused(rotation: Rotation) -> None:
 def test_malformed_requests_are_refused(rotation: Rotation, content: bytes) -> None:
     """Truncated, with trailing bytes, or of an unknown kind."""
     answer = rotation.ask(content)
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, ErrorResponse)
     assert answer.number == FormatError.number
 
 
@@ -270,7 +270,7 @@ def test_operations_are_counted_by_domain_key(rotation: Rotation) -> None:
     def counted() -> dict[bytes, int]:
         answer = rotation.ask(encode_usage_request())
         assert isinstance(answer, bytes)
-        return {one.domain_key: one.operations for one in decode_usages(answer).usages}
+        return {one.domain_key: one.operations for one in decode_usage_response(answer).usages}
 
     rotation.decrypts()  # records the use of an older version, which the next request reads
     rotation.decrypts()
@@ -286,12 +286,12 @@ def test_records_under_a_retired_domain_key_are_refused_and_counted(rotation: Ro
     rotation.domain.install(rotation.domain.propose(RetireDomainKey(rotation.old)))
     rotation.carrier = attached(rotation.domain, "carrier")
     (outcome,) = rotation.rewrap(rotation.resting)
-    assert outcome.refused == RecordError.number
+    assert outcome.refusal_number == RecordError.number
     answer = rotation.ask(encode_usage_request())
     assert isinstance(answer, bytes)
-    assert {one.domain_key: one.refusals for one in decode_usages(answer).usages}[rotation.old] == 1
+    assert {one.domain_key: one.refusals for one in decode_usage_response(answer).usages}[rotation.old] == 1
 
 
 def test_a_refusal_has_a_type() -> None:
     """The coordinator can distinguish the reasons."""
-    assert type(RewrappedKey(refused=1_000_000).error()) is Refusal
+    assert type(RewrappedKey(refusal_number=1_000_000).to_exception()) is Refusal

@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 
 from keystead.core.domain.change_request import AddDomainKey, RemoveMember, RemoveOperator
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.handshake import LIFETIME
-from keystead.core.protocols.module_session.messages import Answer, Refused
-from keystead.core.protocols.module_session.work import Work, encode_work
+from keystead.core.protocols.module_session.handshake import SESSION_LIFETIME_MS
+from keystead.core.protocols.module_session.messages import ErrorResponse, Response
+from keystead.core.protocols.module_session.work import RequestFrame, encode_work
 from keystead.errors import (
     FormatError,
     NoDomain,
@@ -25,8 +25,8 @@ from keystead.primitives.digest import sha256
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
 
 
-def _is(answer: Answer | bytes, error: type[Refusal]) -> bool:
-    return isinstance(answer, Refused) and answer.number == error.number
+def _is(answer: Response | bytes, error: type[Refusal]) -> bool:
+    return isinstance(answer, ErrorResponse) and answer.number == error.number
 
 
 def test_a_session_is_valid_at_every_module() -> None:
@@ -49,8 +49,8 @@ def test_an_expired_session_is_refused() -> None:
     """It cannot be attached, and its frames are not opened."""
     domain = ModuleDomain().with_key()
     front_end = FrontEnd(domain)
-    frame = front_end.peer.connection.seal(encode_work(Work((), (), ())))
-    domain.clock.time += LIFETIME
+    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
+    domain.clock.time += SESSION_LIFETIME_MS
     assert _is(front_end.peer.exchange(frame), SessionExpired)
     assert not front_end.peer.open
     assert _is(domain.hosts[1].peer().attach(front_end.session, bytes(16)), SessionExpired)
@@ -69,14 +69,14 @@ def test_a_session_belongs_to_one_operator() -> None:
     for number, (error, attach) in enumerate(calls.items(), 1):
         peer.handler.received(messages.encode_call(number, attach))
         reply = messages.decode_reply(bytes(peer.raw[-1]))
-        assert isinstance(reply.answer, Refused)
-        assert reply.answer.number == error.number
+        assert isinstance(reply.response, ErrorResponse)
+        assert reply.response.number == error.number
 
 
 def test_a_replayed_frame_is_refused() -> None:
     """The connection closes."""
     front_end = FrontEnd(ModuleDomain(1).with_key())
-    frame = front_end.peer.connection.seal(encode_work(Work((), (), ())))
+    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
     assert isinstance(front_end.peer.exchange(frame), bytes)
     assert _is(front_end.peer.exchange(frame), ReplayedFrame)
     assert not front_end.peer.open
@@ -87,7 +87,7 @@ def test_a_removed_operator_is_refused_at_once() -> None:
     domain = ModuleDomain().with_key()
     front_end = FrontEnd(domain, name="other-front-end")
     domain.install(domain.propose(RemoveOperator(front_end.session.operator)))
-    frame = front_end.peer.connection.seal(encode_work(Work((), (), ())))
+    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
     assert _is(front_end.peer.exchange(frame), UnknownOperator)
     with pytest.raises(AssertionError, match=f"number={UnknownOperator.number}"):
         domain.session("other-front-end")
@@ -100,14 +100,14 @@ def test_a_removed_module_refuses_whole_frames() -> None:
     leaving, staying = domain.hosts[1], domain.hosts[0]
     token = domain.propose(RemoveMember(leaving.member.id, lost=True))
     promised = staying.call(messages.PromiseSuccessor(token))
-    assert isinstance(promised, messages.Promised)
+    assert isinstance(promised, messages.PromiseResponse)
     for host in (leaving, staying):
-        assert isinstance(host.call(messages.Ingest(token, (promised.promise,))), messages.Ingested)
-    frame = front_end.peer.connection.seal(encode_work(Work((), (), ())))
+        assert isinstance(host.call(messages.Ingest(token, (promised.promise,))), messages.InstallationResponse)
+    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
     assert _is(front_end.peer.exchange(frame), NotAMember)
     assert not front_end.peer.open
     assert _is(leaving.peer().attach(front_end.session, bytes(16)), NotAMember)
-    assert isinstance(staying.peer().attach(front_end.session, bytes(16)), messages.Attached)
+    assert isinstance(staying.peer().attach(front_end.session, bytes(16)), messages.AttachResponse)
 
 
 @pytest.mark.parametrize("name", ["voucher", "carrier", "officer"])
@@ -115,7 +115,7 @@ def test_requests_need_the_permission_to_serve(name: str) -> None:
     """An operator without it can still have a session."""
     domain = ModuleDomain(1).with_key()
     front_end = FrontEnd(domain, name=name)
-    frame = front_end.peer.connection.seal(encode_work(Work((), (), ())))
+    frame = front_end.peer.connection.seal(encode_work(RequestFrame((), (), ())))
     assert _is(front_end.peer.exchange(frame), NotPermitted)
 
 
@@ -125,9 +125,9 @@ def test_sessions_survive_a_new_domain_key_and_a_restart() -> None:
     session = domain.session("front-end")
     domain.install(domain.propose(AddDomainKey()))
     host = domain.hosts[1]
-    assert isinstance(host.peer().attach(session, bytes(16)), messages.Attached)
+    assert isinstance(host.peer().attach(session, bytes(16)), messages.AttachResponse)
     host.start()
-    assert isinstance(host.peer().attach(session, bytes(16)), messages.Attached)
+    assert isinstance(host.peer().attach(session, bytes(16)), messages.AttachResponse)
 
 
 def test_malformed_messages_close_the_connection() -> None:
@@ -137,7 +137,7 @@ def test_malformed_messages_close_the_connection() -> None:
         peer = host.peer()
         peer.handler.received(garbage)
         assert not peer.open
-        assert isinstance(messages.decode_reply(peer.raw[-1]).answer, Refused)
+        assert isinstance(messages.decode_reply(peer.raw[-1]).response, ErrorResponse)
         peer.handler.received(garbage)
 
 
@@ -157,8 +157,8 @@ def test_a_module_without_a_domain_opens_no_session() -> None:
     peer = blank.peer()
     attach = messages.Attach(session.operator, session.operator_key_token, bytes(16))
     peer.handler.received(messages.encode_call(1, attach))
-    answer = messages.decode_reply(peer.raw[-1]).answer
-    assert isinstance(answer, Refused)
+    answer = messages.decode_reply(peer.raw[-1]).response
+    assert isinstance(answer, ErrorResponse)
     assert answer.number == NoDomain.number
 
 
@@ -179,6 +179,6 @@ def test_arbitrary_documents_are_refused_and_change_nothing(garbage: bytes) -> N
         messages.Ingest(garbage, (garbage,)),
         messages.Negotiate(garbage),
     ):
-        assert isinstance(peer.call(request), Refused)
+        assert isinstance(peer.call(request), ErrorResponse)
     assert peer.open
     assert host.disk.snapshot() == before

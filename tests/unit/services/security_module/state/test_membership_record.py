@@ -6,13 +6,15 @@ import pytest
 from keystead.core.domain.placement import Placement
 from keystead.identifiers import DomainKeyId
 from keystead.services.security_module.state.store import MEMBERSHIP_RECORDS, MembershipRecord
-from tests.simulators.operations import one_key_domain
+from tests.simulators.operations import make_single_key_domain
 
 
-@pytest.mark.parametrize(("placement", "fields"), [(Placement(), 10), (Placement(of_modules=("place=here",)), 11)])
+@pytest.mark.parametrize(
+    ("placement", "fields"), [(Placement(), 10), (Placement(required_of_modules=("place=here",)), 11)]
+)
 def test_a_state_without_placement_is_stored_as_by_version_0_1(placement: Placement, fields: int) -> None:
     """Whose records have to open."""
-    state = msgspec.structs.replace(one_key_domain(DomainKeyId(bytes(16))), placement=placement)
+    state = msgspec.structs.replace(make_single_key_domain(DomainKeyId(bytes(16))), placement=placement)
     stored = MEMBERSHIP_RECORDS.encode(MembershipRecord(b"genesis", state))
     assert len(msgspec.msgpack.decode(stored)[1]) == fields
     assert MEMBERSHIP_RECORDS.decode(stored).predecessor == state

@@ -6,25 +6,25 @@ from itertools import count
 import pytest
 
 from keystead.core.domain import change_request
-from keystead.core.domain.change_preview import preview_change, state_warnings
+from keystead.core.domain.change_preview import list_state_warnings, preview_change
 from keystead.core.domain.change_request import APPROVED_CODEC, AddDomainKey, DropDomainKey, RemoveMember
 from keystead.core.domain.state import SlotKind
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.root_escrow import (
-    ANSWERS,
-    REQUESTS,
+    REQUEST_CODEC,
+    RESPONSE_CODEC,
+    EscrowReady,
     FetchedSecrets,
     FetchSecrets,
-    Ready,
     StoreSecrets,
-    sealing_info,
+    build_sealing_info,
 )
 from keystead.errors import FormatError, NoKeeper, NotKept, NotShredded, OperatorError
 from keystead.primitives.hpke import RecipientKey, seal_to
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.state.escrow import MAX_SLOTS, EscrowConnection, RootSecretEscrow
 from keystead.services.security_module.state.memory_slot import MemoryRootSlot
-from keystead.services.security_module.state.module_file import stored_generation
+from keystead.services.security_module.state.module_file import read_generation
 from tests.simulators.memory_root_slots import MemorySlotDomain, MemorySlotHost
 from tests.simulators.modules import FrontEnd, ModuleDomain, ModuleHost
 from tests.simulators.simulated_host import PowerCut, SeededRandomness
@@ -69,9 +69,9 @@ def test_no_module_restarts_after_all_have_stopped(domain: MemorySlotDomain) -> 
 
 def test_operators_are_warned_if_every_slot_is_memory(domain: MemorySlotDomain) -> None:
     """In change requests and in the status. With one other slot there is no warning."""
-    (danger,) = state_warnings(domain.state)
+    (danger,) = list_state_warnings(domain.state)
     assert "every key is lost for good" in danger
-    assert state_warnings(ModuleDomain().with_key().state) == ()
+    assert list_state_warnings(ModuleDomain().with_key().state) == ()
     request = change_request.CODEC.decode(APPROVED_CODEC.decode(domain.approved(AddDomainKey())).request)
     assert danger in preview_change(domain.state, request).warnings
 
@@ -104,13 +104,13 @@ def test_a_power_cut_during_a_drop_loses_nothing(domain: MemorySlotDomain) -> No
             break
         domain.install(token)
         host.start()
-        assert host.module.membership.current.state == domain.state
+        assert host.module.membership.installed_domain.state == domain.state
     assert write > 1
 
 
 def generations(host: ModuleHost) -> Iterable[int]:
     """Return the generations of the module's root secrets."""
-    return (host.slot if isinstance(host, MemorySlotHost) else host.root_slot()).secrets()
+    return (host.slot if isinstance(host, MemorySlotHost) else host.root_slot()).load_secrets()
 
 
 @pytest.mark.parametrize("kind", [MemorySlotDomain, ModuleDomain])
@@ -122,20 +122,20 @@ def test_a_full_disk_changes_nothing(kind: type[ModuleDomain]) -> None:
     for room in count():
         token = drop(domain)
         promises = domain.promises(token)
-        before = host.module.membership.current.hash
-        host.disk.room = room
+        before = host.module.membership.installed_domain.hash
+        host.disk.writes_until_full = room
         answer = host.call(messages.Ingest(token, promises))
-        host.disk.room = None
-        if isinstance(answer, messages.Ingested):
+        host.disk.writes_until_full = None
+        if isinstance(answer, messages.InstallationResponse):
             break
-        assert isinstance(answer, messages.Refused)
+        assert isinstance(answer, messages.ErrorResponse)
         assert answer.number == NotKept.number
-        assert host.module.membership.current.hash == before
-        assert set(generations(host)) == {stored_generation(host.disk)}
+        assert host.module.membership.installed_domain.hash == before
+        assert set(generations(host)) == {read_generation(host.disk)}
         assert FrontEnd(domain).create()
         domain.install(token)
         host.start()
-        assert host.module.membership.current.state == domain.state
+        assert host.module.membership.installed_domain.state == domain.state
     assert room >= 1
     assert host.halted == 0
 
@@ -148,22 +148,22 @@ def test_root_secrets_are_not_renewed_without_an_escrow(domain: MemorySlotDomain
     for deposit in host.deposits.values():
         deposit.closed()  # as when the other process stands still
     answer = host.call(messages.Ingest(token, promises))
-    assert isinstance(answer, messages.Refused)
+    assert isinstance(answer, messages.ErrorResponse)
     assert answer.number == NoKeeper.number
     host.deposit("module-2")
     domain.install(token)
     host.start()
-    assert host.module.membership.current.state == domain.state
+    assert host.module.membership.installed_domain.state == domain.state
 
 
 def test_erasure_is_complete_when_every_escrow_confirmed(domain: MemorySlotDomain) -> None:
     """Or when its process has ended."""
     slot = domain.at(0).slot
-    assert slot.erasure_complete
+    assert slot.is_erasure_complete
     slot.set_revision("module-2")
-    assert not slot.erasure_complete
+    assert not slot.is_erasure_complete
     slot.remove_escrow("module-2")
-    assert slot.erasure_complete
+    assert slot.is_erasure_complete
 
 
 def test_a_removed_module_attests_after_every_escrow_confirmed() -> None:
@@ -175,13 +175,13 @@ def test_a_removed_module_attests_after_every_escrow_confirmed() -> None:
     domain.hosts.remove(leaving)
     promises = domain.promises(token)
     domain.install(token)
-    assert isinstance(leaving.call(messages.Ingest(token, promises)), messages.Ingested)
+    assert isinstance(leaving.call(messages.Ingest(token, promises)), messages.InstallationResponse)
     leaving.deposits["module-1"].closed()  # as when that process stands still
     answer = leaving.call(messages.AttestDestruction())
-    assert isinstance(answer, messages.Refused)
+    assert isinstance(answer, messages.ErrorResponse)
     assert answer.number == NotShredded.number
     leaving.deposit("module-1")
-    assert isinstance(leaving.call(messages.AttestDestruction()), messages.Attested)
+    assert isinstance(leaving.call(messages.AttestDestruction()), messages.DestructionResponse)
 
 
 def test_a_late_close_does_not_bring_an_escrow_back(domain: MemorySlotDomain) -> None:
@@ -191,13 +191,13 @@ def test_a_late_close_does_not_bring_an_escrow_back(domain: MemorySlotDomain) ->
     deposit.close()
     host.slot.remove_escrow("module-2")
     deposit.closed()
-    assert host.slot.erasure_complete
+    assert host.slot.is_erasure_complete
 
 
 def test_unrequested_secrets_close_the_connection(domain: MemorySlotDomain) -> None:
     """There is no key to open them with."""
     deposit = domain.at(0).deposits["module-2"]
-    deposit.received(ANSWERS.encode(FetchedSecrets(b"anything")))
+    deposit.received(RESPONSE_CODEC.encode(FetchedSecrets(b"anything")))
     assert not deposit.is_open
 
 
@@ -211,16 +211,16 @@ def test_an_outdated_escrow_is_ignored() -> None:
     domain.keepers = {"module-3": away, **domain.keepers}  # it is asked first
     host.start()
     assert host.event_log.events("root secret not kept")[-1]["keeper"] == "module-3"
-    assert host.module.membership.current.state == domain.state
+    assert host.module.membership.installed_domain.state == domain.state
 
 
 def test_new_secrets_replace_the_old_ones() -> None:
     """The old ones are wiped. Other slots do not change."""
     keeper = RootSecretEscrow(DICE)
     first, other = Secret.random(40, DICE), Secret.random(40, DICE)
-    keeper.keep(SLOT, first)
-    keeper.keep(bytes(range(16)), other)
-    keeper.keep(SLOT, Secret.random(40, DICE))
+    keeper.store(SLOT, first)
+    keeper.store(bytes(range(16)), other)
+    keeper.store(SLOT, Secret.random(40, DICE))
     with pytest.raises(ValueError, match="released"):
         first.view[0]
     assert keeper.fetch(bytes(range(16))) is other
@@ -230,10 +230,10 @@ def test_an_escrow_has_a_limited_number_of_slots() -> None:
     """Existing slots still work at the limit."""
     keeper = RootSecretEscrow(DICE)
     for number in range(MAX_SLOTS):
-        keeper.keep(number.to_bytes(16, "big"), Secret.blank(40))
+        keeper.store(number.to_bytes(16, "big"), Secret.zeros(40))
     with pytest.raises(FormatError, match="maximum"):
-        keeper.keep(b"\xff" * 16, Secret.blank(40))
-    keeper.keep(SLOT, Secret.blank(40))
+        keeper.store(b"\xff" * 16, Secret.zeros(40))
+    keeper.store(SLOT, Secret.zeros(40))
 
 
 class Heard:
@@ -245,7 +245,7 @@ class Heard:
 
     def send(self, message: object) -> None:
         """Record an answer."""
-        self.answers.append(ANSWERS.decode(message))  # type: ignore[arg-type]
+        self.answers.append(RESPONSE_CODEC.decode(message))  # type: ignore[arg-type]
 
     def close(self) -> None:
         """Note that the connection closed."""
@@ -254,7 +254,7 @@ class Heard:
 
 def keep(to: bytes, slot: bytes = SLOT, sealed_for: bytes = SLOT) -> bytes:
     """Return the request to store secrets, sealed to a key."""
-    return REQUESTS.encode(StoreSecrets(slot, seal_to(to, sealing_info(sealed_for), bytes(40))))
+    return REQUEST_CODEC.encode(StoreSecrets(slot, seal_to(to, build_sealing_info(sealed_for), bytes(40))))
 
 
 def test_an_escrow_uses_each_key_once() -> None:
@@ -263,7 +263,7 @@ def test_an_escrow_uses_each_key_once() -> None:
     connection = EscrowConnection(keeper)
     connection.opened(heard)
     (ready,) = heard.answers
-    assert isinstance(ready, Ready)
+    assert isinstance(ready, EscrowReady)
     message = keep(ready.key)
     connection.received(message)
     kept = keeper.fetch(SLOT)
@@ -280,7 +280,7 @@ def test_an_invalid_request_closes_the_connection(wrong: str) -> None:
     connection = EscrowConnection(keeper)
     connection.opened(heard)
     (ready,) = heard.answers
-    assert isinstance(ready, Ready)
+    assert isinstance(ready, EscrowReady)
     message = {"another slot": keep(ready.key, b"\x01" * 16), "no request": b"\x00", "nothing": b""}[wrong]
     connection.received(message)
     assert not heard.open
@@ -292,29 +292,29 @@ def test_fetched_secrets_are_sealed_to_the_request_s_key() -> None:
     keeper, heard, key = RootSecretEscrow(DICE), Heard(), RecipientKey.generate(DICE)
     connection = EscrowConnection(keeper)
     connection.opened(heard)
-    connection.received(REQUESTS.encode(FetchSecrets(SLOT, key.public)))
-    keeper.keep(SLOT, Secret.random(40, DICE))
-    connection.received(REQUESTS.encode(FetchSecrets(SLOT, key.public)))
+    connection.received(REQUEST_CODEC.encode(FetchSecrets(SLOT, key.public)))
+    keeper.store(SLOT, Secret.random(40, DICE))
+    connection.received(REQUEST_CODEC.encode(FetchSecrets(SLOT, key.public)))
     nothing, something = heard.answers[1:]
     assert nothing == FetchedSecrets(b"")
     assert isinstance(something, FetchedSecrets)
     kept = keeper.fetch(SLOT)
     assert kept is not None
-    assert key.open(sealing_info(SLOT), something.sealed).equals(kept)
+    assert key.open(build_sealing_info(SLOT), something.sealed).equals(kept)
 
 
 def test_a_slot_restores_only_the_secret_of_its_file() -> None:
     """The next secret is generated again at each start."""
     before = MemoryRootSlot(SLOT, 0, lambda _: True, DICE)
     before.set_revision("keeper", before.revision)
-    present = before.prepare(0)
+    present = before.create_next_secret(0)
     slot = MemoryRootSlot(SLOT, 1, present.equals, DICE)
     for _ in range(2):  # from one keeper, and from another, which changes nothing any more
-        with before.content() as content:
+        with before.serialize() as content:
             slot.restore(content)
         assert slot.revision == 1
     assert slot.is_ready  # though nobody has the next one yet
-    assert slot.secrets()[1].equals(present)
+    assert slot.load_secrets()[1].equals(present)
     slot.set_revision("keeper", slot.revision)
     before.set_revision("keeper", before.revision)
-    assert not slot.prepare(1).equals(before.prepare(1))
+    assert not slot.create_next_secret(1).equals(before.create_next_secret(1))

@@ -42,7 +42,7 @@ def test_an_interrupted_destruction_is_completed() -> None:
     disk = MemoryDisk(SeededRandomness(3, "disk"))
     file_of(disk).save(CONTENT)
     disk.write("passphrase-slot-0", bytes(121))
-    assert slot_of(disk, RIGHT).secrets().keys() == {1}
+    assert slot_of(disk, RIGHT).load_secrets().keys() == {1}
     assert "passphrase-slot-0" not in disk.snapshot()
 
 
@@ -52,4 +52,4 @@ def test_a_damaged_slot_is_not_a_wrong_passphrase(content: bytes) -> None:
     disk = MemoryDisk(SeededRandomness(3, "disk"))
     disk.write("passphrase-slot-1", content)
     with pytest.raises(OperatorError, match="passphrase-slot-1 is damaged"):
-        slot_of(disk, RIGHT).secrets()
+        slot_of(disk, RIGHT).load_secrets()

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.failpoints import Failpoint, Side, Step, arm
+from keystead.core.failpoints import Failpoint, Side, Step, set_failpoint_hook
 from keystead.host.system import HostDisk
 from keystead.services.security_module.state.module_file import ModuleFile
 from keystead.services.security_module.state.root_slot import FileRootSlot
@@ -24,7 +24,7 @@ def die_at(side: Side, step: Step) -> None:
         if point == Failpoint(side, step):
             raise Died
 
-    arm(reached)
+    set_failpoint_hook(reached)
 
 
 @pytest.mark.parametrize("renewals", [1, 2])
@@ -44,7 +44,7 @@ def test_a_crash_during_a_destruction_leaves_one_generation(
         with pytest.raises(Died):
             file.renew(CONTENT)
     finally:
-        arm(None)
+        set_failpoint_hook(None)
     for _ in range(2):
         opened = ModuleFile(FileRootSlot(disk, randomness), disk, randomness).read()
         assert opened is not None

@@ -33,7 +33,7 @@ def test_no_key_is_on_disk_in_clear() -> None:
     randomness = SeededRandomness(1, "module")
     identity = open_state_store(FileRootSlot(disk, randomness), disk, randomness).identity
     resting = b"".join(disk.snapshot().values())
-    for secret in (identity.signing.secret(), identity.sealing.secret()):
+    for secret in (identity.signing.get_secret(), identity.sealing.get_secret()):
         for start in range(0, len(secret), 32):
             assert bytes(secret.view[start : start + 32]) not in resting
 
@@ -41,7 +41,7 @@ def test_no_key_is_on_disk_in_clear() -> None:
 def test_an_interrupted_first_start_is_repeated() -> None:
     """A root slot without an identity gets a new one."""
     disk = _disk()
-    FileRootSlot(disk, SeededRandomness(2, "slot")).prepare(0)
+    FileRootSlot(disk, SeededRandomness(2, "slot")).create_next_secret(0)
     assert _wake(disk) == _wake(disk)
 
 

@@ -1,0 +1,485 @@
+"""``keystead audit``: prints the audit trails of a host, and verifies that they are complete and unchanged."""
+
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from heapq import merge
+from itertools import chain, islice
+from pathlib import Path
+from types import MappingProxyType
+from typing import Final, TypeAlias
+from uuid import UUID
+
+import msgspec
+
+from keystead.admin.audit.principal_commands import get_current_trail_name
+from keystead.admin.domain.documents import DomainSource, read_domain
+from keystead.admin.output.formatting import format_time, parse_duration
+from keystead.bootstrap.identity_trail import format_trail_directory_name
+from keystead.core.audit import archiving, blocks, events
+from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_author_id, read_header
+from keystead.core.domain.state import DomainState, Permission
+from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
+from keystead.core.identities.store import TrailEnd
+from keystead.core.operations.table import OPERATIONS
+from keystead.core.request_ids import format_request_id
+from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
+from keystead.host import data_directory, service_names, system, terminal
+from keystead.host.config import schema
+from keystead.identifiers import is_key_id, parse_arn
+from keystead.services.archiver.archives import Archive
+
+_INTERNAL_OPERATIONS: Final = ("fetch-keys", "follow-domain", "merge-register")
+"""Operations that the authentication service performs on the identity store on its own initiative."""
+_AUDIT_FILE_SUFFIX: Final = ".log"
+_FIRST_RECORD_SEARCH_BYTES: Final = 64 * 1024
+"""How much of an audit file is read to find its first record."""
+_TORN_WRITE_REASON: Final = "what follows was changed, or the module died while it wrote it and has done nothing since"
+
+
+ReadAuditFile: TypeAlias = Callable[[int], bytes]
+"""Returns up to the given number of bytes from the start of an audit file, or the whole file for -1."""
+AuditFiles: TypeAlias = Mapping[int, ReadAuditFile]
+
+
+class StoredTrail:
+    """One audit trail, read one file at a time to limit memory use."""
+
+    def __init__(
+        self,
+        name: str,
+        directory: Path | None,
+        wanted_digests: Collection[bytes] = (),
+        archived: AuditFiles = MappingProxyType({}),
+    ) -> None:
+        """Create a reader for the files in ``directory`` and ``archived`` that looks for the ``wanted_digests``."""
+        self.name = name
+        self.reader = TrailReader(wanted_digests)
+        self.first_part = 0
+        """Number of the first audit file that was read."""
+        self.record_count = 0
+        """Number of audit records that were read."""
+        self.problem = ""
+        """Why the trail is corrupt or has the wrong signer; empty if it is valid."""
+        self.directory = directory
+        self._archived = archived
+
+    def read_entries(self, since: int = 0) -> Iterator[AuditEntry]:
+        """Yield the audit records, skipping files that end before ``since`` (milliseconds since the Unix epoch).
+
+        If the trail is corrupt, iteration stops there and ``problem`` is set. Raises NotFoundError if a file cannot be
+        read, and UnreachableError if the archive cannot be reached.
+        """
+        try:
+            parts = self._select_files(since)
+            for number, part in parts:
+                self.first_part = self.first_part or number
+                yield from self._read_file_entries(part, is_newest=number == parts[-1][0])
+        except Refusal as refusal:
+            self._mark_broken(str(refusal))
+        except OSError as error:
+            raise NotFoundError(
+                f"cannot read the audit trail of {self.name}: {error.strerror}",
+                "run the command as the owner of the trail",
+            ) from None
+        except PeerUnavailable as error:
+            raise _build_archive_error(error) from None
+        if self.reader.trailing_bytes and not self.problem:
+            self._mark_broken(_TORN_WRITE_REASON if self.reader.is_torn else "what follows was changed")
+
+    def check_signer(self, authors: Collection[Author]) -> None:
+        """Set ``problem`` unless one of ``authors`` signed the trail."""
+        if self.reader.module is not None and self.reader.module not in authors:
+            self.problem = "signed by another process than the domain lists"
+
+    def _mark_broken(self, reason: str) -> None:
+        self.problem = f"broken in part {self.reader.part or self.first_part} after use {self.reader.uses}: {reason}"
+
+    def _select_files(self, since: int) -> list[tuple[int, ReadAuditFile]]:
+        """Return the audit files to read. Archived copies take precedence, so that they are verified too."""
+        parts = sorted({**_list_audit_files(self.directory), **self._archived}.items())
+        first_later_index = bisect_left(parts, 1, key=lambda part: not _begins_before(since, part[1]))
+        return parts[max(first_later_index - 1, 0) :]
+
+    def _read_file_entries(self, read: ReadAuditFile, *, is_newest: bool) -> Iterator[AuditEntry]:
+        content = read(-1)
+        yield from self.reader.read(content)
+        # The module may be writing the last block. If the file stops growing, the block is torn.
+        while is_newest and self.reader.trailing_bytes:
+            before, content = content, read(-1)
+            if content == before:
+                return
+            yield from self.reader.read_appended(content)
+
+
+def _list_audit_files(directory: Path | None) -> dict[int, ReadAuditFile]:
+    """Return the audit files in a directory by number; none if the directory does not exist."""
+    if directory is None or not directory.exists():
+        return {}
+    files = (path for path in directory.iterdir() if path.suffix == _AUDIT_FILE_SUFFIX and path.stem.isdecimal())
+    return {int(path.stem): partial(_read_file, path) for path in files}
+
+
+def _read_file(path: Path, size: int) -> bytes:
+    with path.open("rb") as file:
+        return file.read(size)
+
+
+def _begins_before(time_ms: int, read: ReadAuditFile) -> bool:
+    """Return whether an audit file starts before ``time_ms``, in which case all older files end before it."""
+    if not time_ms:
+        return False
+    with suppress(Refusal):
+        return any(entry.time < time_ms for entry in islice(TrailReader().read(read(_FIRST_RECORD_SEARCH_BYTES)), 1))
+    return False
+
+
+def find_trails(
+    data: Path, directories: Collection[Path], archive: str, wanted_digests: Collection[bytes] = ()
+) -> list[StoredTrail]:
+    """Return the trails in ``directories``, or else in the data directory, merged with their archived files.
+
+    If an archive is given, the data directory need not exist. Raises NotFoundError or UnreachableError.
+    """
+    if directories:
+        local_trails = find_copied_trails(directories)
+    elif archive and not _has_installation(data):
+        local_trails = {}
+    else:
+        local_trails = find_local_trails(data)
+    if not archive:
+        return [StoredTrail(name, directory, wanted_digests) for name, directory in local_trails.items()]
+    from keystead.bootstrap.archiver import open_archive  # noqa: PLC0415  # slow, and needed only for archives
+
+    opened_archive = open_archive(archive)
+    try:
+        return list(_merge_with_archive(local_trails, opened_archive, wanted_digests))
+    except PeerUnavailable as error:
+        raise _build_archive_error(error) from None
+    except OSError as error:
+        raise NotFoundError(
+            f"cannot read the archive {archive}: {error.strerror}", "check its path, or run the command as its owner"
+        ) from None
+
+
+def _merge_with_archive(
+    local_trails: Mapping[str, Path], archive: Archive, wanted_digests: Collection[bytes]
+) -> Iterator[StoredTrail]:
+    """Yield each local trail together with its archived files, then the trails that exist only in the archive."""
+    unmatched = archive.list_trails()
+    for name, directory in local_trails.items():
+        parts = _list_audit_files(directory)
+        match = next(
+            (trail for trail in reversed(unmatched) if parts and _continues_archived_trail(archive, trail, parts)), None
+        )
+        if match is not None:
+            unmatched.remove(match)
+        yield StoredTrail(
+            name, directory, wanted_digests, {} if match is None else _list_archived_files(archive, match)
+        )
+    for trail in unmatched:
+        yield StoredTrail(trail, None, wanted_digests, _list_archived_files(archive, trail))
+
+
+def _continues_archived_trail(archive: Archive, trail: str, parts: AuditFiles) -> bool:
+    """Return whether these local audit files continue or overlap an archived trail."""
+    first = min(parts)
+    with suppress(Refusal):
+        beginning = parts[first](-1)
+        if trail.startswith(derive_author_id(read_header(beginning)).hex()):
+            common = archive.list_parts(trail, first - 1)
+            return bool(common) and archiving.is_continuation(
+                beginning, archiving.verify_part(archive.read(trail, common[0]))
+            )
+    return False
+
+
+def _list_archived_files(archive: Archive, trail: str) -> AuditFiles:
+    return {part: partial(archive.read, trail, part) for part in archive.list_parts(trail)}
+
+
+def _build_archive_error(error: PeerUnavailable) -> UnreachableError:
+    return UnreachableError(f"cannot read the archive: {error}", "check its address and your credentials")
+
+
+def _has_installation(data: Path) -> bool:
+    return data.is_dir() and data_directory.DataDirectory(data).read_installation() is not None
+
+
+def find_local_trails(data: Path) -> dict[str, Path]:
+    """Return the trail directories of all current and former modules and of the authentication service.
+
+    The keys are display names. Raises NotFoundError.
+    """
+    if not _has_installation(data):
+        raise NotFoundError(
+            f"no service was started on {data}",
+            "specify its data directory with --data, or a copied trail with --trail",
+        )
+    names = {*service_names.read_roster(data), *[path.parent.name for path in data.glob(f"*/{schema.AUDIT_DIRECTORY}")]}
+    modules = sorted(names, key=lambda name: (len(name), name))
+    return {name: data / name / schema.AUDIT_DIRECTORY for name in modules} | _find_identity_trails(data)
+
+
+def _find_identity_trails(data: Path) -> dict[str, Path]:
+    """Return the authentication service's trail directories, one for each operator key that it has had."""
+    directory = data / service_names.AUTHENTICATION
+    if not directory.is_dir():
+        return {}
+    current = get_current_trail_name(data)
+    former = {path.name for path in directory.glob(f"{schema.IDENTITY_TRAIL_PREFIX}*")} - {current}
+    return {service_names.AUTHENTICATION: directory / current} | {
+        f"{service_names.AUTHENTICATION}/{name}": directory / name for name in sorted(former)
+    }
+
+
+def find_copied_trails(directories: Collection[Path]) -> dict[str, Path]:
+    """Return the directories by path; raises NotFoundError if one contains no audit trail."""
+    for path in directories:
+        if not any(path.glob(f"*{_AUDIT_FILE_SUFFIX}")):
+            raise NotFoundError(f"there is no audit trail in {path}", "specify a directory with files such as 1.log")
+    return {str(path): path for path in directories}
+
+
+class AuditFilterOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The unparsed command-line options that select audit records. An empty field matches every record."""
+
+    key: str
+    principal: str
+    operation: str
+    request: str
+    since: str
+    until: str
+    failed: bool
+
+
+class TrailReport(msgspec.Struct, frozen=True):
+    """One entry of ``keystead audit verify --json``."""
+
+    trail: str
+    module: str
+    """ID of the signer (a module, or the authentication service's operator); empty if nothing could be read."""
+    first_part: int
+    last_part: int
+    uses: int
+    """Number of audit records in these files."""
+    last_use: int
+    """Sequence number of the last record, counted from the start of the trail."""
+    signed: int
+    """Sequence number of the last signed record."""
+    head: str
+    """Digest of the last block."""
+    trouble: str
+
+
+def show_audit_records(
+    data: Path, directories: tuple[Path, ...], archive: str, options: AuditFilterOptions, *, as_json: bool
+) -> int:
+    """Print the matching records of all trails in time order, one per line; raises OperatorError."""
+    audit_filter = parse_filter(options, system.HostClock().now())
+    trails = find_trails(data, directories, archive)
+    entries = merge(*[trail.read_entries(audit_filter.since) for trail in trails], key=lambda entry: entry.time)
+    format_entry = events.format_event_line if as_json else _format_entry
+    if terminal.stream_lines(format_entry(entry) for entry in entries if audit_filter.matches(entry)):
+        require_intact_trails(trails)
+    return terminal.ExitStatus.DONE
+
+
+def verify_trails(
+    source: DomainSource, directories: tuple[Path, ...], archive: str, heads: tuple[str, ...], *, as_json: bool
+) -> int:
+    """Print the extent of each trail and how much of it is signed; raises OperatorError if one is incomplete."""
+    digests = frozenset(map(_parse_head_digest, heads))
+    ends = () if directories else _read_trail_checkpoints(source.data)
+    trails = find_trails(source.data, directories, archive, digests.union([end.digest for end in ends]))
+    # Membership can be checked only with the domain's documents; without them, a copy shows just who signed it.
+    has_documents = source.directory is not None or not (
+        directories or (archive and not _has_installation(source.data))
+    )
+    states = _read_domain_states(source) if has_documents else ()
+    for trail in trails:
+        _verify_trail(trail, states)
+    for end in ends:
+        _check_not_truncated(trails, end)
+    reports = list(map(_build_report, trails))
+    if as_json:
+        terminal.print_json(reports)
+    else:
+        terminal.print_lines(*chain.from_iterable(map(_format_summary, reports)))
+    require_intact_trails(trails)
+    missing = digests.difference(*[trail.reader.found for trail in trails])
+    if missing:
+        raise OperatorError(
+            f"no trail has the head {min(missing).hex()}: a trail was truncated, or one of its files is missing",
+            "find the missing file in your archives, and verify all files together",
+        )
+    return terminal.ExitStatus.DONE
+
+
+def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
+    """Convert the command-line options to a filter; raises UsageError."""
+    arn = parse_arn(options.key)
+    if options.key and not is_key_id(options.key) and (arn is None or not arn.resource.startswith("key/")):
+        raise UsageError(
+            f"{options.key!r} is not a key ID or ARN", "use the KeyId or Arn that aws kms describe-key prints"
+        )
+    if options.operation and not _is_operation(options.operation):
+        raise UsageError(
+            f"there is no operation {options.operation!r}",
+            "use an AWS KMS, STS or IAM operation such as Decrypt, or a command such as principal-put",
+        )
+    return AuditFilter(
+        key=options.key,
+        principal=options.principal,
+        operation=options.operation,
+        request=_parse_request_id(options.request) if options.request else b"",
+        since=_parse_time(options.since, now) if options.since else 0,
+        until=_parse_time(options.until, now) if options.until else None,
+        failed=options.failed,
+    )
+
+
+def _is_operation(name: str) -> bool:
+    """Return whether a trail can contain this operation. ``keystead principal X`` is logged as ``principal-X``."""
+    known = {*OPERATIONS, *(operation for _, operation in IDENTITY_OPERATIONS), *_INTERNAL_OPERATIONS}
+    return name in known or name.startswith("principal-")
+
+
+def _parse_time(text: str, now: int) -> int:
+    """Parse a time (UTC by default) or a duration before ``now``; return milliseconds since the Unix epoch."""
+    try:
+        parsed = datetime.fromisoformat(text)
+    except ValueError:
+        try:
+            return now - parse_duration(text)
+        except UsageError:
+            raise UsageError(
+                f"{text!r} is not a time", "use a time like 2026-01-31T12:00, or 2h for two hours ago"
+            ) from None
+    return int((parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)).timestamp() * 1000)
+
+
+def _parse_request_id(text: str) -> bytes:
+    try:
+        return UUID(text).bytes
+    except ValueError:
+        raise UsageError(f"{text!r} is not a request id", "use the UUID from the client's response") from None
+
+
+def _parse_head_digest(text: str) -> bytes:
+    try:
+        digest = bytes.fromhex(text)
+    except ValueError:
+        digest = b""
+    if len(digest) != blocks.DIGEST_BYTES:
+        raise UsageError(
+            f"{text!r} is not a head digest", "use the 64 hexadecimal digits that keystead audit verify prints as head"
+        )
+    return digest
+
+
+def _format_entry(entry: AuditEntry) -> str:
+    shared, record = entry.standing, entry.use
+    keys = ",".join(entry.keys) or "-"
+    request = format_request_id(record.id).decode()
+    return " ".join((format_time(entry.time), shared.action, shared.principal, keys, record.code or "ok", request))
+
+
+def _read_domain_states(source: DomainSource) -> list[DomainState]:
+    """Return the state of the domain at each version."""
+    view = read_domain(source)
+    return [*[before for before, _ in view.successors()], view.state]
+
+
+def _read_trail_checkpoints(data: Path) -> Collection[TrailEnd]:
+    """Return where each authentication service's trail ended when the identity store was last changed."""
+    if not (data / service_names.AUTHENTICATION).is_dir():
+        return ()
+    from keystead.admin.iam.principals import read_trail_ends  # noqa: PLC0415  # most commands do not need the identity store
+
+    return read_trail_ends(data)
+
+
+def _verify_trail(trail: StoredTrail, states: Sequence[DomainState]) -> None:
+    """Read a whole trail, and check its signer."""
+    trail.record_count = sum(1 for _ in trail.read_entries())
+    if states:
+        trail.check_signer(_find_allowed_signers(states, trail.name))
+
+
+def _check_not_truncated(trails: Sequence[StoredTrail], end: TrailEnd) -> None:
+    """Set ``problem`` on a trail that lacks the block recorded in the identity store.
+
+    If no trail matches, the checkpoint belongs to another host and is ignored.
+    """
+    directory_name = format_trail_directory_name(end.operator)
+    matching = [
+        candidate
+        for candidate in trails
+        if candidate.reader.module == end.operator
+        or (candidate.directory and candidate.directory.name == directory_name)
+    ]
+    if matching and not any(end.digest in trail.reader.found for trail in matching):
+        matching[-1].problem = matching[-1].problem or f"cut off: the register of users knows its use {end.events}"
+
+
+def _build_report(trail: StoredTrail) -> TrailReport:
+    reader = trail.reader
+    return TrailReport(
+        trail=trail.name,
+        module=(reader.module or b"").hex(),
+        first_part=trail.first_part,
+        last_part=reader.part,
+        uses=trail.record_count,
+        last_use=reader.uses,
+        signed=reader.signed,
+        head=reader.digest.hex() if reader.part else "",
+        trouble=trail.problem,
+    )
+
+
+def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collection[Author]:
+    """Return the IDs that may have signed the trail with this name.
+
+    These are the modules that ever had the name or, if none did, everything in the domain that writes audit trails.
+    """
+    services: set[Author] = {
+        party.id for state in states for party in state.operators if Permission.VOUCH in party.permissions
+    }
+    if name.startswith(service_names.AUTHENTICATION):
+        return services
+    members = [member for state in states for member in state.members]
+    return {party.id for party in members if party.name == name} or services.union([party.id for party in members])
+
+
+def _format_summary(report: TrailReport) -> Iterator[str]:
+    if not report.last_part:
+        yield f"{report.trail}: {'no readable records' if report.trouble else 'no records yet'}"
+        return
+    uses = _format_range("use", report.last_use - report.uses + 1, report.last_use)
+    yield (
+        f"{report.trail}: {_format_range('part', report.first_part, report.last_part)}, {uses}, "
+        f"signed up to {report.signed}"
+    )
+    yield f"  {'operator' if report.trail.startswith(service_names.AUTHENTICATION) else 'module'} {report.module}"
+    yield f"  head   {report.head}"
+    if report.first_part > 1:
+        yield f"  before {_format_range('part', 1, report.first_part - 1)}, which must be in an archive"
+
+
+def _format_range(kind: str, first: int, last: int) -> str:
+    if first == last:
+        return f"{kind} {last}"
+    return f"{kind}s {first} to {last}" if first < last else f"no {kind}"
+
+
+def require_intact_trails(trails: Sequence[StoredTrail]) -> None:
+    """Raise OperatorError if a trail is corrupt or has the wrong signer."""
+    problems = [f"the audit trail of {trail.name} is {trail.problem}" for trail in trails if trail.problem]
+    if problems:
+        raise OperatorError(
+            "; ".join(problems),
+            "the signed records before that point are intact; look for the rest in your archives",
+        )

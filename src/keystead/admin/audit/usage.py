@@ -1,0 +1,60 @@
+"""``keystead usage``: counts requests per key, from the modules' audit trails."""
+
+from heapq import merge
+from pathlib import Path
+
+import msgspec
+
+from keystead.admin.audit.trails import AuditFilterOptions, find_trails, parse_filter, require_intact_trails
+from keystead.admin.output.formatting import create_console, create_table, format_csv_line, format_time
+from keystead.core.audit.usage import UsageCounts, UsageGroup, count_usage
+from keystead.errors import UsageError
+from keystead.host import system, terminal
+
+_HEADINGS = ("hour", "account", "key", "service", "operation", "uses", "failed")
+
+
+class UsageReport(msgspec.Struct, frozen=True):
+    """One entry of ``keystead usage --json``."""
+
+    hour: str
+    account: str
+    key: str
+    service: str
+    operation: str
+    uses: int
+    failed: int
+
+
+def show_usage(
+    data: Path, directories: tuple[Path, ...], archive: str, options: AuditFilterOptions, *, as_csv: bool, as_json: bool
+) -> int:
+    """Print the counts of the matching requests, oldest first; raises OperatorError."""
+    if as_csv and as_json:
+        raise UsageError("--csv and --json cannot be used together", "pass only one of them")
+    audit_filter = parse_filter(options, system.HostClock().now())
+    trails = find_trails(data, directories, archive)
+    entries = merge(*[trail.read_entries(audit_filter.since) for trail in trails], key=lambda entry: entry.time)
+    reports = [
+        _build_report(*item)
+        for item in sorted(count_usage(filter(audit_filter.matches, entries)).items(), key=_get_group)
+    ]
+    if as_json:
+        terminal.print_json(reports)
+    elif as_csv:
+        terminal.print_lines(*map(format_csv_line, [_HEADINGS, *map(msgspec.structs.astuple, reports)]))
+    else:
+        table = create_table(*_HEADINGS)
+        for report in reports:
+            table.add_row(*[str(value) or "-" for value in msgspec.structs.astuple(report)])
+        create_console().print(table)
+    require_intact_trails(trails)
+    return terminal.ExitStatus.DONE
+
+
+def _get_group(item: tuple[UsageGroup, UsageCounts]) -> UsageGroup:
+    return item[0]
+
+
+def _build_report(group: UsageGroup, counts: UsageCounts) -> UsageReport:
+    return UsageReport(format_time(group.hour), *msgspec.structs.astuple(group)[1:], *msgspec.structs.astuple(counts))

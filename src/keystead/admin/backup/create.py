@@ -1,0 +1,420 @@
+"""Creates a full backup of a data directory, whether or not Keystead is running."""
+
+import asyncio
+import errno
+import os
+import shutil
+import sqlite3
+import time
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory, gettempdir
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.admin.backup import continuous_files
+from keystead.admin.backup.archive import BACKUP_FORMAT_VERSION, Manifest, describe_file, unpack_archive, write_archive
+from keystead.core.domain import domain_token
+from keystead.core.domain.installation import InstallationStage
+from keystead.core.domain.state import DomainState
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, Refusal, RepositoryUnavailable
+from keystead.host import builtin_database, service_names, system
+from keystead.host.config import production, schema
+from keystead.host.data_directory import (
+    DOMAIN_DIRECTORY,
+    LOG_DIRECTORY,
+    OBJECT_STORE_DIRECTORY,
+    REGIONS_DIRECTORY,
+    RUN_DIRECTORY,
+    SQLITE_FILE,
+    DataDirectory,
+    locate_repository,
+)
+from keystead.host.open_directories import move_into, open_directory
+from keystead.host.safe_paths import (
+    read_regular_file,
+    require_trusted_link,
+    resolve_private_directory,
+    resolve_safely,
+    write_new_file,
+)
+from keystead.identifiers import DomainId
+from keystead.persistence import domain_directory, journal_copy, rewrapping, sqlite
+from keystead.persistence.engine import format_display_name, is_url, open_and_close
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.coordinator.continuous_backup import state_files
+
+_MAX_COPY_ATTEMPTS: Final = 5
+_EXCLUDED_NAMES: Final = frozenset(
+    {
+        str(RUN_DIRECTORY),
+        str(LOG_DIRECTORY),
+        service_names.EVENTS,
+        str(REGIONS_DIRECTORY),
+        str(OBJECT_STORE_DIRECTORY),
+        production.REPOSITORY_DIRECTORY.name,
+        "lock",
+    }
+    | {builtin_database.STATE_DIRECTORY.name, builtin_database.PUBLIC_DIRECTORY.name}
+)
+"""Files that are recreated at startup, live database directories, and regions and objects (backed up separately)."""
+_INSERT_BACKUP: Final = "INSERT INTO backups (id, taken, version, domain_keys) VALUES (?, ?, ?, ?)"
+_INSERT_BACKUP_WITHOUT_DOMAIN_KEYS: Final = "INSERT INTO backups (id, taken, version) VALUES (?, ?, ?)"
+_SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
+_DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
+"""How long to wait for the domain's documents to arrive on a host that has just started."""
+_HAS_DOMAIN_KEYS_COLUMN: Final = "SELECT 1 FROM pragma_table_info('backups') WHERE name = 'domain_keys'"
+"""The column is missing before the first start of this version, for instance in a backup before an upgrade."""
+_SQLITE_WRITE_ERRORS: Final = frozenset(
+    {"SQLITE_FULL", "SQLITE_IOERR_WRITE", "SQLITE_IOERR_TRUNCATE", "SQLITE_IOERR_FSYNC"}
+)
+
+
+def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manifest, DomainState]:
+    """Write a backup and verify it, leaving nothing behind on failure. Raises OperatorError.
+
+    The target may be in another user's directory. That user can then delete or replace the backup, but not read it.
+    """
+    installation = DataDirectory(data).read_installation() if data.is_dir() else None
+    if installation is None:
+        raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
+    if root_slots:
+        _require_local_modules(data)
+    work_parent = _choose_work_parent(target.parent)
+    try:
+        with (
+            open_directory(target.parent) as directory_fd,
+            TemporaryDirectory(prefix=".keystead-", dir=work_parent) as work,
+        ):
+            _require_unused_name(target, directory_fd)
+            backup = Path(work) / "backup"
+            with TemporaryDirectory(dir=work) as copy:
+                manifest, state, record = _write_backup(
+                    data, installation.domain, Path(copy) / "data", backup, root_slots=root_slots
+                )
+            with TemporaryDirectory(dir=work) as verification_directory:
+                unpack_archive(backup, Path(verification_directory))
+            _require_unused_name(target, directory_fd)  # checked again, since large databases take minutes
+            move_into(directory_fd, backup, target.name)
+            os.fsync(directory_fd)
+    except OSError as error:
+        raise OperatorError(
+            f"cannot write {target}: {error.strerror}",
+            f"free some space in {work_parent}, where it is assembled, or choose another file with --to",
+        ) from None
+    if installation.repository is None:
+        _record_backup_in_sqlite(data / SQLITE_FILE, manifest)
+    else:
+        asyncio.run(_record_backup_in_postgresql(locate_repository(data), manifest))
+    if record is not None:
+        _record_for_continuous_backup(data, record)
+    return manifest, state
+
+
+def _choose_work_parent(directory: Path) -> Path:
+    """Return where to assemble a backup: its target directory, or the temporary one if others can write there."""
+    return resolve_private_directory(Path(gettempdir()) if resolve_safely(directory).risk else directory)
+
+
+def _require_local_modules(data: Path) -> None:
+    """Raise ForbiddenError if the modules run elsewhere, such as in other pods, so their root slots are not here."""
+    names = service_names.read_roster(data)
+    if not any((data / name).is_dir() for name in names):
+        raise ForbiddenError(
+            f"the files of {', '.join(names)} are not in {data}",
+            "omit --with-root-slots, and keep a recovery member: docs/how-to/disaster-recovery.md",
+        )
+
+
+def _require_unused_name(target: Path, directory_fd: int) -> None:
+    if target.name in os.listdir(directory_fd):
+        raise ForbiddenError(f"there is already a file {target}", "choose another file with --to")
+
+
+def _write_backup(
+    data: Path, domain: str, copy: Path, backup: Path, *, root_slots: bool
+) -> tuple[Manifest, DomainState, state_files.FullBackupRecord | None]:
+    """Copy the data to a new directory, and archive the copy.
+
+    The third result is the record for the continuous backup, or None if that is off.
+    """
+    start = continuous_files.read_restore_start(data)  # first, so that the copy has everything shipped up to there
+    started_at = _copy_snapshot(data, domain, copy, root_slots=root_slots)
+    continuous_files.store_restore_start(copy, start)
+    state = verify_domain(copy, domain)
+    manifest = Manifest(
+        format=BACKUP_FORMAT_VERSION,
+        id=SystemRandomness().token(16).hex(),
+        taken=started_at,
+        domain=domain,
+        version=state.version,
+        domain_keys=find_needed_domain_keys(copy, state),
+        root_slots=root_slots,
+        files=[describe_file(path.relative_to(copy).as_posix(), path) for path in _list_files(copy)],
+    )
+    write_archive(backup, manifest, copy)
+    return (
+        manifest,
+        state,
+        None if start is None else continuous_files.describe_full_backup(copy, start, started_at, state),
+    )
+
+
+def verify_domain(directory: Path, domain: str) -> DomainState:
+    """Return the newest state of the domain, verified from the documents of a data directory; raises OperatorError."""
+    try:
+        return domain_directory.DomainDirectory(
+            system.HostDisk(directory / DOMAIN_DIRECTORY, public=True), DomainId(bytes.fromhex(domain))
+        ).state
+    except (Refusal, ValueError) as error:
+        raise ForbiddenError(
+            f"the domain documents in {directory / DOMAIN_DIRECTORY} failed verification: {error}",
+            "use an older backup",
+        ) from None
+
+
+def find_needed_domain_keys(directory: Path, state: DomainState) -> list[str]:
+    """Return the domain keys that the key records need.
+
+    The remains of shredded keys under a dropped domain key need none. Raises OperatorError if a live key's metadata is
+    under a domain key that no longer exists.
+    """
+    try:
+        with closing(sqlite.connect_to_read(directory / SQLITE_FILE)) as connection:
+            sqlite.require_own_schema(connection)
+            if connection.execute("PRAGMA integrity_check").fetchone() != ("ok",):
+                raise OperatorError("the copy of the database is damaged", "check the disk")
+            heads, tokens = (
+                _query_domain_keys(connection, statement)
+                for statement in (rewrapping.SELECT_METADATA_DOMAIN_KEYS, rewrapping.SELECT_TOKEN_DOMAIN_KEYS)
+            )
+    except (sqlite3.Error, RepositoryUnavailable) as error:
+        raise OperatorError(f"cannot read the copy of the database: {error}", "use an older backup") from None
+    known = {entry.id for entry in state.domain_keys} | _read_pending_domain_keys(directory)
+    if dropped := sorted(heads - known):
+        raise ForbiddenError(
+            f"records need domain keys that were dropped: {', '.join(key.hex()[:16] for key in dropped)}",
+            "use a newer backup: these records cannot be decrypted any more",
+        )
+    return sorted(key.hex() for key in (heads | tokens) & known)
+
+
+def _query_domain_keys(connection: sqlite.Connection, statement: str) -> set[bytes]:
+    return {bytes(key) for (key,) in connection.execute(statement)}
+
+
+def _read_pending_domain_keys(directory: Path) -> set[bytes]:
+    """Return the domain keys of an installation in progress; modules may already use them."""
+    begun = domain_directory.DomainDocuments(system.HostDisk(directory / DOMAIN_DIRECTORY, public=True)).begun
+    try:
+        body = None if begun is None else domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(begun).body)
+    except FormatError:
+        return set()
+    return set() if body is None else {entry.id for entry in body.state.domain_keys}
+
+
+def _record_backup_in_sqlite(repository: Path, manifest: Manifest) -> None:
+    """Record the backup and the domain keys that it needs, so that the coordinator does not drop them too early."""
+    row = (bytes.fromhex(manifest.id), manifest.taken, manifest.version)
+    try:
+        with closing(sqlite.connect_to_write(repository)) as connection:
+            if connection.execute(_HAS_DOMAIN_KEYS_COLUMN).fetchone() is None:
+                connection.execute(_INSERT_BACKUP_WITHOUT_DOMAIN_KEYS, row)
+            else:
+                connection.execute(_INSERT_BACKUP, (*row, bytes.fromhex("".join(manifest.domain_keys))))
+    except (sqlite3.Error, RepositoryUnavailable) as error:
+        raise _build_record_error(error) from None
+
+
+async def _record_backup_in_postgresql(repository: str, manifest: Manifest) -> None:
+    values = (
+        bytes.fromhex(manifest.id),
+        manifest.taken,
+        manifest.version,
+        bytes.fromhex("".join(manifest.domain_keys)),
+    )
+    try:
+        async with open_and_close(repository) as database:
+            await database.write(lambda transaction: transaction.execute(_INSERT_BACKUP, values))
+    except RepositoryUnavailable as error:
+        raise _build_record_error(error) from None
+
+
+def _record_for_continuous_backup(data: Path, record: state_files.FullBackupRecord) -> None:
+    try:
+        continuous_files.write_state_file(data, state_files.LAST_FULL_BACKUP_FILE, record)
+    except OSError as error:
+        raise OperatorError(
+            f"the backup is complete, but cannot be recorded in {data / service_names.COORDINATOR}: {error.strerror}",
+            "check that disk, and take another one",
+        ) from None
+
+
+def _build_record_error(error: Exception) -> OperatorError:
+    return OperatorError(
+        f"the backup is complete, but cannot be recorded in the database: {error}", "take another one later"
+    )
+
+
+def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> int:
+    """Copy a consistent snapshot of the data to a new directory; return the time when the copy began.
+
+    If the domain changes meanwhile, everything is copied again, because records might be under a domain key that the
+    copied documents do not list as usable.
+    """
+    _wait_for_documents(data, domain)
+    for _ in range(_MAX_COPY_ATTEMPTS):
+        started_at, documents = system.HostClock().now(), _read_files((data / DOMAIN_DIRECTORY).resolve())
+        copy.mkdir(mode=0o700)
+        copy_repository(data, copy / SQLITE_FILE)
+        _trim_journal(copy / SQLITE_FILE)
+        _copy_files(data, copy, root_slots=root_slots)
+        _use_copied_repository(DataDirectory(copy))
+        if _read_files(copy / DOMAIN_DIRECTORY) == documents:
+            return started_at
+        shutil.rmtree(copy)
+    raise OperatorError(
+        "the domain keeps changing", "take the backup again when keystead domain status shows no change in progress"
+    )
+
+
+def _wait_for_documents(data: Path, domain: str) -> None:
+    """Wait until the domain's documents are as new as the shared database; raises OperatorError on timeout.
+
+    Another host may have written them, and the link copies them to this host.
+    """
+    repository = locate_repository(data)
+    if not is_url(repository):
+        return
+    try:
+        newest = asyncio.run(_query_newest_version(repository))
+    except RepositoryUnavailable as error:
+        raise _build_copy_error(format_display_name(repository), error) from None
+    for _ in range(_DOCUMENT_SYNC_TIMEOUT_SECONDS):
+        if verify_domain(data, domain).version >= newest:
+            return
+        time.sleep(1)
+    raise OperatorError(
+        f"the documents in {data / DOMAIN_DIRECTORY} are older than version {newest} of the domain",
+        "check the link of this host and the coordinator",
+    )
+
+
+async def _query_newest_version(repository: str) -> int:
+    async with open_and_close(repository) as database:
+        ((version,),) = await database.fetch(_SELECT_NEWEST_VERSION, (InstallationStage.INSTALLED,))
+        return int(version)
+
+
+def copy_repository(data: Path, target: Path) -> None:
+    """Copy a data directory's repository, whether SQLite or PostgreSQL, to a SQLite file.
+
+    Raises OperatorError if it cannot be read, and OSError if the copy cannot be written.
+    """
+    repository = locate_repository(data)
+    if not is_url(repository):
+        _copy_sqlite_database(Path(repository), target)
+        return
+    from keystead.persistence.copying import copy_to_sqlite  # noqa: PLC0415 - takes 70 ms to load
+
+    write_new_file(target, b"")  # created first, because SQLite would make it readable for others
+    try:
+        asyncio.run(copy_to_sqlite(repository, target))
+    except RepositoryUnavailable as error:
+        raise _build_copy_error(format_display_name(repository), error) from None
+
+
+def _trim_journal(repository: Path) -> None:
+    try:
+        continuous_files.trim_journal(repository)
+    except sqlite3.Error as error:
+        if error.sqlite_errorname in _SQLITE_WRITE_ERRORS:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)) from None
+        raise OperatorError(f"the copy of the database is damaged: {error}", "check the disk") from None
+
+
+def _use_copied_repository(directory: DataDirectory) -> None:
+    """Point the copied installation at its copied database, since the original may still be in use elsewhere."""
+    installation = directory.read_installation()
+    if installation is not None and installation.repository is not None:
+        directory.replace_installation(replace(installation, repository=None))
+
+
+def _copy_sqlite_database(source: Path, target: Path) -> None:
+    """Copy the database; raises OperatorError if it cannot be read, OSError if the copy cannot be written."""
+    write_new_file(target, b"")  # created first, because SQLite would make it readable for others
+    try:
+        with closing(sqlite.connect_to_read(source)) as reading, closing(sqlite3.connect(target)) as writing:
+            reading.backup(writing)
+            # Then the copy needs no log file beside it.
+            writing.execute("PRAGMA journal_mode = DELETE")
+    except sqlite3.Error as error:
+        if error.sqlite_errorname in _SQLITE_WRITE_ERRORS:  # only the copy is written
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)) from None
+        raise _build_copy_error(source, error) from None
+    except RepositoryUnavailable as error:
+        raise _build_copy_error(source, error) from None
+
+
+def _build_copy_error(source: Path | str, error: Exception) -> OperatorError:
+    return OperatorError(f"cannot copy the database {source}: {error}", "check its permissions, and keystead status")
+
+
+def _copy_files(data: Path, copy: Path, *, root_slots: bool) -> None:
+    entries = [path for path in sorted(data.iterdir()) if _is_included_top_level_entry(path)]
+    for path in sorted(entries, key=lambda entry: entry.name == str(DOMAIN_DIRECTORY)):  # the domain's documents last
+        require_trusted_link(path)
+        if path.is_dir():
+            _copy_directory(path.resolve(), copy / path.name, root_slots=root_slots)
+        else:
+            write_new_file(copy / path.name, read_regular_file(path))
+
+
+def _is_included_top_level_entry(path: Path) -> bool:
+    return not (path.name in _EXCLUDED_NAMES or path.name.startswith(str(SQLITE_FILE)) or path.name.endswith(".new"))
+
+
+def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:
+    """Copy a consistent snapshot of a service's directory: a module replaces its file and root slot together."""
+    for _ in range(_MAX_COPY_ATTEMPTS):
+        before = _read_files(source)
+        if before == _read_files(source):
+            break
+    else:
+        raise OperatorError(f"{source} keeps changing", "take the backup again")
+    for path, content in before.items():
+        if root_slots or not path.match(service_names.ROOT_SLOT_PATTERN):
+            (target / path).parent.mkdir(parents=True, exist_ok=True)
+            write_new_file(target / path, content)
+
+
+def _read_files(directory: Path) -> dict[Path, bytes]:
+    """Return the content of the files to back up, by relative path.
+
+    Each file is opened relative to the directory in which it was found. Otherwise the service that owns the directory
+    could swap it for a symlink to something that only root can read.
+    """
+    try:
+        return {
+            Path(parent, name).relative_to(directory): read_regular_file(Path(parent, name), directory_fd)
+            for parent, _, names, directory_fd in os.fwalk(directory)
+            for name in sorted(names)
+            if _is_included_file(Path(parent, name))
+        }
+    except FileNotFoundError:
+        return {}
+
+
+def _list_files(directory: Path) -> list[Path]:
+    return sorted(path for path in directory.rglob("*") if _is_included_file(path))
+
+
+def _is_included_file(path: Path) -> bool:
+    """Return whether to back up a file. Audit trails are excluded: they change constantly and are archived."""
+    parent_name = path.parent.name
+    is_trail = parent_name == schema.AUDIT_DIRECTORY or parent_name.startswith(schema.IDENTITY_TRAIL_PREFIX)
+    is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
+    is_left_out = is_left_out or path.name in state_files.HOST_ONLY_FILES
+    # The copy of the journal is newer than the copy of the database, and would be evidence of a loss after a restore.
+    return path.is_file() and not is_left_out and parent_name != journal_copy.JOURNAL_DIRECTORY

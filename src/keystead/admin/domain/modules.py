@@ -1,0 +1,206 @@
+"""``keystead module`` and ``keystead identify``: add, remove and identify security modules while Keystead runs.
+
+A module is started before the domain adds it and stopped after the domain removes it, so no member is ever missing.
+"""
+
+import asyncio
+from pathlib import Path
+from typing import Final
+
+from msgspec import structs
+
+from keystead import errors
+from keystead.admin.domain import changes, documents, peers
+from keystead.admin.domain.requests import RequestOptions, request_change, request_member_addition
+from keystead.admin.output.formatting import format_command
+from keystead.core.domain.change_request import RemoveMember
+from keystead.core.domain.state import DomainState, MemberRole, compute_module_fingerprint
+from keystead.core.protocols.module_session.messages import Identify, PublicIdentity, Response, expect_response
+from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host.config import schema, supervised
+from keystead.host.service_names import (
+    choose_new_module_name,
+    detect_root_slot,
+    format_socket_address,
+    locate_domain_pin,
+    read_roster,
+    write_roster,
+)
+from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_lines, print_message
+from keystead.primitives.randomness import SystemRandomness
+from keystead.primitives.signatures import IdentityPublicKey
+from keystead.services.security_module.state import module_file
+
+MODULE_START_TIMEOUT_SECONDS: Final = 20.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+_RETRY_ADVICE: Final = "then run the same command again"
+_STARTUP_ERROR_PREFIX: Final = "keystead: "
+"""Prefix of the log line in which a service reports why it cannot start."""
+
+
+def add_module(
+    data: Path, root_slot: str | None, fingerprint: str | None, options: RequestOptions, device: Path | None = None
+) -> int:
+    """Start another module, and request its addition to the domain. Reuses a module that is already started.
+
+    ``device`` is a file that describes the hardware security module in which to store the root secret.
+    """
+    if device is not None and root_slot is not None:
+        raise errors.UsageError("a module can have only one root slot", "pass either --root-slot or --device")
+    root_slot, hardware = (root_slot, None) if device is None else ("pkcs11", service_names.read_device(device))
+    source, options = _make_paths_absolute(data, options)
+    state = documents.read_domain(source).state
+    _enter_own_data_directory(source.data)
+    name = _choose_module_name(state)
+    system.HostDisk(locate_domain_pin(name).parent).write(locate_domain_pin(name).name, state.domain.hex().encode())
+    if name not in read_roster(Path()):
+        _choose_root_slot(name, root_slot, hardware)
+        write_roster(Path(), (*read_roster(Path()), name))
+    elif hardware is not None and not Path(name, module_file.FILE_NAME).exists():  # its device could not be used
+        _choose_root_slot(name, root_slot, hardware)
+        supervised.prepare_device(name, data_directory.RegionDirectory("", Path()))
+    elif root_slot not in (None, detect_root_slot(Path(name))):
+        raise errors.ForbiddenError(
+            f"{name} was already started with another root slot",
+            f"omit that option, or remove the module first: {format_command('module', 'remove', name, data=data)}",
+        )
+    actual_fingerprint = asyncio.run(_wait_for_fingerprint(name))
+    print_message(f"{name} is running; its fingerprint is {actual_fingerprint}")
+    _confirm_fingerprint(name, actual_fingerprint, fingerprint)
+    confirmed_options = structs.replace(options, fingerprints=(actual_fingerprint,))
+    return request_member_addition(source, name, format_socket_address(name), MemberRole.ACTIVE, confirmed_options)
+
+
+def remove_module(data: Path, name: str, options: RequestOptions) -> int:
+    """Request the removal of a module from the domain, and stop the module once it is removed."""
+    source, options = _make_paths_absolute(data, options)
+    if _is_member(documents.read_domain(source).state, name):
+        exit_status = request_change(
+            source, lambda state, _: RemoveMember(changes.find_module_id(state, name)), options
+        )
+        if not options.sign_with:
+            repeat_command = format_command("module", "remove", name, data=data)
+            print_message(f"once the request is installed, run this again to stop the module: {repeat_command}")
+        if exit_status != ExitStatus.DONE or not options.sign_with:
+            return exit_status
+    _enter_own_data_directory(source.data)
+    names = read_roster(Path())
+    if name not in names:
+        raise errors.NotFoundError(f"there is no module {name} on this host", "keystead status lists the modules")
+    write_roster(Path(), [other for other in names if other != name])
+    print_message(f"the running keystead will stop {name}; its files stay in {source.data / name}")
+    return ExitStatus.DONE
+
+
+def _enter_own_data_directory(data: Path) -> None:
+    """Change to the data directory; raises ForbiddenError if it belongs to another user."""
+    safe_paths.require_own_directory(data)
+    endpoint.reject_production_directory(data)
+    documents.enter_data_directory(data)
+
+
+def _make_paths_absolute(data: Path, options: RequestOptions) -> tuple[documents.DomainSource, RequestOptions]:
+    """Resolve all paths, because the command changes to the data directory to keep socket paths short."""
+    return documents.DomainSource(data=data.resolve()), RequestOptions(
+        output=None if options.output is None else options.output.resolve(),
+        lifetime_ms=options.lifetime_ms,
+        sign_with=tuple(key.resolve() for key in options.sign_with),
+        as_json=options.as_json,
+        output_directory=Path.cwd(),
+    )
+
+
+def _choose_root_slot(name: str, root_slot: str | None, device: schema.HardwareSecurityModule | None) -> None:
+    """Record the kind of root slot for a new module. It can never be changed afterwards."""
+    if device is not None:
+        service_names.write_device_file(Path(name), device)
+    elif root_slot == "memory":
+        system.HostDisk(Path(name)).write(schema.SLOT_NAME_FILE, SystemRandomness().token(schema.SLOT_NAME_BYTES))
+
+
+def _choose_module_name(state: DomainState) -> str:
+    """Return the name of a module that was started but is not a member yet, or else an unused name."""
+    waiting = [name for name in read_roster(Path()) if not _is_member(state, name)]
+    return waiting[0] if waiting else choose_new_module_name(Path())
+
+
+def _is_member(state: DomainState, name: str) -> bool:
+    return any(member.name == name for member in state.members)
+
+
+async def _wait_for_fingerprint(name: str) -> str:
+    """Wait until a module responds, and return its fingerprint."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + MODULE_START_TIMEOUT_SECONDS
+    while True:
+        try:
+            return await asyncio.to_thread(fetch_fingerprint, format_socket_address(name))
+        except errors.OperatorError:
+            if (problem := _read_device_error(name)) is not None:
+                raise errors.OperatorError(f"{name} is waiting for its device: {problem}", _RETRY_ADVICE) from None
+            if loop.time() > deadline:
+                raise errors.UnreachableError(
+                    f"{name} does not respond",
+                    f"check that keystead up is running, and read {_get_log_path(name)}; "
+                    "then run the same command again",
+                ) from None
+        await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+
+
+def _read_device_error(name: str) -> str | None:
+    """Return the startup error of a module's device service, if that is the last line in its log."""
+    log = _get_log_path(service_names.format_device_name(name))
+    lines = log.read_text(errors="replace").splitlines() if log.exists() else []
+    return (
+        lines[-1].removeprefix(_STARTUP_ERROR_PREFIX) if lines and lines[-1].startswith(_STARTUP_ERROR_PREFIX) else None
+    )
+
+
+def _get_log_path(name: str) -> Path:
+    """Return the absolute path of a module's log; the data directory is the working directory."""
+    return (data_directory.LOG_DIRECTORY / f"{name}.log").absolute()
+
+
+def _confirm_fingerprint(name: str, actual: str, expected: str | None) -> None:
+    """Compare the fingerprint with ``expected``, or else ask the user to confirm it; raises OperatorError."""
+    advice = f"compare it with the one in {_get_log_path(name)}, and run the same command again"
+    if expected is None and (confirmed := confirm(f"Is that the fingerprint in {_get_log_path(name)}?")) is not None:
+        expected = actual if confirmed else ""
+    if expected is None:
+        raise errors.OperatorError("the fingerprint was not confirmed", f"{advice} with --fingerprint {actual}")
+    if "".join(expected.split()) != "".join(actual.split()):
+        raise errors.ForbiddenError("the fingerprint does not match the module's", f"{advice}, or remove the module")
+
+
+def show_fingerprint(address: str, *, as_json: bool) -> int:
+    """Print the fingerprint of the module at an address."""
+    fingerprint = fetch_fingerprint(address)
+    if as_json:
+        print_json({"address": address, "fingerprint": fingerprint})
+    else:
+        print_lines(fingerprint)
+    return ExitStatus.DONE
+
+
+def fetch_fingerprint(address: str) -> str:
+    """Return the fingerprint of the public keys that the module at an address presents; raises OperatorError.
+
+    The fingerprint alone proves nothing: anyone listening at the address can present another module's public keys. A
+    module proves that it has the private keys when it signs the genesis.
+    """
+    try:
+        return _verify_fingerprint(asyncio.run(peers.call_module(address, Identify())))
+    except (errors.PeerUnavailable, errors.Refusal) as error:
+        raise choose_error_type(error)(
+            f"no security module responds at {address}: {error}", "check the address, and that the module is running"
+        ) from None
+
+
+def _verify_fingerprint(response: Response) -> str:
+    """Compute the fingerprint of the keys; raises FormatError if the module claims a different one."""
+    identity = expect_response(PublicIdentity, response)
+    public = IdentityPublicKey(ed25519=identity.ed25519, mldsa65=identity.mldsa65)
+    computed = compute_module_fingerprint(public, identity.sealing, identity.slot)
+    if identity.fingerprint != computed:
+        raise errors.FormatError("its fingerprint does not match its public keys")
+    return computed

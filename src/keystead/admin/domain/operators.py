@@ -1,0 +1,107 @@
+"""``keystead operator``: shows and signs domain change requests, and combines their signatures."""
+
+from pathlib import Path
+
+import msgspec
+
+from keystead.admin.domain import files, requests, signing
+from keystead.admin.domain.documents import DomainSource, read_domain
+from keystead.admin.output.formatting import format_command
+from keystead.core.domain import approval, change_request, rule_syntax
+from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, RecoverDomain
+from keystead.core.domain.fingerprints import compute_document_fingerprint, list_fingerprint_checks
+from keystead.core.domain.state import DomainState
+from keystead.errors import UsageError
+from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.primitives.openssh import OperatorKey, read_signer
+from keystead.primitives.randomness import SystemRandomness
+
+
+class QuorumReport(msgspec.Struct, frozen=True):
+    """The output of ``keystead operator gather --json``."""
+
+    quorum: bool
+    signed_by: list[str]
+    able: list[str]
+    """Operators whose signatures would count."""
+    approved: str | None
+    """Path of the approved request; None until there is a quorum."""
+
+
+def show_request(source: DomainSource, request: Path, *, as_json: bool) -> int:
+    """Print what a request changes."""
+    domain = read_domain(source)
+    _, decoded = files.read_request(request)
+    report = requests.build_request_report(domain.state, decoded, requests.preview_request(domain, decoded))
+    if as_json:
+        print_json(report)
+    else:
+        requests.print_request(report)
+    return ExitStatus.DONE
+
+
+def sign_request(request: Path, key: Path | None, agent_key: Path | None, output: Path | None, *, as_json: bool) -> int:
+    """Sign a request with a key file or a key in ssh-agent."""
+    encoded, decoded = files.read_request(request)
+    print_message(f"signing the request {compute_document_fingerprint(encoded)}")
+    for comparison in list_fingerprint_checks(decoded.change):
+        print_message(requests.format_comparison(comparison))
+    if key is not None and agent_key is None:
+        signature = signing.sign_with_key_file(key, encoded)
+    elif agent_key is not None and key is None:
+        signature = signing.sign_with_agent(agent_key, encoded)
+    else:
+        raise UsageError("signing needs exactly one key", "pass either --key or --agent")
+    target = output or files.append_suffix(request, files.SIGNATURE_SUFFIX)
+    files.write_signature(target, signature)
+    if as_json:
+        print_json({"signature": str(target), "signer": read_signer(SSHSIG_NAMESPACE, signature).to_line()})
+    install_command = format_command("domain", "install", request, target)
+    print_message(f"signed: {target}; next, with the signatures of a quorum: {install_command}")
+    return ExitStatus.DONE
+
+
+def gather_signatures(
+    source: DomainSource, request: Path, signatures: list[Path], output: Path | None, *, as_json: bool
+) -> int:
+    """Combine signatures into an approved request; return WAITING if they do not form a quorum yet."""
+    domain = read_domain(source)
+    encoded, _ = files.read_request(request)
+    approved = ApprovedRequest(encoded, change_request.deduplicate_signatures(files.read_signatures(signatures)))
+    progress = requests.check_approval(domain, approved)
+    target = output or files.append_suffix(request, files.APPROVED_SUFFIX)
+    if progress.has_quorum:
+        files.write_output(target, change_request.APPROVED_CODEC.encode(approved))
+    if as_json:
+        print_json(build_quorum_report(domain.state, progress, target))
+    requests.print_signers(domain.state, progress)
+    if not progress.has_quorum:
+        return ExitStatus.WAITING
+    install_command = format_command("domain", "install", target, data=source.data)
+    print_message(f"approved: {target}; next: {install_command}")
+    if isinstance(change_request.CODEC.decode(encoded).change, RecoverDomain):
+        finish_command = format_command("recovery", "finish", target, "MEDIUM", data=source.data)
+        print_message(f"if no module is left to install it: {finish_command}")
+    return ExitStatus.DONE
+
+
+def generate_key(key: Path, comment: str, *, as_json: bool) -> int:
+    """Generate an operator key pair, and write it in OpenSSH format."""
+    generated = OperatorKey.generate(SystemRandomness(), comment)
+    files.write_secret(key, generated.dump())
+    files.write_new_file(files.append_suffix(key, ".pub"), f"{generated.public_line}\n".encode())
+    fingerprint = compute_document_fingerprint(generated.public.to_wire())
+    if as_json:
+        print_json({"key": str(key), "public": generated.public_line, "fingerprint": fingerprint})
+    print_message(f"created {key} and {key}.pub; its fingerprint is {fingerprint}")
+    return ExitStatus.DONE
+
+
+def build_quorum_report(state: DomainState, progress: approval.ApprovalProgress, target: Path) -> QuorumReport:
+    """Report who has signed a request."""
+    return QuorumReport(
+        progress.has_quorum,
+        [rule_syntax.format_operator_name(operator, state) for operator in sorted(progress.signers)],
+        [rule_syntax.format_operator_name(operator, state) for operator in sorted(progress.remaining_signers)],
+        str(target) if progress.has_quorum else None,
+    )

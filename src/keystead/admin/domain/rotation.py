@@ -1,0 +1,190 @@
+"""``keystead rotation``: controls the rotation of domain keys, and shows its progress."""
+
+import asyncio
+from collections.abc import Coroutine
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from keystead.admin.domain.documents import enter_data_directory
+from keystead.admin.domain.signing import load_human_operator_key
+from keystead.admin.output.formatting import create_console, format_elapsed, style_text
+from keystead.core.domain.state import derive_operator_id
+from keystead.core.domain_key_rotation.rotation import RotationStage
+from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_order
+from keystead.errors import ForbiddenError, PeerUnavailable, Refusal, UnreachableError
+from keystead.host.service_names import COORDINATOR, format_socket_address
+from keystead.host.terminal import ExitStatus, print_json
+from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
+from keystead.transport.unix import UnixNetwork
+
+_PROGRESS_INTERVAL_SECONDS: Final = 1.0
+_RUNNING_STAGES: Final = frozenset(
+    stage.name.lower()
+    for stage in (RotationStage.PLANNED, RotationStage.ADDED, RotationStage.FENCED, RotationStage.RESEALING)
+)
+
+
+class DomainKeyUsageReport(msgspec.Struct, frozen=True):
+    """How often a domain key was used, summed over all members."""
+
+    domain_key: str
+    operations: int
+    refusals: int
+    """Number of requests that were rejected because the domain key is retired."""
+
+
+class RotationReport(msgspec.Struct, frozen=True):
+    """The output of ``keystead rotation status --json``."""
+
+    number: int
+    stage: str
+    cause: str
+    begun: int
+    """Milliseconds since the epoch."""
+    paused: bool
+    limit: int
+    done: int
+    left: int
+    left_behind: int
+    rate: int
+    seconds_left: int | None
+    old: list[str]
+    new: str | None
+    obstacles: list[str]
+    trouble: str
+    uses: list[DomainKeyUsageReport]
+    """One for each domain key, oldest first."""
+
+
+def control_rotation(data: Path, action: str, key: Path | None, limit: int, *, as_json: bool) -> int:
+    """Send a signed rotation command to the coordinator, and print the state of the rotation."""
+    operator = load_human_operator_key(data, key)
+    enter_data_directory(data.resolve())
+
+    async def send_command() -> RotationStatus:
+        network, coordinator = UnixNetwork(), format_socket_address(COORDINATOR)
+        current = await fetch_rotation_status(network, coordinator)
+        order = sign_order(
+            current,
+            RotationAction[action.upper().replace("-", "_")],
+            derive_operator_id(operator.public),
+            operator,
+            limit,
+        )
+        return await send_rotation_command(network, coordinator, order)
+
+    _print_report(build_rotation_report(_run_request(send_command())), as_json=as_json)
+    return ExitStatus.DONE
+
+
+def show_rotation(data: Path, *, as_json: bool, follow: bool) -> int:
+    """Print the state of the rotation; return WAITING if it is paused or blocked."""
+    enter_data_directory(data.resolve())
+    status = _run_request(
+        _follow_progress() if follow else fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR))
+    )
+    report = build_rotation_report(status)
+    _print_report(report, as_json=as_json)
+    return ExitStatus.WAITING if report.paused or report.trouble else ExitStatus.DONE
+
+
+def _print_report(report: RotationReport, *, as_json: bool) -> None:
+    if as_json:
+        print_json(report)
+    else:
+        print_rotation(report)
+
+
+def build_rotation_report(status: RotationStatus) -> RotationReport:
+    """Convert the coordinator's response to a report."""
+    return RotationReport(
+        number=status.number,
+        stage=status.stage,
+        cause=status.cause,
+        begun=status.begun,
+        paused=status.paused,
+        limit=status.limit,
+        done=status.done,
+        left=status.left,
+        left_behind=status.left_behind,
+        rate=status.rate,
+        seconds_left=status.seconds_left,
+        old=[domain_key.hex() for domain_key in status.old],
+        new=None if status.new is None else status.new.hex(),
+        obstacles=list(status.obstacles),
+        trouble=status.trouble,
+        uses=[
+            DomainKeyUsageReport(count.domain_key.hex(), count.operations, count.refusals) for count in status.counts
+        ],
+    )
+
+
+def print_rotation(report: RotationReport) -> None:
+    """Print the report in human-readable form."""
+    console = create_console()
+    if not report.number:
+        console.print("no domain key has been rotated yet; next: keystead rotation begin")
+        return
+    paused = style_text(", paused; to continue: keystead rotation resume" if report.paused else "", "yellow")
+    console.print(f"rotation {report.number} ({report.cause}): {report.stage}", paused, sep="")
+    console.print(f"keys       {report.done} rewrapped, {report.left} left{_format_rate(report)}")
+    if report.left_behind:
+        console.print(f"shredding  {report.left_behind} keys marked for shredding are not rewrapped")
+    if report.trouble:
+        console.print(style_text("problem", "red"), f"   {report.trouble}")
+    for usage in report.uses:
+        if usage.refusals:
+            console.print(
+                style_text("refused", "yellow"),
+                f"   {usage.refusals} requests, because the domain key is retired; "
+                f"to undo that: keystead domain request reinstate-domain-key {usage.domain_key}",
+            )
+    _print_obstacles(report)
+
+
+def _print_obstacles(report: RotationReport) -> None:
+    """Print what blocks dropping the old domain keys, or else the command that drops them."""
+    console = create_console()
+    for obstacle in report.obstacles:
+        console.print(f"before the drop: {obstacle}")
+    if report.stage == RotationStage.RETIRED.name.lower() and not report.obstacles:
+        for key in report.old:
+            console.print(f"nothing needs the old domain key; next: keystead domain request drop-domain-key {key}")
+
+
+def _format_rate(report: RotationReport) -> str:
+    limit = f", at most {report.limit}" if report.limit else ""
+    left = "" if report.seconds_left is None else f", {format_elapsed(0, report.seconds_left * 1000)} left"
+    return f" ({report.rate} per second{limit}{left})" if report.left else ""
+
+
+async def _follow_progress() -> RotationStatus:
+    """Show progress until the rotation finishes or needs an operator; return its last status."""
+    from keystead.admin.output.rich_console import create_progress_bar  # noqa: PLC0415 - rich is slow to import
+
+    with create_progress_bar() as progress:
+        bar = progress.add_task("rewrapped", total=None, pace="")
+        while True:
+            status = await fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR))
+            progress.update(
+                bar,
+                completed=status.done,
+                total=status.done + status.left,
+                pace=_format_rate(build_rotation_report(status)),
+            )
+            if status.stage not in _RUNNING_STAGES or status.paused or status.trouble:
+                return status
+            await asyncio.sleep(_PROGRESS_INTERVAL_SECONDS)
+
+
+def _run_request(request: Coroutine[Any, Any, RotationStatus]) -> RotationStatus:
+    try:
+        return asyncio.run(request)
+    except PeerUnavailable as error:
+        raise UnreachableError(
+            f"the coordinator does not respond: {error}", "start keystead, or read the coordinator's log"
+        ) from None
+    except Refusal as refusal:
+        raise ForbiddenError(str(refusal), "keystead rotation status shows the state of the rotation") from None

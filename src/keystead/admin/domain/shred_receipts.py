@@ -1,0 +1,175 @@
+"""``keystead shred``: creates and verifies receipts for shredded keys."""
+
+import asyncio
+from pathlib import Path
+
+import msgspec
+
+from keystead import errors
+from keystead.admin.domain import documents, files, signing
+from keystead.admin.domain.peers import HostPeers
+from keystead.admin.output.formatting import create_console, format_time, style_text
+from keystead.core.domain.change_preview import describe_holder, format_module_name, format_short_id
+from keystead.core.domain.state import DomainState, Member, derive_operator_id
+from keystead.core.keys import receipt as receipts
+from keystead.core.keys.receipt import ReceiptBody, ReceiptSignature
+from keystead.core.keys.record import KeyRecord
+from keystead.core.protocols.module_session.messages import ReceiptResponse, SignReceipt
+from keystead.host.data_directory import locate_repository
+from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.identifiers import KeyId
+from keystead.persistence.domain_directory import DomainDirectory
+from keystead.persistence.engine import open_and_close
+from keystead.persistence.key_reader import SqlKeyReader
+from keystead.primitives.digest import sha256
+from keystead.primitives.labels import Label
+from keystead.primitives.signatures import verify
+
+_RECEIPT_SUFFIX = ".receipt"
+
+
+class ReceiptReport(msgspec.Struct, frozen=True):
+    """The output of ``keystead shred verify --json``."""
+
+    key: str
+    status: str
+    domain: str
+    version: int
+    marked: str
+    domain_keys: list[str]
+    holders: list[str]
+    outstanding: list[str]
+    given_up: str
+
+
+def create_receipt(data: Path, key_id: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
+    """Collect every active member's signature on a shredded key's receipt, and write the receipt to a file."""
+    target = (output or Path(f"{key_id}{_RECEIPT_SUFFIX}")).resolve()
+    domain = documents.read_domain(documents.DomainSource(data=data))
+    operator = signing.load_human_operator_key(data, key)
+    documents.enter_data_directory(data.resolve())
+    record = asyncio.run(_read_key_record(KeyId(key_id)))
+    signature = operator.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head))
+    request = SignReceipt(record.head, record.tokens, derive_operator_id(operator.public), signature)
+    body, signatures = _combine_responses(_collect_signatures(domain.state, request, HostPeers(Path())))
+    files.write_output(target, receipts.encode_receipt(body, signatures))
+    if as_json:
+        print_json({"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)})
+    print_message(f"signed by {len(signatures)} members: {target}")
+    return ExitStatus.DONE
+
+
+def verify_receipt(source: documents.DomainSource, receipt: Path, *, as_json: bool) -> int:
+    """Verify a receipt; return DONE if the shredding is complete, WAITING if a module may still hold a key."""
+    domain = documents.read_domain(source)
+    try:
+        body = receipts.verify_receipt(files.read_document(receipt), _index_states_by_hash(domain))
+    except errors.Refusal as refusal:
+        raise errors.ForbiddenError(
+            f"{receipt} is not a valid receipt: {refusal}", "copy the receipt and the domain's documents again"
+        ) from None
+    report = _build_report(body, domain.state)
+    if as_json:
+        print_json(report)
+    else:
+        _print_report(report)
+    return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
+
+
+async def _read_key_record(key_id: KeyId) -> KeyRecord:
+    try:
+        async with open_and_close(locate_repository(Path())) as database:
+            record = await SqlKeyReader(database).get_record(key_id)
+    except (errors.RepositoryError, errors.Refusal) as error:
+        raise errors.NotFoundError(
+            f"cannot read the key: {error}", "check the key repository in the data directory"
+        ) from None
+    if record is None:
+        raise errors.NotFoundError(f"there is no key {key_id}", "specify the ID of a shredded key")
+    return record
+
+
+def _collect_signatures(state: DomainState, request: SignReceipt, peers: HostPeers) -> dict[bytes, ReceiptResponse]:
+    """Return the signature of each active member; raises OperatorError if one is missing."""
+    signed: dict[bytes, ReceiptResponse] = {}
+    for address in peers.list_module_addresses():
+        try:
+            response = peers.request_receipt_signature(address, request)
+        except (errors.NoDomain, errors.NotAMember, errors.PeerUnavailable):
+            continue  # a missing signature is reported below
+        except errors.Refusal as refusal:
+            raise errors.ForbiddenError(
+                f"a module refused to sign: {refusal}",
+                "wait until DescribeShredding shows that nothing is outstanding, then try again",
+            ) from None
+        signed |= {member.id: response for member in state.members if _is_signed_by(member, response)}
+    missing = [
+        member.name for member in state.members if member.id in state.active_member_ids and member.id not in signed
+    ]
+    if missing:
+        raise errors.UnreachableError(f"these members did not sign: {', '.join(missing)}", "start them, then try again")
+    return signed
+
+
+def _is_signed_by(member: Member, response: ReceiptResponse) -> bool:
+    try:
+        verify(member.identity, Label.SHREDDING_RECEIPT, response.body, response.signature)
+    except errors.SignatureError:
+        return False
+    return True
+
+
+def _combine_responses(responses: dict[bytes, ReceiptResponse]) -> tuple[bytes, list[ReceiptSignature]]:
+    """Return the receipt body that all members signed, and their signatures; raises if the bodies differ."""
+    bodies = {response.body for response in responses.values()}
+    if len(bodies) != 1:
+        raise errors.ForbiddenError(
+            "the members have different versions of the domain",
+            "wait until keystead domain status shows no change in progress, then try again",
+        )
+    return bodies.pop(), [ReceiptSignature(member, response.signature) for member, response in responses.items()]
+
+
+def _index_states_by_hash(domain: DomainDirectory) -> dict[bytes, DomainState]:
+    return {successor.hash: successor.state for _, successor in domain.successors()}
+
+
+def _build_report(body: ReceiptBody, state: DomainState) -> ReceiptReport:
+    return ReceiptReport(
+        key=f"arn:aws:kms:{body.region}:{body.account}:key/{body.key_id}",
+        status="SHRED_PENDING" if body.outstanding_holders else "SHRED_COMPLETE",
+        domain=body.domain.hex(),
+        version=body.version,
+        marked=format_time(body.marked),
+        domain_keys=[
+            f"{format_short_id(key.id)}, dropped in version {key.dropped_version}"
+            for key in sorted(
+                {key for material in body.materials for key in material.domain_keys}, key=lambda key: key.added_version
+            )
+        ],
+        holders=[describe_holder(holder, state) for holder in body.holders],
+        outstanding=[format_module_name(holder.module, state) for holder in body.outstanding_holders],
+        given_up=body.given_up,
+    )
+
+
+def _print_report(report: ReceiptReport) -> None:
+    console = create_console()
+    console.print(f"{report.key}:", style_text(report.status, "bold"))
+    console.print(f"marked {report.marked}, signed by every active member at version {report.version}")
+    console.print(f"of the domain {report.domain}")
+    for line in report.domain_keys:
+        console.print(f"its key material is, or was, encrypted under the domain key {line}")
+    console.print("modules that these domain keys were ever sealed to:")
+    for line in report.holders:
+        console.print(f"  {line}")
+    if report.outstanding:
+        outstanding = ", ".join(report.outstanding)
+        console.print(f"these modules may still have the domain keys: {outstanding}", style="yellow")
+    if report.given_up:
+        console.print(
+            f"the primary key in {report.given_up} never confirmed the shredding, and was given up", style="yellow"
+        )
+    console.print("the receipt does not cover a recovery or recovery member that was approved but never installed")
+    if any("slot file" in line for line in report.holders):
+        console.print("a root slot in a file does not protect against a copy of the disk from before the drop")

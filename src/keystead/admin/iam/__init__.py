@@ -1,0 +1,1 @@
+"""Commands that manage principals, identity providers, policies and sessions."""

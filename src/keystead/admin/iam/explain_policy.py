@@ -1,0 +1,200 @@
+"""``keystead policy explain``: evaluates a hypothetical request, and shows why it is allowed or denied."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.iam.principals import (
+    describe_json_error,
+    parse_pairs,
+    read_policy,
+    read_resolved_identities,
+    read_text,
+)
+from keystead.core.identities import session as sessions
+from keystead.core.identities.caller import build_caller_principal, list_attached_policies
+from keystead.core.identities.principals import AccessKey, find_identity, index_account_policies
+from keystead.core.policy import compiled, condition_keys, document, explanation, request
+from keystead.core.policy.grants import ContextConstraint, Grant
+from keystead.core.policy.principals import Principal, build_principal, parse_grant_principal
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, ServiceError, UsageError
+from keystead.host.system import HostClock
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.identifiers import parse_arn
+
+ALLOWED_VERDICT: Final = "allowed"
+ENCRYPTION_CONTEXT_PREFIX: Final = "kms:encryptioncontext:"
+
+
+class ExplainOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """A request to explain, and the policies and grants that apply."""
+
+    policy: Path
+    principal: str
+    role: str | None
+    data: Path | None
+    """Data directory where the principal is registered; None if the options name the principal's policies."""
+    must_be_registered: bool
+    """Whether an unknown principal is an error. Otherwise only the policies named in the options apply to it."""
+    action: str
+    key: str
+    grants: Path | None
+    identity_policies: tuple[Path, ...]
+    account_policies: tuple[Path, ...]
+    conditions: tuple[str, ...]
+    encryption_context: tuple[str, ...]
+    as_json: bool
+
+
+class ListedConstraints(msgspec.Struct, frozen=True, rename="pascal"):
+    """Constraints in the output of ListGrants."""
+
+    encryption_context_equals: dict[str, str] | None = None
+    encryption_context_subset: dict[str, str] | None = None
+
+
+class ListedGrant(msgspec.Struct, frozen=True, rename="pascal"):
+    """A grant in the output of ListGrants."""
+
+    grant_id: str
+    grantee_principal: str
+    operations: frozenset[str]
+    constraints: ListedConstraints | None = None
+
+
+class ListedGrants(msgspec.Struct, frozen=True, rename="pascal"):
+    """The output of ListGrants."""
+
+    grants: list[ListedGrant]
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """The output of ``keystead policy explain --json``."""
+
+    allowed: bool
+    verdict: str
+    reasons: list[str]
+    """One line for each statement and grant."""
+
+
+def explain_request(options: ExplainOptions) -> int:
+    """Print a line for each statement and grant, then the verdict; return DONE if the request is allowed, else REFUSED.
+
+    Raises OperatorError for a file that cannot be read, or a malformed policy, principal or key.
+    """
+    caller = _resolve_caller(options)
+    policy = compiled.compile_policy(read_policy(options.policy, document.PolicyKind.KEY)[1])
+    policy_files = (
+        (document.PolicyKind.IDENTITY, options.identity_policies),
+        (document.PolicyKind.ACCOUNT, options.account_policies),
+    )
+    attached = [compiled.compile_policy(read_policy(path, kind)[1]) for kind, paths in policy_files for path in paths]
+    lines = explanation.explain_decision(
+        _build_evaluation_request(options, caller), policy, (*caller.policies, *attached), _read_grants(options.grants)
+    )
+    verdict = Verdict(lines[-1] == ALLOWED_VERDICT, lines[-1], list(lines[:-1]))
+    if options.as_json:
+        print_json(verdict)
+    else:
+        print_lines(*lines)
+    return ExitStatus.DONE if verdict.allowed else ExitStatus.REFUSED
+
+
+class Caller(msgspec.Struct, frozen=True):
+    """The principal of the request, with its policies and condition values."""
+
+    principal: Principal
+    policies: tuple[compiled.CompiledPolicy, ...] = ()
+    context: Mapping[str, str] = msgspec.field(default_factory=dict)
+
+
+def _resolve_caller(options: ExplainOptions) -> Caller:
+    if options.data is None:
+        return _build_unregistered_caller(options)
+    try:
+        return _load_registered_caller(options.data, options.principal)
+    except NotFoundError as error:
+        if options.must_be_registered:
+            raise
+        print_message(f"evaluating only the policies given as options: {error.problem}")
+        return _build_unregistered_caller(options)
+
+
+def _build_unregistered_caller(options: ExplainOptions) -> Caller:
+    try:
+        return Caller(build_principal(options.principal, role=options.role))
+    except FormatError:
+        raise UsageError(
+            f"{options.principal} cannot send requests", "give a user, a session with --role, or root"
+        ) from None
+
+
+def _load_registered_caller(data: Path, name: str) -> Caller:
+    """Return a principal from the identity store. A role is represented by a session that starts now."""
+    identities, now = read_resolved_identities(data), HostClock().now()
+    identity = find_identity(identities, name)
+    session = sessions.StsSession(
+        key=AccessKey("", b""),
+        arn=identity.arn,
+        unique_id=identity.unique_id,
+        name="explained",
+        issued=now,
+        expires=now,
+    )
+    role_session = session if identity.kind == "role" else None
+    attached = sessions.build_attached_claims(identity, role_session)
+    policies = list_attached_policies(attached, index_account_policies(identities).get(identity.account, ()))
+    return Caller(
+        build_caller_principal(sessions.format_principal_arn(identity, role_session), attached),
+        tuple(compiled.compile_policy(document.parse_policy(text, kind)) for kind, text in policies),
+        sessions.build_credential_conditions(identity, role_session),
+    )
+
+
+def _build_evaluation_request(options: ExplainOptions, caller: Caller) -> request.EvaluationRequest:
+    arn = parse_arn(options.key)
+    if arn is None:
+        raise UsageError(f"{options.key} is not the ARN of a key", "give it as aws kms describe-key prints it")
+    context = parse_pairs(options.encryption_context)
+    values: dict[str, condition_keys.ConditionValue] = {**caller.context}
+    values |= condition_keys.group_by_condition_key("", parse_pairs(options.conditions).items())
+    if context:
+        values["kms:encryptioncontextkeys"] = tuple(context)
+        values |= condition_keys.group_by_condition_key(ENCRYPTION_CONTEXT_PREFIX, context.items())
+    values |= dict(request.get_principal_conditions(caller.principal))
+    return request.EvaluationRequest(
+        principal=caller.principal,
+        action=options.action,
+        resource=options.key,
+        resource_account=arn.account,
+        context=values,
+        encryption_context=context,
+    )
+
+
+def _read_grants(path: Path | None) -> tuple[Grant, ...]:
+    if path is None:
+        return ()
+    text = read_text(path)
+    try:
+        listed = msgspec.json.decode(text, type=ListedGrants)
+        return tuple(_convert_grant(grant) for grant in listed.grants)
+    except (msgspec.DecodeError, ServiceError):
+        where = describe_json_error(text)
+        raise ForbiddenError(
+            f"{path} does not contain grants{where and ': '}{where}", "create it with aws kms list-grants --output json"
+        ) from None
+
+
+def _convert_grant(listed: ListedGrant) -> Grant:
+    parse_grant_principal(listed.grantee_principal)
+    constraint = None
+    if listed.constraints is not None and listed.constraints.encryption_context_equals is not None:
+        constraint = ContextConstraint("Equals", listed.constraints.encryption_context_equals)
+    elif listed.constraints is not None and listed.constraints.encryption_context_subset is not None:
+        constraint = ContextConstraint("Subset", listed.constraints.encryption_context_subset)
+    return Grant(
+        id=listed.grant_id, grantee=listed.grantee_principal, operations=listed.operations, constraint=constraint
+    )

@@ -1,0 +1,181 @@
+"""Finds parts of identity policies that no request can match: misspelled names and ineffective Deny statements.
+
+Such policies are valid, because they may be meant for other services. So they cause warnings, not errors.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.core.identities import trust
+from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
+from keystead.core.objects.access import ALL_BUCKETS_ARN
+from keystead.core.objects.conditions import (
+    CONDITION_KEY_SOURCES,
+    ValueSource,
+    find_unknown_keys,
+    list_object_condition_keys,
+)
+from keystead.core.objects.policy_validation import find_impossible_arns, find_inapplicable_actions
+from keystead.core.operations.table import OPERATIONS
+from keystead.core.policy.budget import Budget
+from keystead.core.policy.compiled import covers_action
+from keystead.core.policy.condition_keys import fold_case
+from keystead.core.policy.conditions import Condition
+from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement
+from keystead.core.policy.evaluation import IDENTITY_ONLY_ACTIONS
+from keystead.core.policy.operators import OPERATORS, compile_resource_pattern
+from keystead.core.policy.patterns import compile_matcher, parse_pattern
+
+_OWN_SERVICE_PREFIXES: Final = ("iam:", "keystead:", "kms:", "sts:")
+"""Prefixes of actions and condition keys that belong to no service other than Keystead."""
+KNOWN_ACTIONS: Final = frozenset(
+    (
+        *(f"kms:{name}" for name in OPERATIONS if "." not in name and name != "ReEncrypt"),
+        *("kms:ReEncryptFrom", "kms:ReEncryptTo"),
+        *("keystead:DescribeDomain", "keystead:LookupEvents"),
+        *("keystead:ReKey", "keystead:ReKeyToOtherKey", "keystead:ReinstateKey", "keystead:RewrapObject"),
+        *("keystead:SearchKeys", "keystead:ShredKey", "keystead:SuspendKey"),
+        *(f"{service}:{name}" for service, name in IDENTITY_OPERATIONS),
+        *("sts:SetSourceIdentity", "sts:TagSession"),
+    )
+)
+"""All actions with these prefixes that some request requires."""
+KNOWN_CONDITION_KEYS: Final = frozenset(
+    (
+        *("iam:permissionsboundary", "iam:policyarn", "iam:resourcetag/"),
+        *("keystead:moduleattributes", "keystead:newkey", "keystead:operatorattributes", "keystead:publickeydigest"),
+        "keystead:signedwith",
+        *("kms:bypasspolicylockoutsafetycheck", "kms:calleraccount", "kms:customermasterkeyspec"),
+        *("kms:customermasterkeyusage", "kms:datakeypairspec", "kms:encapsulationalgorithm", "kms:encryptionalgorithm"),
+        *("kms:encryptioncontext:", "kms:encryptioncontextkeys", "kms:expirationmodel", "kms:grantconstrainttype"),
+        *("kms:granteeprincipal", "kms:grantisforawsresource", "kms:grantoperations", "kms:keyagreementalgorithm"),
+        *("kms:keyorigin", "kms:keyspec", "kms:keyusage", "kms:macalgorithm", "kms:messagetype", "kms:multiregion"),
+        *("kms:multiregionkeytype", "kms:policyname", "kms:primaryregion", "kms:recipientattestation:"),
+        *("kms:reencryptonsamekey", "kms:replicaregion", "kms:requestalias", "kms:resourcealiases"),
+        *("kms:retiringprincipal", "kms:rotationperiodindays", "kms:schedulekeydeletionpendingwindowindays"),
+        *("kms:signingalgorithm", "kms:trailingdayswithoutkeyusage", "kms:validto", "kms:viaservice"),
+        *("kms:wrappingalgorithm", "kms:wrappingkeyspec"),
+        *("sts:externalid", "sts:rolesessionname", "sts:sourceidentity", "sts:transitivetagkeys"),
+    )
+)
+"""All condition keys with these prefixes that some request has, in lower case.
+
+A trailing colon or slash is followed by a name, such as a tag key.
+"""
+
+_CONDITION_KEY_PREFIXES: Final = tuple(key for key in KNOWN_CONDITION_KEYS if key.endswith((":", "/")))
+_PRESENT_KEYS: Final = trust.TRUST_CONDITION_KEYS | {
+    key for key, source in CONDITION_KEY_SOURCES.items() if source != ValueSource.NOBODY
+}
+"""Includes each global condition key, with the prefix ``aws:``, that some request has."""
+_ACTIONS_WITHOUT_RESOURCE: Final = frozenset(
+    action.lower() for action in IDENTITY_ONLY_ACTIONS - {"kms:ListRetirableGrants"}
+)
+
+
+def find_policy_problems(document: PolicyDocument) -> tuple[str, ...]:
+    """Return a warning for each action, condition key, ARN and Deny statement that no request can match."""
+    named_actions = [
+        text for listed_in in document.statements for text in (listed_in.actions.texts if listed_in.actions else ())
+    ]
+    actions = [
+        text
+        for text in dict.fromkeys(named_actions)
+        if text.lower().startswith(_OWN_SERVICE_PREFIXES) and not _matches_known_action(text)
+    ]
+    keys = [
+        key
+        for key in list_object_condition_keys(document)
+        if key.startswith(_OWN_SERVICE_PREFIXES) and not _is_known_condition_key(key)
+    ]
+    return (
+        *(f"no request needs the action {action}" for action in actions),
+        *(f"no request has the condition key {key}" for key in keys),
+        *(
+            f"no request for an object has the condition key {key}: statements with it deny, and allow nothing"
+            for key in find_unknown_keys(document)
+        ),
+        *(f"no resource has the ARN {arn}: remove its region or account" for arn in find_impossible_arns(document)),
+        *(problem for statement in document.statements for problem in _describe_ineffective_denies(statement)),
+    )
+
+
+def describe_changed_meanings(document: PolicyDocument) -> Iterator[str]:
+    """Yield a sentence for each statement that versions before 0.4 evaluated differently."""
+    for number, statement in enumerate(document.statements, 1):
+        name = f"{statement.effect.value} statement {statement.sid or number}"
+        if document.kind is PolicyKind.TRUST:
+            yield from _describe_trust_changes(replace(document, statements=(statement,)), name)
+        elif _names_all_buckets(statement) and covers_action(statement, "s3:ListAllMyBuckets", Budget()):
+            applies = "no longer applies" if statement.resources and statement.resources.negated else "now applies"
+            yield f"changed in 0.4: {name} {applies} to s3:ListAllMyBuckets, whose resource is {ALL_BUCKETS_ARN}"
+
+
+def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str]:
+    """Yield how the evaluation has changed for a trust policy that has a single statement."""
+    (statement,) = document.statements
+    for provider in trust.list_providers(statement):
+        claims = [
+            key.removeprefix(f"{provider.lower()}:")
+            for key in list_object_condition_keys(document)
+            if key.startswith(provider.lower())
+        ]
+        for claim in claims:
+            if "." in claim or "/" in claim:
+                yield f"changed in 0.4: {name} of the trust policy now finds {claim} among nested claims too"
+    listed = statement.principals.names if statement.principals else ()
+    if statement.effect is Effect.DENY and any(text.startswith("Federated ") and ":" not in text for text in listed):
+        yield f"changed in 0.4: {name} of the trust policy now applies to the provider that it names by domain name"
+
+
+def _names_all_buckets(statement: Statement) -> bool:
+    """Whether the resources match the ARN of all buckets, although none of them is ``*``."""
+    texts = statement.resources.texts if statement.resources else ()
+    return "*" not in texts and any(
+        compile_resource_pattern(text, variables=False)(ALL_BUCKETS_ARN, {}, Budget()) for text in texts
+    )
+
+
+def _describe_ineffective_denies(statement: Statement) -> Iterator[str]:
+    if statement.effect is not Effect.DENY:
+        return
+    for action in (*find_inapplicable_actions(statement), *_find_inapplicable_kms_actions(statement)):
+        yield f"a Deny of {action} has no effect: that action applies to none of the statement's resources"
+    for condition in filter(_needs_missing_key, statement.conditions):
+        yield f"a Deny has no effect: no request has the condition key {condition.key}"
+
+
+def _find_inapplicable_kms_actions(statement: Statement) -> Iterator[str]:
+    """Yield actions that need the resource ``*`` and lack it, and actions on keys whose resources are all aliases."""
+    actions, resources = statement.actions, statement.resources
+    if actions is None or resources is None or actions.negated or resources.negated or "*" in resources.texts:
+        return
+    are_aliases = all(text.split(":", 5)[5].startswith("alias/") for text in resources.texts)
+    for text in actions.texts:
+        is_on_key = text in KNOWN_ACTIONS and text.startswith(("kms:", "keystead:")) and not text.endswith("Alias")
+        if text.lower() in _ACTIONS_WITHOUT_RESOURCE or (are_aliases and is_on_key):
+            yield text
+
+
+def _needs_missing_key(condition: Condition) -> bool:
+    """Whether the condition holds only for requests with a global condition key that no request has."""
+    key = fold_case(condition.key)
+    name, slash, _ = key.partition("/")
+    if not key.startswith("aws:") or name + slash in _PRESENT_KEYS or condition.if_exists:
+        return False
+    if condition.operator == "Null":
+        return all(value.lower() == "false" for value in condition.values)
+    if condition.qualifier:
+        return condition.qualifier == "ForAnyValue"
+    return not OPERATORS[condition.operator].negated
+
+
+def _matches_known_action(text: str) -> bool:
+    matches = compile_matcher(parse_pattern(text.lower()))
+    return any(matches(action.lower(), Budget()) for action in KNOWN_ACTIONS)
+
+
+def _is_known_condition_key(key: str) -> bool:
+    return key in KNOWN_CONDITION_KEYS or key.startswith(_CONDITION_KEY_PREFIXES)

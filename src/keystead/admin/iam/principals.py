@@ -1,0 +1,429 @@
+"""``keystead principal``: manages the users, roles, access keys and sessions of the identity store."""
+
+import json
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from keystead import errors
+from keystead.admin.audit.principal_commands import audit_command
+from keystead.admin.iam.policy_review import describe_changed_meanings, find_policy_problems
+from keystead.admin.output.credentials import ProcessCredentials, print_credentials
+from keystead.admin.output.formatting import create_console, create_table, format_command, format_multiline_cell
+from keystead.core.identities import principals as registers
+from keystead.core.identities.managed_policies import resolve_all_managed_policies
+from keystead.core.identities.revocations import revoke_revived_sessions
+from keystead.core.identities.session import StsSession, check_session, describe_session, format_iso_time
+from keystead.core.identities.signer_public_key import parse_signer_public_key
+from keystead.core.identities.store import IdentityStore, TrailEnd
+from keystead.core.policy.document import PolicyDocument, PolicyKind, parse_policy
+from keystead.core.text import decode_text, describe_position, find_lookalike
+from keystead.host import data_directory, endpoint, safe_paths, service_names, system
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.persistence.engine import is_url
+from keystead.persistence.sealed_file import format_sealed_file_name
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME as SHARED_CREDENTIALS
+from keystead.primitives.digest import sha256
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.authentication.audit_trail import ChangeRecorder
+from keystead.services.authentication.changes import lock_for_change
+from keystead.services.authentication.credentials import CredentialStore
+
+_MAX_POLICY_CHARACTER: Final = "\xff"
+"""The highest code point that a policy may contain."""
+_COMPACT_JSON_INDENT: Final = -1
+
+
+def read_file(path: Path) -> bytes:
+    """Return the content of a file; raises NotFoundError."""
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise errors.NotFoundError(
+            f"cannot read {path}: {error.strerror}", "check the path and its permissions"
+        ) from None
+
+
+def read_text(path: Path) -> str:
+    """Return the text of a file; raises NotFoundError, or ForbiddenError for an unknown encoding."""
+    try:
+        return decode_text(read_file(path))
+    except errors.FormatError as error:
+        raise errors.ForbiddenError(f"{path}, {error}", "save the file as UTF-8") from None
+
+
+def read_policy(path: Path, kind: PolicyKind) -> tuple[str, PolicyDocument]:
+    """Return a policy as text and parsed; raises NotFoundError, or ForbiddenError for an invalid one."""
+    text = read_text(path)
+    try:
+        return text, parse_policy(text, kind)
+    except errors.ServiceError as error:
+        foreign = next(
+            (
+                describe_position(text, index)
+                for index, character in enumerate(text)
+                if character > _MAX_POLICY_CHARACTER
+            ),
+            "",
+        )
+        where = describe_json_error(text) or foreign or find_lookalike(text)
+        raise errors.ForbiddenError(
+            f"{path}{where and ', '}{where}: {error.message or error.code}", "correct the policy"
+        ) from None
+
+
+def describe_json_error(text: str) -> str:
+    """Return the position and cause of a JSON syntax error; an empty string if there is none."""
+    try:
+        json.loads(text)
+    except json.JSONDecodeError as error:
+        before = text[: error.pos].rstrip()
+        if before.endswith(",") and text[error.pos : error.pos + 1] in {"]", "}"}:
+            return f"{describe_position(text, len(before) - 1)}, a comma after the last value"
+        return f"{describe_position(text, error.pos)}, {error.msg[:1].lower()}{error.msg[1:]}"
+    except (ValueError, RecursionError):
+        return ""
+    return ""
+
+
+def parse_pairs(options: Iterable[str]) -> dict[str, str]:
+    """Parse ``NAME=VALUE`` options; raises UsageError."""
+    parts = [text.partition("=") for text in options]
+    for name, sign, _ in parts:
+        if not name or not sign:
+            raise errors.UsageError(f"{name!r} has no value", "write NAME=VALUE")
+    return {name: value for name, _, value in parts}
+
+
+class Attachments(msgspec.Struct, frozen=True, kw_only=True):
+    """Policies, boundary, tags and default key of a user, a role or a session."""
+
+    policies: tuple[Path, ...]
+    boundary: Path | None = None
+    tags: tuple[str, ...]
+    """Tags as ``KEY=VALUE``."""
+    default_key: str = ""
+    trust: Path | None = None
+    max_session_seconds: int = registers.DEFAULT_MAX_SESSION_SECONDS
+    """The role's MaxSessionDuration."""
+
+
+class SessionOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Options of a new session."""
+
+    name: str
+    seconds: int
+    second_factor: bool
+    attachments: Attachments
+
+
+class IdentityReport(msgspec.Struct, frozen=True):
+    """One entry of ``keystead principal list --json``."""
+
+    arn: str
+    unique_id: str
+    access_keys: list[str]
+    tags: dict[str, str]
+    policies: list[str]
+    boundary: str
+    """A policy document, or the ARN of a managed policy."""
+    default_key: str
+    trust: str
+    """The trust policy as it is stored, with unique ids in place of ARNs."""
+    longest: int
+    """The role's MaxSessionDuration in seconds."""
+    description: str
+    created: str
+    """Empty if an earlier version of Keystead created the principal."""
+    policy_names: list[str]
+    managed_policies: list[str]
+    """The ARNs of the attached managed policies."""
+    inactive_access_keys: list[str]
+    signers: dict[str, str]
+    """For each asymmetric access key id, the value of ``keystead:SignedWith`` to use in key policies."""
+
+
+def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
+    """Remove a user or role from the identity store."""
+    with lock_credentials(data, "remove") as credentials:
+        removed = registers.find_identity(credentials.identities, name)
+        credentials.replace_identities(registers.remove_identity(credentials.identities, name))
+        return print_identity(removed, as_json=as_json)
+
+
+def create_access_key(data: Path, name: str, *, as_json: bool) -> int:
+    """Create an access key, and print its secret, which cannot be shown again."""
+    with lock_credentials(data, "key") as credentials:
+        arn, key = registers.expand_to_arn(credentials.identities, name), credentials.generate_access_key("AKIA")
+        now = system.HostClock().now()
+        credentials.replace_identities(registers.add_access_key(credentials.identities, arn, key, now))
+        if arn == credentials.identities[0].arn and endpoint.should_store_credentials(data):
+            for directory in (
+                data,
+                *[
+                    data / data_directory.REGIONS_DIRECTORY / region
+                    for region in data_directory.DataDirectory(data).list_additional_regions()
+                ],
+            ):
+                endpoint.write_credentials(directory, endpoint.RootCredentials(key.id, key.secret.decode()))
+            print_message("keystead env now prints this key")
+    return _print_key(key, as_json=as_json)
+
+
+def register_signer_key(data: Path, name: str, public_key_text: str) -> str:
+    """Register the public key of an asymmetric access key, and return its id; raises OperatorError."""
+    access_key_id, public = parse_signer_public_key(public_key_text)
+    with lock_credentials(data, "key") as credentials:
+        arn, key = registers.expand_to_arn(credentials.identities, name), registers.AccessKey(access_key_id, b"")
+        stored, now = credentials.current, system.HostClock().now()
+        identities = registers.add_access_key(stored.identities, arn, key, now, public)
+        # Its owner chose the id, so this key may have been registered and revoked before.
+        ended = revoke_revived_sessions(stored.ended, stored.identities, identities, now)
+        credentials.store(replace(stored, identities=identities, ended=ended))
+    return access_key_id
+
+
+def add_signer_key(data: Path, name: str, public_key_text: str, *, as_json: bool) -> int:
+    """Register an asymmetric access key, and print its id."""
+    registered = register_signer_key(data, name, public_key_text)
+    if as_json:
+        print_json({"registered": registered})
+    else:
+        print_lines(registered)
+    return ExitStatus.DONE
+
+
+def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
+    """Delete an access key."""
+    with lock_credentials(data, "revoke") as credentials:
+        remaining = registers.remove_access_key(credentials.identities, access_key_id)
+        root_credentials = endpoint.read_credentials(data)
+        if root_credentials is not None and root_credentials.access_key_id == access_key_id:
+            raise errors.ForbiddenError(
+                "keystead env still prints this access key", "create another one first: keystead principal key root"
+            )
+        credentials.replace_identities(remaining)
+    if as_json:
+        print_json({"revoked": access_key_id})
+    return ExitStatus.DONE
+
+
+def create_session(data: Path, name: str, options: SessionOptions, *, as_json: bool) -> int:
+    """Create a session and print its temporary credentials."""
+    policies = tuple(load_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
+    credentials = _open_credentials(open_store_directory(data))
+    identity, now = registers.find_identity(credentials.identities, name), system.HostClock().now()
+    session = StsSession(
+        key=credentials.generate_access_key("ASIA"),
+        arn=identity.arn,
+        unique_id=identity.unique_id,
+        name=options.name,
+        issued=now,
+        expires=now + options.seconds * 1000,
+        second_factor=options.second_factor,
+        policies=policies,
+        tags=parse_pairs(options.attachments.tags),
+    )
+    check_session(session, identity)
+    with translate_store_errors(), audit_command(data, "session") as (trail, event):
+        trail.record(replace(event, concerned={identity.arn: describe_session(session)}))
+    return _print_key(
+        session.key, credentials.create_session_token(session), format_iso_time(session.expires), as_json=as_json
+    )
+
+
+def list_principals(data: Path, *, as_json: bool) -> int:
+    """Print all principals."""
+    identities = read_identity_store(data).identities
+    if as_json:
+        print_json([_build_report(identity) for identity in identities])
+        return ExitStatus.DONE
+    table = create_table("principal", "access keys", "tags", "policies", "default key")
+    for identity in identities:
+        keys = format_multiline_cell(key.id if key.active else f"{key.id} (inactive)" for key in identity.keys)
+        tags = format_multiline_cell(f"{key}={value}" for key, value in identity.tags.items())
+        count = len(identity.policies) + len(identity.managed)
+        bounded = " in a boundary" if identity.boundary else ""
+        table.add_row(identity.arn, keys, tags, f"{count or ''}{bounded}", identity.default_key)
+    create_console().print(table)
+    return ExitStatus.DONE
+
+
+def check_principals(data: Path, *, as_json: bool) -> int:
+    """Print warnings for stored policies, and the statements that earlier versions evaluated differently.
+
+    Only warnings cause ``Exit.WAITING``, because the new evaluation is usually what a statement's author meant.
+    """
+    findings: dict[str, list[str]] = {}
+    has_problems = False
+    for arn, documents in _list_policies(read_identity_store(data)):
+        problems = [problem for document in documents for problem in find_policy_problems(document)]
+        changes = [change for document in documents for change in describe_changed_meanings(document)]
+        has_problems = has_problems or bool(problems)
+        if problems or changes:
+            findings[arn] = list(dict.fromkeys([*problems, *changes]))
+    if as_json:
+        print_json(findings)
+    else:
+        print_lines(*[f"{arn}: {line}" for arn, lines in findings.items() for line in lines])
+    return ExitStatus.WAITING if has_problems else ExitStatus.DONE
+
+
+def _list_policies(stored: IdentityStore) -> Iterator[tuple[str, list[PolicyDocument]]]:
+    """Yield the ARN and policies of each principal, and of each managed policy that is not in use."""
+    for identity in resolve_all_managed_policies(stored.identities, stored.policies):
+        texts = [(text, PolicyKind.IDENTITY) for text in identity.policies]
+        texts += [(identity.boundary, PolicyKind.BOUNDARY), (identity.trust, PolicyKind.TRUST)]
+        yield identity.arn, [parse_policy(text, kind) for text, kind in texts if text]
+    in_use = {arn for identity in stored.identities for arn in (*identity.managed, identity.boundary)}
+    for policy in stored.policies:
+        if policy.arn not in in_use:
+            yield policy.arn, [parse_policy(policy.text, PolicyKind.IDENTITY)]
+
+
+def read_identity_store(data: Path) -> IdentityStore:
+    """Return the identity store of a data directory; raises OperatorError."""
+    return _open_credentials(open_store_directory(data)).current
+
+
+def read_trail_ends(data: Path) -> tuple[TrailEnd, ...]:
+    """Return the audit trail positions recorded in the identity store; none if the data directory has no store."""
+    directory = data / service_names.AUTHENTICATION
+    if not (directory / format_sealed_file_name(SHARED_CREDENTIALS)).exists():
+        return ()
+    return _open_credentials(system.HostDisk(directory)).without_identities.trail
+
+
+def read_resolved_identities(data: Path) -> registers.Identities:
+    """Return a data directory's identities with their managed policies resolved; raises OperatorError."""
+    stored = read_identity_store(data)
+    return resolve_all_managed_policies(stored.identities, stored.policies)
+
+
+@contextmanager
+def lock_credentials(data: Path, subcommand: str) -> Iterator[CredentialStore]:
+    """Lock a data directory's identity store against changes by other processes and hosts; raises OperatorError.
+
+    Each change is recorded in the audit trail under this subcommand of ``keystead principal``.
+    """
+    disk = open_store_directory(data)
+    with (
+        translate_store_errors(),
+        audit_command(data, subcommand) as (trail, event),
+        lock_for_change(
+            disk, SystemRandomness(), find_shared_database(data), ChangeRecorder(trail, event)
+        ) as credentials,
+    ):
+        yield credentials
+
+
+def find_shared_database(data: Path) -> str:
+    """Return the URL of the database through which hosts share the identity store; empty if there is none."""
+    repository = data_directory.locate_repository(data)
+    return repository if is_url(repository) else ""
+
+
+@contextmanager
+def translate_store_errors() -> Iterator[None]:
+    """Convert errors that prevent a change of the identity store into an OperatorError with a remedy."""
+    try:
+        yield
+    except errors.UnknownSealingKey as error:
+        raise errors.OperatorError(
+            str(error),
+            f"repeat the command in a second; if no host has the key, see {format_command('principal', 'reinstate')}",
+        ) from None
+    except errors.ConflictError:
+        raise errors.OperatorError(
+            "another host changed the principals at the same moment, so nothing was changed here", "repeat the command"
+        ) from None
+    except errors.RepositoryError as error:
+        raise errors.OperatorError(
+            f"the identity store cannot be shared with other hosts: {error}", "repeat the command"
+        ) from None
+    except errors.NotWrittenDown as error:
+        raise errors.OperatorError(
+            f"nothing was changed, because the audit trail cannot be written: {error}",
+            "free some disk space, or check the audit trail for damage",
+        ) from None
+    except errors.NeedsHigherLevel:
+        raise errors.ForbiddenError(
+            "services of an earlier version would ignore this change",
+            f"first {format_command('upgrade', 'finish')}, then {format_command('principal', 'replace-keys')}",
+        ) from None
+    except (errors.FormatError, errors.SealError) as error:
+        raise _build_unreadable_error(error) from None
+
+
+def open_store_directory(data: Path) -> system.HostDisk:
+    """Return the identity store's directory; raises OperatorError if it is missing or belongs to another user."""
+    directory = data / service_names.AUTHENTICATION
+    if not directory.is_dir():
+        raise errors.NotFoundError(
+            f"no service was started on {data}", "start one with keystead up, or name its data directory with --data"
+        )
+    sealed = directory / format_sealed_file_name(SHARED_CREDENTIALS)
+    # The directory itself may be root's, as the volumes of containers are.
+    safe_paths.require_own_directory(sealed if os.access(sealed, os.F_OK) else directory)
+    return system.HostDisk(directory)
+
+
+def _open_credentials(disk: system.HostDisk) -> CredentialStore:
+    try:
+        return CredentialStore(disk, SystemRandomness())
+    except (errors.FormatError, errors.SealError) as error:
+        raise _build_unreadable_error(error) from None
+
+
+def _build_unreadable_error(error: errors.Refusal) -> errors.OperatorError:
+    return errors.OperatorError(f"cannot read the identity store: {error}", "restore it from a backup")
+
+
+def load_policy(path: Path, kind: PolicyKind) -> str:
+    """Read a policy and return it as compact JSON. Print a warning for each part that no request can match."""
+    text, document = read_policy(path, kind)
+    for problem in find_policy_problems(document):
+        print_message(f"warning: {path}: {problem}")
+    return msgspec.json.format(text, indent=_COMPACT_JSON_INDENT)
+
+
+def print_identity(identity: registers.Identity, *, as_json: bool) -> int:
+    """Print a principal's ARN, or its full description as JSON."""
+    if as_json:
+        print_json(_build_report(identity))
+    else:
+        print_lines(identity.arn)
+    return ExitStatus.DONE
+
+
+def _build_report(identity: registers.Identity) -> IdentityReport:
+    return IdentityReport(
+        arn=identity.arn,
+        unique_id=identity.unique_id,
+        access_keys=[key.id for key in identity.keys],
+        tags=dict(identity.tags),
+        policies=list(identity.policies),
+        boundary=identity.boundary,
+        default_key=identity.default_key,
+        trust=identity.trust,
+        longest=identity.longest,
+        description=identity.description,
+        created=format_iso_time(identity.created) if identity.created else "",
+        policy_names=list(identity.inline_policies),
+        managed_policies=list(identity.managed),
+        inactive_access_keys=[key.id for key in identity.keys if not key.active],
+        signers={key.id: sha256(key.public).hex() for key in identity.keys if key.public},
+    )
+
+
+def _print_key(key: registers.AccessKey, token: str = "", expiration: str = "", *, as_json: bool) -> int:
+    credentials = ProcessCredentials(
+        key.id, key.secret.decode(), session_token=token or UNSET, expiration=expiration or UNSET
+    )
+    return print_credentials(credentials, as_json=as_json)

@@ -1,0 +1,86 @@
+"""``keystead principal end-sessions``: revokes temporary credentials before they expire."""
+
+import re
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.iam.principals import lock_credentials
+from keystead.core.identities.principals import find_identity
+from keystead.core.identities.store import IdentityStore
+from keystead.errors import NotFoundError, UsageError
+from keystead.host.system import HostClock
+from keystead.host.terminal import ExitStatus, print_json, print_lines
+
+_STORED_ID_PREFIXES: Final = ("AKIA", "AIDA", "AROA")
+"""Prefixes of the ids of long-term access keys, users and roles."""
+_SESSION_KEY_ID_PATTERN: Final = re.compile(r"ASIA[A-Z2-7]{16}")
+
+
+class RevocationReport(msgspec.Struct, frozen=True):
+    """The output of ``keystead principal end-sessions --json``."""
+
+    ended: str
+    before: str
+
+
+def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int:
+    """Revoke all sessions that derive from ``name`` and began before a cutoff time; raises OperatorError."""
+    now = HostClock().now()
+    cutoff = _parse_cutoff(before, now) if before else now
+    with lock_credentials(data, "end-sessions") as credentials:
+        revoked_name = _resolve_name(credentials.current, name)
+        credentials.revoke_sessions(revoked_name, cutoff, now)
+    cutoff_text = datetime.fromtimestamp(cutoff / 1000, UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
+    if as_json:
+        print_json(RevocationReport(revoked_name, cutoff_text))
+    elif _SESSION_KEY_ID_PATTERN.fullmatch(name):
+        print_lines(
+            f"session {name} is revoked, if it exists. To revoke roles that it assumed, name the origin of its chain"
+        )
+    else:
+        print_lines(
+            f"revoked the sessions of {name} that began before {cutoff_text}, and all sessions obtained with them"
+        )
+    return ExitStatus.DONE
+
+
+def _resolve_name(stored: IdentityStore, name: str) -> str:
+    """Return the id by which sessions refer to ``name``; raises NotFoundError or UsageError if none can.
+
+    Sessions and token subjects are not stored, so only a session id's syntax and a subject's issuer can be checked.
+    """
+    issuer, has_subject, _ = name.partition("|")
+    if has_subject and not name.startswith(("arn:", "user/", "role/")):
+        if all(known.name != issuer for known in stored.issuers):
+            raise NotFoundError(
+                f"there is no issuer {issuer}", "give its name, not its URL: see keystead principal issuer list"
+            )
+        return name
+    if name.startswith("ASIA"):
+        if _SESSION_KEY_ID_PATTERN.fullmatch(name) is None:
+            raise UsageError(f"{name} is not the access key id of a session", "give all of its 20 characters")
+        return name
+    if name.startswith(_STORED_ID_PREFIXES):
+        if not any(name in (known.unique_id, *[key.id for key in known.keys]) for known in stored.identities):
+            raise NotFoundError(
+                f"there is no access key, user or role with the id {name}",
+                "see keystead principal list --json; if it was deleted, its sessions are already invalid",
+            )
+        return name
+    return find_identity(stored.identities, name).unique_id
+
+
+def _parse_cutoff(text: str, now: int) -> int:
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        raise UsageError(f"{text!r} is not a valid time", "write it like 2027-01-31T12:00Z") from None
+    if moment.tzinfo is None:
+        raise UsageError(f"{text} has no time zone", "add Z for UTC, or an offset such as +01:00")
+    cutoff = int(moment.timestamp() * 1000)
+    if not 0 < cutoff <= now:
+        raise UsageError(f"{text} is not in the past", "omit --before to revoke all current sessions")
+    return cutoff

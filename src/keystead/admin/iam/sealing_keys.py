@@ -1,0 +1,94 @@
+"""``keystead principal replace-keys`` and ``reinstate``: replace sealing keys, or restore an older identity store."""
+
+from collections.abc import Collection
+from pathlib import Path
+
+import msgspec
+
+from keystead import errors
+from keystead.admin.audit.principal_commands import audit_command
+from keystead.admin.iam.principals import (
+    find_shared_database,
+    lock_credentials,
+    open_store_directory,
+    read_identity_store,
+    translate_store_errors,
+)
+from keystead.admin.output.formatting import format_command
+from keystead.core.identities.store import OWN_KEYS_FORMAT_LEVEL, SealingKeyPurpose
+from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.persistence.domain_directory import read_format_level
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.authentication.audit_trail import ChangeRecorder
+from keystead.services.authentication.changes import lock_for_reinstating
+from keystead.services.authentication.credentials import CredentialStore
+
+
+class ReplacementReport(msgspec.Struct, frozen=True):
+    """The output of ``keystead principal replace-keys --json``."""
+
+    replaced: list[str]
+    sessions_ended: bool
+
+
+def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_json: bool) -> int:
+    """Replace the sealing keys for the chosen purposes, by default all; raises OperatorError."""
+    with lock_credentials(data, "replace-keys") as credentials:
+        is_first = not credentials.has_own_keys
+        _require_own_keys_supported(data, credentials)
+        purposes = [purpose for purpose in SealingKeyPurpose if is_first or not chosen or purpose in chosen]
+        if end_sessions and SealingKeyPurpose.SESSIONS not in purposes:
+            raise errors.UsageError(
+                "--end-sessions requires replacing the session key", "add --only sessions, or leave out --end-sessions"
+            )
+        credentials.replace_keys(purposes, HostClock().now(), revoke_sessions=end_sessions)
+    if as_json:
+        print_json(ReplacementReport(list(purposes), end_sessions))
+        return ExitStatus.DONE
+    print_lines(f"new keys for: {', '.join(purposes)}")
+    if SealingKeyPurpose.SESSIONS in purposes:
+        print_lines(
+            "all sessions are revoked"
+            if end_sessions
+            else "root sessions and MFA sessions are revoked; other sessions stay valid until they expire"
+        )
+    return ExitStatus.DONE
+
+
+def reinstate_identities(data: Path, source: Path, *, as_json: bool) -> int:
+    """Restore the principals from another data directory, such as a restored backup; raises OperatorError."""
+    older = read_identity_store(source)
+    disk = open_store_directory(data)
+    with (
+        translate_store_errors(),
+        audit_command(data, "reinstate") as (trail, event),
+        lock_for_reinstating(disk, SystemRandomness(), find_shared_database(data), ChangeRecorder(trail, event)) as (
+            credentials,
+            shared_generation,
+        ),
+    ):
+        _require_own_keys_supported(data, credentials)
+        if not older.identities or (
+            credentials.identities and older.identities[0].arn != credentials.identities[0].arn
+        ):
+            raise errors.ForbiddenError(
+                f"{source} has the principals of another installation",
+                "specify a data directory or backup of this installation",
+            )
+        credentials.reinstate(older, shared_generation, HostClock().now())
+    if as_json:
+        print_json({"principals": len(older.identities)})
+    else:
+        print_lines(f"restored {len(older.identities)} principals and their access keys from {source}")
+    return ExitStatus.DONE
+
+
+def _require_own_keys_supported(data: Path, credentials: CredentialStore) -> None:
+    """Raise ForbiddenError if the format level does not yet let the identity store have its own sealing keys."""
+    if not credentials.has_own_keys and read_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < OWN_KEYS_FORMAT_LEVEL:
+        raise errors.ForbiddenError(
+            "services of an earlier version could not read the identity store after this change",
+            f"first {format_command('upgrade', 'finish', data=data)}",
+        )

@@ -1,0 +1,43 @@
+"""``keystead signer``: creates an access key whose secret stays with its owner (``spec/signed-requests.md``)."""
+
+from pathlib import Path
+
+import msgspec
+
+from keystead.admin.iam.principals import register_signer_key
+from keystead.admin.output.credentials import ProcessCredentials, print_credentials
+from keystead.core.identities.signer_public_key import format_signer_public_key
+from keystead.host.terminal import print_message
+from keystead.primitives.client_key_derivation import derive_public_key
+from keystead.primitives.digest import sha256
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.authentication.access_key_generation import generate_access_key
+
+
+class SignerReport(ProcessCredentials, frozen=True, rename="pascal", kw_only=True):
+    """Output with ``--json``. AWS clients accept it from a ``credential_process``."""
+
+    public_half: str
+    """The access key id and public key, for an operator to register."""
+    signed_with: str
+    """The value of ``keystead:SignedWith`` in key policies."""
+
+
+def create_signer(name: str, data: Path, *, as_json: bool) -> int:
+    """Print a new access key and the key policy condition for it. If ``name`` is given, register its public key."""
+    access_key = generate_access_key("AKIA", SystemRandomness())
+    public = derive_public_key(access_key.id, access_key.secret)
+    public_key_text, digest = format_signer_public_key(access_key.id, public), sha256(public).hex()
+    if name:
+        register_signer_key(data, name, public_key_text)
+        registration_note = f"{name} can use this access key"
+    else:
+        registration_note = f"have an operator register it: keystead principal key user/NAME --public {public_key_text}"
+    condition = msgspec.json.encode({"StringEquals": {"keystead:SignedWith": digest}}).decode()
+    print_message(
+        registration_note,
+        f'to restrict a new key to this signer, add to its key policy: "Condition": {condition}',
+        "keep the secret safe: without it those keys are lost forever, and anyone who steals it can use them",
+    )
+    report = SignerReport(access_key.id, access_key.secret.decode(), public_half=public_key_text, signed_with=digest)
+    return print_credentials(report, as_json=as_json)

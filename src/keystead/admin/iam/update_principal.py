@@ -1,0 +1,178 @@
+"""``keystead principal put``, which replaces all settings of a principal, and ``update``, which changes some."""
+
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from types import MappingProxyType
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead import errors
+from keystead.admin.iam.principals import Attachments, load_policy, lock_credentials, parse_pairs, print_identity
+from keystead.core.identities import principals as registers
+from keystead.core.identities.principals import Identities, Identity
+from keystead.core.identities.trust import prepare_trust_policy
+from keystead.core.policy.condition_keys import fold_case
+from keystead.core.policy.document import PolicyKind
+from keystead.host import system
+from keystead.host.terminal import confirm, is_interactive, print_message
+
+_EMPTY_FIELDS: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
+    {
+        "policies": {"policies": (), "policy_names": ()},
+        "managed-policies": {"managed": ()},
+        "boundary": {"boundary": ""},
+        "tags": {"tags": {}},
+        "default-key": {"default_key": ""},
+        "trust": {"trust": ""},
+    }
+)
+"""The field values that each argument of ``--remove`` sets."""
+
+
+class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of ``keystead principal update``. Each default leaves its field as it is."""
+
+    policies: tuple[Path, ...] = ()
+    added_policies: tuple[Path, ...] = ()
+    boundary: Path | None = None
+    tags: tuple[str, ...] = ()
+    """Tags as ``KEY=VALUE``."""
+    removed_tags: tuple[str, ...] = ()
+    default_key: str | None = None
+    trust: Path | None = None
+    max_session_seconds: int | None = None
+    removed_fields: tuple[str, ...] = ()
+
+
+def put_principal(data: Path, name: str, attachments: Attachments, *, as_json: bool, confirmed: bool = False) -> int:
+    """Create a principal, or replace its settings, and print its ARN.
+
+    On a terminal, ask for confirmation before removing anything, unless ``confirmed`` is set.
+    """
+    options = PrincipalUpdate(
+        policies=attachments.policies,
+        boundary=attachments.boundary,
+        tags=attachments.tags,
+        default_key=attachments.default_key,
+        trust=attachments.trust,
+        max_session_seconds=attachments.max_session_seconds,
+    )
+    apply_options = _prepare_update(options)
+    must_ask = not confirmed and is_interactive()
+    accepted: list[str] = []
+    while True:
+        with lock_credentials(data, "put") as credentials:
+            identities = credentials.identities
+            arn = registers.expand_to_arn(identities, name)
+            prefix = registers.get_unique_id_prefix(arn)
+            unique_id = credentials.generate_id(prefix) if prefix else arn.split(":")[4]
+            after = apply_options(Identity(arn, unique_id, created=system.HostClock().now()), identities)
+            changed = registers.put_identity(identities, after)
+            before = next((identity for identity in identities if identity.arn == arn), after)
+            removed = list(list_removals(before, after))
+            if not must_ask or set(removed) <= set(accepted):
+                credentials.replace_identities(changed)
+                _print_removals(arn, [line for line in removed if line not in accepted])
+                return print_identity(registers.find_identity(changed, arn), as_json=as_json)
+        # The question is asked without the lock, so the next round checks that nothing was attached meanwhile.
+        print_message(f"this removes from {arn}:", *removed)
+        if not confirm("Remove these?"):
+            raise errors.ForbiddenError(
+                "nothing was changed", f"to change single fields, use keystead principal update {name}"
+            )
+        accepted = removed
+
+
+def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json: bool) -> int:
+    """Change the fields of an existing principal that the options name, and print its ARN."""
+    if options == PrincipalUpdate():
+        raise errors.UsageError("no changes were specified", "see keystead principal update --help")
+    apply_options = _prepare_update(options)
+    with lock_credentials(data, "update") as credentials:
+        before = registers.find_identity(credentials.identities, name)
+        after = apply_options(before, credentials.identities)
+        credentials.replace_identities(registers.put_identity(credentials.identities, after))
+    _print_removals(before.arn, list(list_removals(before, after)))
+    return print_identity(after, as_json=as_json)
+
+
+def list_removals(before: Identity, after: Identity) -> Iterator[str]:
+    """Describe everything that a change removes from a principal, with the values needed to restore it."""
+    kind = "service control policy" if before.kind == "root" else "policy"
+    yield from (f"{kind} {name}: {text}" for name, text in before.inline_policies.items() if text not in after.policies)
+    yield from (f"managed policy: {arn}" for arn in before.managed if arn not in after.managed)
+    yield from (f"tag: {key}={value}" for key, value in before.tags.items() if after.tags.get(key) != value)
+    for label, old, new in (
+        ("permissions boundary", before.boundary, after.boundary),
+        ("trust policy", before.trust, after.trust),
+        ("default key", before.default_key, after.default_key),
+        ("description", before.description, after.description),
+    ):
+        if old and old != new:
+            yield f"{label}: {old}"
+    if before.longest not in (after.longest, registers.DEFAULT_MAX_SESSION_SECONDS):
+        yield f"maximum session duration: {before.longest} seconds"
+
+
+def _print_removals(arn: str, removed: list[str]) -> None:
+    if removed:
+        print_message(f"removed from {arn}:", *removed)
+
+
+def _prepare_update(options: PrincipalUpdate) -> Callable[[Identity, Identities], Identity]:
+    """Read the files that the options name, and return a function that applies the options to an identity."""
+    policies = tuple(load_policy(path, PolicyKind.IDENTITY) for path in options.policies)
+    added = [load_policy(path, PolicyKind.IDENTITY) for path in options.added_policies]
+    tags = parse_pairs(options.tags)
+    trust = None if options.trust is None else load_policy(options.trust, PolicyKind.TRUST)
+    fields: dict[str, object] = {}
+    for field in options.removed_fields:
+        fields |= _EMPTY_FIELDS[field]
+    if policies:
+        fields |= {"policies": policies, "policy_names": ()}
+    if options.boundary is not None:
+        fields["boundary"] = load_policy(options.boundary, PolicyKind.BOUNDARY)
+    given = {"default_key": options.default_key, "longest": options.max_session_seconds}
+    fields |= {field: value for field, value in given.items() if value is not None}
+
+    def apply_options(identity: Identity, identities: Identities) -> Identity:
+        identity = replace(identity, **fields)
+        for text in added:
+            identity = _add_policy(identity, text)
+        if trust is not None:
+            identity = replace(identity, trust=_resolve_trust_policy(trust, identities))
+        return _change_tags(identity, tags, options.removed_tags)
+
+    return apply_options
+
+
+def _add_policy(identity: Identity, text: str) -> Identity:
+    """Return the identity with one more inline policy, unless it has this one already."""
+    if text in identity.policies:
+        return identity
+    names, number = tuple(identity.inline_policies), len(identity.policies) + 1
+    if f"policy-{number}" not in names:  # the name that an unnamed policy gets by its position
+        return replace(identity, policies=(*identity.policies, text))
+    while f"policy-{number}" in names:
+        number += 1
+    return replace(identity, policies=(*identity.policies, text), policy_names=(*names, f"policy-{number}"))
+
+
+def _change_tags(identity: Identity, added: Mapping[str, str], removed: tuple[str, ...]) -> Identity:
+    present = set(map(fold_case, identity.tags))
+    for key in removed:
+        if fold_case(key) not in present:
+            raise errors.NotFoundError(f"{identity.arn} has no tag {key}", "see keystead principal list")
+    replaced = set(map(fold_case, (*added, *removed)))
+    remaining = {key: value for key, value in identity.tags.items() if fold_case(key) not in replaced}
+    return replace(identity, tags={**remaining, **added})
+
+
+def _resolve_trust_policy(policy: str, identities: Identities) -> str:
+    """Validate a trust policy and return it in its stored format; raises ForbiddenError."""
+    try:
+        return prepare_trust_policy(policy, registers.PrincipalNames(identities))
+    except errors.ServiceError as error:
+        raise errors.ForbiddenError(f"the trust policy is invalid: {error.message}", "correct the policy") from None

@@ -1,0 +1,61 @@
+"""HTTP requests to the identity provider and to Keystead. They carry tokens, so redirects are never followed."""
+
+import os
+import ssl
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Final, NamedTuple
+from urllib.parse import urlencode, urlsplit
+
+from keystead.errors import ForbiddenError, UnreachableError
+from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
+
+_REQUEST_TIMEOUT_SECONDS: Final = 30
+_MAX_RESPONSE_BYTES: Final = 1024 * 1024
+_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
+
+
+class HttpResponse(NamedTuple):
+    """The status and body of an HTTP response."""
+
+    status: int
+    body: bytes
+
+
+def require_secure_url(url: str) -> str:
+    """Return the URL; raises ForbiddenError unless it uses HTTPS, or HTTP to a loopback address."""
+    parts = urlsplit(url)
+    if parts.scheme == "https" or (parts.scheme == "http" and parts.hostname in _LOOPBACK_HOSTS):
+        return url
+    raise ForbiddenError(f"{url} does not begin with https://", "use an HTTPS URL")
+
+
+def send_form_request(url: str, form: Mapping[str, str] | None = None) -> HttpResponse:
+    """Send a GET, or a POST if there is a form, to a secure URL; raises ForbiddenError, UnreachableError."""
+    require_secure_url(url)
+    body = None if form is None else urlencode(form).encode()
+    headers = {"Accept": "application/json"}
+    if form is not None:
+        headers["Content-Type"] = "application/x-www-form-urlencoded"
+    response = send_request(url, body, headers, "check the URL and the network")
+    if HTTPStatus.MULTIPLE_CHOICES <= response.status < HTTPStatus.BAD_REQUEST:
+        raise ForbiddenError(f"{url} redirects elsewhere", "use the URL that it redirects to")
+    return response
+
+
+def send_request(url: str, body: bytes | None, headers: Mapping[str, str], next_step: str) -> HttpResponse:
+    """Send a GET, or a POST if there is a body; raises UnreachableError with ``next_step``.
+
+    Like AWS clients, this honors the proxy variables and trusts the certificate authorities in ``AWS_CA_BUNDLE``.
+    """
+    method, headers = "GET" if body is None else "POST", {"User-Agent": "keystead", **headers}
+    try:
+        tls = ssl.create_default_context()
+        if bundle := os.environ.get("AWS_CA_BUNDLE"):
+            tls.load_verify_locations(bundle)
+        with HttpClient(_REQUEST_TIMEOUT_SECONDS, _MAX_RESPONSE_BYTES, tls, uses_proxy=True).request(
+            method, url, body, headers
+        ) as response:
+            return HttpResponse(response.status, response.read())
+    except REQUEST_ERRORS as error:
+        raise UnreachableError(f"{url} does not answer: {error}", next_step) from None

@@ -1,0 +1,1 @@
+"""Commands that work on stored objects and on the object store."""

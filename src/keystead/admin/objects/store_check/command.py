@@ -1,0 +1,177 @@
+"""Runs the checks in temporary buckets, and reports which features are safe on this object store."""
+
+import asyncio
+from enum import StrEnum
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+
+from keystead.admin.objects.store_check.checks import CHECKS, Check, Feature
+from keystead.admin.objects.store_check.scratch_bucket import CheckFailed, ScratchBucket
+from keystead.core.protocols.sigv4.s3 import Signer
+from keystead.errors import ForbiddenError, ServiceError, UnreachableError, UsageError
+from keystead.host.system import HostClock
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.storage.object_store import ObjectStore, StoreError
+
+BUCKET_PREFIX: Final = "keystead-check-"
+_VERSIONED_FEATURES: Final = (Feature.VERSIONING, Feature.SUSPENSION, Feature.LOCKS)
+
+
+class Outcome(StrEnum):
+    """The result of a check, from best to worst. A feature has the worst one of its checks."""
+
+    SAFE = "safe"
+    LIMITED = "limited"
+    """The store has a known fault, which the storage service works around or rejects with an error."""
+    UNSUPPORTED = "unsupported"
+    """The store rejects the request, so clients get an error."""
+    UNSAFE = "unsafe"
+    """The store acknowledged a request and did the wrong thing, or failed while it was checked."""
+
+
+class CheckResult(msgspec.Struct, frozen=True):
+    """The result of one check."""
+
+    feature: str
+    behaviour: str
+    outcome: Outcome
+    detail: str = ""
+
+
+class StoreReport(msgspec.Struct, frozen=True):
+    """The report that ``--json`` prints."""
+
+    product: str
+    usable: bool
+    """Whether the storage service can keep objects there at all."""
+    features: dict[str, Outcome]
+    checks: list[CheckResult]
+    buckets_left: list[str]
+    """Temporary buckets that could not be deleted."""
+
+
+def check_store(url: str, signer: Signer, *, as_json: bool) -> int:
+    """Check an object store and print the report; raises OperatorError if it cannot be checked."""
+    _check_url(url)
+    report = asyncio.run(run_checks(ObjectStore(url, signer, HostClock())))
+    if as_json:
+        print_json(report)
+    else:
+        print_lines(*_format_report(report))
+    for name in report.buckets_left:
+        print_message(f"could not delete the temporary bucket {name}; delete it with the store's own tools")
+    return ExitStatus.DONE if report.usable and Outcome.UNSAFE not in report.features.values() else ExitStatus.FAILED
+
+
+def _check_url(url: str) -> None:
+    try:
+        parts = urlsplit(url)
+        is_valid = parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and "@" not in parts.netloc
+    except ValueError:
+        is_valid = False
+    if not is_valid:  # not quoted, because it may contain a password
+        raise UsageError("--object-store is not the URL of an object store", "use a URL such as https://s3.example")
+
+
+async def run_checks(store: ObjectStore) -> StoreReport:
+    """Run all checks on a store that has not been started; raises OperatorError if it cannot be checked."""
+    await store.start()
+    try:
+        await _require_access(store)
+        results: list[CheckResult] = []
+        buckets_left: list[str] = []
+        for feature in Feature:
+            results += await _check_feature(store, feature, buckets_left)
+    finally:
+        await store.close()
+    features = {
+        feature.value: max((r.outcome for r in results if r.feature == feature.value), key=list(Outcome).index)
+        for feature in Feature
+    }
+    usable = features[Feature.OBJECTS.value] is Outcome.SAFE
+    return StoreReport(store.product.value, usable, features, results, buckets_left)
+
+
+async def _require_access(store: ObjectStore) -> None:
+    try:
+        response, body = await store.read("GET", "")
+    except ServiceError:
+        raise UnreachableError(
+            "the object store does not answer", "check --object-store, and that this host trusts its certificate"
+        ) from None
+    if response.status != HTTPStatus.OK:
+        raise ForbiddenError(
+            f"the object store refuses to list buckets: {response.status} {StoreError(response.status, body).code}",
+            "check --object-store, --credentials, --region and the clock of this host",
+        )
+
+
+async def _check_feature(store: ObjectStore, feature: Feature, buckets_left: list[str]) -> list[CheckResult]:
+    """Run the checks of a feature in a new bucket, whose name is added to ``buckets_left`` if it stays."""
+    checks = [check for check in CHECKS if check.feature is feature]
+    bucket = ScratchBucket(store, BUCKET_PREFIX + SystemRandomness().token(8).hex())
+    has_locks = feature is Feature.LOCKS
+    try:
+        await store.make_bucket(bucket.name, {"x-amz-bucket-object-lock-enabled": "true"} if has_locks else {})
+    except ServiceError as error:
+        if feature is Feature.OBJECTS:
+            raise ForbiddenError(
+                f"cannot create the bucket {bucket.name}: {error.code}", "use the credentials of the storage service"
+            ) from None
+        return [_describe_error(check, error) for check in checks]
+    results: list[CheckResult] = []
+    try:
+        for check in checks:
+            results.append(await _run_check(check, bucket))  # noqa: PERF401 - an interruption keeps the earlier ones
+    finally:
+        has_versions = feature in _VERSIONED_FEATURES and any(r.outcome is not Outcome.UNSUPPORTED for r in results)
+        try:
+            await bucket.delete(has_versions=has_versions or has_locks, has_locks=has_locks)
+        except ServiceError:
+            buckets_left.append(bucket.name)
+    return results
+
+
+async def _run_check(check: Check, bucket: ScratchBucket) -> CheckResult:
+    feature, product = check.feature.value, bucket.store.product
+    if product is check.handled_for:  # not tried: some of these faults leave a bucket that cannot be deleted
+        detail = f"known fault of {product.value}, which the storage service avoids or refuses"
+        return CheckResult(feature, check.behaviour, Outcome.LIMITED, detail)
+    try:
+        await check.run(bucket)
+    except CheckFailed as failure:
+        return CheckResult(feature, check.behaviour, Outcome.UNSAFE, str(failure))
+    except ServiceError as error:
+        return _describe_error(check, error)
+    return CheckResult(feature, check.behaviour, Outcome.SAFE)
+
+
+def _describe_error(check: Check, error: ServiceError) -> CheckResult:
+    # A missing object or a failed condition is a wrong result here, not a refusal of the feature.
+    wrong_results = (HTTPStatus.NOT_FOUND, HTTPStatus.PRECONDITION_FAILED)
+    is_refusal = isinstance(error, StoreError) and error.status not in wrong_results
+    outcome = Outcome.UNSUPPORTED if is_refusal else Outcome.UNSAFE
+    return CheckResult(check.feature.value, check.behaviour, outcome, f"{error.code} {error.message or ''}".strip())
+
+
+def _format_report(report: StoreReport) -> list[str]:
+    lines = []
+    for feature, outcome in report.features.items():
+        lines.append(f"{feature}: {outcome}")
+        lines += [
+            f"  {result.outcome:<11}  {result.behaviour}" + (f": {result.detail}" if result.detail else "")
+            for result in report.checks
+            if result.feature == feature
+        ]
+    unsafe = [feature for feature, outcome in report.features.items() if outcome is Outcome.UNSAFE]
+    if not report.usable:
+        verdict = "Do not use this object store: the storage service needs every check of objects to pass."
+    elif unsafe:
+        verdict = f"The storage service can use this object store, but clients must not use: {', '.join(unsafe)}."
+    else:
+        verdict = "The storage service can use this object store."
+    return [*lines, "", verdict, "Not checked: whether it survives power cuts, and whether it runs lifecycle rules."]

@@ -1,0 +1,1 @@
+"""Terminal output of the administrative commands."""

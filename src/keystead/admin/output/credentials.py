@@ -1,0 +1,35 @@
+"""Prints credentials as shell ``export`` lines, or as JSON for the ``credential_process`` setting of AWS clients."""
+
+from typing import Final
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from keystead.host.endpoint import format_export_commands
+from keystead.host.terminal import ExitStatus, print_json, print_lines
+
+_ENVIRONMENT_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
+
+
+class ProcessCredentials(msgspec.Struct, frozen=True, rename="pascal"):
+    """Output for the ``credential_process`` setting of AWS clients. ``repr`` omits secrets."""
+
+    access_key_id: str
+    secret_access_key: str
+    session_token: str | UnsetType = UNSET
+    expiration: str | UnsetType = UNSET
+    version: int = 1
+
+    def __repr__(self) -> str:
+        return f"ProcessCredentials({self.access_key_id})"
+
+
+def print_credentials(credentials: ProcessCredentials, *, as_json: bool) -> int:
+    """Print credentials as JSON, or as lines for a shell to evaluate."""
+    if as_json:
+        print_json(credentials)
+    else:
+        values = (credentials.access_key_id, credentials.secret_access_key, credentials.session_token)
+        pairs = zip(_ENVIRONMENT_VARIABLES, values, strict=True)
+        print_lines(*format_export_commands({name: value for name, value in pairs if isinstance(value, str)}))
+    return ExitStatus.DONE

@@ -1,0 +1,116 @@
+"""Formats times, tables and command lines for display, and parses durations.
+
+The rich library is imported lazily, because importing it would take a sixth of the run time of a ``--json`` command.
+"""
+
+import csv
+import io
+import re
+import shlex
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from keystead.core.printable import escape_formulas, escape_unprintable
+from keystead.errors import UsageError
+from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY, find_top_directory
+
+if TYPE_CHECKING:
+    from rich.console import Console
+    from rich.table import Table
+    from rich.text import Text
+
+_MS_PER_UNIT: Final = {"ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
+_DURATION_PATTERN: Final = re.compile(r"([0-9]{1,9})\s*(ms|s|min|h|d)")
+_DOMAIN_REQUEST_COMMAND: Final = ("domain", "request")
+"""This command takes its options before its subcommand."""
+
+
+def format_time(milliseconds: int) -> str:
+    """Format a Unix time in ISO 8601. Never fails, because the number may come from an untrusted file."""
+    try:
+        return datetime.fromtimestamp(milliseconds / 1000, UTC).isoformat(timespec="seconds")
+    except (ValueError, OverflowError):
+        return "an invalid time"
+
+
+def format_elapsed(since: int, now: int) -> str:
+    """Format the time between two timestamps in milliseconds, using the two largest units."""
+    seconds = max(0, now - since) // 1000
+    minutes, hours, days = seconds // 60, seconds // 3600, seconds // 86_400
+    if days:
+        return f"{days} d {hours % 24} h"
+    if hours:
+        return f"{hours} h {minutes % 60} min"
+    return f"{minutes} min {seconds % 60} s" if minutes else f"{seconds} s"
+
+
+def parse_duration(text: str) -> int:
+    """Parse a duration such as ``90s``, ``12h`` or ``7d`` into milliseconds; raises UsageError."""
+    match = _DURATION_PATTERN.fullmatch(text.strip())
+    if match is None:
+        raise UsageError(f"{text!r} is not a duration", "use a number followed by ms, s, min, h or d, such as 12h")
+    return int(match[1]) * _MS_PER_UNIT[match[2]]
+
+
+def format_command(*words: object, data: Path = DEFAULT_DATA_DIRECTORY) -> str:
+    """Return a ``keystead`` command line, quoted for a shell.
+
+    ``--data`` is left out for the default data directory.
+    """
+    data_option = () if data == DEFAULT_DATA_DIRECTORY else ("--data", data)
+    index = (
+        len(_DOMAIN_REQUEST_COMMAND) if words[: len(_DOMAIN_REQUEST_COMMAND)] == _DOMAIN_REQUEST_COMMAND else len(words)
+    )
+    return shlex.join(map(str, ("keystead", *words[:index], *data_option, *words[index:])))
+
+
+def format_start_command(data: Path) -> str:
+    """Return the command that starts Keystead on restored data.
+
+    This is ``keystead init`` if the data is in the directory where that command looks for it, else ``keystead up``.
+    """
+    from keystead.host.config import production  # noqa: PLC0415 - few commands need it
+
+    if data.absolute() == production.STATE_DIRECTORY / production.INCOMING_DIRECTORY:
+        return (
+            f"{format_command('init', '--operator-key', 'FILE', '--start')}, with the other options of the former host"
+        )
+    return format_command("up", data=find_top_directory(data))
+
+
+def create_console() -> "Console":
+    """Return a console that prints strings literally and does not wrap lines."""
+    from keystead.admin.output.rich_console import PlainConsole  # noqa: PLC0415 - see above
+
+    return PlainConsole()
+
+
+def create_table(*headings: str) -> "Table":
+    """Return an empty table that truncates nothing on a narrow terminal."""
+    from rich.table import Column, Table  # noqa: PLC0415 - see above
+
+    return Table(*[Column(heading, overflow="fold") for heading in headings], box=None)
+
+
+def style_text(text: str, style: str) -> "Text":
+    """Return escaped text in a rich style such as ``bold`` or ``red``."""
+    from rich.text import Text  # noqa: PLC0415 - see above
+
+    return Text(escape_unprintable(text), style)
+
+
+def format_multiline_cell(lines: Iterable[str]) -> "Text":
+    """Join escaped lines into one table cell."""
+    from rich.text import Text  # noqa: PLC0415 - see above
+
+    return Text("\n".join(map(escape_unprintable, lines)))
+
+
+def format_csv_line(values: Iterable[str | int]) -> str:
+    """Return one CSV line. Strings are escaped against spreadsheet formula injection; numbers stay numbers."""
+    line = io.StringIO()
+    cells = [escape_formulas(escape_unprintable(value)) if isinstance(value, str) else value for value in values]
+    csv.writer(line, lineterminator="").writerow(cells)
+    return line.getvalue()

@@ -1,0 +1,40 @@
+"""Wrappers around the rich library that stop it from interpreting markup in the strings it prints."""
+
+import sys
+from typing import Any, Final
+
+from rich import progress
+from rich.console import Console
+from rich.status import Status
+from rich.text import Text
+
+from keystead.core.printable import escape_unprintable
+
+_UNLIMITED_WIDTH: Final = 10_000
+"""A console width, in columns, that no line reaches."""
+
+
+class PlainConsole(Console):
+    """A console that prints strings literally: markup, emoji codes and control characters have no effect."""
+
+    def __init__(self) -> None:
+        """Disable line wrapping and, if the output is not a terminal, the width limit."""
+        super().__init__(highlight=False, soft_wrap=True, width=None if sys.stdout.isatty() else _UNLIMITED_WIDTH)
+
+    def render_str(self, text: str, *, style: Any = "", **_: Any) -> Text:  # noqa: ANN401  # as rich declares it
+        """Escape a string. rich calls this for every string that it prints, including table cells."""
+        return Text(escape_unprintable(text), style)
+
+
+def create_progress_bar() -> progress.Progress:
+    """Return a progress bar on standard error. Its task must have a ``pace`` field."""
+    description, pace = (
+        progress.TextColumn(text, markup=False) for text in ("{task.description}", "{task.fields[pace]}")
+    )
+    columns = (description, progress.BarColumn(), progress.MofNCompleteColumn(), pace)
+    return progress.Progress(*columns, console=Console(stderr=True))
+
+
+def show_spinner(reason: str) -> Status:
+    """Return a context manager that shows a spinner and a message on standard error."""
+    return Console(stderr=True).status(Text(escape_unprintable(reason)))

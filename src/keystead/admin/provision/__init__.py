@@ -1,0 +1,1 @@
+"""Commands that install, configure and upgrade hosts: `up`, `init`, `join` and `host`."""

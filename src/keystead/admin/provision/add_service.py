@@ -1,0 +1,307 @@
+"""``keystead host add-service``: gives an existing production host a service that it was set up without.
+
+Everything is checked before the first file is written, and a command that was interrupted can be repeated. The storage
+and identity services are operators of the domain, so the command ends with the request that a quorum approves.
+"""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final, cast
+from urllib.parse import parse_qsl, urlsplit
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.domain import files, requests
+from keystead.admin.domain.documents import DomainSource, read_domain
+from keystead.admin.provision import production_host, service_files, service_restarts, systemd_units, up
+from keystead.admin.provision.deployment_targets import SystemdTarget
+from keystead.admin.provision.host_options import HostOptions
+from keystead.admin.provision.install_files import resolve_in_root
+from keystead.admin.provision.storage_setup import ObjectStoreAccess
+from keystead.core.domain.change_request import AddOperator
+from keystead.core.domain.fingerprints import compute_operator_fingerprint
+from keystead.core.domain.state import DomainState, Operator, derive_operator_id
+from keystead.core.text import decode_text
+from keystead.errors import ForbiddenError, NotFoundError
+from keystead.host import endpoint, service_names
+from keystead.host.config import added_service, production, schema
+from keystead.host.config.service_table import SERVICES, SINGLE_SERVICES, HostSettings
+from keystead.host.config.toml_io import load
+from keystead.host.data_directory import DataDirectory
+from keystead.host.listener import format_url
+from keystead.host.service_permissions import PERMISSIONS
+from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.primitives.openssh import OperatorPublicKey
+
+_FRONT_END_DIRECTORY: Final = production.STATE_DIRECTORY / service_names.CRYPTOGRAPHY
+
+
+class ServiceOptions(HostSettings, frozen=True, kw_only=True):
+    """The service to add, and the options of ``keystead init`` that concern it."""
+
+    service_name: str
+    root: Path
+    object_store: ObjectStoreAccess | None = None
+    identity_tls_cert: Path | None = None
+    identity_tls_key: Path | None = None
+
+    def select_changed_settings(self) -> dict[str, Any]:
+        """Return the settings that differ from their defaults, by name."""
+        return {
+            name: value for name, value in self.to_settings_dict().items() if value != getattr(HostSettings(), name)
+        }
+
+
+class ServiceReport(msgspec.Struct, frozen=True):
+    """The JSON output if no request to the domain is needed; otherwise it is that of ``keystead domain request``."""
+
+    service: str
+    changed: list[str]
+    """Services whose configuration was written."""
+
+
+class _ExistingHost(msgspec.Struct, frozen=True):
+    """The configuration and domain of a host before the change."""
+
+    root: Path
+    state: Path
+    name: str
+    """Empty if the host is not joined with other hosts."""
+    configurations: Mapping[str, msgspec.Struct]
+    domain: DomainState
+    endpoints: endpoint.Endpoint
+
+    @property
+    def front_end(self) -> schema.CryptographyConfiguration:
+        """The front end's configuration, which determines how the host serves clients."""
+        return cast("schema.CryptographyConfiguration", self.configurations[service_names.CRYPTOGRAPHY])
+
+
+def add_service(service: ServiceOptions, approval: requests.RequestOptions | None, *, as_json: bool) -> int:
+    """Set up a service and start it, then request its admission to the domain if needed; raises OperatorError."""
+    service_name, host = service.service_name, _read_host(service.root)
+    options = _build_host_options(host, service)
+    dependents = service_restarts.list_dependent_services(service_name, list(host.configurations))
+    with production_host.lock_host(options):
+        settings, desired = _plan_configurations(host, service, options)
+        is_running = host.root == Path("/") and service_restarts.is_host_running()
+        left_to_operator = _list_manual_restarts(host, dependents) if is_running else []
+        dependents = [name for name in dependents if name not in left_to_operator]
+        if is_running:
+            service_restarts.require_ready(dependents)
+        public_key = _write_secrets(host, service_name, options)
+        SystemdTarget().finish_setup(options, settings)
+        for name, configuration in desired.items():
+            service_files.write_configuration(host.root, name, host.configurations.get(name), configuration)
+        endpoint.write_endpoint(host.state, _extend_endpoint(host.endpoints, service_name, settings))
+        if is_running:
+            service_restarts.start_service(service_name, dependents)
+        else:
+            print_message(f"{systemd_units.format_unit_name(service_name)} is set up, and starts with the host")
+    if left_to_operator:
+        print_message(
+            f"next: restart {', '.join(map(systemd_units.format_unit_name, left_to_operator))} one after another, as "
+            "docs/how-to/keep-root-secrets-in-memory.md says"
+        )
+    if (
+        approval is not None
+        and public_key is not None
+        and host.domain.find_operator(derive_operator_id(public_key)) is None
+    ):
+        return _request_admission(host, service_name, public_key, approval)
+    if as_json:
+        print_json(ServiceReport(service_name, sorted(desired)))
+    return ExitStatus.DONE
+
+
+def _list_manual_restarts(host: _ExistingHost, dependents: list[str]) -> list[str]:
+    """Return the security modules among ``dependents`` if any of them holds its root secret only in memory.
+
+    A module reports ready before the others have given it their secrets again, so a quick second restart could lose a
+    secret.
+    """
+    modules = [service_name for service_name in dependents if service_names.is_module(service_name)]
+    return modules if any(getattr(host.configurations[name], "root_slot", "") == "memory" for name in modules) else []
+
+
+def _read_host(root: Path) -> _ExistingHost:
+    state, directory = (
+        resolve_in_root(root, production.STATE_DIRECTORY),
+        resolve_in_root(root, production.CONFIGURATION_DIRECTORY),
+    )
+    if (
+        DataDirectory(state).read_installation() is None
+        or not (directory / f"{service_names.CRYPTOGRAPHY}.toml").exists()
+    ):
+        raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
+    if root == Path("/") and not systemd_units.are_installed():
+        raise ForbiddenError("this host has no systemd units", "see docs/how-to/containers.md for containers")
+    types = {service.name: service.schema for service in SINGLE_SERVICES if service.name != service_names.DATABASE}
+    types |= dict.fromkeys(service_names.read_roster(state), schema.ModuleConfiguration)
+    paths = {service_name: directory / f"{service_name}.toml" for service_name in types}
+    configurations = {
+        service_name: load(path, types[service_name]) for service_name, path in paths.items() if path.exists()
+    }
+    domain = read_domain(DomainSource(data=state)).state
+    name = _find_host_name(state, domain) or getattr(configurations.get(service_names.COORDINATOR), "name", "")
+    return _ExistingHost(root, state, name, configurations, domain, endpoint.read_endpoint(state))
+
+
+def _find_host_name(state: Path, domain: DomainState) -> str:
+    """Return the name of this host's link in the domain; empty if it has none."""
+    path = state / f"{service_names.locate_operator_key(service_names.LINK)}.pub"
+    if not path.exists():
+        return ""
+    link = domain.find_operator(
+        derive_operator_id(OperatorPublicKey.from_line(decode_text(files.read_service_file(path))))
+    )
+    return "" if link is None else link.name
+
+
+def _build_host_options(host: _ExistingHost, service: ServiceOptions) -> HostOptions:
+    """Return the options with which ``keystead init`` would have set up the service, so that the same checks apply."""
+    front_end = host.front_end
+    certificate, key = (None if path is None else Path(path) for path in (front_end.tls_cert, front_end.tls_key))
+    is_generated = certificate == production.CERTIFICATE
+    return HostOptions(
+        layout=production.Layout.SYSTEMD,
+        root=host.root,
+        region=None,
+        account_id=None,
+        modules=0,
+        database=None,
+        database_password=None,
+        host=front_end.host,
+        tls_cert=None if is_generated else certificate,
+        tls_key=None if is_generated else key,
+        tls_names=tuple(up.read_certificate_names(resolve_in_root(host.root, production.CERTIFICATE)))
+        if is_generated
+        else (),
+        object_store=service.object_store,
+        identity=service.service_name == service_names.IDENTITY,
+        identity_tls_cert=service.identity_tls_cert,
+        identity_tls_key=service.identity_tls_key,
+        **service.select_changed_settings(),
+    )
+
+
+def _plan_configurations(
+    host: _ExistingHost, service: ServiceOptions, options: HostOptions
+) -> tuple[production.ProductionSettings, dict[str, msgspec.Struct]]:
+    """Return the host's settings with the new service, and the configurations to write; raises OperatorError."""
+    service_name, front_end, region = service.service_name, host.front_end, host.front_end.regions[0]
+    storage = None if service_name == service_names.STORAGE else host.configurations.get(service_names.STORAGE)
+    previous_settings = production.ProductionSettings(
+        domain=region.domain,
+        region=region.region,
+        modules={name: False for name in host.configurations if service_names.is_module(name)},
+        name=host.name,
+        host=front_end.host,
+        tls_cert=None if front_end.tls_cert is None else Path(front_end.tls_cert),
+        tls_key=production.CERTIFICATE_KEY if _find_private_tls_key(host) else options.tls_key,
+        known_as=urlsplit(host.endpoints.url).hostname or "localhost",
+        object_store=getattr(storage, "object_store", None),
+    )
+    if service_name == service_names.KEY_STORES:
+        _check_key_store_backends(host.root)
+    settings = replace(
+        previous_settings,
+        object_store=previous_settings.object_store if service.object_store is None else service.object_store.url,
+        identity=production_host.choose_identity_certificate(options) if options.identity else None,
+        events=service_name == service_names.EVENTS,
+        key_stores=production.KEY_STORE_BACKENDS_FILE if service_name == service_names.KEY_STORES else None,
+        **service.select_changed_settings(),
+    )
+    desired = added_service.configure_service(service_name, host.configurations, previous_settings, settings)
+    if service_name == service_names.STORAGE:
+        desired[service_name] = replace(
+            desired[service_name], regions=[replace(region, repository=_plan_database_access(host)[0])]
+        )
+    if service_name in host.configurations:
+        _require_same_option(service_name, host.configurations[service_name], desired.pop(service_name))
+    return settings, desired
+
+
+def _check_key_store_backends(root: Path) -> None:
+    path = resolve_in_root(root, production.KEY_STORE_BACKENDS_FILE)
+    if not path.exists():
+        raise NotFoundError(
+            f"there is no file {path}", "describe the key stores in it: docs/how-to/custom-key-stores.md"
+        )
+    load(path, schema.KeyStoreBackends)
+
+
+def _require_same_option(service_name: str, current: msgspec.Struct, desired: msgspec.Struct) -> None:
+    """Raise ForbiddenError if the service exists with a different setting, which the command would ignore."""
+    field = SERVICES[service_name].option_field
+    if field and getattr(current, field) != getattr(desired, field):
+        raise ForbiddenError(
+            f"this host already has that service, with {field} = {getattr(current, field)!r}",
+            f"edit {production.CONFIGURATION_DIRECTORY / service_name}.toml, "
+            f"and run systemctl restart {systemd_units.format_unit_name(service_name)}",
+        )
+
+
+def _find_private_tls_key(host: _ExistingHost) -> Path | None:
+    """Return the front end's TLS key if it is in the front end's directory, which other services cannot read."""
+    key = host.front_end.tls_key
+    return Path(key) if key is not None and Path(key).parent == _FRONT_END_DIRECTORY else None
+
+
+def _plan_database_access(host: _ExistingHost) -> tuple[str, set[Path]]:
+    """Return the storage service's database URL, and the front end's credential files that it needs copies of."""
+    url = host.front_end.regions[0].repository
+    named = {Path(value) for _, value in parse_qsl(urlsplit(url).query)}
+    credentials = {path for path in named if path.parent == _FRONT_END_DIRECTORY}
+    return url.replace(
+        f"={_FRONT_END_DIRECTORY}/", f"={production.STATE_DIRECTORY / service_names.STORAGE}/"
+    ), credentials
+
+
+def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions) -> OperatorPublicKey | None:
+    """Write a service's keys and credentials, and return its public key if it has one."""
+    if options.object_store is not None:
+        access_key = files.read_document(options.object_store.credentials)
+        service_files.write_private_file(host.root, service_name, production.OBJECT_STORE_CREDENTIALS_FILE, access_key)
+        copies = {path.name: path for path in _plan_database_access(host)[1]}
+        if tls_key := _find_private_tls_key(host):
+            copies[production.STORAGE_CERTIFICATE_KEY.name] = tls_key
+        for name, source in copies.items():
+            if not (host.state / service_name / name).exists():
+                service_files.write_private_file(
+                    host.root, service_name, name, files.read_service_file(resolve_in_root(host.root, source))
+                )
+    if options.identity and options.tls_names and options.identity_tls_cert is None:
+        service_files.ensure_identity_certificate(host.root, options.tls_names)
+    if service_name not in PERMISSIONS and not SERVICES[service_name].publishes_key:
+        return None
+    public_key = service_files.ensure_operator_key(host.root, service_name)
+    if SERVICES[service_name].publishes_key:
+        path = production.CONFIGURATION_DIRECTORY / f"{service_name}.pub"
+        service_files.write_public_file(host.root, path, f"{public_key.to_line(service_name)}\n".encode())
+    return public_key
+
+
+def _extend_endpoint(
+    endpoints: endpoint.Endpoint, service_name: str, settings: production.ProductionSettings
+) -> endpoint.Endpoint:
+    """Add the URL of a new service to the endpoints that ``keystead env`` and ``keystead status`` use."""
+    if service_name == service_names.STORAGE and not endpoints.storage:
+        return replace(endpoints, storage=format_url(settings.known_as, production.STORAGE_PORT, settings.tls_cert))
+    if (identity := settings.identity) is not None and not endpoints.identity:
+        return replace(endpoints, identity=format_url(identity.known_as, production.IDENTITY_PORT, identity.tls_cert))
+    return endpoints
+
+
+def _request_admission(
+    host: _ExistingHost, service_name: str, public_key: OperatorPublicKey, approval: requests.RequestOptions
+) -> int:
+    """Request that the domain add the service as an operator, named after its host so ``remove-host`` finds it."""
+    operator = Operator.from_public_key(
+        f"{host.name}-{service_name}" if host.name else service_name, public_key, frozenset({PERMISSIONS[service_name]})
+    )
+    fingerprint = compute_operator_fingerprint(operator)
+    print_message(f"the key of {operator.name} has the fingerprint {fingerprint}; it works once a quorum approves it")
+    approval = replace(approval, fingerprints=(fingerprint,))  # the key has not left this host, so nobody compares it
+    return requests.request_change(DomainSource(data=host.state), lambda *_: AddOperator(operator), approval)

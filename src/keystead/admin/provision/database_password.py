@@ -1,0 +1,62 @@
+"""``keystead host password``: installs the database's new password for the services of this host."""
+
+import asyncio
+import os
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from keystead.admin.provision import production_host
+from keystead.admin.provision.install_files import resolve_in_root
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryUnavailable
+from keystead.host import open_directories, service_names
+from keystead.host.config import production
+from keystead.host.data_directory import DataDirectory
+from keystead.host.safe_paths import read_regular_file
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.identifiers import DomainId
+from keystead.persistence.preflight import require_usable_database
+
+
+def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
+    """Replace the old password in each service's directory, if the database accepts the new one.
+
+    Services read the password for each new connection, so none has to restart. A service with its own database user
+    keeps its password. Raises OperatorError.
+    """
+    state = resolve_in_root(root, production.STATE_DIRECTORY)
+    installation = DataDirectory(state).read_installation()
+    if installation is None:
+        raise NotFoundError(f"there is no host in {root}", "make one with keystead init")
+    if installation.repository is None or not (state / service_names.COORDINATOR / production.PASSWORD_FILE).exists():
+        raise ForbiddenError("this host does not use a database password", "see docs/how-to/postgresql.md")
+    old_password = _read_password_file(state, service_names.COORDINATOR)
+    changed = [path.parent.name for path in sorted(state.glob(f"*/{production.PASSWORD_FILE}"))]
+    changed = [role for role in changed if _read_password_file(state, role) == old_password]
+    with TemporaryDirectory() as folder:
+        disk = HostDisk(Path(folder))
+        disk.write(production.PASSWORD_FILE, production_host.build_password_file(source))
+        url = production.add_credentials_to_url(
+            production.strip_credentials_from_url(installation.repository), Path(folder)
+        )
+        try:
+            asyncio.run(require_usable_database(url, DomainId(bytes.fromhex(installation.domain))))
+        except RepositoryUnavailable as error:
+            raise OperatorError(f"nothing was changed: {error}", "check the database, and repeat the command") from None
+        # The coordinator comes last: a repeated command compares with its password to find the files that are left.
+        for role in sorted(changed, key=lambda name: name == service_names.COORDINATOR):
+            disk.write(role, production_host.build_password_file(source))
+            with open_directories.open_or_create_directory(state / role) as target:
+                owner = os.fstat(target)
+                os.chown(Path(folder) / role, owner.st_uid, owner.st_gid)
+                open_directories.move_into(target, Path(folder) / role, production.PASSWORD_FILE)
+    if as_json:
+        print_json({"roles": changed})
+    print_message(f"{', '.join(changed)} use the new password from their next connection on; next: the other hosts")
+    return ExitStatus.DONE
+
+
+def _read_password_file(state: Path, role: str) -> bytes:
+    """Return a service's password file. The service owns the directory, so symbolic links are not followed."""
+    with open_directories.open_or_create_directory(state / role) as folder:
+        return read_regular_file(Path(production.PASSWORD_FILE), folder)

@@ -1,0 +1,190 @@
+"""Sets up this host's server of the built-in PostgreSQL cluster, for ``keystead init`` and ``keystead join``.
+
+Only keys and certificates are created here. The database agent does the rest, and no secret leaves the host.
+"""
+
+import asyncio
+import shutil
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.provision import database_users, systemd_units
+from keystead.admin.provision.host_options import HostOptions
+from keystead.bootstrap.runtime import service_config
+from keystead.core.protocols.introductions import CLIENT_USER, INTRODUCTION_CODEC, SERVER_USER, Address, Introduction
+from keystead.errors import (
+    ForbiddenError,
+    NotFoundError,
+    OperatorError,
+    RepositoryUnavailable,
+    UnreachableError,
+    UsageError,
+)
+from keystead.host import builtin_database, service_names
+from keystead.host.config import production, schema, toml_io
+from keystead.host.system import HostDisk, fsync_directory
+from keystead.identifiers import DomainId
+from keystead.persistence import postgresql
+from keystead.primitives import pinned_certificates
+from keystead.services.database import etcd, files, patroni
+from keystead.services.database.json_client import LOOPBACK
+
+INSTALL_PACKAGES_COMMAND: Final = (
+    "systemctl mask etcd postgresql && apt-get install --no-install-recommends etcd-server postgresql"
+)
+"""The units are masked because the packages would start their own servers, etcd without authentication."""
+INSTALL_PATRONI_COMMAND: Final = "deploy/systemd/install patroni"
+SERVER_UNIT: Final = "keystead-database-server.service"
+UNITS: Final = ("keystead-database.service", SERVER_UNIT)
+AGENT_CONFIGURATION: Final = production.CONFIGURATION_DIRECTORY / f"{service_names.DATABASE}.toml"
+"""Only hosts with a database server have this file."""
+STARTUP_TIMEOUT_SECONDS: Final = 120.0
+"""How long a new database may take to accept connections."""
+_POSTGRESQL_VERSIONS_DIRECTORY: Final = Path("/usr/lib/postgresql")
+_STAGING_DIRECTORY: Final = "own-database"
+"""Where in the data directory the server's files are created. It stays, empty, after they are moved."""
+_CLIENT_SERVICES: Final = (
+    service_names.COORDINATOR,
+    service_names.AUTHENTICATION,
+    service_names.CRYPTOGRAPHY,
+    service_names.STORAGE,
+)
+
+
+def select_database_url(url: str | None, *, is_own: bool) -> str | None:
+    """Return the database URL that the command's options select; raises UsageError."""
+    if is_own and url is not None:
+        raise UsageError("there can be only one database", "give either --database or --own-database")
+    return builtin_database.URL if is_own else url
+
+
+def check_prerequisites(options: HostOptions) -> None:
+    """Raise OperatorError unless this host can run a database server."""
+    if options.layout != production.Layout.SYSTEMD or options.root != Path("/"):
+        raise UsageError(
+            "--own-database works only with systemd on this host", "omit --layout and --root, or give --database"
+        )
+    if options.database_password is not None:
+        raise UsageError("--own-database uses certificates, not passwords", "omit --database-password-file")
+    if not options.address:
+        raise UsageError(
+            "--own-database needs an address at which other hosts reach this one", "give --name and --address"
+        )
+    _parse_server_address(options)
+    _find_postgresql_programs()
+
+
+def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first: bool) -> None:
+    """Create the files of this host's server. Idempotent.
+
+    On the first host, also start the server and wait until it accepts connections.
+    """
+    prepared = incoming / _STAGING_DIRECTORY
+    if not (builtin_database.STATE_DIRECTORY / files.INTRODUCTION).exists():
+        _create_server_files(incoming, DomainId(bytes.fromhex(domain)), options, is_first=is_first)
+        database_users.discard_certificates()
+        (prepared / service_names.DATABASE).rename(
+            builtin_database.STATE_DIRECTORY
+        )  # systemd gives it to the unit's user
+        fsync_directory(builtin_database.STATE_DIRECTORY.parent)
+    elif not prepared.exists():
+        raise ForbiddenError(
+            f"{builtin_database.STATE_DIRECTORY} has the database of an earlier installation",
+            f"stop its units, and move it and {builtin_database.PUBLIC_DIRECTORY} away",
+        )
+    for folder in (production.STATE_DIRECTORY, production.CONFIGURATION_DIRECTORY, builtin_database.PUBLIC_DIRECTORY):
+        folder.mkdir(exist_ok=True)
+        folder.chmod(0o755)  # the agent starts before the other files are placed
+    shutil.chown(builtin_database.PUBLIC_DIRECTORY, SERVER_USER)
+    database_users.issue_missing_certificates()
+    if not AGENT_CONFIGURATION.exists():
+        systemd_units.write_public_file(AGENT_CONFIGURATION, toml_io.dump(_build_agent_configuration()))
+    if is_first:
+        systemd_units.reload_systemd()
+        systemd_units.run_command("systemctl", "start", *UNITS)
+        asyncio.run(_wait_until_usable(builtin_database.build_client_url(incoming / service_names.COORDINATOR)))
+
+
+def _create_server_files(incoming: Path, domain: DomainId, options: HostOptions, *, is_first: bool) -> None:
+    coordinator = service_config.load_operator_identity(
+        str(incoming / service_names.locate_operator_key(service_names.COORDINATOR))
+    )
+    address, organization = _parse_server_address(options), coordinator.operator.hex()
+    server, server_key = pinned_certificates.generate(organization, SERVER_USER, (address, LOOPBACK))
+    client, client_key = pinned_certificates.generate(organization, CLIENT_USER)
+    for role in _CLIENT_SERVICES:
+        if role != service_names.STORAGE or options.object_store is not None:
+            HostDisk(incoming / role).write(builtin_database.CLIENT_CERTIFICATE_FILE, client + client_key)
+    disk = HostDisk(incoming / _STAGING_DIRECTORY / service_names.DATABASE)
+    disk.write(files.CERTIFICATE, server)
+    disk.write(files.KEY, server_key)
+    if is_first:
+        disk.write(files.ALONE, b"")
+    introduction = Introduction(domain, coordinator.operator, options.name, address, server, client)
+    disk.write(files.INTRODUCTION, INTRODUCTION_CODEC.encode(introduction, coordinator.key.sign_ed25519))
+
+
+def _build_agent_configuration() -> schema.DatabaseConfiguration:
+    return schema.DatabaseConfiguration(
+        directory=str(builtin_database.STATE_DIRECTORY),
+        public_directory=str(builtin_database.PUBLIC_DIRECTORY),
+        programs=str(_find_postgresql_programs()),
+        sockets=str(builtin_database.SOCKET_DIRECTORY),
+        domain_directory=str(production.DOMAIN_DIRECTORY),
+        hosts=str(production.HOSTS_FILE),
+        listen=production.format_socket_address(service_names.DATABASE),
+        group_may_connect=True,
+        monitoring=production.format_monitoring_address(service_names.DATABASE),
+    )
+
+
+def _parse_server_address(options: HostOptions) -> str:
+    """Return this host's address without the port of its link; raises OperatorError."""
+    host, _ = service_config.parse_tcp_address(options.address)
+    try:
+        return str(msgspec.convert(host, Address))
+    except msgspec.ValidationError:
+        raise UsageError(
+            f"{host!r} is not a valid address for a database server", "give a host name or an IPv4 address"
+        ) from None
+
+
+def require_patroni() -> None:
+    """Raise NotFoundError unless the Patroni that comes with Keystead is installed."""
+    if not Path(patroni.PROGRAM).exists():
+        raise NotFoundError(
+            f"Patroni is not installed at {patroni.PROGRAM}",
+            f"run this in a checkout of Keystead: {INSTALL_PATRONI_COMMAND}",
+        )
+
+
+def _find_postgresql_programs() -> Path:
+    """Return the ``bin`` directory of the newest PostgreSQL.
+
+    Raises NotFoundError if PostgreSQL, etcd or Patroni is not installed.
+    """
+    found = [
+        path.parent for path in _POSTGRESQL_VERSIONS_DIRECTORY.glob("*/bin/postgres") if path.parts[-3].isdecimal()
+    ]
+    if not (found and Path(etcd.PROGRAM).exists()):
+        raise NotFoundError("etcd or PostgreSQL is not installed on this host", INSTALL_PACKAGES_COMMAND)
+    require_patroni()
+    return max(found, key=lambda path: int(path.parent.name))
+
+
+async def _wait_until_usable(url: str) -> None:
+    try:
+        async with asyncio.timeout(STARTUP_TIMEOUT_SECONDS):
+            while True:
+                with suppress(OperatorError, RepositoryUnavailable):  # the user may not exist yet
+                    await (await postgresql.connect(url)).close()
+                    return
+                await asyncio.sleep(0.2)
+    except TimeoutError:
+        raise UnreachableError(
+            f"the database has not started within {STARTUP_TIMEOUT_SECONDS:.0f} seconds",
+            "read journalctl -u 'keystead-database*', and run the command again",
+        ) from None

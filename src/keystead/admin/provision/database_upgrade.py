@@ -1,0 +1,122 @@
+"""The step of ``keystead upgrade host`` that moves this host's database server to the installed Patroni.
+
+The server restarts only if its Patroni differs. A primary first hands over, and only to a safe Patroni.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from keystead.admin.output.formatting import format_command
+from keystead.admin.provision import systemd_units
+from keystead.admin.provision.database_setup import AGENT_CONFIGURATION, SERVER_UNIT, require_patroni
+from keystead.core.database_health import ServerStatus, Standing, classify_servers, find_host, is_safe_patroni
+from keystead.core.protocols.introductions import INTRODUCTION_CODEC
+from keystead.errors import ForbiddenError, PeerUnavailable, UnreachableError
+from keystead.host.config.schema import DatabaseConfiguration
+from keystead.host.config.toml_io import load
+from keystead.host.system import HostDisk
+from keystead.host.terminal import print_message
+from keystead.services.database import files, patroni
+
+STEP_TIMEOUT_SECONDS: Final = 180.0
+POLL_INTERVAL_SECONDS: Final = 1.0
+_HEALTHY_STANDINGS: Final = frozenset({"primary", "synchronous", "standby"})
+
+
+class Cluster:
+    """The database servers of all hosts. They are queried directly, because this host's agent may be an old version."""
+
+    def __init__(self) -> None:
+        configuration = load(AGENT_CONFIGURATION, DatabaseConfiguration)
+        paths = (configuration.directory, configuration.public_directory, configuration.sockets, configuration.programs)
+        self._folders = files.Directories(*map(Path, paths))
+        disk = HostDisk(self._folders.own)
+        self._own = INTRODUCTION_CODEC.decode(disk.read(files.INTRODUCTION) or b"")
+        self._hosts = [self._own, *(host.introduction for host in files.read_accepted_hosts(disk).hosts)]
+        self.own_name = self._own.name
+
+    def fetch_statuses(self) -> dict[str, ServerStatus]:
+        """Return the status of each server that responds."""
+        return asyncio.run(patroni.StatusProbe(self._folders).fetch_statuses(self._hosts))
+
+    def request_switchover(self, successor: str) -> None:
+        """Request a switchover from this host's primary. Poll the standings to see whether it happens."""
+        with suppress(PeerUnavailable):  # Patroni responds when it is done, which takes longer than the timeout
+            asyncio.run(patroni.Patroni(self._own, self._folders).switch_over(successor))
+
+
+def check_server() -> None:
+    """Raise OperatorError if this host's server could not be upgraded now. Call it before anything is changed."""
+    if not AGENT_CONFIGURATION.exists():
+        return
+    require_patroni()
+    if not _is_running_other_patroni():
+        return
+    cluster = Cluster()
+    statuses = cluster.fetch_statuses()
+    own = statuses.pop(cluster.own_name, None)
+    unsafe = sorted(host for host, status in statuses.items() if not is_safe_patroni(status.patroni.version))
+    if own is not None and own.is_primary and unsafe:
+        raise ForbiddenError(
+            f"this host has the primary of the database, and the standbys on {', '.join(unsafe)} run an unsafe Patroni",
+            f"run {format_command('upgrade', 'host')} there first, and then here",
+        )
+
+
+def upgrade_server() -> bool:
+    """Restart the server if it runs another Patroni, and return whether it did; raises OperatorError."""
+    if not AGENT_CONFIGURATION.exists() or not _is_running_other_patroni():
+        return False
+    cluster = Cluster()
+    name, before = cluster.own_name, _fetch_standings(cluster)
+    if before.get(name) == "primary" and {"synchronous", "standby"} & set(before.values()):
+        _wait_until(cluster, lambda standings: _hand_over(cluster, standings), "no standby has taken over")
+        print_message("the primary of the database has handed over")
+    systemd_units.run_command("systemctl", "restart", SERVER_UNIT)
+    if before.get(name) in _HEALTHY_STANDINGS:
+        # The next host's restart must find a primary and a synchronous standby, as this one did.
+        needed = {"primary", "synchronous"} & set(before.values())
+        _wait_until(
+            cluster,
+            lambda standings: standings.get(name) in _HEALTHY_STANDINGS and needed <= set(standings.values()),
+            f"{SERVER_UNIT} has not rejoined the cluster after its restart",
+        )
+    print_message(f"{SERVER_UNIT} runs {Path(patroni.PROGRAM).resolve()}")
+    return True
+
+
+def _hand_over(cluster: Cluster, standings: Mapping[str, Standing]) -> bool:
+    """Ask for a switchover if this host is still the primary; return whether another one is."""
+    primary, successor = find_host(standings, "primary"), find_host(standings, "synchronous")
+    if primary == cluster.own_name and successor is not None:
+        cluster.request_switchover(successor)
+    return primary not in {None, cluster.own_name}
+
+
+def _fetch_standings(cluster: Cluster) -> dict[str, Standing]:
+    statuses = cluster.fetch_statuses()
+    return classify_servers(statuses, statuses)
+
+
+def _wait_until(cluster: Cluster, is_done: Callable[[Mapping[str, Standing]], bool], failure: str) -> None:
+    deadline = time.monotonic() + STEP_TIMEOUT_SECONDS
+    while not is_done(_fetch_standings(cluster)):
+        if time.monotonic() > deadline:
+            raise UnreachableError(
+                failure, f"read {format_command('status')} and journalctl -u {SERVER_UNIT}, and repeat the command"
+            )
+        time.sleep(POLL_INTERVAL_SECONDS)
+
+
+def _is_running_other_patroni() -> bool:
+    """Return whether the server's unit is running a Patroni other than the installed one."""
+    pid = systemd_units.run_command("systemctl", "show", "--property=MainPID", "--value", SERVER_UNIT).strip()
+    try:
+        arguments = Path("/proc", pid, "cmdline").read_bytes().split(b"\0")
+    except (FileNotFoundError, ProcessLookupError):  # the process id of a stopped unit is 0
+        return False
+    return bytes(Path(patroni.PROGRAM).resolve()) not in arguments

@@ -1,0 +1,55 @@
+"""Issues the client certificates with which this host's services log in to the built-in PostgreSQL cluster.
+
+Each service has its own database user. Services that the host does not run get a certificate too, so that adding one
+later needs no further step.
+"""
+
+import os
+import shutil
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from keystead.core.protocols.introductions import INTRODUCTION_CODEC
+from keystead.host import builtin_database, open_directories
+from keystead.host.config import production
+from keystead.host.system import HostDisk
+from keystead.persistence import service_users
+from keystead.primitives import pinned_certificates
+from keystead.services.database import files
+
+
+def issue_missing_certificates() -> None:
+    """Issue the certificates that this host lacks. Idempotent; does nothing on a host without a server."""
+    introduction = HostDisk(builtin_database.STATE_DIRECTORY).read(files.INTRODUCTION)
+    if introduction is None:
+        return
+    organization = INTRODUCTION_CODEC.decode(introduction).signer.hex()
+    # The agent owns the parent directory, and could replace this one with a symbolic link.
+    with open_directories.open_or_create_directory(
+        builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY
+    ) as folder:
+        os.fchmod(folder, 0o755)  # each key has a mode of its own
+        for role in service_users.DATABASE_SERVICES:
+            if not service_users.locate_certificate(builtin_database.PUBLIC_DIRECTORY, role).exists():
+                _issue_certificate(role, organization, folder)
+
+
+def discard_certificates() -> None:
+    """Remove the certificates of this host's previous server, which a new server would not accept."""
+    (builtin_database.PUBLIC_DIRECTORY / service_users.ACTIVE_MARKER).unlink(missing_ok=True)
+    shutil.rmtree(builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY, ignore_errors=True)
+
+
+def _issue_certificate(role: str, organization: str, folder: int) -> None:
+    """Write the key first, so that the agent never publishes a certificate whose key is missing."""
+    certificate, key = pinned_certificates.generate(organization, service_users.format_user_name(role))
+    private_name = service_users.locate_credentials(builtin_database.PUBLIC_DIRECTORY, role).name
+    public_name = service_users.locate_certificate(builtin_database.PUBLIC_DIRECTORY, role).name
+    with TemporaryDirectory() as name:
+        staging = Path(name)
+        HostDisk(staging).write(private_name, certificate + key)
+        HostDisk(staging, public=True).write(public_name, certificate)
+        shutil.chown(staging / private_name, production.describe_state_directory(role).user)
+        for file_name in (private_name, public_name):
+            open_directories.move_into(folder, staging / file_name, file_name)
+            os.fsync(folder)

@@ -1,0 +1,379 @@
+"""The production layouts (systemd, containers, Kubernetes): which options each allows, and where its files go."""
+
+import asyncio
+import shlex
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+from urllib.parse import parse_qs, unquote, urlsplit
+
+import msgspec
+
+from keystead.admin.output import formatting
+from keystead.admin.provision import install_files, kubernetes, storage_setup, systemd_units, up
+from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
+from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
+from keystead.errors import ForbiddenError, NotFoundError, UsageError
+from keystead.host import cores, data_directory, endpoint, service_names, terminal
+from keystead.host.config import production, toml_io
+from keystead.host.data_directory import Installation
+from keystead.host.listener import format_url
+from keystead.host.service_permissions import PERMISSIONS
+from keystead.host.system import HostClock, HostDisk
+from keystead.persistence import sqlite
+from keystead.persistence.copying import move_to_postgresql
+from keystead.primitives.certificates import create_self_signed
+from keystead.primitives.randomness import SystemRandomness
+
+KUBERNETES_OBJECTS_FILE: Final = "keystead.json"
+_DATABASE_FILE_PARAMETERS: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
+"""Query parameters of a database URL whose values are file paths."""
+_NETWORK_DROP_IN_PATH: Final = "/etc/systemd/system/keystead-{name}.service.d/network.conf"
+CONFIGURATION_HEADING: Final = (
+    "# Written by keystead. docs/reference/configuration.md has all fields, and their defaults.\n"
+)
+_NETWORK_DROP_IN: Final = """\
+# The unit has no network, but the database is reached over it.
+[Service]
+PrivateNetwork=no
+RestrictAddressFamilies=AF_INET AF_INET6
+"""
+_ARCHIVE_DROP_IN_PATH: Final = "/etc/systemd/system/keystead-audit.service.d/archive.conf"
+_ARCHIVE_DROP_IN: Final = """\
+# The archiver may write to these directories, and waits for their file systems.
+[Unit]
+RequiresMountsFor={directories}
+[Service]
+ReadWritePaths={directories}
+"""
+
+
+class DeploymentTarget(ABC):
+    """A system that runs the services of a production host."""
+
+    allows_host_libraries = False
+    """Whether services can load libraries installed on the host, such as an HSM's PKCS #11 library."""
+    has_pods = False
+    """Whether each service has a pod, which counts as a host. The domain lists all of them from the start."""
+    has_units = False
+    """Whether ``--start`` can start the services."""
+    metrics_host = "127.0.0.1"
+    """Address on which the metrics exporter listens."""
+
+    def read_accounts(self, root: Path) -> production.UnixAccounts:  # noqa: ARG002 - only systemd uses the host's accounts
+        """Return the users and groups that own the files; raises NotFoundError."""
+        return production.UnixAccounts(production.CONTAINER_IDS, production.CONTAINER_IDS)
+
+    def choose_module_count(self, devices: int, core_setting: int, minimum: int) -> int:  # noqa: ARG002 - only systemd uses both
+        """Return the number of security modules for a new host; by default ``minimum``.
+
+        Containers are declared one by one, so their number is fixed. ``devices`` is the number of hardware security
+        modules, and ``core_setting`` is the value of ``--cores``.
+        """
+        return minimum
+
+    def check_options(self, options: HostOptions) -> None:
+        """Raise OperatorError for options that this target does not support."""
+        if options.object_store is not None:
+            raise UsageError("the container images have no storage service", "omit --object-store")
+        if options.devices:
+            raise UsageError("the container images have no library of a hardware security module", "omit --device")
+
+    def install_prerequisites(self, root: Path) -> None:  # noqa: B027 - most need nothing
+        """Install whatever the services need on every host, if it is missing; raises OperatorError."""
+
+    def move_database(self, source: Path, url: str) -> None:
+        """Move the repository from a SQLite file to another database."""
+        asyncio.run(move_to_postgresql(source, url))
+
+    @abstractmethod
+    def install_host(
+        self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
+    ) -> ProvisionedHost:
+        """Move the files of a data directory to their locations, and write the configuration."""
+
+
+class _SingleHostTarget(DeploymentTarget):
+    """A target whose services share the file system of one host."""
+
+    def install_host(
+        self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
+    ) -> ProvisionedHost:
+        """Move the files of a data directory to their locations, and write the configuration."""
+        modules, state = tuple(settings.modules), options.state_directory
+        operators = {
+            service_names.LINK: options.name,
+            service_names.IDENTITY: service_names.IDENTITY if options.identity else "",
+        }
+        services_with_new_keys = [
+            service
+            for service, name in operators.items()
+            if name and install_files.ensure_operator_key(service, incoming, options.root)
+        ]
+        if options.tls_names:
+            install_files.ensure_self_signed_certificates(options.tls_names, incoming, options.root)
+        if options.audit_archives:
+            install_files.ensure_archiver_key(incoming, options.root)
+        install_files.install_state_files(incoming, modules, options.root, self.read_accounts(options.root))
+        _write_configurations(options, settings)
+        self.finish_setup(options, settings)
+        endpoints = _build_endpoints(options, settings)
+        install_files.link_data_directory(state, modules, endpoints)
+        # This URL uses the authentication service's password file, because some commands run as that user.
+        repository = None if settings.database is None else settings.locate_repository(service_names.AUTHENTICATION)
+        # Written last: from now on, the host is complete.
+        HostDisk(state, public=True).write(
+            str(data_directory.INSTALLATION_FILE),
+            toml_io.dump(msgspec.structs.replace(installation, repository=repository)).encode(),
+        )
+        next_commands = self.list_start_commands(settings) if options.root == Path("/") and not options.start else []
+        for service in services_with_new_keys:
+            permission = str(PERMISSIONS[service].name).lower()
+            key = production.STATE_DIRECTORY / f"{service_names.locate_operator_key(service)}.pub"
+            request = ("domain", "request", "add-operator", operators[service], key, "--permission", permission)
+            next_commands.append(formatting.format_command(*request, data=production.STATE_DIRECTORY))
+        configured = install_files.resolve_in_root(options.root, production.CONFIGURATION_DIRECTORY)
+        return ProvisionedHost(installation, endpoints.url, configured, state, next_commands)
+
+    @abstractmethod
+    def finish_setup(self, options: HostOptions, settings: production.ProductionSettings) -> None:
+        """Create whatever else the services need on the host."""
+
+    def list_start_commands(self, settings: production.ProductionSettings) -> list[str]:  # noqa: ARG002 - only systemd uses it
+        """Return the commands that start Keystead, if they are known."""
+        return []
+
+
+class SystemdTarget(_SingleHostTarget):
+    """The systemd units in ``deploy/systemd``, which use the host's users and libraries."""
+
+    allows_host_libraries = True
+    has_units = True
+
+    def read_accounts(self, root: Path) -> production.UnixAccounts:
+        """Return the users and groups of the host in ``root``; raises NotFoundError if their files are missing."""
+        return production.read_accounts(root)
+
+    def choose_module_count(self, devices: int, core_setting: int, minimum: int) -> int:
+        """Return one module for each hardware security module, or else as many as the cores can keep busy."""
+        return max(devices, minimum) if devices else cores.count_modules(cores.resolve_setting(core_setting), minimum)
+
+    def install_prerequisites(self, root: Path) -> None:
+        """Create users and directories, and install the units unless the host already has them."""
+        if root == Path("/"):
+            (systemd_units.create_users if systemd_units.are_installed() else systemd_units.install_units)()
+
+    def check_options(self, options: HostOptions) -> None:
+        """Raise OperatorError for options that the units do not support."""
+        if any(
+            "://" not in destination and not Path(destination).is_absolute() for destination in options.audit_archives
+        ):
+            raise UsageError("the archiver runs in another directory", "give the absolute path of an archive")
+        up.check_archives(options.audit_archives)
+        if options.object_store is not None:
+            storage_setup.check_object_store(options.object_store)
+        if options.devices and len(options.devices) != options.modules:
+            raise UsageError(f"there are {options.modules} modules on this host", "repeat --device for each")
+        if options.database is not None and not options.has_own_database:
+            _check_database_files(options.database, options.root)
+
+    def finish_setup(self, options: HostOptions, settings: production.ProductionSettings) -> None:
+        """Write the drop-in files that give units access to the database and the archives."""
+        if settings.database is not None and _is_remote_database(settings.database):
+            for service in (service_names.COORDINATOR, service_names.AUTHENTICATION):
+                _write_drop_in(options.root, _NETWORK_DROP_IN_PATH.format(name=service), _NETWORK_DROP_IN)
+        directories = " ".join(
+            _quote_for_systemd(destination) for destination in options.audit_archives if "://" not in destination
+        )
+        if directories:
+            _write_drop_in(options.root, _ARCHIVE_DROP_IN_PATH, _ARCHIVE_DROP_IN.format(directories=directories))
+        if options.root == Path("/"):
+            systemd_units.reload_systemd()
+
+    def list_start_commands(self, settings: production.ProductionSettings) -> list[str]:
+        """Return the commands that start the units."""
+        starting = [
+            "systemctl",
+            "enable",
+            "--now",
+            *systemd_units.list_host_units(settings.modules, devices=bool(settings.devices)),
+        ]
+        return [shlex.join(starting), formatting.format_command("status", data=production.STATE_DIRECTORY)]
+
+
+class ContainerTarget(_SingleHostTarget):
+    """The containers in ``deploy/container``, on one host."""
+
+    # A container has its own loopback interface. The container runtime decides who else can reach it.
+    metrics_host = "0.0.0.0"  # noqa: S104
+
+    def check_options(self, options: HostOptions) -> None:
+        """Raise OperatorError for options that the containers do not support."""
+        if options.audit_archives:
+            raise UsageError(
+                "the containers include no archiver of audit trails",
+                "omit --audit-archive, and see docs/how-to/containers.md",
+            )
+        super().check_options(options)
+
+    def finish_setup(self, options: HostOptions, settings: production.ProductionSettings) -> None:
+        """Create the socket directories, which the containers share."""
+        install_files.create_runtime_directories(
+            options.root, tuple(settings.modules), self.read_accounts(options.root)
+        )
+
+
+class KubernetesTarget(DeploymentTarget):
+    """The pods in ``deploy/helm``. Each is a host of the domain, and gets its files from Kubernetes objects."""
+
+    has_pods = True
+
+    def check_options(self, options: HostOptions) -> None:
+        """Raise UsageError for options that the chart does not support."""
+        if options.root == Path("/"):
+            raise UsageError("the Kubernetes objects are written to a file", "give a new directory for it with --root")
+        if options.database is None:
+            raise UsageError("pods cannot share a SQLite file", "give --database")
+        if options.name:
+            raise UsageError("each pod is a host with its own name", "omit --name")
+        if options.tls_cert is not None or options.identity_tls_cert is not None:
+            raise UsageError(
+                "certificates are secrets in Kubernetes",
+                "use kubectl create secret tls keystead-tls, or --tls-name",
+            )
+        if not all(destination.startswith(("s3://", "syslog+tls://")) for destination in options.audit_archives):
+            raise UsageError("pods have no directory for archives", "name a bucket or a log collector")
+        super().check_options(options)
+
+    def move_database(self, source: Path, url: str) -> None:  # noqa: ARG002 - it may only be reachable from the pods
+        """Check that there are no keys to move. The coordinator then creates the repository itself."""
+        require_no_keys(source)
+
+    def install_host(
+        self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
+    ) -> ProvisionedHost:
+        """Write the Kubernetes objects to one file, instead of installing files on a host."""
+        settings = _renumber_modules(incoming, settings)
+        if settings.audit_archives:
+            (incoming / service_names.AUDIT).mkdir(exist_ok=True)
+            load_or_create_operator_key(
+                incoming / service_names.locate_operator_key(service_names.AUDIT),
+                service_names.AUDIT,
+                SystemRandomness(),
+            )
+        secret_names = [
+            kubernetes.TLS_SECRET_NAME,
+            *([kubernetes.IDENTITY_TLS_SECRET_NAME] if options.identity else []),
+        ]
+        now = HostClock().now()
+        certificates = (
+            {name: create_self_signed(options.tls_names, now) for name in secret_names} if options.tls_names else {}
+        )
+        content = msgspec.json.format(
+            msgspec.json.encode(kubernetes.build_objects(incoming, settings, installation, certificates))
+        )
+        HostDisk(options.root).write(KUBERNETES_OBJECTS_FILE, content)
+        HostDisk(options.state_directory).write(
+            str(data_directory.INSTALLATION_FILE), toml_io.dump(installation).encode()
+        )
+        host = options.tls_names[0] if options.tls_names else "keystead"
+        written = options.root / KUBERNETES_OBJECTS_FILE
+        next_commands = [
+            f"kubectl apply --filename {shlex.quote(str(written))}",
+            f"shred --remove {shlex.quote(str(written))}",
+        ]
+        return ProvisionedHost(
+            installation, f"https://{host}:{options.port}", written, options.state_directory, next_commands
+        )
+
+
+def _renumber_modules(incoming: Path, settings: production.ProductionSettings) -> production.ProductionSettings:
+    """Renumber the modules from 1 to match the chart's pods. After a recovery they can have other numbers."""
+    names = service_names.list_initial_modules(len(settings.modules))
+    for name, former in zip(names, settings.modules, strict=True):
+        if name != former and (incoming / former).is_dir():
+            (incoming / former).rename(incoming / name)
+    return msgspec.structs.replace(settings, modules=dict(zip(names, settings.modules.values(), strict=True)))
+
+
+DEPLOYMENT_TARGETS: Final[Mapping[production.Layout, DeploymentTarget]] = {
+    production.Layout.SYSTEMD: SystemdTarget(),
+    production.Layout.CONTAINERS: ContainerTarget(),
+    production.Layout.KUBERNETES: KubernetesTarget(),
+}
+
+
+def _check_database_files(database: str, root: Path) -> None:
+    """Raise OperatorError unless the files named in a database URL exist on the host."""
+    for option, values in parse_qs(urlsplit(database).query).items():
+        for path in map(Path, values if option in _DATABASE_FILE_PARAMETERS else ()):
+            if not path.is_absolute():
+                raise UsageError(
+                    f"{path} is relative, but the services run in another directory",
+                    f"give an absolute path as {option}",
+                )
+            if not install_files.resolve_in_root(root, path).exists():
+                raise NotFoundError(f"there is no file {path}, which the URL of the database names", "copy it there")
+
+
+def require_no_keys(repository: Path) -> None:
+    """Raise ForbiddenError if a SQLite database contains keys.
+
+    Without keys, the coordinator can rebuild the database from the domain's documents.
+    """
+    with sqlite.open_read_only(repository) as connection:
+        if connection.execute("SELECT 1 FROM keys LIMIT 1").fetchone() is not None:
+            raise ForbiddenError(
+                f"there are keys in {repository}", "move them to the database first, with keystead repository move"
+            )
+
+
+def _build_endpoints(options: HostOptions, settings: production.ProductionSettings) -> endpoint.Endpoint:
+    """Return the URLs for clients."""
+    known_as, identity, certificate = settings.known_as, settings.identity, settings.tls_cert
+    return endpoint.Endpoint(
+        format_url(known_as, options.port, certificate),
+        settings.region,
+        options.host,
+        endpoint.PER_SERVICE_ISOLATION,
+        storage="" if settings.object_store is None else format_url(known_as, production.STORAGE_PORT, certificate),
+        identity="" if identity is None else format_url(identity.known_as, production.IDENTITY_PORT, certificate),
+    )
+
+
+def _write_configurations(options: HostOptions, settings: production.ProductionSettings) -> None:
+    """Write the missing configuration files. Existing ones are left alone, because they may have been edited."""
+    directory = install_files.resolve_in_root(options.root, production.CONFIGURATION_DIRECTORY)
+    directory.mkdir(mode=0o755, parents=True, exist_ok=True)
+    directory.chmod(0o755)
+    for service, content in production.build_configurations(settings).items():
+        _write_if_missing(directory / f"{service}.toml", f"{CONFIGURATION_HEADING}{toml_io.dump(content)}")
+
+
+def _quote_for_systemd(path: str) -> str:
+    escaped = path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
+    return f'"{escaped}"'
+
+
+def _write_drop_in(root: Path, location: str, text: str) -> None:
+    path = install_files.resolve_in_root(root, Path(location))
+    path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+    path.parent.chmod(0o755)
+    _write_if_missing(path, text)
+
+
+def _write_if_missing(path: Path, text: str) -> None:
+    if path.exists():
+        terminal.print_message(f"{path} already exists and was not changed")
+    else:
+        HostDisk(path.parent, public=True).write(path.name, text.encode())
+
+
+def _is_remote_database(url: str) -> bool:
+    """Return whether a database is reached over the network rather than a Unix socket."""
+    parts = urlsplit(url)
+    hosts = [unquote(authority.rpartition("@")[2]) for authority in parts.netloc.split(",")] + parse_qs(
+        parts.query
+    ).get("host", [])
+    return any(host and not host.startswith("/") for host in hosts)

@@ -1,0 +1,184 @@
+"""``keystead upgrade``: shows the format level of an installation, and raises it (``spec/format-level.md``)."""
+
+import asyncio
+import time
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead import errors
+from keystead.admin.domain.documents import enter_data_directory
+from keystead.admin.output.formatting import create_console, create_table, format_command
+from keystead.core.format_level import NEWEST_LEVEL, VERSION_BY_LEVEL
+from keystead.core.protocols.coordination import FormatLevelStatus
+from keystead.host.data_directory import DOMAIN_DIRECTORY, REGIONS_DIRECTORY, DataDirectory, locate_repository
+from keystead.host.endpoint import is_up_directory
+from keystead.host.service_names import COORDINATOR, format_socket_address
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines
+from keystead.persistence import engine
+from keystead.persistence.domain_directory import read_format_level
+from keystead.transport.clients.coordinator_client import fetch_format_levels
+from keystead.transport.unix import UnixNetwork
+
+_PUBLICATION_TIMEOUT_SECONDS: Final = 5.0
+"""The coordinator writes the level to the domain's directory once a second."""
+_POLL_INTERVAL_SECONDS: Final = 0.05
+
+
+class ProcessReport(msgspec.Struct, frozen=True):
+    """A module or service in the JSON output."""
+
+    name: str
+    level: int
+    """The newest format level that the process can read; 0 if it does not respond."""
+
+
+class UpgradeReport(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead upgrade status``."""
+
+    level: int
+    newest: int
+    finished: bool
+    oldest_version: str
+    """The oldest version that can be started on this data."""
+    processes: list[ProcessReport]
+    """The modules, and the services that have a session with one. Key store services have no session."""
+
+
+def show_upgrade(data: Path, *, as_json: bool) -> int:
+    """Print the progress of the upgrade; return WAITING until it is finished."""
+    enter_data_directory(data.resolve())
+    report = _build_report(_query_format_levels())
+    _print_report(report, data, as_json=as_json)
+    return ExitStatus.DONE if report.finished else ExitStatus.WAITING
+
+
+def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
+    """Warn that a rollback will need a backup, and raise the level if the operator confirms; raises OperatorError."""
+    enter_data_directory(data.resolve())
+    report = _build_report(_query_format_levels())
+    if not report.finished:
+        if not yes:
+            _require_confirmation(report, data)
+        report = _build_report(_query_format_levels(NEWEST_LEVEL))
+    _prevent_rollback(report.level)
+    _wait_until_published(report.level)
+    _print_report(report, data, as_json=as_json)
+    return ExitStatus.DONE
+
+
+def _wait_until_published(level: int) -> None:
+    """Wait until later commands on this host can see the level. It is in force even if the wait times out."""
+    deadline = time.monotonic() + _PUBLICATION_TIMEOUT_SECONDS
+    while read_format_level(HostDisk(DOMAIN_DIRECTORY)) < level and time.monotonic() < deadline:
+        time.sleep(_POLL_INTERVAL_SECONDS)
+
+
+def _prevent_rollback(level: int) -> None:
+    """Make ``keystead up`` of older versions reject the data directory, which is the working directory."""
+    directory = DataDirectory(Path())
+    installation = directory.read_installation()
+    if installation is not None and installation.format_level < level and is_up_directory(directory.path):
+        directory.replace_installation(replace(installation, format_level=level))
+
+
+def undo_upgrade(data: Path, *, as_json: bool) -> int:
+    """Revert the database to the older version's schema; raises OperatorError.
+
+    Only a coordinator of this version uses the parts that are removed, so none may be running.
+    """
+    enter_data_directory(data.resolve())
+    if _is_new_coordinator_running():
+        raise errors.ForbiddenError(
+            "the coordinator of this version is running", "stop it first; keys stay usable without it"
+        )
+    try:
+        done = asyncio.run(engine.undo_upgrade(locate_repository(Path())))
+    except errors.RepositoryUnavailable as error:
+        raise errors.OperatorError(f"the database was not changed: {error}", "repeat the command") from None
+    if not done:
+        raise errors.ForbiddenError(
+            "this version has added nothing that could be removed",
+            "after a finished upgrade, a rollback needs a backup: see docs/how-to/upgrade.md",
+        )
+    if as_json:
+        print_json({"undone": True})
+    else:
+        print_lines("the database has the older version's schema again; next: start that version")
+    return ExitStatus.DONE
+
+
+def _is_new_coordinator_running() -> bool:
+    """Return whether a coordinator that reads the newest format level responds. Version 0.1.0 just disconnects."""
+    try:
+        return (
+            asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR))).newest >= NEWEST_LEVEL
+        )
+    except errors.PeerUnavailable:
+        return False
+
+
+def _query_format_levels(raise_to: int | None = None) -> FormatLevelStatus:
+    try:
+        return asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR), raise_to))
+    except errors.PeerUnavailable as error:
+        raise errors.UnreachableError(
+            f"the coordinator does not answer: {error}", "start it, in this version of keystead; it is upgraded first"
+        ) from None
+    except errors.Refusal as refusal:
+        raise errors.ForbiddenError(
+            f"the upgrade cannot be finished yet: {refusal}", "start these processes in this version of keystead"
+        ) from None
+
+
+def _build_report(levels: FormatLevelStatus) -> UpgradeReport:
+    newest = max(levels.newest, NEWEST_LEVEL)  # the leading coordinator may be older than this command
+    return UpgradeReport(
+        level=levels.level,
+        newest=newest,
+        finished=levels.level >= newest,
+        oldest_version=VERSION_BY_LEVEL.get(levels.level, ""),
+        processes=[ProcessReport(entry.name, entry.newest) for entry in (*levels.modules, *levels.services)],
+    )
+
+
+def _require_confirmation(report: UpgradeReport, data: Path) -> None:
+    """Ask the operator to confirm; raises OperatorError without a confirmation."""
+    cost = (
+        f"Version {report.oldest_version} will no longer start on this data. The only way to roll back is to restore a "
+        "backup, which loses all later changes."
+    )
+    if confirm(f"{cost} Finish the upgrade?"):
+        return
+    raise errors.OperatorError(
+        f"the upgrade was not finished. {cost}", f"{format_command('upgrade', 'finish', '--yes', data=data)}"
+    )
+
+
+def _print_report(report: UpgradeReport, data: Path, *, as_json: bool) -> None:
+    if as_json:
+        print_json(report)
+        return
+    console = create_console()
+    if report.finished:
+        console.print(f"the upgrade is finished (format level {report.level})")
+    else:
+        console.print(
+            f"the upgrade is not finished (format level {report.level} of {report.newest}): "
+            f"version {report.oldest_version} can still be started on this data"
+        )
+        table = create_table("process", "reads level")
+        for process in report.processes:
+            table.add_row(process.name, str(process.level or "no answer"))
+        console.print(table)
+        behind = [entry.name for entry in report.processes if entry.level < report.newest]
+        console.print(
+            f"next: start in this version: {', '.join(behind)}"
+            if behind
+            else f"next, once you no longer need to roll back: {format_command('upgrade', 'finish', data=data)}",
+        )
+    for region in DataDirectory(Path()).list_additional_regions():
+        console.print(f"and {region}: {format_command('upgrade', 'status', data=data / REGIONS_DIRECTORY / region)}")

@@ -1,0 +1,82 @@
+"""``keystead host cores``: sets the number of cores for a production host's front ends and authentication services."""
+
+import re
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.provision.install_files import resolve_in_root
+from keystead.core.text import decode_text
+from keystead.errors import NotFoundError
+from keystead.host import cores, service_names
+from keystead.host.config import production
+from keystead.host.config.service_table import SERVICES
+from keystead.host.config.toml_io import load
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+
+_SCHEMAS: Final = {name: SERVICES[name].schema for name in (service_names.AUTHENTICATION, service_names.CRYPTOGRAPHY)}
+_CORES_LINE: Final = re.compile(r"^cores[ \t]*=.*$", re.MULTILINE)
+_FIRST_FIELD: Final = re.compile(r"^(?![#\s])", re.MULTILINE)
+_FIRST_TABLE: Final = re.compile(r"^[ \t]*\[", re.MULTILINE)
+
+
+class CoresReport(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead host cores``."""
+
+    cores: int
+    """The configured number; 0 means all cores that the host allows."""
+    front_ends: int
+    authentication_services: int
+    changed: list[str]
+    """Paths of the configuration files that were changed."""
+
+
+def set_cores(root: Path, number: int, *, as_json: bool) -> int:
+    """Set ``cores`` in the configuration of both services, and leave all other lines unchanged."""
+    directory = resolve_in_root(root, production.CONFIGURATION_DIRECTORY)
+    files = {
+        directory / f"{service}.toml": schema_type
+        for service, schema_type in _SCHEMAS.items()
+        if (directory / f"{service}.toml").exists()
+    }
+    if not files:
+        raise NotFoundError(f"there is no configuration in {directory}", "set up a host with keystead init")
+    for file, schema_type in files.items():
+        load(file, schema_type)  # so that none is changed if one is damaged
+    changed = [str(file) for file in files if _update_file(file, number)]
+    effective_cores = cores.resolve_setting(number)
+    report = CoresReport(
+        number, cores.count_front_ends(effective_cores), cores.count_authentication_services(effective_cores), changed
+    )
+    if as_json:
+        print_json(report)
+    else:
+        print_lines(f"front ends: {report.front_ends}, authentication services: {report.authentication_services}")
+    if changed:
+        print_message(
+            "next: restart both services, such as with systemctl restart keystead-authentication keystead-cryptography"
+        )
+    return ExitStatus.DONE
+
+
+def _update_file(file: Path, number: int) -> bool:
+    """Set ``cores`` in one file, and return whether the file changed."""
+    before = decode_text(file.read_bytes())
+    after = replace_cores_field(before, number)
+    if after != before:
+        HostDisk(file.parent, public=True).write(file.name, after.encode())
+    return after != before
+
+
+def replace_cores_field(text: str, number: int) -> str:
+    """Return the TOML text with ``cores`` set. Top-level fields must precede the first table."""
+    table = _FIRST_TABLE.search(text)
+    fields = text if table is None else text[: table.start()]
+    line = f"cores = {number}"
+    if _CORES_LINE.search(fields):
+        return _CORES_LINE.sub(line, fields) + text[len(fields) :]
+    first = _FIRST_FIELD.search(text)
+    offset = len(text) if first is None else first.start()
+    return f"{text[:offset]}{line}\n{text[offset:]}"

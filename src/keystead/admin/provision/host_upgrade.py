@@ -1,0 +1,235 @@
+"""``keystead upgrade host``: switches the systemd units to this version, or back, one service at a time.
+
+Keys stay usable, because front ends use the security modules that are still running. The previous units are saved for a
+rollback. The previous program stays installed too, because each version has its own directory.
+"""
+
+import asyncio
+import re
+import shutil
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+
+import keystead
+from keystead.admin.output.formatting import format_command
+from keystead.admin.provision import database_upgrade, database_users, systemd_units
+from keystead.admin.provision.database_setup import SERVER_UNIT
+from keystead.admin.status.health import query_health
+from keystead.core.format_level import VERSION_BY_LEVEL
+from keystead.errors import ForbiddenError, NotFoundError, UnreachableError
+from keystead.host import service_names
+from keystead.host.config import production
+from keystead.host.data_directory import INSTALLATION_FILE
+from keystead.host.endpoint import fetch_component_health, read_endpoint
+from keystead.host.system import HostDisk
+from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.persistence.domain_directory import read_format_level
+
+PREVIOUS_UNITS_DIRECTORY: Final = production.STATE_DIRECTORY / "former-units"
+"""Holds copies of the units from before the upgrade."""
+PROGRESS_FILE: Final = production.STATE_DIRECTORY / "upgrade.json"
+"""Records the problems that each service had before its restart. Removed when the command completes."""
+COMMAND_SYMLINK: Final = Path("/usr/local/bin/keystead")
+"""The symbolic link through which operators run ``keystead``."""
+RESTART_TIMEOUT_SECONDS: Final = 120.0
+_POLL_INTERVAL_SECONDS: Final = 0.2
+_KEYS_UNUSABLE: Final = "leaves keys unusable"
+_UPGRADED_FIRST: Final = (service_names.COORDINATOR, service_names.AUTHENTICATION, service_names.KEY_STORES)
+_UPGRADED_LAST: Final = (service_names.CRYPTOGRAPHY, service_names.STORAGE, service_names.DEVICE, "module")
+"""Modules come last, so that front ends already understand their new responses. Other services come between."""
+_UNIT_NAME_PATTERN: Final = re.compile(r"keystead-[a-z]+(@[0-9]+)?\.service")
+_EXEC_START_PATTERN: Final = re.compile(r"^ExecStart=(\S+)", re.MULTILINE)
+
+
+class HostUpgradeReport(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead upgrade host``."""
+
+    program: str
+    """Path of the program that the units now run."""
+    restarted: list[str]
+
+
+def sort_units_for_upgrade(names: Iterable[str]) -> list[str]:
+    """Return the units of Keystead's services in the order in which they are upgraded."""
+
+    def compute_rank(unit: str) -> tuple[int, int, int]:
+        service, number = _parse_unit_name(unit)
+        if service in _UPGRADED_FIRST:
+            return 0, _UPGRADED_FIRST.index(service), 0
+        if service not in _UPGRADED_LAST:
+            return 1, 0, 0
+        # Each module follows its device.
+        return (
+            2,
+            min(_UPGRADED_LAST.index(service), _UPGRADED_LAST.index(service_names.DEVICE)),
+            number * 2 + (service == "module"),
+        )
+
+    return sorted(
+        (unit for unit in names if _UNIT_NAME_PATTERN.fullmatch(unit)), key=lambda unit: (compute_rank(unit), unit)
+    )
+
+
+def _parse_unit_name(unit: str) -> tuple[str, int]:
+    """Return the service that a unit runs, and its instance number (0 if it has none)."""
+    service, _, number = unit.removeprefix("keystead-").removesuffix(".service").partition("@")
+    return service, int(number or 0)
+
+
+def upgrade_host(*, back: bool, as_json: bool) -> int:
+    """Replace the units, and restart each service once the previous one is ready; raises OperatorError."""
+    _require_systemd_host()
+    if not back:
+        database_upgrade.check_server()
+    installed = _restore_previous_units() if back else _install_new_units()
+    if not back:
+        database_users.issue_missing_certificates()
+    running = systemd_units.run_command(
+        "systemctl", "list-units", "--plain", "--no-legend", "--state=active", "keystead-*"
+    ).splitlines()
+    progress = _read_progress()  # these units may have stopped since
+    ordered = sort_units_for_upgrade({line.split()[0] for line in running} | progress.keys())
+    new = systemd_units.render_units().keys() - installed.keys()
+    for unit in reversed(ordered) if back else ordered:
+        if re.sub("@[0-9]+", "@", unit) in new:
+            systemd_units.run_command("systemctl", "stop", unit)
+        else:
+            _restart_unit(unit, progress)
+    if not back and database_upgrade.upgrade_server():  # after its agent, which writes its configuration
+        ordered.append(SERVER_UNIT)
+    program = _update_command_symlink(installed)  # last, because an older program could not repeat this command
+    PROGRESS_FILE.unlink(missing_ok=True)
+    if as_json:
+        print_json(HostUpgradeReport(program, ordered))
+    print_message(f"this host runs {program}")
+    print_message("next: the same on the other hosts, one after the other")
+    if not back:
+        print_message(f"then, once you are sure that you will not roll back: {format_command('upgrade', 'finish')}")
+    return ExitStatus.DONE
+
+
+def _require_systemd_host() -> None:
+    """Raise NotFoundError unless systemd runs the services of this host."""
+    if not (production.STATE_DIRECTORY / INSTALLATION_FILE).exists() or not systemd_units.are_installed():
+        raise NotFoundError(
+            "this host has no systemd units", "see docs/how-to/upgrade.md for keystead up and containers"
+        )
+
+
+def _read_progress() -> dict[str, set[str]]:
+    """Return, for each unit that an interrupted upgrade restarted, the problems that it had beforehand."""
+    return msgspec.json.decode(PROGRESS_FILE.read_bytes(), type=dict[str, set[str]]) if PROGRESS_FILE.exists() else {}
+
+
+def _install_new_units() -> dict[str, str]:
+    """Install the units of this version, and save the previous ones until the next upgrade."""
+    previous, new = _read_installed_units(), systemd_units.render_units()
+    if _find_program(previous) != _find_program(new):
+        unfinished = PREVIOUS_UNITS_DIRECTORY.with_name(
+            f"{PREVIOUS_UNITS_DIRECTORY.name}.new"
+        )  # a partial copy would not allow a rollback
+        for directory in (unfinished, PREVIOUS_UNITS_DIRECTORY):
+            shutil.rmtree(directory, ignore_errors=True)
+        for name, text in previous.items():
+            systemd_units.write_public_file(unfinished / name, text)
+        if previous:
+            unfinished.rename(PREVIOUS_UNITS_DIRECTORY)
+    systemd_units.install_units()
+    systemd_units.reload_systemd()
+    return new
+
+
+def _restore_previous_units() -> dict[str, str]:
+    """Reinstall the previous units, except the database server's, whose older Patroni may be unsafe."""
+    previous = {path.name: path.read_text() for path in sorted(PREVIOUS_UNITS_DIRECTORY.glob("*"))}
+    if not previous:
+        raise ForbiddenError(
+            "this host has no previous units to roll back to",
+            "install the older version, and run its keystead upgrade host",
+        )
+    if not Path(_find_program(previous)).exists():
+        raise NotFoundError(f"{_find_program(previous)} is gone", "install that version again, in the same directory")
+    _check_rollback_possible(_find_program(previous))
+    for name in systemd_units.render_units().keys() - previous.keys():
+        (systemd_units.UNIT_DIRECTORY / name).unlink(missing_ok=True)
+    for name in previous.keys() - {SERVER_UNIT}:
+        systemd_units.write_public_file(systemd_units.UNIT_DIRECTORY / name, previous[name])
+    systemd_units.reload_systemd()
+    return previous
+
+
+def _check_rollback_possible(program: str) -> None:
+    """Raise ForbiddenError if the upgrade was finished, so that the previous version cannot read all data."""
+    needed = VERSION_BY_LEVEL.get(read_format_level(HostDisk(production.DOMAIN_DIRECTORY)), keystead.__version__)
+    version = systemd_units.run_command(program, "--version").split()[-1]
+    if _parse_version(version) < _parse_version(needed):
+        raise ForbiddenError(
+            f"the upgrade was finished, and version {version} cannot read all data any more",
+            "to roll back, restore a backup: see docs/how-to/upgrade.md",
+        )
+
+
+def _parse_version(version: str) -> list[int]:
+    return [int(number) for number in re.findall("[0-9]+", version)[:3]]
+
+
+def _read_installed_units() -> dict[str, str]:
+    return {
+        path.name: path.read_text() for path in sorted(systemd_units.UNIT_DIRECTORY.glob("keystead*")) if path.is_file()
+    }
+
+
+def _find_program(installed: dict[str, str]) -> str:
+    """Return the path of the program that these units run."""
+    return next((found[1] for text in installed.values() if (found := _EXEC_START_PATTERN.search(text))), "")
+
+
+def _update_command_symlink(installed: dict[str, str]) -> str:
+    """Point the ``keystead`` command at the program that these units run, and return that program."""
+    program = _find_program(installed)
+    if COMMAND_SYMLINK.is_symlink():
+        new = COMMAND_SYMLINK.with_name(f".{COMMAND_SYMLINK.name}.new")
+        new.unlink(missing_ok=True)
+        new.symlink_to(program)
+        new.rename(COMMAND_SYMLINK)
+    return program
+
+
+def _restart_unit(unit: str, progress: dict[str, set[str]]) -> None:
+    """Restart a unit, and wait until it has no problem that it did not have before.
+
+    Problems caused by an interrupted upgrade do not count as pre-existing. Otherwise, repeating the command would go on
+    to break the remaining services.
+    """
+    service, number = _parse_unit_name(unit)
+    configuration = production.CONFIGURATION_DIRECTORY / f"{service}{f'-{number}' if number else ''}.toml"
+    now = _find_problems(configuration)
+    before = progress.setdefault(unit, now) | (now & {_KEYS_UNUSABLE})
+    HostDisk(PROGRESS_FILE.parent, public=True).write(PROGRESS_FILE.name, msgspec.json.encode(progress))
+    systemd_units.run_command("systemctl", "restart", unit)
+    deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
+    while new := _find_problems(configuration) - before:
+        if time.monotonic() > deadline:
+            raise UnreachableError(
+                f"after its restart, {unit} {' and '.join(sorted(new))}",
+                f"read journalctl -u {unit} and try again, or roll back: {format_command('upgrade', 'host', '--back')}",
+            )
+        time.sleep(_POLL_INTERVAL_SECONDS)
+    print_message(f"{unit} is ready")
+
+
+def _find_problems(configuration: Path) -> set[str]:
+    """Return the current problems of one service, including whether the host's keys are unusable."""
+    health, endpoints = query_health(configuration), read_endpoint(production.STATE_DIRECTORY)
+    url = urlsplit(endpoints.url)
+    parts = asyncio.run(
+        fetch_component_health(endpoints.host or url.hostname or "", url.port or 0, tls=url.scheme == "https")
+    )
+    problems = set() if health.live else {"does not answer"}
+    problems |= set() if health.ready else {"is not ready"}
+    return problems | (set() if parts and all(parts.values()) else {_KEYS_UNUSABLE})

@@ -1,0 +1,206 @@
+"""Moves the files of a data directory to their production locations, and creates the other files services need.
+
+``host.config.production`` defines these locations. Every function can be repeated after an interruption.
+"""
+
+import os
+import stat
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
+from keystead.errors import ForbiddenError, FormatError
+from keystead.host import data_directory, endpoint, open_directories, safe_paths, service_names
+from keystead.host.config import production
+from keystead.host.config.service_table import SERVICES, SINGLE_SERVICES
+from keystead.host.system import HostClock, HostDisk
+from keystead.primitives.certificates import create_self_signed
+from keystead.primitives.openssh import OperatorKey
+from keystead.primitives.randomness import SystemRandomness
+
+STATE_DIRECTORIES: Final[Mapping[str, production.OwnedDirectory]] = {
+    **{name: production.describe_state_directory(name) for name, service in SERVICES.items() if service.has_state},
+    production.DOMAIN_DIRECTORY.name: production.OWNED_DOMAIN_DIRECTORY,
+    production.REPOSITORY_DIRECTORY.name: production.OWNED_REPOSITORY_DIRECTORY,
+}
+
+
+def resolve_in_root(root: Path, path: Path) -> Path:
+    """Return the location of a host's absolute path when the host's root directory is ``root``."""
+    return root / path.relative_to("/")
+
+
+def take_ownership(incoming: Path) -> None:
+    """Make this user the owner of a data directory; raises ForbiddenError if it contains links.
+
+    Otherwise the user who ran ``keystead up`` on it could plant links that lead this command to other files.
+    """
+    if incoming.is_symlink():
+        raise ForbiddenError(f"{incoming} is a link", "move the directory itself there")
+    if not incoming.exists():
+        return
+    for _, _, _, descriptor in os.fwalk(incoming):
+        os.fchown(descriptor, os.geteuid(), os.getegid())
+        os.fchmod(descriptor, 0o700)
+    for path, subdirectories, names, descriptor in os.fwalk(incoming):
+        for name in (*subdirectories, *names):
+            if _is_unsafe_entry(os.stat(name, dir_fd=descriptor, follow_symlinks=False)):
+                raise ForbiddenError(
+                    f"{path}/{name} is a link, or belongs to another user", "remove it, or replace it with a copy"
+                )
+
+
+def _is_unsafe_entry(status: os.stat_result) -> bool:
+    """Return whether an entry is a symbolic link, a hard link, or a directory of another user."""
+    if stat.S_ISDIR(status.st_mode):
+        return status.st_uid != os.geteuid()
+    return stat.S_ISLNK(status.st_mode) or (stat.S_ISREG(status.st_mode) and status.st_nlink > 1)
+
+
+def install_state_files(incoming: Path, modules: Sequence[str], root: Path, accounts: production.UnixAccounts) -> None:
+    """Move each service's files, the SQLite database and the domain's documents to their directories."""
+    _move_database_to_own_directory(incoming)
+    for name in (*modules, *map(service_names.format_device_name, modules), *STATE_DIRECTORIES):
+        directory = STATE_DIRECTORIES.get(name) or production.describe_state_directory(name)
+        shared = directory in {production.OWNED_DOMAIN_DIRECTORY, production.OWNED_REPOSITORY_DIRECTORY}
+        is_volume = (
+            name == service_names.EVENTS and resolve_in_root(root, directory.path).is_dir()
+        )  # empty, and still owned by root
+        if shared or is_volume or (incoming / name).is_dir():
+            with open_directories.open_or_create_directory(resolve_in_root(root, directory.path)) as target:
+                _move_tree(incoming / name, target, directory, accounts.look_up_ids(directory.user, directory.group))
+
+
+def _move_database_to_own_directory(incoming: Path) -> None:
+    """Give the SQLite database its own directory, in which two users may write."""
+    directory = incoming / production.REPOSITORY_DIRECTORY.name
+    directory.mkdir(exist_ok=True)
+    for path in sorted(incoming.glob(f"{data_directory.SQLITE_FILE}*")):
+        suffix = path.name.removeprefix(str(data_directory.SQLITE_FILE))
+        path.rename(directory / f"{production.SQLITE_FILE.name}{suffix}")
+
+
+def _move_tree(source: Path, target: int, directory: production.OwnedDirectory, owner: tuple[int, int]) -> None:
+    """Move a directory's files into the open directory ``target``, and set their owner and mode.
+
+    The service may already be running, and may be compromised, so no path is resolved through its directory.
+    """
+    for path in sorted(source.iterdir()) if source.is_dir() else ():
+        if path.is_dir():
+            with open_directories.open_or_create_directory(path.name, target) as inner:
+                _move_tree(path, inner, directory, owner)
+            continue
+        os.chown(path, *owner)
+        path.chmod(directory.file_mode)
+        _move_file(path, target)
+    os.fchown(target, *owner)
+    os.fchmod(target, directory.mode)
+    os.fsync(target)
+
+
+def _move_file(source: Path, target: int) -> None:
+    """Move a file into an open directory, even across file systems; never replace a file with different content."""
+    existing = _read_installed_file(source.name, target)
+    if existing is not None and existing != source.read_bytes():  # a database that is moved is never read
+        raise ForbiddenError(
+            f"there is already a file {source.parent.name}/{source.name} of this host",
+            "move it away, and run the command again",
+        )
+    open_directories.move_into(target, source, source.name)
+
+
+def _read_installed_file(name: str, target: int) -> bytes | None:
+    """Return the content of a file in an open directory, or None if it does not exist."""
+    try:
+        return safe_paths.read_regular_file(Path(name), target)
+    except FileNotFoundError:
+        return None
+
+
+def ensure_self_signed_certificates(names: Sequence[str], incoming: Path, root: Path) -> None:
+    """Create missing certificates for clients. Each service's copy of the private key is written first."""
+    shared = (production.CERTIFICATE_KEY, production.STORAGE_CERTIFICATE_KEY)
+    key_paths_by_certificate = {
+        production.CERTIFICATE: shared,
+        production.IDENTITY_CERTIFICATE: (production.IDENTITY_CERTIFICATE_KEY,),
+    }
+    for path, key_paths in key_paths_by_certificate.items():
+        certificate = resolve_in_root(root, path)
+        directories = [incoming / key_path.parent.name for key_path in key_paths]
+        if certificate.exists() or not any(directory.is_dir() for directory in directories):
+            continue
+        public, private = create_self_signed(names, HostClock().now())
+        for directory in directories:
+            if directory.is_dir():
+                HostDisk(directory).write(production.CERTIFICATE_KEY.name, private)
+        HostDisk(certificate.parent, public=True).write(certificate.name, public)
+
+
+def ensure_archiver_key(incoming: Path, root: Path) -> None:
+    """Create the archiver's key if it is missing, and publish its public key for the security modules."""
+    file = service_names.locate_operator_key(service_names.AUDIT)
+    with open_directories.open_or_create_directory(
+        resolve_in_root(root, production.STATE_DIRECTORY / file.parent)
+    ) as directory:
+        existing = _read_installed_file(file.name, directory)
+    try:
+        key = (
+            OperatorKey.load(existing)
+            if existing
+            else load_or_create_operator_key(incoming / file, service_names.AUDIT, SystemRandomness())
+        )
+    except FormatError as error:
+        raise ForbiddenError(
+            f"the archiver's key is damaged: {error}", f"remove {production.STATE_DIRECTORY / file}"
+        ) from None
+    public_path = resolve_in_root(root, production.ARCHIVER_KEY)
+    HostDisk(public_path.parent, public=True).write(
+        public_path.name, f"{key.public.to_line(service_names.AUDIT)}\n".encode()
+    )
+
+
+def ensure_operator_key(service_name: str, incoming: Path, root: Path) -> bool:
+    """Create a service's operator key if it is missing. Return True if it is new, and so not yet in the domain."""
+    file = service_names.locate_operator_key(service_name)
+    if (incoming / file).exists() or resolve_in_root(root, production.STATE_DIRECTORY / file).exists():
+        return False
+    load_or_create_operator_key(incoming / file, service_name, SystemRandomness())
+    return True
+
+
+def create_runtime_directories(root: Path, modules: tuple[str, ...], accounts: production.UnixAccounts) -> None:
+    """Create the directories for sockets, as systemd does for its units."""
+    runtime = resolve_in_root(root, production.RUNTIME_DIRECTORY)
+    runtime.mkdir(mode=0o755, parents=True, exist_ok=True)
+    runtime.chmod(0o755)
+    services = [service.name for service in SINGLE_SERVICES if service.has_container]
+    directories = {
+        service_name: production.describe_state_directory(service_name) for service_name in (*modules, *services)
+    }
+    for name, directory in (directories | {service_names.AUDIT: production.OWNED_AUDIT_SOCKET_DIRECTORY}).items():
+        (runtime / name).mkdir(exist_ok=True)
+        os.chown(runtime / name, *accounts.look_up_ids(directory.user, directory.group))
+        (runtime / name).chmod(directory.mode if directory is production.OWNED_AUDIT_SOCKET_DIRECTORY else 0o710)
+
+
+def link_data_directory(state: Path, modules: tuple[str, ...], endpoints: endpoint.Endpoint) -> None:
+    """Add the links and files that let operator commands use the state directory as a data directory."""
+    if modules != service_names.DEFAULT_MODULES:
+        service_names.write_roster(state, modules)
+    state.chmod(0o755)
+    run = state / data_directory.RUN_DIRECTORY
+    run.mkdir(mode=0o755, exist_ok=True)
+    run.chmod(0o755)
+    for service_name in (*modules, service_names.COORDINATOR):
+        _ensure_symlink(
+            state / service_names.format_socket_address(service_name).removeprefix("unix:"),
+            production.RUNTIME_DIRECTORY / service_name / "socket",
+        )
+    _ensure_symlink(state / data_directory.SQLITE_FILE, production.SQLITE_FILE.relative_to(production.STATE_DIRECTORY))
+    endpoint.write_endpoint(state, endpoints)
+
+
+def _ensure_symlink(path: Path, target: Path) -> None:
+    if not path.is_symlink():
+        path.symlink_to(target)

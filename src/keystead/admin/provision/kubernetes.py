@@ -1,0 +1,134 @@
+"""Builds the Secrets and ConfigMaps with the files of a new domain, which the chart in ``deploy/helm`` mounts."""
+
+from base64 import b64encode
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from keystead.errors import NotFoundError
+from keystead.host import service_names
+from keystead.host.config import pods, production, toml_io
+from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE, Installation
+
+CONFIGURATION_MAP_NAME: Final = "keystead-configuration"
+DOMAIN_MAP_NAME: Final = "keystead-domain"
+TLS_SECRET_NAME: Final = "keystead-tls"  # noqa: S105 - not a secret
+IDENTITY_TLS_SECRET_NAME: Final = "keystead-identity-tls"  # noqa: S105 - not a secret
+ARCHIVER_SECRET_NAME: Final = "keystead-archiver"  # noqa: S105 - not a secret
+LINK_SUFFIX: Final = "-link"
+_MAX_CONFIG_MAP_CHARACTERS: Final = 1_000_000
+"""Kubernetes limits an object to 1 MiB."""
+_SEEDED_MARKER_FILE: Final = "filled"
+"""Marks a pod's volume that has received its initial files. Backups of the pods contain it too."""
+SEED_FILES_COMPONENT: Final = "first-files"
+"""Component label of the Secrets that seed the pods' volumes. They can be deleted afterwards."""
+
+
+def build_objects(
+    incoming: Path,
+    settings: production.ProductionSettings,
+    installation: Installation,
+    certificates: Mapping[str, tuple[bytes, bytes]],
+) -> dict[str, Any]:
+    """Return a Kubernetes list of Secrets and ConfigMaps with the files of a data directory.
+
+    ``certificates`` maps Secret names to the TLS certificate and key of a client-facing service; the operator creates
+    any that are missing. Raises NotFoundError for restored data that does not come from these pods.
+    """
+    # A domain created by version 0.2 lists only the link of the first authentication service.
+    authentication = (
+        pods.AUTHENTICATION_SERVICES
+        if _has_link_key(incoming, pods.SECOND_AUTHENTICATION)
+        else pods.AUTHENTICATION_SERVICES[:1]
+    )
+    running = pods.list_pod_services(
+        tuple(settings.modules), identity=settings.identity is not None, authentication=authentication
+    )
+    hosts = {service: pods.format_host_name(service) for service in running}
+    if missing := [host for service, host in hosts.items() if not _has_link_key(incoming, service)]:
+        raise NotFoundError(
+            f"{incoming} has no key for the link of {', '.join(missing)}",
+            "restore a backup taken by the chart, and give the options with which its domain was created",
+        )
+    configurations = pods.build_configurations(settings, authentication)
+    texts = {f"{name}.toml": toml_io.dump(content) for name, content in configurations.items()}
+    # For operators' commands, which run in the coordinator's pod.
+    for_coordinator = replace(installation, repository=settings.locate_repository(service_names.COORDINATOR))
+    texts |= {
+        str(INSTALLATION_FILE): toml_io.dump(for_coordinator),
+        service_names.ROSTER_FILE: toml_io.dump(service_names.Roster([*settings.modules])),
+    }
+    archiver = incoming / service_names.AUDIT
+    if settings.audit_archives:
+        texts[production.ARCHIVER_KEY.name] = (archiver / f"{service_names.OPERATOR_KEY_FILE}.pub").read_text()
+    items = [
+        _build_object("ConfigMap", CONFIGURATION_MAP_NAME, data=texts),
+        *_build_domain_maps(_read_files_as_base64(incoming / DOMAIN_DIRECTORY)),
+        *(
+            _build_seed_secret(host, _read_files_as_base64(incoming / pods.get_base_service(service)))
+            if service in {*settings.modules, *pods.AUTHENTICATION_SERVICES}
+            else _build_secret(host, _read_files_as_base64(incoming / service))
+            for service, host in hosts.items()
+        ),
+        *(
+            _build_secret(
+                f"{host}{LINK_SUFFIX}", _read_files_as_base64((incoming / service_names.locate_link_key(host)).parent)
+            )
+            for host in hosts.values()
+        ),
+    ]
+    if settings.audit_archives:
+        items.append(_build_secret(ARCHIVER_SECRET_NAME, _read_files_as_base64(archiver)))
+    for name, certificate in certificates.items():
+        public, private = map(_encode_base64, certificate)
+        items.append(_build_secret(name, {"tls.crt": public, "tls.key": private}, "kubernetes.io/tls"))
+    return {"apiVersion": "v1", "kind": "List", "items": items}
+
+
+def _has_link_key(incoming: Path, service: str) -> bool:
+    return (incoming / service_names.locate_link_key(pods.format_host_name(service))).exists()
+
+
+def _build_domain_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
+    """Split the domain's documents over as many ConfigMaps as they need. The chart mounts up to ten."""
+    parts: list[dict[str, str]] = [{}]
+    size = 0
+    for name, content in files.items():
+        size += len(content)
+        if size > _MAX_CONFIG_MAP_CHARACTERS:
+            parts.append({})
+            size = len(content)
+        parts[-1][name] = content
+    names = [DOMAIN_MAP_NAME, *(f"{DOMAIN_MAP_NAME}-{number}" for number in range(2, len(parts) + 1))]
+    return [_build_object("ConfigMap", name, binaryData=part) for name, part in zip(names, parts, strict=True)]
+
+
+def _build_seed_secret(host: str, files: Mapping[str, str]) -> dict[str, Any]:
+    """Return the Secret that seeds a pod's volume.
+
+    All pods of a workload see it, so each file name is prefixed with the host's name.
+    """
+    named = {f"{host}.{name}": content for name, content in files.items()}
+    secret = _build_secret(f"{host}-{SEED_FILES_COMPONENT}", named)
+    secret["metadata"]["labels"]["app.kubernetes.io/component"] = SEED_FILES_COMPONENT
+    return secret
+
+
+def _build_secret(name: str, files: Mapping[str, str], kind: str = "Opaque") -> dict[str, Any]:
+    return _build_object("Secret", name, type=kind, data=files)
+
+
+def _build_object(kind: str, name: str, **content: object) -> dict[str, Any]:
+    labels = {"app.kubernetes.io/name": "keystead"}
+    return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "labels": labels}, **content}
+
+
+def _read_files_as_base64(directory: Path) -> dict[str, str]:
+    paths = [path for path in sorted(directory.iterdir()) if path.is_file() and path.name != _SEEDED_MARKER_FILE]
+    return {path.name: _encode_base64(path.read_bytes()) for path in paths}
+
+
+def _encode_base64(content: bytes) -> str:
+    return b64encode(content).decode()

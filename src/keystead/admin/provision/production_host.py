@@ -1,0 +1,431 @@
+"""Builds a production host from a data directory in the format of ``keystead up``.
+
+That directory is called ``incoming``, and each of its files is moved to its production location. Every step can
+therefore be repeated, and a complete data directory, such as a restored one, only needs to be moved.
+"""
+
+import asyncio
+import re
+import shutil
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import MappingProxyType
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+
+from keystead.admin.domain import files
+from keystead.admin.output.formatting import format_command
+from keystead.admin.provision import database_setup, install_files, manual_install, storage_setup, systemd_units, up
+from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
+from keystead.admin.provision.host_options import HostOptions, ProvisionedHost
+from keystead.bootstrap.runtime import service_config
+from keystead.core.text import decode_text
+from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UnreachableError, UsageError
+from keystead.host import data_directory, endpoint, listener, safe_paths, service_names, terminal
+from keystead.host.config import pods, production, schema
+from keystead.host.data_directory import DataDirectory, Installation
+from keystead.host.plan import StartupPlan
+from keystead.host.service_permissions import PERMISSIONS
+from keystead.host.system import HostDisk, fsync_directory
+from keystead.identifiers import DomainId
+from keystead.persistence import preflight, sqlite
+from keystead.persistence.engine import format_display_name
+
+_FINISHED_DIRECTORY: Final = "incoming.finished"
+"""The name that the incoming directory gets once all its files are installed."""
+_TARGET_DATABASE_FILE: Final = "database"
+"""File in the incoming directory that records the database to which the repository is being moved."""
+STARTUP_TIMEOUT_SECONDS: Final = 120.0
+"""How long to wait for keys to become usable after a start."""
+_NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,47}")
+_RESERVED_NAMES: Final = {service_names.HUMAN_OPERATOR, *PERMISSIONS} - {service_names.LINK}
+"""Operator names that a new domain already uses."""
+
+
+@contextmanager
+def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
+    """Lock a host against other commands, and yield its incoming data directory.
+
+    Raises OperatorError for invalid options before anything is created.
+    """
+    _check_options(options)
+    DEPLOYMENT_TARGETS[options.layout].install_prerequisites(options.root)
+    accounts = DEPLOYMENT_TARGETS[options.layout].read_accounts(options.root)
+    for directory in (
+        production.describe_state_directory(service_names.DEFAULT_MODULES[0]),
+        *install_files.STATE_DIRECTORIES.values(),
+    ):
+        accounts.look_up_ids(directory.user, directory.group)
+    with _lock_state_directory(options.state_directory) as state:
+        _delete_finished_directory(state / _FINISHED_DIRECTORY)
+        incoming = DataDirectory(state / production.INCOMING_DIRECTORY)
+        install_files.take_ownership(incoming.path)
+        yield incoming
+
+
+def find_complete_installation(incoming: DataDirectory, options: HostOptions) -> Installation | None:
+    """Return the installation record of a fully installed host; None if there is still work to do."""
+    if incoming.read_installation() is not None:
+        return None
+    complete = manual_install.complete_manual_install(options.root)
+    if complete is not None:
+        up.choose_fixed_setting("region", options.region, complete.region, "")
+    return complete
+
+
+def prepare_incoming_directory(incoming: DataDirectory, options: HostOptions) -> None:
+    """Create an empty incoming directory; raises ForbiddenError if another installation's files exist."""
+    _require_no_other_installation(options.root)
+    incoming.prepare()
+
+
+def check_database(options: HostOptions, domain: str | None = None) -> None:
+    """Raise OperatorError unless the services will be able to use the database.
+
+    The database must hold the ``domain`` that the host joins, or no domain if a new one is created.
+    """
+    if options.database is None or DEPLOYMENT_TARGETS[options.layout].has_pods:  # only the pods may be able to reach it
+        return
+    if options.has_own_database:  # it does not exist yet, or admits this host only after a quorum approves it
+        return
+    with TemporaryDirectory() as directory:
+        if options.database_password is not None:
+            HostDisk(Path(directory)).write(production.PASSWORD_FILE, build_password_file(options.database_password))
+        url = production.add_credentials_to_url(
+            options.database, Path(directory) if options.database_password else None
+        )
+        try:
+            asyncio.run(
+                preflight.require_usable_database(url, None if domain is None else DomainId(bytes.fromhex(domain)))
+            )
+        except RepositoryUnavailable as error:
+            raise OperatorError(
+                f"cannot use the database: {error}", "check its address, and run the command again"
+            ) from None
+
+
+def start_services(options: HostOptions, *, wait: bool = False) -> None:
+    """Start the services of a complete host if ``--start`` was given, and optionally wait until keys are usable."""
+    if not options.start:
+        return
+    has_devices = any(production.CONFIGURATION_DIRECTORY.glob("device-*.toml"))
+    systemd_units.enable_and_start(service_names.read_roster(options.state_directory), devices=has_devices)
+    if wait:
+        asyncio.run(_wait_until_healthy(options.state_directory))
+        terminal.print_message("the host has started, and keys can be used")
+
+
+async def _wait_until_healthy(state: Path) -> None:
+    endpoints = endpoint.read_endpoint(state)
+    url = urlsplit(endpoints.url)
+    try:
+        async with asyncio.timeout(STARTUP_TIMEOUT_SECONDS):
+            await endpoint.wait_until_healthy(endpoints.host, url.port or 0, tls=url.scheme == "https")
+    except TimeoutError:
+        raise UnreachableError(
+            "the host has started, but keys cannot be used", format_command("status", data=state)
+        ) from None
+
+
+def build_first_start_plan(
+    incoming: DataDirectory, options: HostOptions, operators: Mapping[str, Path] = MappingProxyType({})
+) -> StartupPlan:
+    """Return the plan for a first start that serves no clients. ``operators`` maps people's names to key files."""
+    region = options.region or data_directory.DEFAULT_REGION
+    account = options.account_id or data_directory.DEFAULT_ACCOUNT
+    data_directory.check_account_and_regions(account, [region])
+    pod_services = pods.list_pod_services(
+        service_names.list_initial_modules(options.modules), identity=options.identity
+    )
+    return StartupPlan(
+        data=str(incoming.path),
+        host=options.host,
+        known_as=options.host,
+        port=options.port,
+        listener=-1,
+        regions=(region,),
+        account_id=account,
+        modules=options.modules,
+        devices=tuple(map(service_names.read_device, options.devices)),
+        operators={name: str(file) for name, file in operators.items()},
+        quorum=options.quorum,
+        name=options.name,
+        hosts=tuple(map(pods.format_host_name, pod_services)) if DEPLOYMENT_TARGETS[options.layout].has_pods else (),
+        lists_storage=options.object_store is not None,
+        lists_identity=options.identity,
+    )
+
+
+def remove_incoming_directory(incoming: DataDirectory) -> None:
+    """Remove the incoming directory after all its files have been installed."""
+    finished = incoming.path.with_name(_FINISHED_DIRECTORY)
+    incoming.path.rename(finished)
+    _delete_finished_directory(finished)
+
+
+def _delete_finished_directory(finished: Path) -> None:
+    if finished.is_dir():
+        HostDisk(finished).remove(str(data_directory.CREDENTIALS_FILE))
+        shutil.rmtree(finished)
+        fsync_directory(finished.parent)
+
+
+def _check_options(options: HostOptions) -> None:
+    """Raise OperatorError for invalid options, before anything is created."""
+    if options.has_own_database:
+        database_setup.check_prerequisites(options)
+    elif options.database is not None:
+        up.check_database_url(options.database)
+    elif options.database_password is not None:
+        raise UsageError("a SQLite file has no password", "omit --database-password-file, or give --database")
+    up.check_issuer_hosts(options.issuer_hosts)
+    up.check_identity_names(options.identity_names, has_service=options.identity)
+    DEPLOYMENT_TARGETS[options.layout].check_options(options)
+    if options.start and not (DEPLOYMENT_TARGETS[options.layout].has_units and options.root == Path("/")):
+        raise UsageError("--start works only for the systemd units of this host", "omit --start")
+    _check_certificate(options)
+    _check_identity_certificate(options)
+    if options.address:
+        service_config.parse_tcp_address(options.address)
+        if not options.name:
+            raise UsageError("only a host with a name can be joined with others", "give --name, or omit --address")
+    if options.name and not is_available_name(options.name):
+        raise UsageError(f"{options.name!r} is not a valid host name", "use a short lowercase name, such as host-a")
+
+
+def is_available_name(name: str) -> bool:
+    """Return whether a host or a person can have this name in a new domain."""
+    return _NAME_PATTERN.fullmatch(name) is not None and name not in _RESERVED_NAMES
+
+
+def _check_certificate(options: HostOptions) -> None:
+    """Raise OperatorError unless the front end's TLS options are valid for its listen address."""
+    if (options.tls_cert is None) != (options.tls_key is None):
+        raise UsageError("TLS needs a certificate and its key", "give both --tls-cert and --tls-key")
+    if options.tls_cert is not None and options.tls_names:
+        raise UsageError("there can be only one certificate", "give either --tls-cert or --tls-name")
+    listener.require_tls_unless_loopback(options.host, tls=options.tls_cert is not None or bool(options.tls_names))
+    if options.tls_cert is not None and options.tls_key is not None:
+        _check_certificate_files(options.tls_cert, options.tls_key, options.root)
+
+
+def _check_identity_certificate(options: HostOptions) -> None:
+    """Raise OperatorError unless the identity service has its own certificate, if it needs one."""
+    certificate, key = options.identity_tls_cert, options.identity_tls_key
+    if (certificate is None) != (key is None) or (certificate is not None and not options.identity):
+        raise UsageError(
+            "the identity service needs a certificate and its key",
+            "give --identity with both --identity-tls-cert and --identity-tls-key",
+        )
+    if not options.identity or DEPLOYMENT_TARGETS[options.layout].has_pods:
+        return
+    if options.tls_cert is not None and key in (None, options.tls_key):
+        raise UsageError(
+            "with the front end's TLS key, a compromised front end could impersonate the identity service",
+            "give a certificate with another key: --identity-tls-cert and --identity-tls-key",
+        )
+    if certificate is not None and key is not None:
+        _check_certificate_files(certificate, key, options.root)
+
+
+def _check_certificate_files(certificate: Path, key: Path, root: Path) -> None:
+    if not (certificate.is_absolute() and key.is_absolute()):
+        raise UsageError("the services run in another directory", "give absolute paths for the certificate and key")
+    listener.ReloadableCertificate(
+        str(install_files.resolve_in_root(root, certificate)), str(install_files.resolve_in_root(root, key))
+    )
+
+
+@contextmanager
+def _lock_state_directory(state: Path) -> Iterator[Path]:
+    """Create the state directory if necessary, and lock it against other commands."""
+    try:
+        state.mkdir(mode=0o755, parents=True, exist_ok=True)
+    except OSError as error:
+        raise OperatorError(f"cannot create {state}: {error.strerror}", "run the command as root") from None
+    safe_paths.require_own_directory(state)
+    safe_paths.resolve_private_directory(state)
+    disk = HostDisk(state)
+    disk.hold()
+    try:
+        yield state
+    finally:
+        disk.release()
+
+
+def _require_no_other_installation(root: Path) -> None:
+    for location in (production.STATE_DIRECTORY, production.CONFIGURATION_DIRECTORY):
+        directory = install_files.resolve_in_root(root, location)
+        for path in sorted(directory.iterdir()) if directory.is_dir() else ():
+            service = path.stem if path.suffix == ".toml" else path.name
+            is_ours = service.startswith(("module-", "device-")) or service in install_files.STATE_DIRECTORIES
+            if is_ours and (path.is_file() or any(path.iterdir())):
+                raise ForbiddenError(
+                    f"{path} belongs to another installation, whose {data_directory.INSTALLATION_FILE} is missing",
+                    "restore that file from a backup, or move the others away",
+                )
+
+
+def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHost:
+    """Move all files to their locations and write the configuration. Can be repeated after an interruption."""
+    if (objects := incoming.path / data_directory.OBJECT_STORE_DIRECTORY).exists():
+        raise ForbiddenError(
+            f"the objects in {objects} would be lost, since their object store runs only under keystead up",
+            "copy them as docs/how-to/store-objects.md says, and move that directory away",
+        )
+    if options.object_store is not None:
+        storage_setup.install_object_store_credentials(options.object_store, incoming.path, options.state_directory)
+    installation = _finalize_installation(incoming, options)
+    choices = _build_production_settings(installation, service_names.read_roster(incoming.path), incoming.path, options)
+    return DEPLOYMENT_TARGETS[options.layout].install_host(incoming.path, installation, choices, options)
+
+
+def _finalize_installation(incoming: DataDirectory, options: HostOptions) -> Installation:
+    """Return the installation record of the first start, after moving the keys to the chosen database."""
+    installation = incoming.read_installation()
+    if installation is None:
+        raise OperatorError(f"{incoming.path} is incomplete", "run the command again")
+    up.choose_fixed_setting("region", options.region, installation.region, "")
+    up.choose_fixed_setting("account", options.account_id, installation.account_id, "")
+    if incoming.list_additional_regions():
+        raise ForbiddenError(
+            f"{incoming.path} has several regions, but a host in production has one", "use it with keystead up"
+        )
+    if options.has_own_database and installation.repository in {None, options.database}:  # the latter if the host joins
+        database_setup.set_up_server(
+            incoming.path, installation.domain, options, is_first=installation.repository is None
+        )
+    return _switch_database(incoming, installation, options)
+
+
+def _build_production_settings(
+    installation: Installation, modules: tuple[str, ...], incoming: Path, options: HostOptions
+) -> production.ProductionSettings:
+    certificate, key = options.tls_cert, options.tls_key
+    devices = _prepare_devices(installation, modules, incoming, options)
+    names = options.tls_names
+    if names:
+        certificate, key = production.CERTIFICATE, production.CERTIFICATE_KEY
+    elif certificate is not None:
+        names = up.read_certificate_names(install_files.resolve_in_root(options.root, certificate))
+    return production.ProductionSettings(
+        **options.to_settings_dict() | {"tls_cert": certificate, "tls_key": key},
+        domain=installation.domain,
+        region=installation.region,
+        modules={name: service_names.detect_root_slot(incoming / name) == "memory" for name in modules},
+        devices=devices,
+        database=installation.repository,
+        has_database_credentials=options.has_database_credentials,
+        known_as=up.choose_public_host_name(options.host, names),
+        object_store=None if options.object_store is None else options.object_store.url,
+        identity=choose_identity_certificate(options) if options.identity else None,
+        metrics_host=DEPLOYMENT_TARGETS[options.layout].metrics_host,
+    )
+
+
+def choose_identity_certificate(options: HostOptions) -> production.IdentityServiceSettings:
+    """Return the identity service's certificate: the operator's, a self-signed one for ``tls_names``, or none."""
+    certificate, key, names = options.identity_tls_cert, options.identity_tls_key, options.tls_names
+    if certificate is not None:
+        names = up.read_certificate_names(install_files.resolve_in_root(options.root, certificate))
+    elif names:
+        certificate, key = production.IDENTITY_CERTIFICATE, production.IDENTITY_CERTIFICATE_KEY
+    return production.IdentityServiceSettings(up.choose_public_host_name(options.host, names), certificate, key)
+
+
+def _prepare_devices(
+    installation: Installation, modules: tuple[str, ...], incoming: Path, options: HostOptions
+) -> dict[str, schema.HardwareSecurityModule]:
+    """Return each module's hardware security module, and give each device service its PIN and the domain ID."""
+    devices = {}
+    for name in modules:
+        directories = (
+            incoming / name,
+            options.state_directory / name,
+        )  # an interrupted command may have moved it already
+        for file in (
+            directory / service_names.DEVICE_FILE
+            for directory in directories
+            if (directory / service_names.DEVICE_FILE).exists()
+        ):
+            devices[name] = service_names.read_device(file)
+            disk = HostDisk(incoming / service_names.format_device_name(name))
+            disk.write(production.DEVICE_PIN_FILE, files.read_document(Path(devices[name].pin_file)))
+            disk.write(production.DEVICE_DOMAIN_FILE, installation.domain.encode())
+    if devices and not DEPLOYMENT_TARGETS[options.layout].allows_host_libraries:
+        raise ForbiddenError(
+            f"{', '.join(devices)} has a hardware security module, whose library is not in the container images",
+            "choose --layout systemd",
+        )
+    return devices
+
+
+def _switch_database(incoming: DataDirectory, installation: Installation, options: HostOptions) -> Installation:
+    """Move the repository to the chosen database, and give the password to the services that use it."""
+    if options.database is None:
+        return installation
+    if options.database_password is not None:
+        write_database_password(incoming.path, options.database_password, has_storage=options.object_store is not None)
+    if installation.repository == options.database:
+        return installation
+    if installation.repository is not None:
+        raise ForbiddenError(
+            f"the keys are in {format_display_name(installation.repository)} already", "omit --database"
+        )
+    source, directory = incoming.path / data_directory.SQLITE_FILE, incoming.path / service_names.COORDINATOR
+    url = production.add_credentials_to_url(options.database, directory if options.has_database_credentials else None)
+    try:
+        if not _was_repository_moved(
+            incoming, installation, options.database, url, is_reachable=not DEPLOYMENT_TARGETS[options.layout].has_pods
+        ):
+            sqlite.upgrade(source)
+            DEPLOYMENT_TARGETS[options.layout].move_database(source, url)
+    except RepositoryUnavailable as error:
+        raise OperatorError(f"cannot use the database: {error}", "check it, and run the command again") from None
+    updated = msgspec.structs.replace(installation, repository=options.database)
+    incoming.replace_installation(updated)
+    for path in incoming.path.glob(f"{data_directory.SQLITE_FILE}*"):
+        path.unlink()
+    return updated
+
+
+def _was_repository_moved(
+    incoming: DataDirectory, installation: Installation, database: str, url: str, *, is_reachable: bool
+) -> bool:
+    """Return whether an interrupted command has already moved the repository, which happens atomically.
+
+    The database is recorded while it is still empty, so any data of this domain found there later must come from that
+    command.
+    """
+    if not is_reachable:
+        return False
+    disk, domain = HostDisk(incoming.path), DomainId(bytes.fromhex(installation.domain))
+    if disk.read(_TARGET_DATABASE_FILE) == database.encode():
+        with suppress(ForbiddenError):
+            asyncio.run(preflight.require_usable_database(url, domain))
+            return True
+    asyncio.run(preflight.require_usable_database(url, None))
+    disk.write(_TARGET_DATABASE_FILE, database.encode())
+    return False
+
+
+def write_database_password(incoming: Path, source: Path, *, has_storage: bool = False) -> None:
+    """Give each service that uses the database a PostgreSQL password file."""
+    content = build_password_file(source)
+    for service in (
+        service_names.COORDINATOR,
+        service_names.AUTHENTICATION,
+        service_names.CRYPTOGRAPHY,
+        *([service_names.STORAGE] if has_storage else []),
+    ):
+        HostDisk(incoming / service).write(production.PASSWORD_FILE, content)
+
+
+def build_password_file(source: Path) -> bytes:
+    """Return the content of a PostgreSQL password file for the password in ``source``."""
+    password = decode_text(files.read_document(source)).rstrip("\r\n")
+    return f"*:*:*:*:{password}\n".encode()  # not escaped: asyncpg takes the rest of the line as it is

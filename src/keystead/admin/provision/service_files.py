@@ -1,0 +1,79 @@
+"""Writes the files of a service that is added to a production host. Each function may be repeated."""
+
+import os
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import msgspec
+
+from keystead.admin.domain import files
+from keystead.admin.provision.deployment_targets import CONFIGURATION_HEADING
+from keystead.admin.provision.install_files import resolve_in_root
+from keystead.core.text import decode_text
+from keystead.errors import ForbiddenError, FormatError
+from keystead.host import open_directories, service_names
+from keystead.host.config import production, toml_io
+from keystead.host.config.toml_edits import edit_text
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import print_message
+from keystead.primitives.certificates import create_self_signed
+from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
+from keystead.primitives.randomness import SystemRandomness
+
+
+def write_private_file(root: Path, service: str, name: str, content: bytes) -> None:
+    """Write a file into a service's directory. The service may be running, and could plant symbolic links there."""
+    directory, state = production.describe_state_directory(service), resolve_in_root(root, production.STATE_DIRECTORY)
+    owner = production.read_accounts(root).look_up_ids(directory.user, directory.group)
+    with (
+        TemporaryDirectory(dir=state, prefix=".") as staging,
+        open_directories.open_or_create_directory(state / service) as target,
+    ):
+        HostDisk(Path(staging)).write(name, content)
+        os.chown(Path(staging) / name, *owner)
+        open_directories.move_into(target, Path(staging) / name, name)
+        os.fchown(target, *owner)
+        os.fsync(target)
+
+
+def write_public_file(root: Path, path: Path, content: bytes) -> None:
+    """Write a host file that every service may read."""
+    HostDisk(resolve_in_root(root, path.parent), public=True).write(path.name, content)
+
+
+def ensure_operator_key(root: Path, service: str) -> OperatorPublicKey:
+    """Return a service's public key, creating its key pair if necessary; raises OperatorError."""
+    path = resolve_in_root(root, production.STATE_DIRECTORY / service_names.locate_operator_key(service))
+    if path.exists():
+        try:
+            key = OperatorKey.load(files.read_service_file(path))
+        except FormatError as error:
+            raise ForbiddenError(f"{path} is not an operator key: {error}", "remove it to get a new one") from None
+    else:
+        key = OperatorKey.generate(SystemRandomness(), service)
+        write_private_file(root, service, path.name, key.dump())
+    write_private_file(root, service, f"{path.name}.pub", f"{key.public.to_line(service)}\n".encode())
+    return key.public
+
+
+def ensure_identity_certificate(root: Path, names: tuple[str, ...]) -> None:
+    """Create a self-signed certificate for the identity service, unless it has one."""
+    if resolve_in_root(root, production.IDENTITY_CERTIFICATE).exists():
+        return
+    certificate, key = create_self_signed(names, HostClock().now())
+    write_private_file(root, service_names.IDENTITY, production.IDENTITY_CERTIFICATE_KEY.name, key)
+    write_public_file(root, production.IDENTITY_CERTIFICATE, certificate)  # last: it marks the pair as complete
+    print_message(f"clients of the identity service must trust {production.IDENTITY_CERTIFICATE}")
+
+
+def write_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> None:
+    """Write a service's configuration. In an existing file, only the lines of changed fields are replaced."""
+    path = production.CONFIGURATION_DIRECTORY / f"{service}.toml"
+    text = None
+    if current is not None:
+        previous = resolve_in_root(root, path).read_bytes()
+        text = edit_text(decode_text(previous), current, desired)
+        if text is None:
+            write_public_file(root, files.append_suffix(path, ".former"), previous)
+            print_message(f"{path} is rewritten with the same settings; {path.name}.former keeps your comments")
+    write_public_file(root, path, (text or f"{CONFIGURATION_HEADING}{toml_io.dump(desired)}").encode())

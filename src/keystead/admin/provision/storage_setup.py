@@ -1,0 +1,64 @@
+"""Sets up the optional storage service of a production host, for ``keystead init`` and ``keystead join``."""
+
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import msgspec
+
+from keystead.admin.domain import files
+from keystead.errors import ForbiddenError, UsageError
+from keystead.host import object_store, service_names
+from keystead.host.config import production
+from keystead.host.system import HostDisk
+
+
+class ObjectStoreAccess(msgspec.Struct, frozen=True):
+    """The URL and credentials of the S3-compatible store behind the storage service."""
+
+    url: str
+    credentials: Path
+    """File with two lines: the access key ID and the secret access key."""
+
+
+def parse_object_store_options(url: str | None, credentials: Path | None) -> ObjectStoreAccess | None:
+    """Return the object store that the options name; raises UsageError if only one of them is given."""
+    if url is None and credentials is None:
+        return None
+    if url is None or credentials is None:
+        raise UsageError(
+            "the storage service needs an object store and an access key for it",
+            "give both --object-store and --object-store-credentials",
+        )
+    return ObjectStoreAccess(url, credentials)
+
+
+def check_object_store(store: ObjectStoreAccess) -> None:
+    """Raise OperatorError if the storage service could not use this object store."""
+    parts = urlsplit(store.url)
+    if parts.scheme not in {"http", "https"} or not parts.hostname:
+        raise UsageError(f"{store.url} is not the URL of an object store", "write one such as https://s3.example")
+    object_store.require_packages()
+    _read_credentials_file(store)
+
+
+def install_object_store_credentials(store: ObjectStoreAccess, incoming: Path, state: Path) -> None:
+    """Give the storage service its access key; raises ForbiddenError if the domain does not list the service."""
+    directories = (
+        incoming / service_names.STORAGE,
+        state / service_names.STORAGE,
+    )  # an interrupted command may have moved it
+    if not any((directory / service_names.OPERATOR_KEY_FILE).exists() for directory in directories):
+        raise ForbiddenError(
+            "this data directory has a domain already, which does not list the storage service",
+            "omit --object-store, and add the service later: docs/how-to/store-objects.md",
+        )
+    HostDisk(directories[0]).write(production.OBJECT_STORE_CREDENTIALS_FILE, _read_credentials_file(store))
+
+
+def _read_credentials_file(store: ObjectStoreAccess) -> bytes:
+    content = files.read_document(store.credentials)
+    if len(content.split()) != 2:  # noqa: PLR2004 - identifier and secret
+        raise UsageError(
+            f"{store.credentials} does not contain an access key", "write the access key ID and the secret on two lines"
+        )
+    return content

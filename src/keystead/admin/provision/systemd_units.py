@@ -1,0 +1,111 @@
+"""Installs and starts the systemd units of a host, with the users and directories that they need.
+
+The units run the program that installed them. Each version is installed in its own directory, which makes a rollback
+possible.
+"""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+import keystead
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError
+from keystead.host import service_names
+from keystead.host.system import HostDisk
+
+UNIT_DIRECTORY: Final = Path("/etc/systemd/system")
+TARGET_UNIT: Final = "keystead.target"
+_WHEEL_UNIT_DIRECTORY: Final = Path(keystead.__file__).with_name("units")
+_CHECKOUT_UNIT_DIRECTORY: Final = Path(keystead.__file__).parents[2] / "deploy" / "systemd"
+_SHIPPED_PREFIX: Final = "/opt/keystead/"
+"""The installation prefix in the shipped units, which is replaced by the real one."""
+_SYSTEM_FILES: Final = {
+    "keystead.sysusers.conf": Path("/etc/sysusers.d/keystead.conf"),
+    "keystead.tmpfiles.conf": Path("/etc/tmpfiles.d/keystead.conf"),
+}
+_HIDDEN_DIRECTORIES: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))  # noqa: S108 - no file is made there
+"""Directories that units with ``ProtectHome`` and ``PrivateTmp`` cannot see."""
+_SYSTEMD_RUNTIME_DIRECTORY: Final = Path("/run/systemd/system")
+"""Exists if the host was booted with systemd (sd_booted(3))."""
+
+
+def render_units() -> dict[str, str]:
+    """Return the text of each unit, adapted to this program's location, by file name."""
+    directory = _WHEEL_UNIT_DIRECTORY if _WHEEL_UNIT_DIRECTORY.is_dir() else _CHECKOUT_UNIT_DIRECTORY
+    program = f"{Path(sys.prefix)}/"
+    return {
+        path.name: path.read_text().replace(_SHIPPED_PREFIX, program)
+        for path in sorted((*directory.glob("*.service"), directory / TARGET_UNIT))
+    }
+
+
+def are_installed() -> bool:
+    """Return whether this host has Keystead's units, including those of a package or an earlier version."""
+    return any((directory / TARGET_UNIT).exists() for directory in (UNIT_DIRECTORY, Path("/usr/lib/systemd/system")))
+
+
+def install_units() -> None:
+    """Write this version's units, and create the users and directories that they need; raises OperatorError."""
+    program = Path(sys.prefix)
+    if any(program.is_relative_to(directory) for directory in _HIDDEN_DIRECTORIES):
+        raise ForbiddenError(
+            f"systemd units cannot access a program in {program}",
+            "install it with deploy/systemd/install, and run that one",
+        )
+    create_users()
+    for name, text in render_units().items():
+        write_public_file(UNIT_DIRECTORY / name, text)
+
+
+def create_users() -> None:
+    """Create any missing users and directories of this version; raises OperatorError."""
+    if os.geteuid():
+        raise OperatorError("only root can create users and install units", "run the command as root")
+    source = _WHEEL_UNIT_DIRECTORY if _WHEEL_UNIT_DIRECTORY.is_dir() else _CHECKOUT_UNIT_DIRECTORY
+    for name, destination in _SYSTEM_FILES.items():
+        write_public_file(destination, (source / name).read_text())
+    run_command("systemd-sysusers", str(_SYSTEM_FILES["keystead.sysusers.conf"]))
+    run_command("systemd-tmpfiles", "--create", str(_SYSTEM_FILES["keystead.tmpfiles.conf"]))
+
+
+def write_public_file(path: Path, text: str) -> None:
+    """Write a world-readable file, and create its directory if necessary."""
+    path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+    HostDisk(path.parent, public=True).write(path.name, text.encode())
+
+
+def reload_systemd() -> None:
+    """Make systemd reload its unit files, if it runs this host."""
+    if _SYSTEMD_RUNTIME_DIRECTORY.is_dir():
+        run_command("systemctl", "daemon-reload")
+
+
+def format_unit_name(service: str) -> str:
+    """Return the unit name of a service, such as ``keystead-module@1`` for ``module-1``."""
+    return f"keystead-{service.replace('-', '@')}"
+
+
+def list_host_units(modules: Iterable[str], *, devices: bool) -> list[str]:
+    """Return the units that start a whole host: the target, plus any further modules and their device services."""
+    further = [format_unit_name(name) for name in modules if name not in service_names.DEFAULT_MODULES]
+    return [TARGET_UNIT, *further, *([unit.replace("module", "device") for unit in further] if devices else [])]
+
+
+def enable_and_start(modules: Iterable[str], *, devices: bool) -> None:
+    """Start all services of this host, now and at every boot; raises OperatorError."""
+    run_command("systemctl", "enable", "--now", *list_host_units(modules, devices=devices))
+
+
+def run_command(*command: str) -> str:
+    """Run a command and return its standard output; raises OperatorError if it fails."""
+    try:
+        result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - no shell
+    except FileNotFoundError:
+        raise NotFoundError(f"there is no {command[0]}", "choose another --layout on a host without systemd") from None
+    if result.returncode:
+        last = result.stderr.strip().rpartition("\n")[2]
+        raise OperatorError(f"{' '.join(command)} failed: {last}", "fix that, and run the command again")
+    return result.stdout

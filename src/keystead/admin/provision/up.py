@@ -1,0 +1,361 @@
+"""``keystead up`` runs all of Keystead on this host, and ``keystead env`` points AWS clients at it."""
+
+import os
+import re
+from collections.abc import Sequence
+from contextlib import ExitStack
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Final
+from urllib.parse import parse_qs, urlsplit
+
+from keystead.bootstrap.supervisor.watchdog import Watchdog
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
+from keystead.host import cores, endpoint, service_names, terminal, traces
+from keystead.host.config import request_quotas, schema
+from keystead.host.config.schema import AUTHORITY_PATTERN
+from keystead.host.config.service_table import HostSettings
+from keystead.host.data_directory import (
+    DEFAULT_ACCOUNT,
+    DEFAULT_REGION,
+    DataDirectory,
+    check_account_and_regions,
+    list_region_directories,
+)
+from keystead.host.listener import bind_listener, require_tls_unless_loopback
+from keystead.host.plan import IdentityEndpoint, StartupPlan, StoragePlan
+from keystead.persistence.engine import format_display_name, is_url
+
+SUPERVISE_COMMAND: Final = "supervise"
+_ISSUER_HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9.-]+(?::[0-9]{1,5})?")
+_PORT_RELEASE_TIMEOUT_SECONDS: Final = 10.0
+"""How long to wait for the processes of a killed ``keystead up`` to exit and release its ports."""
+
+
+class UpOptions(HostSettings, frozen=True, kw_only=True):
+    """The options of ``keystead up``. None means the value from the first start, or else the default."""
+
+    data: Path
+    regions: tuple[str, ...]
+    """The first one must be the region of the first start."""
+    account_id: str | None
+    databases: tuple[str, ...] = ()
+    """URLs of PostgreSQL databases for the repositories of ``regions``, in the same order."""
+    metrics_port: int | None = None
+    storage_port: int | None = None
+    """None if there is no storage service."""
+    weed: Path | None = None
+    """The operator's own build of SeaweedFS; None for the one in the storage extra."""
+    identity_port: int | None = None
+    """None if there is no identity service."""
+    devices: tuple[Path, ...] = ()
+    """Files that describe the hardware security modules for the first start."""
+
+
+def run_all_services(options: UpOptions) -> int:
+    """Run all services until a signal stops them."""
+    require_tls_unless_loopback(options.host, tls=options.tls_cert is not None)
+    directory = DataDirectory(options.data.resolve())
+    endpoint.reject_production_directory(directory.path)
+    directory.prepare()
+    if problem := traces.check_packages(os.environ):
+        terminal.print_message(problem)
+    lock = directory.lock()
+    try:
+        with ExitStack() as listeners:
+            timeout_seconds = 0.0 if directory.read_installation() is None else _PORT_RELEASE_TIMEOUT_SECONDS
+            listener = listeners.enter_context(
+                bind_listener(options.host, options.port, timeout_seconds=timeout_seconds)
+            )
+            storage = _bind_storage_ports(directory.path, options, listeners, timeout_seconds)
+            identity = _bind_identity_port(options, listeners, timeout_seconds)
+            plan = build_plan(directory, options, listener.fileno(), listener.getsockname()[1], storage, identity)
+            check_root_slots(plan)
+            inherited = (
+                listener.fileno(),
+                *(service.listener for service in (storage, identity) if service is not None),
+            )
+            return Watchdog((SUPERVISE_COMMAND, plan.to_argument()), inherited, terminal.try_print_message).run()
+    finally:
+        os.close(lock)
+
+
+def _bind_storage_ports(
+    data: Path, options: UpOptions, listeners: ExitStack, timeout_seconds: float
+) -> StoragePlan | None:
+    """Return the ports of the storage service, if it is enabled; raises OperatorError.
+
+    Its listening socket is added to ``listeners``, so that it stays open as long as the others.
+    """
+    if options.storage_port is None:
+        return None
+    from keystead.host import object_store  # noqa: PLC0415  # slow to import, and often not needed
+
+    weed = object_store.choose_build(data, options.weed)
+    if weed.warning:
+        terminal.print_message(weed.warning)
+    next_step = "choose another port with --storage-port"
+    listener = listeners.enter_context(bind_listener(options.host, options.storage_port, next_step, timeout_seconds))
+    return StoragePlan(listener.getsockname()[1], listener.fileno(), object_store.choose_ports(data), weed)
+
+
+def _bind_identity_port(options: UpOptions, listeners: ExitStack, timeout_seconds: float) -> IdentityEndpoint | None:
+    """Return the port of the identity service, if it is enabled; like ``_bind_storage_ports``."""
+    if options.identity_port is None:
+        return None
+    next_step = "choose another port with --identity-port"
+    listener = listeners.enter_context(bind_listener(options.host, options.identity_port, next_step, timeout_seconds))
+    return IdentityEndpoint(listener.getsockname()[1], listener.fileno())
+
+
+def show_environment(data: Path, *, as_json: bool) -> int:
+    """Print the environment variables that point AWS clients at the service."""
+    variables = endpoint.build_client_environment(data.resolve())
+    if as_json:
+        terminal.print_json(variables)
+    else:
+        terminal.print_lines(*endpoint.format_export_commands(variables))
+    if "AWS_ACCESS_KEY_ID" not in variables:
+        terminal.print_message(f"the root user's access key is not kept here: {endpoint.suggest_new_access_key(data)}")
+    return terminal.ExitStatus.DONE
+
+
+def build_plan(
+    directory: DataDirectory,
+    options: UpOptions,
+    listener: int,
+    port: int,
+    storage: StoragePlan | None = None,
+    identity: IdentityEndpoint | None = None,
+) -> StartupPlan:
+    """Return the plan for this start.
+
+    Raises OperatorError if an option contradicts the first start, an option is missing, or a file cannot be used.
+    """
+    if (options.tls_cert is None) != (options.tls_key is None):
+        raise UsageError("TLS needs a certificate and its key", "give both --tls-cert and --tls-key")
+    request_quotas.parse_options(options.request_quotas)
+    installation = directory.read_installation()
+    first = options.regions[0] if options.regions else None
+    region = choose_fixed_setting(
+        "region", first, None if installation is None else installation.region, DEFAULT_REGION
+    )
+    account = choose_fixed_setting(
+        "account", options.account_id, None if installation is None else installation.account_id, DEFAULT_ACCOUNT
+    )
+    regions = tuple(dict.fromkeys((region, *directory.list_additional_regions(), *options.regions)))
+    check_account_and_regions(account, regions)
+    directory.check_new_regions(regions)
+    _check_files(options)
+    checked = {
+        "port": port,
+        "tls_cert": _resolve_optional_file(options.tls_cert),
+        "tls_key": _resolve_optional_file(options.tls_key),
+        "attestation_roots": tuple([_resolve_file(path) for path in options.attestation_roots]),
+        "key_stores": _resolve_optional_file(options.key_stores, "TOML"),
+        "audit_archives": tuple(map(_resolve_destination, options.audit_archives)),
+    }
+    return StartupPlan(
+        **options.to_settings_dict() | checked,
+        data=str(directory.path),
+        known_as=choose_public_host_name(
+            options.host, () if options.tls_cert is None else read_certificate_names(options.tls_cert)
+        ),
+        listener=listener,
+        regions=regions,
+        account_id=account,
+        repositories=_choose_databases(directory, regions, options),
+        metrics_port=options.metrics_port,
+        storage=storage,
+        identity=identity,
+        modules=len(options.devices) or cores.count_modules(cores.resolve_setting(options.cores)),
+        devices=_read_devices(directory, options.devices),
+    )
+
+
+def _read_devices(directory: DataDirectory, files: Sequence[Path]) -> tuple[schema.HardwareSecurityModule, ...]:
+    """Return the hardware security modules for a first start; raises OperatorError if existing modules have none."""
+    if len(files) == 1:
+        raise UsageError(
+            "at least two security modules are needed, each with a hardware security module", "repeat --device for each"
+        )
+    if files and directory.read_installation() is not None:
+        modules = [directory.path / name for name in service_names.read_roster(directory.path)]
+        if all(service_names.detect_root_slot(module) != "pkcs11" for module in modules):
+            raise ForbiddenError(
+                "this data directory was created without hardware security modules",
+                "omit --device, and add modules that have one: keystead module add --device",
+            )
+    return tuple(map(service_names.read_device, files))
+
+
+def check_database_url(url: str) -> None:
+    """Raise UsageError unless this is a PostgreSQL URL without a password."""
+    if not is_url(url):
+        raise UsageError(
+            f"{format_display_name(url)} is not the URL of a database", "write postgresql://USER@HOST/DATABASE"
+        )
+    parts = urlsplit(url)
+    if parts.password is not None or "password" in parse_qs(parts.query):
+        raise UsageError(
+            "the URL has a password, which other users of this host could see",
+            "put it into ~/.pgpass or the environment variable PGPASSWORD",
+        )
+
+
+def _choose_databases(directory: DataDirectory, regions: Sequence[str], options: UpOptions) -> dict[str, str]:
+    """Return the database URL of each new region; raises OperatorError if an option contradicts a first start."""
+    requested = _parse_database_options(options, regions[0])
+    installations = {
+        location.region: DataDirectory(directory.path / location.directory).read_installation()
+        for location in list_region_directories(regions)
+    }
+    for region, installation in installations.items():
+        if installation is not None and requested.get(region) not in (None, installation.repository):
+            raise ForbiddenError(
+                f"the keys of {region} are in another repository", "move them there with keystead repository move"
+            )
+    created = {region: requested.get(region) for region, installation in installations.items() if installation is None}
+    existing = [installation.repository for installation in installations.values() if installation is not None]
+    used = [url for url in (*created.values(), *existing) if url is not None]
+    if used and (None in created.values() or len(set(used)) < len(used)):
+        raise UsageError("each region needs its own database", "give one --database for each --region")
+    return {region: url for region, url in created.items() if url is not None}
+
+
+def _parse_database_options(options: UpOptions, first: str) -> dict[str, str]:
+    """Return the database URLs from the options, by region."""
+    named = tuple(dict.fromkeys(options.regions)) or (first,)
+    if len(options.databases) > len(named):
+        raise UsageError("there are more databases than regions", "name a --region for each --database")
+    for url in options.databases:
+        check_database_url(url)
+    return dict(zip(named, options.databases, strict=False))
+
+
+def choose_public_host_name(host: str, names: Sequence[str]) -> str:
+    """Return the host name for client URLs, preferring one of the certificate's ``names``."""
+    usable = [name for name in names if not name.startswith("*")]
+    if usable:
+        return host if host in usable else usable[0]
+    try:
+        is_wildcard_address = ip_address(host).is_unspecified
+    except ValueError:
+        is_wildcard_address = False
+    return "localhost" if is_wildcard_address else host
+
+
+def read_certificate_names(certificate: Path) -> tuple[str, ...]:
+    """Return the host names in a certificate file; raises NotFoundError."""
+    from keystead.primitives.certificates import read_subject_names  # noqa: PLC0415  # slow to import, and often not needed
+
+    path = _resolve_file(certificate)
+    try:
+        return read_subject_names(path.read_bytes())
+    except (OSError, FormatError):
+        raise NotFoundError(
+            f"cannot read a certificate in {path}", "name a PEM file with --tls-cert, saved as ASCII or UTF-8"
+        ) from None
+
+
+def _check_files(options: UpOptions) -> None:
+    """Check the files that services read later, where errors would only reach logs; raises OperatorError.
+
+    The Python modules that read these files are imported only when needed.
+    """
+    if options.tls_cert is not None and options.tls_key is not None:
+        from keystead.host.listener import ReloadableCertificate  # noqa: PLC0415
+
+        ReloadableCertificate(str(_resolve_file(options.tls_cert)), str(_resolve_file(options.tls_key)))
+    if options.attestation_roots:
+        from keystead.bootstrap.security_module import load_attestation_verifier  # noqa: PLC0415
+        from keystead.primitives.randomness import SystemRandomness  # noqa: PLC0415
+
+        load_attestation_verifier([str(_resolve_file(path)) for path in options.attestation_roots], SystemRandomness())
+    if options.key_stores is not None:
+        from keystead.bootstrap.key_stores import load_backends  # noqa: PLC0415
+        from keystead.host.system import HostClock  # noqa: PLC0415
+
+        load_backends(_resolve_file(options.key_stores, "TOML"), HostClock())
+    check_archives(options.audit_archives)
+    check_issuer_hosts(options.issuer_hosts)
+    check_identity_names(options.identity_names, has_service=options.identity_port is not None)
+
+
+def check_identity_names(names: Sequence[str], *, has_service: bool) -> None:
+    """Raise UsageError for a name that no client could sign a request for, or names without an identity service."""
+    if names and not has_service:
+        raise UsageError("--identity-name needs an identity service", "add --identity")
+    for name in names:
+        if re.match(AUTHORITY_PATTERN, name) is None:
+            raise UsageError(f"{name!r} is not HOST or HOST:PORT", "write it without https:// and a path")
+
+
+def check_issuer_hosts(hosts: Sequence[str]) -> None:
+    """Raise UsageError for an issuer host that is not a valid host name."""
+    for host in hosts:
+        if _ISSUER_HOST_PATTERN.fullmatch(host) is None:
+            raise UsageError(f"{host!r} is not a valid host name", "write it without https:// and a path")
+
+
+def check_archives(archives: Sequence[str]) -> None:
+    """Raise OperatorError for an unusable archive destination, and warn about a missing directory."""
+    if not archives:
+        return
+    from keystead.bootstrap.archiver import open_destinations  # noqa: PLC0415
+
+    open_destinations(schema.AuditConfiguration("", "", "", list(archives)))
+    for destination in archives:
+        if (
+            "://" not in destination and not Path(destination).is_dir()
+        ):  # keys must be usable even if its disk is missing
+            terminal.try_print_message(f"the audit trails stay on this disk until there is a directory {destination}")
+
+
+def check_root_slots(plan: StartupPlan) -> None:
+    """Raise NotFoundError if no module of a region has the root slot that it needs to open its own file.
+
+    This happens after a restore, because root secrets that were only in memory are lost.
+    """
+    for region in plan.region_directories:
+        directory = DataDirectory(Path(plan.data) / region.directory)
+        if directory.read_installation() is None:
+            continue
+        modules = [directory.path / name for name in service_names.read_roster(directory.path)]
+        if not any(
+            (module / service_names.DEVICE_FILE).exists() or [*module.glob(service_names.ROOT_SLOT_PATTERN)]
+            for module in modules
+        ):
+            raise NotFoundError(
+                f"no module of {region.region} has a root slot, so its keys cannot be decrypted",
+                f"copy a module's {service_names.ROOT_SLOT_PATTERN} files beside its module.sealed in "
+                f"{directory.path}; "
+                "if they are lost, see docs/how-to/disaster-recovery.md",
+            )
+
+
+def choose_fixed_setting(name: str, requested: str | None, recorded: str | None, default: str) -> str:
+    """Return the value from the first start, or else the option or default; raises ForbiddenError on a conflict."""
+    if recorded is None:
+        return requested or default
+    if requested not in (None, recorded):
+        raise ForbiddenError(
+            f"this data directory was created for {name} {recorded}",
+            f"omit the option, name {recorded} first, or choose another directory with --data",
+        )
+    return recorded
+
+
+def _resolve_destination(destination: str) -> str:
+    """Return a URL unchanged, or the absolute path of a directory."""
+    return destination if "://" in destination else str(Path(destination).absolute())
+
+
+def _resolve_optional_file(path: Path | None, kind: str = "PEM") -> Path | None:
+    return None if path is None else _resolve_file(path, kind)
+
+
+def _resolve_file(path: Path, kind: str = "PEM") -> Path:
+    if not path.is_file():
+        raise NotFoundError(f"there is no file {path}", f"name a {kind} file")
+    return path.absolute()  # not resolved: a renewed certificate may be behind the same link

@@ -1,0 +1,1 @@
+"""Commands that check, migrate and repair the key repository."""

@@ -1,0 +1,165 @@
+"""``keystead repository losses``, ``recover`` and ``accept-loss``: handle committed changes that the database lost."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+
+from keystead.admin.output.formatting import format_command, format_time
+from keystead.admin.status.next_steps import Problem
+from keystead.core.journal import MIN_FORMAT_LEVEL
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryError
+from keystead.host.data_directory import DataDirectory, locate_repository
+from keystead.host.system import HostClock
+from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.persistence import lost_changes, sqlite
+from keystead.persistence.database import Database
+from keystead.persistence.engine import open_and_close
+from keystead.persistence.journal import SqlJournal
+from keystead.persistence.journal_pending import has_journal
+from keystead.persistence.lost_changes import LossSummary
+from keystead.persistence.schema import SqlLevelRepository
+
+T = TypeVar("T")
+HOW_TO_PAGE: Final = "docs/how-to/recover-lost-changes.md"
+
+
+class LossReport(msgspec.Struct, frozen=True):
+    """The missing changes in the JSON output."""
+
+    changes: int = 0
+    first_time: int | None = None
+    """Milliseconds since the Unix epoch."""
+    last_time: int | None = None
+    reported_by: tuple[str, ...] = ()
+    complete: bool = True
+    """False if earlier changes are missing too, and the reporting host has no copy of them."""
+    keys: tuple[str, ...] = ()
+
+
+def describe_losses(losses: LossSummary) -> str:
+    """Return a sentence that describes the missing changes."""
+    text = (
+        f"the database has gone back in time: it lacks {losses.changes} "
+        f"change{'s' if losses.changes > 1 else ''} of keys from {format_time(losses.first_time)} to "
+        f"{format_time(losses.last_time)}, as reported by {', '.join(losses.reporters)}"
+    )
+    return text if losses.is_complete else f"{text}. Earlier changes, to unknown keys, are missing too"
+
+
+async def find_loss_problems(database: Database, data: Path) -> list[Problem]:
+    """Return the problem for ``keystead status`` if changes are missing; raises RepositoryError."""
+    losses = await lost_changes.summarize_losses(database) if await has_journal(database) else None
+    if losses is None:
+        return []
+    return [
+        Problem(
+            f"{describe_losses(losses)}. The affected keys cannot be used, and most changes are stopped",
+            f"put the changes back with {format_command('repository', 'recover', data=data)}; see {HOW_TO_PAGE}",
+        )
+    ]
+
+
+def show_losses(data: Path, *, as_json: bool) -> int:
+    """Print what is missing, and the affected keys; raises OperatorError."""
+    report = _run_on_database(data, partial(_read_report, as_json=as_json))
+    if as_json:
+        print_json(report)
+    elif report.changes:
+        print_message(f"next: {format_command('repository', 'recover', data=data)}")
+    return ExitStatus.DONE
+
+
+def recover_lost_changes(data: Path, copy: Path | None, *, as_json: bool) -> int:
+    """Restore the missing changes, including those in the journal ``copy``; raises OperatorError if some remain."""
+    if copy is not None and not copy.is_file():
+        raise NotFoundError(f"{copy} is not a file", f"specify a coordinator's copy of the journal; see {HOW_TO_PAGE}")
+
+    async def restore_changes(database: Database) -> tuple[int, LossSummary | None]:
+        if copy is not None:
+            await _report_from_copy(database, copy)
+        recovered = await lost_changes.recover_changes(database, lambda count: print_message(f"recovered: {count}"))
+        return recovered, await lost_changes.summarize_losses(database)
+
+    recovered, remaining = _run_on_database(data, restore_changes)
+    if as_json:
+        print_json({"recovered": recovered, "remaining": 0 if remaining is None else remaining.changes})
+    else:
+        print_lines(f"changes recovered: {recovered}")
+    if remaining is not None:
+        raise OperatorError(
+            f"changes that cannot be recovered: {remaining.changes}. Their keys have changed since, or earlier changes "
+            "are missing too",
+            f"list the keys with {format_command('repository', 'losses', data=data)}, and see {HOW_TO_PAGE}",
+        )
+    return ExitStatus.DONE
+
+
+def accept_loss(data: Path, *, yes: bool, as_json: bool) -> int:
+    """Accept the loss of the missing changes, and start a new journal epoch; raises OperatorError."""
+    report = _run_on_database(data, partial(_read_report, as_json=as_json))
+    question = (
+        "Keys created by the missing changes will be lost, along with all data encrypted under them. "
+        "Keys that were disabled and grants that were revoked will work again. Accept this?"
+    )
+    if not report.changes:
+        question = f"No host has reported a loss yet; this also accepts any loss that is still unreported. {question}"
+    if not yes and not confirm(question):
+        raise ForbiddenError("the loss was not accepted", "confirm on a terminal, or add --yes")
+    epoch = _run_on_database(data, lambda database: lost_changes.accept_losses(database, HostClock().now()))
+    if as_json:
+        print_json({"epoch": epoch, "accepted": report})
+    else:
+        print_lines(f"the loss is accepted; the database is in epoch {epoch}")
+    print_message(
+        "next: restart the security modules one at a time, because they reject records older than those they have "
+        "seen. Then repeat the lost changes, especially those that revoked access"
+    )
+    return ExitStatus.DONE
+
+
+async def _read_report(database: Database, *, as_json: bool) -> LossReport:
+    """Return the loss report, and print it unless the output is JSON."""
+    losses = await lost_changes.summarize_losses(database)
+    keys = tuple(sorted(await lost_changes.count_changes_by_key(database)))
+    if not as_json:
+        print_lines("no changes are missing" if losses is None else describe_losses(losses))
+        for key_id in keys:
+            print_lines(f"affected key: {key_id}")
+    return LossReport() if losses is None else LossReport(*losses, keys)
+
+
+async def _report_from_copy(database: Database, copy: Path) -> None:
+    with sqlite.open_read_only(copy) as connection:
+        sqlite.require_own_schema(connection)
+    async with open_and_close(str(copy)) as evidence:
+        await lost_changes.check_evidence(database, SqlJournal(evidence), copy.name, any_epoch=True)
+
+
+def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
+    """Open the database of a data directory, run an action on it, and return the result; raises OperatorError."""
+    if not data.is_dir() or DataDirectory(data).read_installation() is None:
+        raise NotFoundError(f"no service was started on {data}", "specify the data directory with --data")
+
+    async def run() -> T:
+        async with open_and_close(locate_repository(data)) as database:
+            if not await has_journal(database):
+                raise ForbiddenError("the database has no change journal yet", "start the coordinator, which adds it")
+            if await SqlLevelRepository(database).level() < MIN_FORMAT_LEVEL and not await _has_losses(database):
+                raise ForbiddenError(
+                    "changes are not recorded until the upgrade is finished",
+                    format_command("upgrade", "finish", data=data),
+                )
+            return await action(database)
+
+    try:
+        return asyncio.run(run())
+    except RepositoryError as error:
+        raise OperatorError(f"cannot use the database: {error}", "check keystead status, and run this again") from None
+
+
+async def _has_losses(database: Database) -> bool:
+    return await lost_changes.summarize_losses(database) is not None

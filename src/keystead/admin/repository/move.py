@@ -1,0 +1,54 @@
+"""``keystead repository move``: moves the key repository from SQLite to PostgreSQL."""
+
+import asyncio
+import os
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from keystead.admin.provision.up import check_database_url
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError, RepositoryUnavailable
+from keystead.host.data_directory import SQLITE_FILE, DataDirectory
+from keystead.host.endpoint import is_production_directory
+from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.persistence import copying, engine, sqlite
+
+
+def move_repository(url: str, data: Path, *, as_json: bool) -> int:
+    """Copy all keys to an empty PostgreSQL database, and switch to it; raises OperatorError.
+
+    The installation record is updated last, so an interrupted move changes nothing.
+    """
+    check_database_url(url)
+    directory = DataDirectory(data.resolve())
+    installation = directory.read_installation() if directory.path.is_dir() else None
+    if installation is None:
+        raise NotFoundError(f"no service was started on {data}", "specify the data directory with --data")
+    if installation.repository is not None:
+        raise ForbiddenError(
+            f"the keys are already in {engine.format_display_name(installation.repository)}", "see keystead status"
+        )
+    # Separately configured services would keep writing to the SQLite file, and those writes would never be moved.
+    if is_production_directory(directory.path):
+        raise ForbiddenError(
+            f"each service of {data} has the database in its own configuration file",
+            "see docs/how-to/systemd.md, section PostgreSQL",
+        )
+    lock = directory.lock()
+    try:
+        source = directory.path / SQLITE_FILE
+        sqlite.upgrade(source)
+        keys = asyncio.run(copying.move_to_postgresql(source, url))
+        directory.replace_installation(replace(installation, repository=url))
+    except RepositoryUnavailable as error:
+        raise OperatorError(
+            f"the keys were not moved: {error}", "check both databases, and repeat the command"
+        ) from None
+    finally:
+        os.close(lock)
+    if as_json:
+        print_json({"keys": keys, "repository": url})
+    else:
+        print_lines(f"moved {keys} keys to {engine.format_display_name(url)}")
+    print_message(f"keystead up now uses the new database: take a backup, then delete {source} and {source.name}-*")
+    return ExitStatus.DONE

@@ -1,0 +1,127 @@
+"""The part of ``keystead status`` about the built-in PostgreSQL cluster."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from keystead.admin.status.next_steps import Problem
+from keystead.core import metrics
+from keystead.core.database_health import MIN_FREE_DISK_BYTES, is_safe_patroni
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.host import builtin_database
+from keystead.services.database.files import FORMER_DATA
+from keystead.services.database.former_data import RETENTION_DAYS
+
+_GUIDE: Final = "docs/how-to/database-failover.md"
+_UPGRADE_ADVICE: Final = "run deploy/systemd/install and keystead upgrade host on each host, the primary's last"
+_MIN_HOSTS_FOR_FAILOVER: Final = 3
+"""With this many hosts, a majority is left when one is lost."""
+_STANDING_TEMPLATES: Final = {
+    "primary": "primary on {}",
+    "synchronous": "synchronous standby on {}",
+    "standby": "standby on {}",
+    "behind": "{} behind",
+    "away": "{} away",
+}
+
+
+class ServerReport(msgspec.Struct, frozen=True):
+    """A database server in the JSON output."""
+
+    host: str
+    standing: str
+    """``primary``, ``synchronous``, ``standby``, ``behind`` or ``away``."""
+    patroni: str | None = None
+    """The version of Patroni. This and the following fields are None while they are unknown."""
+    free_bytes: int | None = None
+    former_copies: int | None = None
+    """Number of data directories that were set aside."""
+
+
+def list_servers(agent: MonitoringReport | None) -> list[ServerReport]:
+    """Return the servers that the database agent reports, sorted by host name."""
+    samples = () if agent is None else agent.samples
+
+    def index_by_host(metric: metrics.Metric) -> dict[str, metrics.Sample]:
+        return {sample.labels[0]: sample for sample in samples if sample.metric == metric.name}
+
+    versions = {host: sample.labels[1] for host, sample in index_by_host(metrics.DATABASE_PATRONI_SAFE).items()}
+    free_bytes = {host: int(sample.value) for host, sample in index_by_host(metrics.DATABASE_DISK_FREE).items()}
+    copies = {host: int(sample.value) for host, sample in index_by_host(metrics.DATABASE_FORMER_COPIES).items()}
+    return [
+        ServerReport(host, sample.labels[1], versions.get(host), free_bytes.get(host), copies.get(host))
+        for host, sample in sorted(index_by_host(metrics.DATABASE_SERVER).items())
+    ]
+
+
+def format_summary(servers: Sequence[ServerReport]) -> str:
+    """Return the standings of all servers in one line, the primary first."""
+    descriptions = (
+        template.format(server.host)
+        for standing, template in _STANDING_TEMPLATES.items()
+        for server in servers
+        if server.standing == standing
+    )
+    return ", ".join(descriptions)
+
+
+def find_problems(agent: MonitoringReport | None) -> Iterator[Problem]:
+    """Yield the problems of the cluster, based on the report of this host's database agent."""
+    if agent is None or agent.problem:
+        yield Problem(
+            f"this host's server of the database does not work: {agent.problem if agent else 'its agent is silent'}",
+            f"read journalctl -u 'keystead-database*'; if most hosts are lost for good, see {_GUIDE}",
+        )
+    servers = list_servers(agent)
+    for server in servers:
+        yield from _find_server_problems(server)
+    standings = {server.standing for server in servers}
+    if servers and "primary" not in standings:
+        yield Problem(
+            "the database has no primary that this host reaches, so keys cannot be changed",
+            f"a failover takes half a minute; if most hosts are permanently lost, see {_GUIDE}",
+        )
+    elif len(servers) > 1 and "synchronous" not in standings:
+        yield Problem(
+            "the database has no synchronous standby, so changes wait and no server can take over",
+            "bring a standby back; its log says what it lacks: journalctl -u keystead-database-server",
+        )
+
+
+def _find_server_problems(server: ServerReport) -> Iterator[Problem]:
+    host = server.host
+    if server.free_bytes is not None and server.free_bytes < MIN_FREE_DISK_BYTES:
+        yield Problem(
+            f"the disk of {host} is full: "
+            f"{server.free_bytes >> 20} MiB are free for {builtin_database.STATE_DIRECTORY}",
+            "free space there; its server then comes back by itself",
+        )
+    if server.standing == "away":
+        yield Problem(f"the database has no server on {host}", "start it there: systemctl start keystead.target")
+        return
+    if server.standing == "behind":
+        yield Problem(f"the server on {host} lacks changes", f"wait, or have it copy the database ({_GUIDE})")
+    if server.patroni is None:  # only the agent of version 0.3 does not report it
+        yield Problem(
+            f"the server on {host} may run a Patroni that loses keys in a failover; the agent here is too old to tell",
+            _UPGRADE_ADVICE,
+        )
+    elif not is_safe_patroni(server.patroni):
+        yield Problem(
+            f"the server on {host} runs Patroni {server.patroni}, which can lose keys in a failover", _UPGRADE_ADVICE
+        )
+
+
+def list_warnings(servers: Sequence[ServerReport]) -> list[str]:
+    """Return warnings about too few servers, and about data directories that were set aside."""
+    found = []
+    if 0 < len(servers) < _MIN_HOSTS_FOR_FAILOVER:
+        found.append(f"the database stops when any host is lost, until there are three: add hosts ({_GUIDE})")
+    if hosts := [server.host for server in servers if server.former_copies]:
+        found.append(
+            f"the database on {', '.join(hosts)} was copied anew, and its former data stays in "
+            f"{builtin_database.STATE_DIRECTORY / FORMER_DATA} for up to {RETENTION_DAYS} days. If keys are missing, "
+            f"see {_GUIDE}"
+        )
+    return found

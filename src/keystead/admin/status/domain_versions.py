@@ -1,0 +1,49 @@
+"""Checks that a link's modules have the newest domain version. A rolling update waits for this before it continues."""
+
+from pathlib import Path
+
+from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
+from keystead.core import metrics
+from keystead.core.protocols.module_session.messages import Identify
+from keystead.errors import PeerUnavailable, Refusal
+from keystead.host import service_names
+from keystead.host.config.schema import LinkConfiguration
+from keystead.host.config.toml_io import load
+from keystead.primitives.randomness import SystemRandomness
+from keystead.transport.modules.module_client import ModuleClient, keep_connected
+from keystead.transport.monitoring import read_report
+from keystead.transport.unix import UnixNetwork
+
+
+async def check_module_versions(config: Path) -> str:
+    """Return why a module behind this link may have an outdated domain version; empty if all are current."""
+    link = load(config, LinkConfiguration)
+    try:
+        return await _find_version_problem(link)
+    except (PeerUnavailable, Refusal) as error:
+        return str(error)
+
+
+async def _find_version_problem(link: LinkConfiguration) -> str:
+    # In a new pod, the link starts with only the domain's initial documents.
+    if link.peers and link.monitoring is not None and not await _is_connected(link.monitoring):
+        return "the link reaches no other host, so it cannot know the newest version of the domain"
+    newest = load_pinned_domain(link.domain_directory, link.domain).state.version
+    for name, address in link.offers.items():
+        if service_names.is_module(name) and (version := await _query_domain_version(address)) < newest:
+            return f"{name} has version {version} of the domain, and others have {newest}"
+    return ""
+
+
+async def _is_connected(monitoring: str) -> bool:
+    """Return whether the link is connected to at least one other host; raises PeerUnavailable."""
+    report = await read_report(UnixNetwork(), monitoring)
+    return any(sample.value for sample in report.samples if sample.metric == metrics.HOST_CONNECTED.name)
+
+
+async def _query_domain_version(address: str) -> int:
+    """Return the domain version of a module; raises PeerUnavailable, Refusal."""
+    client = ModuleClient(UnixNetwork(), address, SystemRandomness())
+    async with keep_connected(client):
+        await client.control(Identify())
+        return 0 if client.greeting is None else client.greeting.version

@@ -1,0 +1,90 @@
+"""``keystead health``: liveness and readiness probes for service managers."""
+
+import asyncio
+from pathlib import Path
+
+import msgspec
+
+from keystead.errors import PeerUnavailable, UsageError
+from keystead.host.config.toml_io import load
+from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.transport.monitoring import read_report
+from keystead.transport.unix import UnixNetwork, is_listening, list_worker_addresses
+
+
+class _MonitoringSettings(msgspec.Struct, frozen=True):
+    """The one field that the configuration files of all services share."""
+
+    monitoring: str | None = None
+
+
+class Health(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead health``."""
+
+    live: bool
+    ready: bool
+    problem: str
+
+
+def show_health(config: Path, *, live: bool, newest_domain: bool, as_json: bool) -> int:
+    """Print the health of the service that uses this configuration file, and return the exit status.
+
+    The status is DONE if the service is ready, WAITING if it runs but is not ready, and UNREACHABLE if it does not
+    respond. With ``live``, any response gives DONE. With ``newest_domain``, the modules that a link offers must also
+    have the newest version of the domain. Raises OperatorError if the configuration has no monitoring socket.
+    """
+    health = query_health(config)
+    if health.ready and newest_domain:
+        from keystead.admin.status.domain_versions import check_module_versions  # noqa: PLC0415 - other probes need no modules
+
+        problem = asyncio.run(check_module_versions(config))
+        health = Health(live=True, ready=not problem, problem=problem)
+    if as_json:
+        print_json(health)
+    else:
+        state = "ready" if health.ready else "not ready" if health.live else _describe_missing_response(config)
+        print_lines(f"{state}: {health.problem}" if health.problem else state)
+    if not health.live:
+        return ExitStatus.UNREACHABLE
+    return ExitStatus.DONE if health.ready or live else ExitStatus.WAITING
+
+
+def _describe_missing_response(config: Path) -> str:
+    address = read_monitoring_address(config)
+    return "running, but does not answer in time" if address and is_listening(address) else "not running"
+
+
+def read_monitoring_address(config: Path) -> str | None:
+    """Return the monitoring address in a service's configuration, if any; raises OperatorError."""
+    return load(config, _MonitoringSettings).monitoring
+
+
+def query_health(config: Path) -> Health:
+    """Query the service that uses this configuration; raises OperatorError if it has no monitoring socket."""
+    address = read_monitoring_address(config)
+    if address is None:
+        raise UsageError(
+            f"{config} names no monitoring socket",
+            'add a line such as monitoring = "unix:PATH", and restart the service',
+        )
+    return asyncio.run(_query_all_processes(address))
+
+
+async def _query_all_processes(address: str) -> Health:
+    """Return the combined health of a service. One ready process is enough, because clients reach it."""
+    addresses = list_worker_addresses(address)
+    results = await asyncio.gather(*map(_query_process, addresses))
+    if len(results) == 1:
+        return results[0]
+    problems = [
+        f"process {number}: {health.problem}" for number, health in enumerate(results, start=1) if health.problem
+    ]
+    return Health(any(health.live for health in results), any(health.ready for health in results), "; ".join(problems))
+
+
+async def _query_process(address: str) -> Health:
+    try:
+        report = await read_report(UnixNetwork(), address)
+    except PeerUnavailable as error:
+        return Health(live=False, ready=False, problem=str(error))
+    return Health(live=True, ready=not report.problem, problem=report.problem)

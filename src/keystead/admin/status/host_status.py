@@ -1,0 +1,507 @@
+"""``keystead status``: shows whether keys can be used, the modules, the domain version and the number of keys."""
+
+import asyncio
+import os
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+
+from keystead.admin.backup import continuous_status
+from keystead.admin.domain.documents import DomainSource, read_domain
+from keystead.admin.output.formatting import create_console, create_table, format_command, format_elapsed
+from keystead.admin.repository.lost_changes import find_loss_problems
+from keystead.admin.status import database_servers, next_steps, service_checks
+from keystead.admin.status.database_servers import ServerReport
+from keystead.admin.status.next_steps import Problem
+from keystead.core import metrics
+from keystead.core.clocks import MAX_HOST_SKEW_MS
+from keystead.core.domain.change_preview import list_state_warnings
+from keystead.core.domain_key_rotation.unreadable_keys import report_unreadable_keys
+from keystead.core.format_level import NEWEST_LEVEL
+from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
+from keystead.host import builtin_database, data_directory, service_names, terminal
+from keystead.host.endpoint import (
+    LISTED_COMPONENT,
+    PER_SERVICE_ISOLATION,
+    Endpoint,
+    fetch_component_health,
+    format_principal_command,
+    read_endpoint,
+    suggest_adding_identity_operator,
+)
+from keystead.host.system import HostClock
+from keystead.persistence.engine import format_display_name, is_url, open_and_close
+from keystead.persistence.key_reader import SqlKeyReader
+from keystead.persistence.rewrapping import list_metadata_domain_keys
+from keystead.persistence.rotations import read_last_backup
+from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status
+from keystead.transport.clients.coordinator_client import fetch_status as ask_coordinator
+from keystead.transport.monitoring import read_reports
+from keystead.transport.unix import UnixNetwork, list_worker_addresses, make_worker_address, parse_socket_path
+
+_UNKNOWN: Final = "unknown"
+_SECONDS_PER_DAY: Final = 86_400
+_CERTIFICATE_WARNING_SECONDS: Final = 14 * _SECONDS_PER_DAY
+"""Warn this long before a certificate expires, as the Prometheus rules do."""
+
+
+class DomainReport(msgspec.Struct, frozen=True):
+    """The domain in the JSON output."""
+
+    id: str
+    version: int
+    installing: int | None
+    stage: str
+
+
+class ModuleReport(msgspec.Struct, frozen=True):
+    """A module in the JSON output."""
+
+    name: str
+    id: str
+    state: str
+    version: int | None
+    trouble: str
+
+
+class HostReport(msgspec.Struct, frozen=True):
+    """Another host of the domain in the JSON output."""
+
+    name: str
+    connected: bool
+
+
+class BackupReport(msgspec.Struct, frozen=True):
+    """The last backup in the JSON output."""
+
+    taken: int
+    """Time of the backup, in milliseconds since the Unix epoch."""
+    restorable: bool | None
+    """Whether the domain still has the domain keys that the backup needs; None if those are unknown."""
+
+
+class StatusReport(msgspec.Struct, frozen=True):
+    """The JSON output of ``keystead status``."""
+
+    healthy: bool
+    endpoint: str
+    region: str
+    further_regions: list[str]
+    """The other regions. Each has its own status, in its own directory."""
+    isolation: str
+    domain: DomainReport | None
+    modules: list[ModuleReport]
+    keys: int | None
+    problems: list[Problem]
+    warnings: list[str]
+    """Risks that do not yet prevent the use of keys, such as clock skew or an unfinished upgrade.
+
+    They include a rolled-back identity store and a failing identity service.
+    """
+    identity: str = ""
+    """URL of the identity service; empty if there is none."""
+    hosts: list[HostReport] = []
+    database: str = ""
+    """The PostgreSQL database; empty for this host's SQLite file."""
+    backup: BackupReport | None = None
+    database_servers: list[ServerReport] = []
+    """The servers of the built-in PostgreSQL cluster, if the hosts use it."""
+    continuous_backup: continuous_status.ContinuousBackupReport | None = None
+    """None if this host has no continuous backup, or if its coordinator does not respond."""
+
+
+def show_status(data: Path, *, as_json: bool) -> int:
+    """Print the status of the installation in a data directory; return DONE if keys are usable, else UNREACHABLE.
+
+    Raises OperatorError if Keystead has never been started there.
+    """
+    report = asyncio.run(_collect_status(data))
+    if as_json:
+        terminal.print_json(report)
+    else:
+        _print_status(report, data)
+    return terminal.ExitStatus.DONE if report.healthy else terminal.ExitStatus.UNREACHABLE
+
+
+async def _collect_status(data: Path) -> StatusReport:
+    endpoint = read_endpoint(data)
+    os.chdir(data)
+    url = urlsplit(endpoint.url)
+    domain, hosts = await _query_domain_status(), await _query_other_hosts()
+    repository = data_directory.locate_repository(Path())
+    components = await fetch_component_health(
+        endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https"
+    )
+    servers, server_problems = await _query_database_servers(repository)
+    try:
+        (keys, key_problems, backup), database_problems = await _read_key_status(data), []
+    except RepositoryError as error:
+        keys, key_problems, backup = None, [], None
+        is_unnoticed = is_url(repository) and components.get("repository") and components.get("primary", True)
+        database_problems = [next_steps.describe_database_problem(error)] if is_unnoticed else []
+    disconnected_hosts = [host.name for host in hosts if not host.connected]
+    running = _find_slow_processes(domain, hosts, endpoint.host or url.hostname or "", url.port or 0)
+    unit_problems, unwatched = await service_checks.check_units() if components or domain else ([], [])
+    continuous_backup = await _read_continuous_backup()
+    return StatusReport(
+        healthy=bool(components)
+        and all(works for name, works in components.items() if name != "primary")
+        and not key_problems,
+        endpoint=endpoint.url,
+        region=endpoint.region,
+        further_regions=list(data_directory.DataDirectory(Path()).list_additional_regions()),
+        isolation=endpoint.isolation,
+        domain=None
+        if domain is None
+        else DomainReport(domain.domain.hex(), domain.version, domain.in_flight, domain.stage),
+        modules=[] if domain is None else [_build_module_report(module, domain) for module in domain.modules],
+        keys=keys,
+        problems=[
+            *unit_problems,
+            *next_steps.find_problems(components, domain, data, endpoint.isolation, disconnected_hosts, running),
+            *database_problems,
+            *server_problems,
+            *key_problems,
+            *next_steps.find_rotation_problems(None if domain is None else await _query_rotation_status(), data),
+            *continuous_status.find_continuous_backup_problems(continuous_backup, data),
+        ],
+        warnings=[
+            *_find_domain_warnings(),
+            *unwatched,
+            *database_servers.list_warnings(servers),
+            *find_backup_warnings(backup, data),
+            *await _collect_service_warnings(),
+            *await find_upgrade_warnings(),
+            *await _find_identity_service_warnings(endpoint, data),
+        ],
+        identity=endpoint.identity,
+        hosts=hosts,
+        database=format_display_name(repository) if is_url(repository) else "",
+        backup=backup,
+        database_servers=servers,
+        continuous_backup=continuous_backup,
+    )
+
+
+async def _query_domain_status() -> DomainStatus | None:
+    try:
+        return await ask_coordinator(UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR))
+    except PeerUnavailable:
+        return None
+
+
+async def _query_rotation_status() -> RotationStatus | None:
+    try:
+        return await fetch_rotation_status(
+            UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR)
+        )
+    except (PeerUnavailable, Refusal):
+        return None
+
+
+def _find_slow_processes(domain: DomainStatus | None, hosts: list[HostReport], host: str, port: int) -> set[str]:
+    """Return the processes that accept connections but have not responded."""
+    if domain is None:
+        return {next_steps.FRONT_END_OR_COORDINATOR} if service_checks.is_keystead_running(host, port) else set()
+    silent = [module.name for module in domain.modules if not module.reachable]
+    return service_checks.find_running_modules(silent, [other.name for other in hosts]) if silent else set()
+
+
+async def _read_key_status(data: Path) -> tuple[int, list[Problem], BackupReport | None]:
+    """Return the number of keys, the problems that make keys unusable, and the last backup.
+
+    Raises RepositoryError.
+    """
+    async with open_and_close(data_directory.locate_repository(Path())) as database:
+        count, homes = await SqlKeyReader(database).count_keys(), await list_metadata_domain_keys(database)
+        taken, losses = await read_last_backup(database), await find_loss_problems(database, data)
+    try:
+        state = read_domain(DomainSource(data=Path())).state
+    except OperatorError:  # reported among the warnings
+        return count, losses, None
+    key_problems = [*losses, *(Problem(*description) for description in report_unreadable_keys(homes, state))]
+    if taken is None:
+        return count, key_problems, None
+    needed, alive = taken[1], {entry.id for entry in state.domain_keys}
+    return count, key_problems, BackupReport(taken[0], None if needed is None else needed <= alive)
+
+
+async def _query_other_hosts() -> list[HostReport]:
+    """Return the other hosts of the domain, and whether this host's link is connected to each."""
+    reports = await read_reports(UnixNetwork(), {service_names.LINK: _find_monitoring_address(service_names.LINK)})
+    report = reports[service_names.LINK]
+    samples = () if report is None else report.samples
+    return [
+        HostReport(sample.labels[0], bool(sample.value))
+        for sample in samples
+        if sample.metric == metrics.HOST_CONNECTED.name
+    ]
+
+
+async def _query_database_servers(repository: str) -> tuple[list[ServerReport], list[Problem]]:
+    """Return the servers of the built-in PostgreSQL cluster and their problems, if the hosts use it."""
+    if not builtin_database.is_builtin_url(repository):
+        return [], []
+    (agent,) = (
+        await read_reports(UnixNetwork(), {service_names.DATABASE: _find_monitoring_address(service_names.DATABASE)})
+    ).values()
+    return database_servers.list_servers(agent), list(database_servers.find_problems(agent))
+
+
+async def _read_continuous_backup() -> continuous_status.ContinuousBackupReport | None:
+    reports = await read_reports(
+        UnixNetwork(), {service_names.COORDINATOR: _find_monitoring_address(service_names.COORDINATOR)}
+    )
+    return continuous_status.summarize_continuous_backup(reports[service_names.COORDINATOR])
+
+
+def find_backup_warnings(backup: BackupReport | None, data: Path) -> list[str]:
+    """Return a warning if the last backup can no longer be restored."""
+    if backup is None or backup.restorable is not False:
+        return []
+    again = format_command("backup", "--to", "keystead.backup", data=data)
+    return [f"the last backup cannot be restored: a domain key that it needs has been dropped. Take another: {again}"]
+
+
+async def _collect_service_warnings() -> list[str]:
+    """Return the warnings that follow from the services' monitoring reports, without duplicates."""
+    warnings: list[str] = []
+    now = HostClock().now() / 1000
+    for service, find_warnings in (
+        (service_names.CRYPTOGRAPHY, partial(_find_front_end_warnings, now=now)),
+        (service_names.AUTHENTICATION, find_identity_store_warnings),
+    ):
+        addresses = list_worker_addresses(_find_monitoring_address(service))
+        reports = await read_reports(
+            UnixNetwork(), {make_worker_address(service, n): address for n, address in enumerate(addresses, 1)}
+        )
+        for report in filter(None, reports.values()):  # also None if this user may not connect
+            warnings += find_warnings(report)
+        if any(reports.values()):
+            warnings += find_process_warnings(reports)
+        if service == service_names.CRYPTOGRAPHY:
+            warnings += find_module_count_warnings(len(reports), len(service_names.read_roster(Path())))
+    return list(dict.fromkeys(warnings))
+
+
+def _find_front_end_warnings(report: MonitoringReport, now: float) -> list[str]:
+    return [*find_clock_warnings(report), *find_certificate_warnings(report, now), *find_host_warnings(report)]
+
+
+def find_module_count_warnings(front_ends: int, modules: int) -> list[str]:
+    """Return a warning if a host has fewer modules than front ends, each of which can keep one module busy."""
+    if front_ends <= max(modules, 1):
+        return []
+    what = f"this host has cores for {front_ends} security modules and has {modules}, which limits its speed"
+    return [f"{what}: see docs/how-to/add-and-remove-modules.md"]
+
+
+def find_process_warnings(reports: Mapping[str, MonitoringReport | None]) -> list[str]:
+    """Return a warning for each process of a multi-process service that is not doing its share of the work."""
+    if len(reports) == 1:  # a single process's failure is reported among the problems
+        return []
+    problems = {name: "does not answer" if report is None else report.problem for name, report in reports.items()}
+    return [f"{name} leaves its work to others: {problem}" for name, problem in problems.items() if problem]
+
+
+def _find_monitoring_address(service: str) -> str:
+    """Return a service's monitoring address. In production, the data directory has links to the real sockets."""
+    coordinator = parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR))
+    if coordinator.is_symlink():
+        return f"unix:{coordinator.readlink().parent.parent / service / 'monitoring'}"
+    return service_names.format_monitoring_address(service)
+
+
+def find_clock_warnings(front_end: MonitoringReport) -> list[str]:
+    """Return a warning if other clocks differ from this host's by more than proofs tolerate."""
+    names = {metrics.HOST_CLOCK_OFFSET.name: "that of {}", metrics.DATABASE_CLOCK_OFFSET.name: "that of the database"}
+    differing = [
+        f"{names[sample.metric].format(*sample.labels)} is {abs(sample.value):.0f} s "
+        f"{'ahead' if sample.value > 0 else 'behind'}"
+        for sample in front_end.samples
+        if sample.metric in names and abs(sample.value) * 1000 >= MAX_HOST_SKEW_MS
+    ]
+    if not differing:
+        return []
+    return [
+        f"clocks differ, so that requests can fail. Compared with this host's, {', '.join(differing)}: synchronize them"
+    ]
+
+
+def find_certificate_warnings(front_end: MonitoringReport, now: float) -> list[str]:
+    """Return a warning for each host whose TLS certificate expires within two weeks."""
+    names = {metrics.CERTIFICATE_EXPIRES.name: "this host", metrics.HOST_CERTIFICATE_EXPIRES.name: "{}"}
+    seconds_left = {
+        names[sample.metric].format(*sample.labels): sample.value - now
+        for sample in front_end.samples
+        if sample.metric in names
+    }
+    return [
+        f"the certificate of {host} "
+        f"{f'ends in {seconds / _SECONDS_PER_DAY:.0f} days' if seconds > 0 else 'has ended'}: "
+        "replace it (docs/how-to/tls.md)"
+        for host, seconds in seconds_left.items()
+        if seconds <= _CERTIFICATE_WARNING_SECONDS
+    ]
+
+
+def find_host_warnings(front_end: MonitoringReport) -> list[str]:
+    """Return a warning for each other host that is connected, but serves no clients."""
+    idle = [
+        sample.labels[0]
+        for sample in front_end.samples
+        if sample.metric == metrics.HOST_READY.name and not sample.value
+    ]
+    return [f"{host} serves no clients: keystead status there says why" for host in idle]
+
+
+def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
+    """Return warnings if the identity store was rolled back, lacks a key, or still has the single key of 0.2."""
+    values = {sample.metric: sample.value for sample in authentication.samples}
+    warnings = []
+    if values.get(metrics.IDENTITY_STORE_ROLLBACKS.name):
+        warnings.append(
+            "the database had older users and access keys than this host, which stored the newest again: was it "
+            "restored? See docs/how-to/users-and-roles.md"
+        )
+    if values.get(metrics.IDENTITY_STORE_LACKS_KEY.name):
+        warnings.append(
+            "the database has newer users under a key that no host gives, so they cannot be changed. If a removed host "
+            "may still write there, change that password. Then see docs/how-to/users-and-roles.md"
+        )
+    if values.get(metrics.IDENTITY_STORE_HAS_OWN_KEYS.name) == 0:
+        warnings.append(
+            "one key encrypts users, sessions and buckets, and never ends. Once no upgrade is unfinished, run "
+            f"{format_principal_command('replace-keys', Path.cwd())}"
+        )
+    return warnings
+
+
+async def find_upgrade_warnings() -> list[str]:
+    """Return a reminder if an upgrade is unfinished. The working directory must be the data directory."""
+    try:
+        levels = await fetch_format_levels(
+            UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR)
+        )
+    except (PeerUnavailable, Refusal):
+        return []
+    return (
+        ["an upgrade is not finished: see keystead upgrade status"]
+        if levels.level < max(levels.newest, NEWEST_LEVEL)
+        else []
+    )
+
+
+async def _find_identity_service_warnings(endpoint: Endpoint, data: Path) -> list[str]:
+    """Return warnings about the identity service, if the host has one."""
+    if not endpoint.identity:
+        return []
+    url = urlsplit(endpoint.identity)
+    components = await fetch_component_health(
+        endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https"
+    )
+    if not components.get(LISTED_COMPONENT, True):
+        return [f"the domain does not list the identity service: {suggest_adding_identity_operator(data)}"]
+    failures = [] if components and all(components.values()) else ["the identity service does not work: read its log"]
+    reports = await read_reports(
+        UnixNetwork(), {service_names.IDENTITY: _find_monitoring_address(service_names.IDENTITY)}
+    )
+    return [*failures, *find_identity_name_warnings(reports[service_names.IDENTITY], endpoint.isolation)]
+
+
+def find_identity_name_warnings(identity: MonitoringReport | None, isolation: str) -> list[str]:
+    """Return a warning if the identity service of a production host accepts requests signed for any host name."""
+    if (
+        identity is None
+        or isolation != PER_SERVICE_ISOLATION
+        or metrics.IDENTITY_NAMES.sample(0) not in identity.samples
+    ):
+        return []
+    risk = "the identity service accepts requests signed for any host, so a front end could forward them"
+    return [f"{risk}. Set names in identity.toml: see docs/how-to/identity-service.md"]
+
+
+def _find_domain_warnings() -> list[str]:
+    try:
+        return list(list_state_warnings(read_domain(DomainSource(data=Path())).state))
+    except OperatorError as error:
+        return [str(error)]
+
+
+def _build_module_report(module: ModuleStatus, domain: DomainStatus) -> ModuleReport:
+    if not module.reachable:
+        state = "unreachable"
+    elif module.version is None:
+        state = "blank"
+    else:
+        state = "live" if module.version >= domain.version else "behind"
+    return ModuleReport(module.name, module.module.hex(), state, module.version, module.trouble)
+
+
+def _print_status(report: StatusReport, data: Path) -> None:
+    console = create_console()
+    console.print(f"service    {'keys can be used' if report.healthy else 'keys cannot be used'}")
+    console.print(f"endpoint   {report.endpoint} ({report.region})")
+    if report.identity:
+        console.print(f"identity   {report.identity}")
+    for region in report.further_regions:
+        console.print(
+            f"           and {region}: "
+            f"{format_command('status', data=data / data_directory.REGIONS_DIRECTORY / region)}"
+        )
+    console.print(f"isolation: {report.isolation}")
+    if report.hosts:
+        disconnected_hosts = ", ".join(entry.name for entry in report.hosts if not entry.connected)
+        console.print(
+            "hosts      "
+            f"{len(report.hosts) + 1}"
+            f"{f', not connected: {disconnected_hosts}' if disconnected_hosts else ', all connected'}"
+        )
+    if report.database:
+        console.print(f"database   {database_servers.format_summary(report.database_servers) or report.database}")
+    console.print(f"keys       {_UNKNOWN if report.keys is None else report.keys}")
+    continuous = continuous_status.describe_continuous_backup(report.continuous_backup)
+    console.print(f"backup     {_UNKNOWN if report.keys is None else _describe_backup(report.backup)}{continuous}")
+    if report.domain is None:
+        console.print("domain     unknown: the coordinator does not respond")
+        _print_advice(report)
+        return
+    in_progress = f", installing {report.domain.installing} ({report.domain.stage})" if report.domain.installing else ""
+    console.print(f"domain     version {report.domain.version}{in_progress}, id {report.domain.id[:16]}")
+    troubled = [entry for entry in report.modules if entry.state != "live" or entry.trouble]
+    console.print(f"modules    {len(report.modules)}, {len(report.modules) - len(troubled)} of them live")
+    disconnected_prefixes = tuple(f"{entry.name}-module-" for entry in report.hosts if not entry.connected)
+    troubled = [
+        entry for entry in troubled if not entry.name.startswith(disconnected_prefixes)
+    ]  # their host is the problem
+    if not troubled:
+        _print_advice(report)
+        return
+    table = create_table("module", "id", "state", "version", "trouble")
+    for module in troubled:
+        version = "" if module.version is None else str(module.version)
+        table.add_row(module.name, module.id[:16], module.state, version, module.trouble)
+    console.print(table)
+    _print_advice(report)
+
+
+def _describe_backup(backup: BackupReport | None) -> str:
+    if backup is None:
+        return "none yet (docs/how-to/back-up-and-restore.md)"
+    can = "" if backup.restorable is None else f", can{'' if backup.restorable else 'not'} be restored"
+    return f"{format_elapsed(backup.taken, HostClock().now())} ago{can}"
+
+
+def _print_advice(report: StatusReport) -> None:
+    console = create_console()
+    for problem in report.problems:
+        console.print(problem.what, style="yellow")
+        console.print(f"  next: {problem.next_step}", style="yellow")
+    for warning in report.warnings:
+        console.print(warning, style="yellow")

@@ -1,0 +1,197 @@
+"""Describes each problem that ``keystead status`` finds, together with the next step that fixes it."""
+
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.admin.output.formatting import format_command
+from keystead.admin.provision import systemd_units
+from keystead.core.domain.installation import InstallationStage
+from keystead.core.protocols.coordination import DomainStatus, ModuleStatus, RotationStatus
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.errors import RepositoryError
+from keystead.host import service_names
+from keystead.host.data_directory import LOG_DIRECTORY
+from keystead.host.endpoint import SINGLE_USER_ISOLATION
+
+_COMPONENT_PROBLEMS: Final[Mapping[str, tuple[str, str]]] = {
+    "modules": ("no security module answers", "see the modules below, and never delete their files"),
+    "authentication": (
+        "the authentication service does not answer, or has no session with a security module",
+        "read its log",
+    ),
+    "repository": ("the database cannot be read", "check its server or its disk (docs/how-to/postgresql.md)"),
+    "primary": (
+        "the database has no primary: keys cannot be changed, and can be used for a minute at most",
+        "wait for a standby to take over (docs/how-to/database-failover.md)",
+    ),
+    "clock": (
+        "this host's clock is wrong, so it leaves requests to other hosts",
+        "synchronize it (docs/explanation/several-hosts.md)",
+    ),
+}
+"""The problem and next step for each failed component, by its name in the response to ``GET /readyz``."""
+FRONT_END_OR_COORDINATOR: Final = "service"
+"""In the set of running processes, means that the front end or the coordinator accepts connections."""
+_OVERLOAD_ADVICE: Final = "the host may be overloaded, so try again; if it stays so, "
+
+
+class Problem(msgspec.Struct, frozen=True):
+    """A problem in the JSON output."""
+
+    what: str
+    next_step: str
+    """A command to run, or something to check."""
+
+
+def find_problems(
+    components: Mapping[str, bool],
+    domain: DomainStatus | None,
+    data: Path,
+    isolation: str,
+    disconnected_hosts: Collection[str] = (),
+    running: Collection[str] = (),
+) -> Iterator[Problem]:
+    """Yield the problems of this host, most urgent first.
+
+    ``components`` is the front end's health check by component; it is empty if the front end did not respond.
+    ``domain`` is None if the coordinator did not respond. ``isolation`` shows whether ``keystead up`` runs the
+    services. ``running`` lists the modules, and ``FRONT_END_OR_COORDINATOR``, that accept connections: if those do not
+    respond, they are slow rather than stopped.
+    """
+    has_supervisor = isolation == SINGLE_USER_ISOLATION
+    if not components and domain is None and FRONT_END_OR_COORDINATOR in running:
+        log = _suggest_reading_log(service_names.CRYPTOGRAPHY, data, has_supervisor=has_supervisor)
+        yield Problem("the service runs, but does not answer in time", _OVERLOAD_ADVICE + log)
+        return
+    if not components and domain is None:
+        start = (
+            format_command("up", data=data)
+            if has_supervisor
+            else "systemctl start keystead.target (docs/how-to/systemd.md)"
+        )
+        yield Problem("the service does not run", f"start it: {start}")
+        return
+    if not components:
+        yield Problem(
+            "the front end does not answer",
+            _suggest_reading_log(service_names.CRYPTOGRAPHY, data, has_supervisor=has_supervisor),
+        )
+    for name, works in components.items():
+        if not works and name in _COMPONENT_PROBLEMS:
+            yield Problem(*_COMPONENT_PROBLEMS[name])
+    yield from _find_host_problems(disconnected_hosts, data)
+    if domain is None:
+        yield Problem(
+            "the coordinator does not answer, so the domain cannot change, and no key ends or rotates",
+            _suggest_reading_log(service_names.COORDINATOR, data, has_supervisor=has_supervisor),
+        )
+    else:
+        yield from _find_domain_problems(domain, data, disconnected_hosts, running)
+
+
+def _find_domain_problems(
+    domain: DomainStatus, data: Path, disconnected_hosts: Collection[str], running: Collection[str]
+) -> Iterator[Problem]:
+    if domain.in_flight is not None:
+        yield _describe_waiting_change(domain, data)
+    disconnected_prefixes = tuple(f"{host}-module-" for host in disconnected_hosts)
+    for module in domain.modules:
+        if not module.reachable and module.name in running:
+            yield Problem(f"{module.name} cannot be reached, although it runs", f"{_OVERLOAD_ADVICE}read its log")
+        elif module.reachable or not module.name.startswith(disconnected_prefixes):
+            yield from _find_module_problems(module, domain, data)
+
+
+def _describe_waiting_change(domain: DomainStatus, data: Path) -> Problem:
+    awaited = [member for member in domain.modules if member.waited_for]
+    names = ", ".join(_format_module_name(member) for member in awaited) or "members"
+    step = f"see why: {format_command('domain', 'status', data=data)}"
+    # All members must release the token, also those that it removes and for which its installation does not wait.
+    unreachable = [module.name for module in domain.modules if module.name and not module.reachable]
+    can_be_abandoned = domain.stage != InstallationStage.SPREADING.name.lower()
+    if can_be_abandoned and not all(module.reachable for module in awaited):
+        lost = [word for name in unreachable for word in ("--lost", name)]
+        abandon = format_command("domain", "request", "abandon", *lost, data=data)
+        step += f"; if {', '.join(unreachable)} will never run again, first: {abandon}"
+    return Problem(f"a change of the domain waits for {names}", step)
+
+
+def find_rotation_problems(rotation: RotationStatus | None, data: Path) -> Iterator[Problem]:
+    """Yield a problem if a rotation of domain keys is waiting for an operator."""
+    if rotation is not None and (rotation.paused or rotation.trouble):
+        why = "is paused" if rotation.paused else f"cannot go on: {rotation.trouble}"
+        yield Problem(f"the rotation of domain keys {why}", f"see {format_command('rotation', 'status', data=data)}")
+
+
+def find_unit_problems(reports: Mapping[str, MonitoringReport | None], slow: Collection[str] = ()) -> Iterator[Problem]:
+    """Yield the problems of systemd services that neither the front end nor the coordinator reports on.
+
+    ``slow`` lists the services that accept connections but sent no report.
+    """
+    for service, report in reports.items():
+        unit = systemd_units.format_unit_name(service)
+        log = f"read its log: journalctl -u {unit}"
+        if service in slow:
+            yield Problem(f"{unit} runs, but does not answer in time", _OVERLOAD_ADVICE + log)
+        elif report is None:
+            yield Problem(f"{unit} does not answer", f"{log}; if it was stopped: systemctl start {unit}")
+        elif report.problem:
+            yield Problem(f"{unit} is not ready: {report.problem}", log)
+
+
+def describe_database_problem(error: RepositoryError) -> Problem:
+    """Return the problem of a database that rejects new connections while existing ones still work."""
+    return Problem(
+        f"new connections to the database fail: {error}",
+        f"if its password has changed: {format_command('host', 'password', 'FILE')} (docs/how-to/postgresql.md)",
+    )
+
+
+def _format_module_name(module: ModuleStatus) -> str:
+    return module.name or module.module.hex()[:16]
+
+
+def _find_host_problems(disconnected_hosts: Collection[str], data: Path) -> Iterator[Problem]:
+    if not disconnected_hosts:
+        return
+    # Suggest one request for all hosts: a request for a single host would wait for the other lost ones.
+    names = sorted(disconnected_hosts)
+    lost = format_command("domain", "request", "remove-host", "--lost", *names, data=data)
+    if len(names) == 1:
+        yield Problem(
+            f"{names[0]} is not connected",
+            f"start it, or see docs/how-to/join-hosts.md if it has moved; if it is lost for good: {lost}",
+        )
+    else:
+        yield Problem(
+            f"{', '.join(names)} are not connected",
+            f"start them, or see docs/how-to/join-hosts.md if they have moved; if all are permanently lost: {lost}",
+        )
+
+
+def _suggest_reading_log(service: str, data: Path, *, has_supervisor: bool) -> str:
+    return (
+        f"read {data / LOG_DIRECTORY / service}.log"
+        if has_supervisor
+        else f"read its log: journalctl -u keystead-{service}"
+    )
+
+
+def _find_module_problems(module: ModuleStatus, domain: DomainStatus, data: Path) -> Iterator[Problem]:
+    name = _format_module_name(module)
+    if not module.reachable:
+        lost = format_command("domain", "request", "remove-module", "--lost", name, data=data)
+        yield Problem(
+            f"{name} cannot be reached", f"start it, or if it is lost for good: {lost}" if module.name else "start it"
+        )
+    elif module.version is None:
+        yield Problem(
+            f"{name} belongs to no domain yet", "have a quorum add it (docs/how-to/add-and-remove-modules.md)"
+        )
+    elif module.version < domain.version and domain.in_flight is None:
+        yield Problem(
+            f"{name} lacks changes of the domain", f"see why: {format_command('domain', 'status', data=data)}"
+        )

@@ -1,0 +1,88 @@
+"""Finds the services of a host that are stopped, slow, or not monitored by the metrics exporter."""
+
+import socket
+from collections.abc import Collection, Iterable
+from pathlib import Path
+from typing import Final
+
+from keystead.admin.provision import systemd_units
+from keystead.admin.status import next_steps
+from keystead.admin.status.health import read_monitoring_address
+from keystead.admin.status.next_steps import Problem
+from keystead.errors import OperatorError
+from keystead.host import service_names
+from keystead.host.config import production
+from keystead.host.config.schema import MetricsConfiguration
+from keystead.host.config.service_table import SERVICES
+from keystead.host.config.toml_io import load
+from keystead.transport.monitoring import read_reports
+from keystead.transport.unix import UnixNetwork, is_listening
+
+_OPTIONAL_SERVICES: Final = [name for name, service in SERVICES.items() if service.enabled_by]
+"""The front end and the coordinator report on all other services."""
+_CONNECT_TIMEOUT_SECONDS: Final = 1.0
+
+
+async def check_units() -> tuple[list[Problem], list[str]]:
+    """Return problems and warnings for the optional services, if systemd runs the host in the working directory.
+
+    Containers are skipped, because they have configuration files for services that were never meant to run.
+    """
+    if Path.cwd() != production.STATE_DIRECTORY or not systemd_units.are_installed():
+        return [], []
+    return await check_configured_services(production.CONFIGURATION_DIRECTORY)
+
+
+async def check_configured_services(directory: Path) -> tuple[list[Problem], list[str]]:
+    """Return problems and warnings for each optional service that has a configuration file, and so should run."""
+    addresses: dict[str, str] = {}
+    problems: list[Problem] = []
+    for path in [directory / f"{service}.toml" for service in _OPTIONAL_SERVICES]:
+        try:
+            if path.exists() and (address := read_monitoring_address(path)) is not None:
+                addresses[path.stem] = address
+        except OperatorError as error:
+            problems.append(Problem(error.problem, error.next_step))
+    reports = await read_reports(UnixNetwork(), addresses)
+    slow = [service for service, report in reports.items() if report is None and is_listening(addresses[service])]
+    return [*problems, *next_steps.find_unit_problems(reports, slow)], _find_unmonitored_warnings(directory, addresses)
+
+
+def _find_unmonitored_warnings(directory: Path, addresses: dict[str, str]) -> list[str]:
+    path = directory / f"{service_names.METRICS}.toml"
+    try:
+        watched = load(path, MetricsConfiguration).processes.values()
+    except OperatorError:  # the host has no exporter, or one that reports this error itself
+        return []
+    return [
+        f"no alert tells when {systemd_units.format_unit_name(service)} fails: "
+        f'add {service} = "{address}" to [processes] in {path}'
+        for service, address in addresses.items()
+        if address not in watched and service != service_names.METRICS
+    ]
+
+
+def is_keystead_running(host: str, port: int) -> bool:
+    """Return whether the coordinator or the front end accepts connections, however slowly it responds."""
+    if is_listening(service_names.format_socket_address(service_names.COORDINATOR)):
+        return True
+    try:
+        socket.create_connection((host, port), _CONNECT_TIMEOUT_SECONDS).close()
+    except TimeoutError:  # its queue of connections is full
+        return True
+    except OSError:
+        return False
+    return True
+
+
+def find_running_modules(members: Iterable[str], other_hosts: Collection[str]) -> set[str]:
+    """Return the domain members that are modules of this host and accept connections."""
+    listening = [
+        name for name in service_names.read_roster(Path()) if is_listening(service_names.format_socket_address(name))
+    ]
+    remote = tuple(f"{host}-module-" for host in other_hosts)
+    return {
+        member
+        for member in members
+        if not member.startswith(remote) and any(member == name or member.endswith(f"-{name}") for name in listening)
+    }

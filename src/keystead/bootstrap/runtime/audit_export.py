@@ -1,0 +1,41 @@
+"""Serves a service's audit trail to the archiver, if the service is configured to do so."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from keystead.bootstrap.runtime.trust_anchors import load_trusted_key
+from keystead.core.audit.archiving import Retention
+from keystead.core.ports import ChannelHandler, Clock, Network
+from keystead.errors import Refusal
+from keystead.host.config.schema import AuditedConfiguration
+from keystead.transport.audit_trail_server import ArchivableTrail, ArchiverConnection, RemovalPolicy
+
+
+@asynccontextmanager
+async def serve_audit_trail(
+    trail: ArchivableTrail,
+    configuration: AuditedConfiguration,
+    network: Network,
+    clock: Clock,
+    on_refusal: Callable[[Refusal], object],
+    on_removal: Callable[[int], object],
+    connection: Callable[..., ChannelHandler] = ArchiverConnection,
+) -> AsyncIterator[None]:
+    """Listen for the archiver while the context is active.
+
+    ``on_refusal`` and ``on_removal`` are logging callbacks. ``connection`` takes the arguments of ArchiverConnection,
+    and may also serve other clients.
+    """
+    if configuration.audit_listen is None:
+        yield
+        return
+    archiver = load_trusted_key(Path(configuration.archiver), "archiver") if configuration.archiver else None
+    terms = RemovalPolicy(archiver, Retention(configuration.audit_keep, configuration.audit_share))
+    accept = partial(connection, trail, clock, terms, on_refusal, on_removal)
+    listener = await network.listen(configuration.audit_listen, accept)
+    try:
+        yield
+    finally:
+        await listener.close()

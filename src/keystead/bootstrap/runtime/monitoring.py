@@ -1,0 +1,77 @@
+"""Exposes a service's health and metrics on its monitoring socket, and over HTTP for Prometheus."""
+
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, suppress
+from mmap import PAGESIZE
+from pathlib import Path
+from typing import Final
+
+from keystead.core import metrics
+from keystead.core.metrics import Sample
+from keystead.core.ports import Clock
+from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.transport.monitoring import ReadReport, ReportSender, read_reports
+from keystead.transport.unix import UnixNetwork, list_worker_addresses, make_worker_address
+
+_PROC_SELF: Final = Path("/proc/self")
+
+
+@asynccontextmanager
+async def serve_monitoring(
+    read: ReadReport,
+    clock: Clock,
+    monitoring: str | None,
+    port: int | None = None,
+    *,
+    group_may_connect: bool = False,
+    number: int = 1,
+) -> AsyncIterator[None]:
+    """Serve health and metrics while the context is active, on a Unix socket and a loopback port, if given.
+
+    ``read`` returns the service-specific report. ``number`` is this process's worker number; worker 1 serves the port
+    for all workers. Raises OperatorError if the socket or port cannot be used.
+    """
+    started = clock.now() / 1000
+
+    async def report() -> MonitoringReport:
+        service_report = await read()
+        return MonitoringReport(service_report.problem, (*service_report.samples, *_read_process_samples(started)))
+
+    listener = None
+    if monitoring is not None:
+        network = UnixNetwork(group_may_connect=group_may_connect)
+        listener = await network.listen(make_worker_address(monitoring, number), lambda: ReportSender(report))
+    try:
+        stop = None if port is None or number > 1 else _serve_http(port, report, monitoring)
+        try:
+            yield
+        finally:
+            if stop is not None:
+                stop()
+    finally:
+        if listener is not None:
+            await listener.close()
+
+
+def _serve_http(port: int, report: ReadReport, monitoring: str | None) -> Callable[[], None]:
+    from keystead.transport.http import prometheus  # noqa: PLC0415 - a service without a port starts sooner
+
+    async def reports() -> prometheus.Reports:
+        addresses = [] if monitoring is None else list_worker_addresses(monitoring)
+        if len(addresses) < 2:  # noqa: PLR2004 - several
+            return {"": await report()}
+        return await read_reports(
+            UnixNetwork(), {str(number): address for number, address in enumerate(addresses, start=1)}
+        )
+
+    return prometheus.serve_metrics(port, reports)
+
+
+def _read_process_samples(started: float) -> Iterator[Sample]:
+    """Yield the metrics that every process reports about itself, under their standard Prometheus names."""
+    yield metrics.PROCESS_START_TIME.sample(started)
+    yield metrics.CPU_SECONDS.sample(time.process_time())
+    with suppress(OSError):  # no proc file system
+        yield metrics.RESIDENT_MEMORY_BYTES.sample(int((_PROC_SELF / "statm").read_text().split()[1]) * PAGESIZE)
+        yield metrics.OPEN_FILE_DESCRIPTORS.sample(sum(1 for _ in (_PROC_SELF / "fd").iterdir()))

@@ -1,0 +1,158 @@
+"""Builds the components that execute key requests for one region. The front end and the storage service use them."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from keystead.bootstrap.runtime.process import ServiceLog
+from keystead.core.keys.record import Change
+from keystead.core.keys.repository import KeyWriter
+from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
+from keystead.core.ports import Clock, Network, Randomness
+from keystead.errors import OperatorError, RepositoryUnavailable
+from keystead.host.config import schema
+from keystead.identifiers import Region
+from keystead.key_requests.admission import AdmissionController
+from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
+from keystead.key_requests.location import RecordLocator
+from keystead.key_requests.records_cache import CACHE_TTL_SECONDS, RecordsCache
+from keystead.persistence import domain_directory, key_reader, key_writer, measured
+from keystead.persistence.engine import (
+    format_display_name,
+    open_database,
+    open_standbys,
+    require_known_revision,
+    wait_for_server_list,
+)
+from keystead.transport.clients import key_store_client
+from keystead.transport.modules import module_pool, session_keeper
+from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
+
+if TYPE_CHECKING:
+    from keystead.persistence.standbys import PostgresqlStandbys
+
+
+class WorkerSharing(msgspec.Struct, frozen=True):
+    """How the processes of a host that serve the same region divide up its modules and synchronize their caches."""
+
+    own_module: int | None = None
+    """Index of the module that this process prefers; see ``ModulePool``."""
+    stamps: InvalidationStamps | None = None
+    """Cache invalidation stamps for ``RecordsCache``; None if no other process on the host serves the region."""
+
+
+SINGLE_WORKER: Final = WorkerSharing()
+
+
+class ServedRegion(msgspec.Struct, frozen=True):
+    """The components that serve one region."""
+
+    region: Region
+    domain: domain_directory.DomainDirectory
+    pool: module_pool.ModulePool
+    modules: KeyStoreRelay
+    database: measured.MeasuredDatabase
+    reader: key_reader.SqlKeyReader
+    writer: key_writer.SqlKeyWriter
+    cache: RecordsCache
+    key_stores: key_store_client.KeyStoreClient | None
+    """None if there is no key store service."""
+    standbys: "PostgresqlStandbys | None"
+    """None if the database has no standby servers that may be read."""
+
+    async def watch_standbys(self, log: ServiceLog) -> None:
+        """Monitor the database's standby servers, if it has any, until cancelled."""
+
+        def report(is_in_use: bool) -> None:  # noqa: FBT001 - a callback
+            if is_in_use:
+                log.warning("standby_in_use", region=self.region)
+            else:
+                log.info("standby_out_of_use", region=self.region)
+
+        await (asyncio.Event().wait() if self.standbys is None else self.standbys.run(report))
+
+    def build_execution(
+        self,
+        admission: AdmissionController,
+        randomness: Randomness,
+        replicate: Callable[[Change], Awaitable[None]] | None = None,
+        writer: KeyWriter | None = None,
+    ) -> RequestExecutor:
+        """Return the pipeline stage that executes requests.
+
+        ``replicate`` sends changes of multi-Region keys to other regions. ``writer`` replaces this process's own
+        database writer.
+        """
+        records = RecordLocator(self.reader, self.cache)
+        return RequestExecutor(
+            records,
+            self.cache,
+            self.modules,
+            writer or self.writer,
+            admission,
+            randomness,
+            replicate,
+        )
+
+
+def build_served_region(
+    configuration: schema.KeyRegionConfiguration,
+    domains: Mapping[Region, domain_directory.DomainDirectory],
+    identity: session_keeper.OperatorIdentity,
+    network: Network,
+    clock: Clock,
+    randomness: Randomness,
+    max_keys: int = MAX_KEYS_PER_ACCOUNT,
+    sharing: WorkerSharing = SINGLE_WORKER,
+) -> ServedRegion:
+    """Construct the components that serve a region.
+
+    The caller must run the pool, the standby monitor and the bound keys, and close the database.
+    """
+    region = Region(configuration.region)
+    pool = module_pool.ModulePool(
+        network,
+        configuration.modules,
+        identity,
+        domains[region],
+        clock,
+        randomness,
+        configuration.remote_modules,
+        sharing.own_module,
+    )
+    raw_database = open_database(configuration.repository)
+    database = measured.MeasuredDatabase(raw_database, region)
+    max_standby_seconds = (
+        configuration.standby_seconds - CACHE_TTL_SECONDS
+    )  # the last record read stays cached for that much longer
+    standbys = open_standbys(configuration.repository, raw_database, database, clock, max_standby_seconds)
+    reader = key_reader.SqlKeyReader(database)
+    key_stores = key_store_client.KeyStoreClient(network, configuration.key_stores, configuration.remote_key_stores)
+    has_key_stores = bool(configuration.key_stores or configuration.remote_key_stores)
+    return ServedRegion(
+        region=region,
+        domain=domains[region],
+        pool=pool,
+        modules=KeyStoreRelay(pool, key_stores),
+        database=database,
+        reader=reader,
+        writer=key_writer.SqlKeyWriter(database, max_keys),
+        cache=RecordsCache(reader, clock, sharing.stamps or InvalidationStamps(randomness), standbys),
+        key_stores=key_stores if has_key_stores else None,
+        standbys=standbys,
+    )
+
+
+async def require_repository(repository: str) -> None:
+    """Raise OperatorError unless the repository can be read."""
+    await wait_for_server_list(repository)
+    try:
+        await require_known_revision(repository)
+    except RepositoryUnavailable as error:
+        raise OperatorError(
+            f"cannot read the key repository {format_display_name(repository)}: {error}",
+            "check that the database is reachable from here, and that the coordinator runs: it creates the tables",
+            is_transient=True,  # the coordinator creates it when it starts
+        ) from None

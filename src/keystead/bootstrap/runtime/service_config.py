@@ -1,0 +1,145 @@
+"""Loads what a service's configuration names, and reloads the parts that may change while the service runs.
+
+A running service watches the module addresses in its configuration, the identity store and its certificate. A wrong
+address does no harm, because modules are authenticated.
+
+The security module must not import this file, which loads the client side of its protocol.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Final, Protocol, TypeAlias, TypeVar
+
+import msgspec
+
+from keystead.bootstrap.runtime.polling import poll_and_report
+from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
+from keystead.core.domain.state import derive_operator_id
+from keystead.core.text import to_utf8
+from keystead.errors import FormatError, OperatorError, Refusal, SealError
+from keystead.host.config import other_hosts, schema
+from keystead.identifiers import Region, is_region
+from keystead.persistence.domain_directory import DomainDirectory
+from keystead.primitives.openssh import OperatorKey
+from keystead.transport.modules.session_keeper import OperatorIdentity
+
+CONFIGURATION_POLL_INTERVAL_SECONDS: Final = 1.0
+IDENTITY_STORE_POLL_INTERVAL_SECONDS: Final = 0.5
+"""Short enough that a removed principal is rejected within one second."""
+Configuration = TypeVar("Configuration", bound=msgspec.Struct)
+
+
+def load_operator_identity(key_file: str) -> OperatorIdentity:
+    """Load the operator identity from an OpenSSH private key file; raises OperatorError."""
+    try:
+        key = OperatorKey.load(to_utf8(Path(key_file).read_bytes()))
+    except OSError as error:
+        raise OperatorError(
+            f"cannot read the operator key {key_file}: {error.strerror}", "check operator_key"
+        ) from None
+    except Refusal:
+        raise OperatorError(
+            f"{key_file} is not an OpenSSH Ed25519 private key without a passphrase", "check operator_key"
+        ) from None
+    return OperatorIdentity(operator=derive_operator_id(key.public), key=key)
+
+
+def load_pinned_domains(regions: Sequence[schema.RegionConfiguration]) -> dict[Region, DomainDirectory]:
+    """Load the domain of each region; raises OperatorError if there is no region, or one is repeated or invalid."""
+    found = {Region(region.region): load_pinned_domain(region.domain_directory, region.domain) for region in regions}
+    if not found or len(found) < len(regions) or not all(map(is_region, found)):
+        raise OperatorError(
+            "regions is empty, or has an invalid or repeated name", "write each region once, such as us-east-1"
+        )
+    return found
+
+
+def parse_tcp_address(text: str) -> tuple[str, int]:
+    """Split ``HOST:PORT`` into host and port; raises OperatorError."""
+    host, _, port = text.rpartition(":")
+    if not host or not port.isdecimal():
+        raise OperatorError(
+            f"{text!r} is not an address of the form HOST:PORT", "write an IPv6 address in brackets: [2001:db8::1]:443"
+        )
+    return host.strip("[]"), int(port)
+
+
+RegionalConfiguration: TypeAlias = (
+    schema.AuthenticationConfiguration | schema.CryptographyConfiguration | schema.StorageConfiguration
+)
+"""The configuration of a service that connects to the modules of several regions."""
+
+
+class ModuleAddressReceiver(Protocol):
+    """A pool of connections to the modules of a domain."""
+
+    def use(self, addresses: Sequence[str], remote: Sequence[str], /) -> None:
+        """Connect to the modules at these addresses on this host and on others, and to no others."""
+
+
+async def watch_module_addresses(
+    config: Path, kind: type[Configuration], use: Callable[[Configuration], None], report: Callable[[str], object]
+) -> None:
+    """Poll the configuration and pass it to ``use``, until cancelled; report each new problem once."""
+
+    async def reload() -> str:
+        try:
+            configuration = other_hosts.load_with_other_hosts(config, kind)
+        except OperatorError as error:
+            return error.problem
+        use(configuration)
+        return ""
+
+    await poll_and_report(CONFIGURATION_POLL_INTERVAL_SECONDS, reload, report)
+
+
+class Reloadable(Protocol):
+    """A view of files that another process may change."""
+
+    def refresh(self) -> bool:
+        """Read the files again, and return whether they changed; raises an error if they cannot be used."""
+
+
+async def watch_identity_store(refresh: Callable[[], Awaitable[object]], report: Callable[[str], object]) -> None:
+    """Reload the identity store when it changes, until cancelled; report each new problem once."""
+
+    async def reload() -> str:
+        try:
+            await refresh()
+        except (FormatError, SealError, OSError) as error:
+            return str(error)
+        return ""
+
+    await poll_and_report(IDENTITY_STORE_POLL_INTERVAL_SECONDS, reload, report)
+
+
+async def watch_certificate(
+    certificate: Reloadable, on_renewal: Callable[[], object], report: Callable[[str], object]
+) -> None:
+    """Reload the certificate when its files change, until cancelled; report each new problem once."""
+
+    async def reload() -> str:
+        try:
+            if certificate.refresh():
+                on_renewal()
+        except OperatorError as error:
+            return error.problem
+        return ""
+
+    await poll_and_report(CONFIGURATION_POLL_INTERVAL_SECONDS, reload, report)
+
+
+def make_address_updater(
+    pools: Mapping[Region, ModuleAddressReceiver],
+) -> Callable[[RegionalConfiguration], None]:
+    """Return a function that updates the module addresses of each region; regions added later need a restart."""
+
+    def use(
+        configuration: RegionalConfiguration,
+    ) -> None:
+        for region in configuration.regions:
+            pool = pools.get(Region(region.region))
+            if pool is not None:
+                pool.use(region.modules, region.remote_modules)
+
+    return use

@@ -1,0 +1,339 @@
+"""The supervisor's entry point: does a first start if necessary, then runs all services until a signal arrives."""
+
+import asyncio
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeAlias, TypeVar
+
+from msgspec.structs import replace
+
+from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.supervisor.children import Supervisor
+from keystead.bootstrap.supervisor.watchdog import READY, STARTUP_FAILED
+from keystead.core.ports import Network, Randomness
+from keystead.errors import OperatorError, PeerUnavailable, Refusal
+from keystead.host import endpoint, service_names
+from keystead.host.config import supervised
+from keystead.host.config.service_table import SERVICES
+from keystead.host.data_directory import LOG_DIRECTORY, RUN_DIRECTORY, DataDirectory, RegionDirectory
+from keystead.host.plan import StartupPlan
+from keystead.host.system import HostClock
+from keystead.host.terminal import EXIT_STATUSES, ExitStatus, convert_os_error, try_print_lines, try_print_message
+from keystead.primitives.process_hardening import harden_process
+from keystead.primitives.randomness import SystemRandomness
+
+T = TypeVar("T")
+FirstStart: TypeAlias = Callable[
+    [StartupPlan, RegionDirectory, Supervisor, Network, Randomness], Coroutine[Any, Any, T]
+]
+"""A function that starts the services which a new data directory needs, and returns when they are done."""
+
+ROSTER_POLL_INTERVAL_SECONDS: Final = 0.5
+DISCONNECT_GRACE_SECONDS: Final = 3.0
+"""Time for services to disconnect from a removed module. They reload their configuration every second."""
+PROGRESS_INTERVAL_SECONDS: Final = 2.0
+"""How often to check, and print, what a slow start is waiting for."""
+STARTUP_TIMEOUT_SECONDS: Final = 60.0
+"""Applies to the first attempt only. A restarted supervisor has no timeout, because clients depend on it."""
+
+
+def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
+    """Run the plan until a signal stops it, and return the exit status. Problems are printed.
+
+    ``watchdog`` is the pipe to which READY is written once keys are usable, or STARTUP_FAILED. ``is_restart`` is true
+    if Keystead has been ready before.
+    """
+    try:
+        _run_plan(argument, partial(os.write, watchdog, READY), None if is_restart else STARTUP_TIMEOUT_SECONDS)
+    except OperatorError as error:
+        problem = error
+    except TimeoutError:  # a subclass of OSError, but without a message
+        problem = OperatorError("a service did not respond in time", "start again when this host is less busy")
+    except OSError as error:
+        problem = convert_os_error(error)
+    else:
+        return ExitStatus.DONE
+    try_print_message(problem.problem, problem.next_step)
+    os.write(watchdog, STARTUP_FAILED)
+    return EXIT_STATUSES[type(problem)]
+
+
+def _run_plan(argument: str, ready: Callable[[], object], timeout_seconds: float | None) -> None:
+    harden_process(strict=False)
+    plan = StartupPlan.from_argument(argument)
+    os.chdir(plan.data)
+    os.umask(0o077)
+    for location in plan.region_directories:
+        _prepare_region(plan, location)
+    run_event_loop(_supervise_until_stopped(plan, ready, timeout_seconds))
+
+
+def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
+    directory = DataDirectory(Path(plan.data) / location.directory)
+    directory.prepare()
+    if directory.read_installation() is None:
+        if (url := plan.repositories.get(location.region)) is not None:
+            from keystead.bootstrap.supervisor.first_start import prepare_database  # noqa: PLC0415  # as below
+
+            asyncio.run(prepare_database(url, location))
+        directory.begin_first_start()
+    for subdirectory in (RUN_DIRECTORY, LOG_DIRECTORY):
+        (location.directory / subdirectory).mkdir(exist_ok=True)
+    trusted = {name: service.is_enabled(plan) for name, service in SERVICES.items() if service.publishes_key}
+    if location.is_first:  # an existing domain may not list it; an operator then adds its key
+        trusted[service_names.IDENTITY] = plan.identity is not None
+    for name, is_needed in trusted.items():  # modules read its public key when they start
+        if is_needed:
+            from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key  # noqa: PLC0415  # as below
+
+            load_or_create_operator_key(
+                location.directory / service_names.locate_operator_key(name), name, SystemRandomness()
+            )
+
+
+def run_first_start_only(plan: StartupPlan, start: FirstStart[T]) -> T:
+    """Do a first start in a new data directory, then stop its services again; raises OperatorError."""
+    harden_process(strict=False)
+    os.chdir(plan.data)
+    os.umask(0o077)
+    _prepare_region(plan, *plan.region_directories)
+    result = run_event_loop(_start_and_stop(plan, start))
+    os.chdir("/")  # the data directory will be removed
+    return result
+
+
+async def _start_and_stop(plan: StartupPlan, start: FirstStart[T]) -> T:
+    from keystead.transport.unix import UnixNetwork  # noqa: PLC0415  # as in _start_region
+
+    randomness = SystemRandomness()
+    supervisor, (location,) = Supervisor(try_print_message, randomness), plan.region_directories
+    starting = start(plan, location, supervisor, UnixNetwork(), randomness)
+    try:
+        return await _await_startup(starting, plan, supervisor, STARTUP_TIMEOUT_SECONDS)
+    finally:
+        await supervisor.stop()
+
+
+async def _supervise_until_stopped(
+    plan: StartupPlan, ready: Callable[[], object], timeout_seconds: float | None
+) -> None:
+    supervisor = Supervisor(try_print_message, SystemRandomness())
+    stopped = asyncio.create_task(wait_for_stop_signal())
+    running = asyncio.create_task(_start_and_follow_roster(plan, supervisor, ready, timeout_seconds))
+    try:
+        await asyncio.wait((stopped, running), return_when=asyncio.FIRST_COMPLETED)
+        if running.done():
+            running.result()
+    finally:
+        running.cancel()
+        stopped.cancel()
+        await asyncio.gather(running, stopped, return_exceptions=True)
+        await supervisor.stop()
+
+
+async def _start_and_follow_roster(
+    plan: StartupPlan, supervisor: Supervisor, ready: Callable[[], object], timeout_seconds: float | None
+) -> None:
+    """Start all services, then start and stop modules to match the roster, until cancelled."""
+    regions = await _await_startup(_start_all_services(plan, supervisor), plan, supervisor, timeout_seconds)
+    ready()
+    roster_errors: dict[RegionDirectory, str] = {}
+    while True:
+        await asyncio.sleep(ROSTER_POLL_INTERVAL_SECONDS)
+        for number, served in enumerate(regions):
+            desired = _read_desired_modules(served, roster_errors)
+            if desired != served:
+                regions = (*regions[:number], desired, *regions[number + 1 :])
+                await _apply_roster_change(plan, supervisor, regions, desired, served)
+
+
+def _read_desired_modules(
+    served: supervised.RegionSpec, roster_errors: dict[RegionDirectory, str]
+) -> supervised.RegionSpec:
+    """Return the region with the modules in its roster, or with the running ones if the roster is unreadable."""
+    try:
+        names, problem = service_names.read_roster(served.location.directory), ""
+    except OperatorError as error:
+        names, problem = served.modules, error.problem
+    if problem not in ("", roster_errors.get(served.location, "")):
+        try_print_message(f"modules cannot be added or removed: {problem}")
+    roster_errors[served.location] = problem
+    return replace(served, modules=names)
+
+
+async def _apply_roster_change(
+    plan: StartupPlan,
+    supervisor: Supervisor,
+    regions: Sequence[supervised.RegionSpec],
+    desired: supervised.RegionSpec,
+    running: supervised.RegionSpec,
+) -> None:
+    """Start added modules, and stop removed ones after the other services have disconnected."""
+    location = desired.location
+    for name in desired.modules:
+        if name not in running.modules:
+            for spec in supervised.prepare_module(name, plan, location):
+                supervisor.add(spec)
+    # Only their configuration files matter here: these services are running, and reload them.
+    supervised.prepare_coordinator(desired)
+    supervised.prepare_services(plan, regions)
+    if gone := set(running.modules) - set(desired.modules):
+        await asyncio.sleep(DISCONNECT_GRACE_SECONDS)
+        for name in sorted(gone):
+            await supervisor.remove(supervised.format_process_name(name, location))
+            await supervisor.remove(supervised.format_process_name(service_names.format_device_name(name), location))
+
+
+async def _await_startup(
+    start: Coroutine[Any, Any, T], plan: StartupPlan, supervisor: Supervisor, timeout_seconds: float | None
+) -> T:
+    """Await a start, which in turn waits for its services, and return its result.
+
+    With a timeout, a service that needs an operator's help fails the start. Without one, every service is restarted
+    until it succeeds.
+    """
+    if timeout_seconds is None:
+        supervisor.startup_error.cancel()
+    starting = asyncio.create_task(start)
+    progress = asyncio.create_task(_print_progress(supervisor))
+    ends: set[asyncio.Future[Any]] = {starting} if timeout_seconds is None else {starting, supervisor.startup_error}
+    try:
+        done, _ = await asyncio.wait(ends, timeout=timeout_seconds, return_when=asyncio.FIRST_COMPLETED)
+        if not done:
+            raise OperatorError(
+                f"the service did not come up within {STARTUP_TIMEOUT_SECONDS:.0f} seconds: "
+                f"still waiting for {_describe_pending(supervisor)}",
+                f"read the logs in {Path(plan.data) / LOG_DIRECTORY}",
+            )
+        if starting not in done:
+            raise supervisor.startup_error.result()
+        return starting.result()
+    except (PeerUnavailable, Refusal) as error:
+        raise OperatorError(
+            f"the service did not come up: {error}", f"read the logs in {Path(plan.data) / LOG_DIRECTORY}"
+        ) from None
+    finally:
+        supervisor.startup_error.cancel()
+        starting.cancel()
+        progress.cancel()
+        await asyncio.gather(starting, progress, return_exceptions=True)
+
+
+async def _print_progress(supervisor: Supervisor) -> None:
+    """Print what the start is waiting for, whenever that changes."""
+    reported = ""
+    while True:
+        await asyncio.sleep(PROGRESS_INTERVAL_SECONDS)
+        missing = _describe_pending(supervisor)
+        if missing != reported:
+            try_print_message(f"waiting for {missing}")
+        reported = missing
+
+
+def _describe_pending(supervisor: Supervisor) -> str:
+    not_listening = supervisor.list_not_listening()
+    return f"{', '.join(not_listening)} to start" if not_listening else "keys to be usable"
+
+
+async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tuple[supervised.RegionSpec, ...]:
+    loop = asyncio.get_running_loop()
+    started_at = loop.time()
+    first, *further = plan.region_directories
+    # The first region creates the keys of the services and the root user that all regions share.
+    served = await _start_region(plan, first, supervisor)
+    regions = (served, *await asyncio.gather(*(_start_region(plan, location, supervisor) for location in further)))
+    _add_services(plan, supervisor, regions)
+    await endpoint.wait_until_healthy(plan.host, plan.port, tls=plan.tls_cert is not None)
+    if plan.storage is not None:
+        from keystead.host.object_store import wait_until_usable  # noqa: PLC0415  # see _add_services
+
+        await wait_until_usable(plan.storage.object_store_ports)
+    if plan.identity is not None and not await endpoint.wait_for_identity_service(
+        plan.host, plan.identity.port, tls=plan.tls_cert is not None
+    ):
+        try_print_message(
+            "the domain does not list the identity service", endpoint.suggest_adding_identity_operator(Path(plan.data))
+        )
+    for location in plan.region_directories:
+        endpoints = endpoint.Endpoint(
+            plan.endpoint, location.region, plan.host, storage=plan.storage_endpoint, identity=plan.identity_endpoint
+        )
+        endpoint.write_endpoint(location.directory, endpoints)
+    try_print_lines(*format_ready_banner(plan, endpoint.read_credentials(Path()), loop.time() - started_at).split("\n"))
+    return regions
+
+
+def _add_services(plan: StartupPlan, supervisor: Supervisor, regions: Sequence[supervised.RegionSpec]) -> None:
+    """Start all services except the modules and coordinators, which are already running."""
+    if plan.storage is not None:
+        from keystead.host import object_store  # noqa: PLC0415  # slow to import, and often not needed
+
+        ports = plan.storage.object_store_ports
+        supervisor.add(
+            object_store.prepare_object_store(plan.storage.weed, ports, HostClock().now(), SystemRandomness())
+        )
+        if warning := object_store.check_durability():
+            try_print_message(warning)
+    supervised.write_partners(regions)
+    for process in supervised.prepare_services(plan, regions):
+        supervisor.add(process)
+
+
+async def _start_region(plan: StartupPlan, location: RegionDirectory, supervisor: Supervisor) -> supervised.RegionSpec:
+    """Start a region's modules and coordinator, after a first start if necessary."""
+    directory = DataDirectory(Path(plan.data) / location.directory)
+    installation = directory.read_installation()
+    if installation is None:
+        # Loaded only for a first start: it would double the time of a restart.
+        from keystead.bootstrap.supervisor.first_start import run_first_start  # noqa: PLC0415
+        from keystead.transport.unix import UnixNetwork  # noqa: PLC0415
+
+        installation = await run_first_start(plan, location, supervisor, UnixNetwork(), SystemRandomness())
+        return supervised.RegionSpec(
+            location, installation.domain, service_names.list_initial_modules(plan.modules), installation.repository
+        )
+    served = supervised.RegionSpec(
+        location, installation.domain, service_names.read_roster(location.directory), installation.repository
+    )
+    for name in served.modules:
+        # In a group: a module that cannot open its file, as after some restores, does not stop the others.
+        for spec in supervised.prepare_module(name, plan, location):
+            supervisor.add(replace(spec, group=location.region))
+    supervisor.add(supervised.prepare_coordinator(served))
+    return served
+
+
+def format_ready_banner(plan: StartupPlan, credentials: endpoint.RootCredentials | None, seconds: float) -> str:
+    """Return the text that is printed once keys are usable."""
+    access_key = (
+        f"  access key   not kept here: {endpoint.suggest_new_access_key(Path(plan.data))}"
+        if credentials is None
+        else f"  access key   {credentials.access_key_id}\n  secret key   {credentials.secret_access_key}"
+    )
+    further = f"\n  storage      {plan.storage_endpoint}" if plan.storage_endpoint else ""
+    further += f"\n  identity     {plan.identity_endpoint}" if plan.identity_endpoint else ""
+    return f"""\
+keystead is ready ({seconds:.1f} s)
+  endpoint     {plan.endpoint}{further}
+  region       {", ".join(plan.regions)}
+  account      {plan.account_id}
+{access_key}
+  data         {plan.data}
+  isolation:   {endpoint.SINGLE_USER_ISOLATION}
+
+try it in another shell:
+  eval "$({_find_program_command()} env --data {shlex.quote(plan.data)})"
+  KEY=$(aws kms create-key --query KeyMetadata.KeyId --output text)
+  aws kms encrypt --key-id "$KEY" --plaintext fileb:///etc/hostname --query CiphertextBlob --output text
+"""
+
+
+def _find_program_command() -> str:
+    """Return the command that runs this program: its name if the shell finds it, otherwise its path."""
+    beside_python = Path(sys.executable).with_name("keystead")
+    return "keystead" if shutil.which("keystead") == str(beside_python) else shlex.quote(str(beside_python))

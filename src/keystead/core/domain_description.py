@@ -1,0 +1,168 @@
+"""Builds the response of Keystead.DescribeDomain, the state of the domain (``spec/domain-description.md``).
+
+A security module only authorizes the request (``core.operations.access.domain``). The front end then collects the data,
+and describes it with the functions in this file.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final, Protocol
+
+import msgspec
+
+from keystead.core.clocks import HostClockReport
+from keystead.core.domain import change_request, domain_token
+from keystead.core.domain.change_preview import format_request_kind
+from keystead.core.domain.installation import InstallationStage
+from keystead.core.domain.state import DomainState, Permission
+from keystead.core.domain_key_rotation.rotation import Rotation, list_drop_blockers
+from keystead.core.keys.description import to_api_timestamp
+from keystead.core.protocols.aws_json import extension
+from keystead.errors import FormatError
+from keystead.identifiers import DomainKeyId, ModuleId
+
+MAX_LISTED_VERSIONS: Final = 10
+_STALLED_AFTER_MS: Final = 60_000
+"""A rotation that has rewrapped no key for this long is stalled, and not merely throttled."""
+
+
+class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
+    """An accepted domain token as the repository stores it. It is not verified."""
+
+    version: int
+    token: bytes
+    accepted: int
+    stage: InstallationStage
+    promised: frozenset[ModuleId]
+    installed: frozenset[ModuleId]
+
+
+class RotationBacklog(msgspec.Struct, frozen=True):
+    """The keys, backups and replicas that still depend on the old domain keys of a rotation."""
+
+    keys: int = 0
+    """The number of keys that still have to be rewrapped."""
+    backups: Sequence[frozenset[DomainKeyId]] = ()
+    replicas_behind: Sequence[str] = ()
+
+
+class DomainProgress(Protocol):
+    """Reads the progress that coordinators and backups store in the repository. Methods may raise RepositoryError."""
+
+    async def list_versions(self, limit: int) -> Sequence[StoredVersion]:
+        """Return the newest accepted tokens, newest first."""
+
+    async def read_installed_versions(self) -> Mapping[ModuleId, int]:
+        """Return the newest version that each module is known to have installed."""
+
+    async def read_last_rotation(self) -> Rotation | None:
+        """Return the last rotation."""
+
+    async def read_backlog(self, rotation: Rotation) -> RotationBacklog:
+        """Return what still depends on the old domain keys of a rotation."""
+
+    async def read_last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
+        """Return when the last backup was taken, and the domain keys that it needs if they are known."""
+
+
+def describe_hosts(state: DomainState, others: Mapping[str, HostClockReport | None]) -> list[extension.HostOfDomain]:
+    """Describe the hosts from the responses of the others. If exactly one is not among them, it is this host."""
+    names = sorted(operator.name for operator in state.get_operators_with(Permission.LINK).values())
+    default_status: extension.HostStatus = "SERVING" if len(set(names) - others.keys()) == 1 else "UNKNOWN"
+    return [
+        extension.HostOfDomain(name=name, status=_get_host_status(others[name]) if name in others else default_status)
+        for name in names
+    ]
+
+
+def _get_host_status(response: HostClockReport | None) -> extension.HostStatus:
+    if response is None:
+        return "UNREACHABLE"
+    return "SERVING" if response.is_ready else "NOT_SERVING"
+
+
+def describe_members(
+    state: DomainState, reachable: Collection[ModuleId], installed: Mapping[ModuleId, int]
+) -> list[extension.MemberOfDomain]:
+    """Describe the members, in the order of their names."""
+    return [
+        extension.MemberOfDomain(
+            name=member.name,
+            module_id=member.id.hex(),
+            role=member.role.name,
+            root_slot=member.slot.name,
+            is_reachable=member.id in reachable,
+            domain_version=installed.get(member.id),
+        )
+        for member in sorted(state.members, key=lambda member: member.name)
+    ]
+
+
+def describe_domain_keys(state: DomainState) -> list[extension.KeyOfDomain]:
+    """Describe the domain keys, oldest first."""
+    return [
+        extension.KeyOfDomain(
+            domain_key_id=key.id.hex(), domain_key_status=key.status.name, added_in_version=key.added_version
+        )
+        for key in state.domain_keys
+    ]
+
+
+def describe_version(stored: StoredVersion, state: DomainState) -> extension.VersionOfDomain:
+    """Describe a change, and the members that its installation waits for. ``state`` is the newest installed state."""
+    try:
+        body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(stored.token).body)
+        change, awaited = (
+            format_request_kind(change_request.CODEC.decode(body.approved.request).kind),
+            _list_awaited_members(stored, state, body.state),
+        )
+    except FormatError:  # a newer version of Keystead may have written it
+        change, awaited = "unknown", []
+    return extension.VersionOfDomain(
+        domain_version=stored.version,
+        change=change,
+        accepted_date=to_api_timestamp(stored.accepted),
+        stage=stored.stage.name,
+        awaited_members=awaited,
+    )
+
+
+def _list_awaited_members(stored: StoredVersion, before: DomainState, after: DomainState) -> list[str]:
+    awaited = {
+        InstallationStage.ACCEPTED: (after.active_member_ids & before.active_member_ids) - stored.promised,
+        InstallationStage.SPREADING: after.active_member_ids - stored.installed,
+    }
+    return sorted(after.members_by_id[member].name for member in awaited.get(stored.stage, ()))
+
+
+def estimate_rewrap_rate(before: Rotation, after: Rotation, elapsed: float, now: int) -> int:
+    """Return the keys rewrapped per second between two samples of a rotation, taken ``elapsed`` seconds apart."""
+    measured = round((after.rewrapped - before.rewrapped) / elapsed)
+    if not after.limit or now - after.last_rewrap > _STALLED_AFTER_MS:
+        return measured
+    # A throttled rotation stores many keys at once, and then sleeps for longer than the sampling interval.
+    return min(measured or after.limit, after.limit)
+
+
+def describe_rotation(
+    rotation: Rotation, state: DomainState, backlog: RotationBacklog, rate: int | None, now: int
+) -> extension.RotationOfDomain:
+    """Describe a rotation; ``rate`` is None unless keys are being rewrapped."""
+    waits_for = list_drop_blockers(rotation, state, backlog.keys, backlog.backups, now, backlog.replicas_behind)
+    return extension.RotationOfDomain(
+        number=rotation.number,
+        stage=rotation.stage.name,
+        cause=rotation.cause.name,
+        begun_date=to_api_timestamp(rotation.begun),
+        is_paused=rotation.paused,
+        rewrapped_keys=rotation.rewrapped,
+        remaining_keys=backlog.keys,
+        keys_per_second=rate,
+        seconds_left=-(-backlog.keys // rate) if rate else None,
+        obstacles=list(waits_for) if rotation.is_open else [],
+    )
+
+
+def describe_backup(taken: int, needed: frozenset[DomainKeyId] | None, state: DomainState) -> extension.BackupOfDomain:
+    """Describe a backup that needs these domain keys."""
+    is_restorable = None if needed is None else needed <= {key.id for key in state.domain_keys}
+    return extension.BackupOfDomain(taken_date=to_api_timestamp(taken), is_restorable=is_restorable)

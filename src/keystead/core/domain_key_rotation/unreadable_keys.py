@@ -1,0 +1,27 @@
+"""Finds keys that no module can decrypt, because their domain key was retired or dropped.
+
+A rotation never leaves such keys behind. They appear when the database is restored to a point before a rotation.
+"""
+
+from collections.abc import Collection, Iterator
+
+from keystead.core.domain.state import DomainState
+
+_SHORT_ID_HEX_DIGITS = 16
+
+
+def report_unreadable_keys(used_domain_keys: Collection[bytes], state: DomainState) -> Iterator[tuple[str, str]]:
+    """Yield a problem and its remedy for each of these domain keys that is retired or dropped.
+
+    ``used_domain_keys`` are the domain keys under which key records are sealed.
+    """
+    known = {entry.id for entry in state.domain_keys}
+    for domain_key in sorted(used_domain_keys):
+        name = domain_key.hex()[:_SHORT_ID_HEX_DIGITS]
+        if domain_key in state.retired_key_ids:
+            yield (
+                f"some keys need the domain key {name}, which is retired",
+                f"keystead domain request reinstate-domain-key {name}, then keystead rotation begin",
+            )
+        elif domain_key not in known:
+            yield f"some keys need the domain key {name}, which was dropped", "restore a newer copy of the database"

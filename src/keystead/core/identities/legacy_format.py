@@ -1,0 +1,38 @@
+"""The format of the identity store that versions 0.1 and 0.2 can read (``spec/register.md``, section 2)."""
+
+from typing import Final
+
+import msgspec
+from msgspec.structs import astuple, replace
+
+from keystead.core.identities.principals import AccessKey, Identity
+from keystead.core.identities.store import IdentityStore
+from keystead.errors import NeedsHigherLevel
+
+_LEGACY_FIELD_COUNT: Final = 7
+"""Number of fields that an identity has in the legacy format."""
+_NEWER_FIELD_DEFAULTS: Final = astuple(Identity("", ""))[_LEGACY_FIELD_COUNT:]
+
+
+def encode_legacy_store(stored: IdentityStore) -> bytes:
+    """Encode the identities; raises NeedsHigherLevel if the store uses a feature that those versions would ignore.
+
+    Only creation times are dropped silently, because they do not affect permissions.
+    """
+    if stored.policies or stored.ended or stored.issuers or not all(map(_is_legacy_compatible, stored.identities)):
+        raise NeedsHigherLevel(
+            "Services of an earlier version would ignore this. Finish the upgrade first: keystead upgrade finish, "
+            "then keystead principal replace-keys"
+        )
+    return msgspec.msgpack.encode([_get_legacy_fields(identity) for identity in stored.identities])
+
+
+def _is_legacy_compatible(identity: Identity) -> bool:
+    newer_fields = astuple(replace(identity, created=0))[_LEGACY_FIELD_COUNT:]
+    has_plain_keys = all(key.active and not key.public for key in identity.keys)
+    return newer_fields == _NEWER_FIELD_DEFAULTS and has_plain_keys and not identity.has_managed_boundary
+
+
+def _get_legacy_fields(identity: Identity) -> tuple[object, ...]:
+    keys = tuple([AccessKey(key.id, key.secret) for key in identity.keys])
+    return (*astuple(replace(identity, keys=()))[: _LEGACY_FIELD_COUNT - 2], keys, identity.default_key)

@@ -1,0 +1,63 @@
+"""Stubs for IAM features that Keystead lacks: groups, passwords, MFA devices, certificates and instance profiles.
+
+Clients list these before they delete a user or role, and continue if the lists are empty.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from keystead.core.identities.operations.operation import IamRequestContext, IamResult, IdentityOperation
+from keystead.core.identities.operations.users_and_roles import (
+    ROLE,
+    USER,
+    authorize_and_find_identity,
+    authorize_and_find_user,
+    define_iam_operation,
+)
+from keystead.errors import ServiceError
+
+
+def _define_empty_listing(
+    name: str, list_name: str, authorize: Callable[[str, IamRequestContext, Any], object]
+) -> IdentityOperation:
+    """Return an operation that authorizes the caller and then responds with an empty list."""
+
+    def run(context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401, one for each operation
+        authorize(f"iam:{name}", context, request)
+        return IamResult(content={list_name: [], "IsTruncated": "false"})
+
+    return define_iam_operation(name, run)
+
+
+def _authorize_for_user(action: str, context: IamRequestContext, request: Any) -> object:  # noqa: ANN401
+    return authorize_and_find_identity(USER, action, context, request)
+
+
+def _authorize_for_role(action: str, context: IamRequestContext, request: Any) -> object:  # noqa: ANN401
+    return authorize_and_find_identity(ROLE, action, context, request)
+
+
+def _authorize_for_account(action: str, context: IamRequestContext, _: object) -> None:
+    context.authorize(action, "*")
+
+
+def _define_login_profile_stub(name: str) -> IdentityOperation:
+    def run(context: IamRequestContext, request: Any) -> IamResult:  # noqa: ANN401
+        user = authorize_and_find_user(f"iam:{name}", context, request)
+        raise ServiceError("NoSuchEntity", f"Login Profile for User {user.name[2]} cannot be found.")
+
+    return define_iam_operation(name, run)
+
+
+OPERATIONS: Final[tuple[IdentityOperation, ...]] = (
+    _define_empty_listing("ListAccountAliases", "AccountAliases", _authorize_for_account),
+    _define_empty_listing("ListGroupsForUser", "Groups", _authorize_for_user),
+    _define_empty_listing("ListInstanceProfilesForRole", "InstanceProfiles", _authorize_for_role),
+    _define_empty_listing("ListMFADevices", "MFADevices", authorize_and_find_user),
+    _define_empty_listing("ListSSHPublicKeys", "SSHPublicKeys", authorize_and_find_user),
+    _define_empty_listing("ListServiceSpecificCredentials", "ServiceSpecificCredentials", authorize_and_find_user),
+    _define_empty_listing("ListSigningCertificates", "Certificates", authorize_and_find_user),
+    _define_empty_listing("ListVirtualMFADevices", "VirtualMFADevices", _authorize_for_account),
+    _define_login_profile_stub("GetLoginProfile"),
+    _define_login_profile_stub("DeleteLoginProfile"),
+)

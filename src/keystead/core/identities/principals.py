@@ -1,0 +1,323 @@
+"""Root users, IAM users and roles, with their policies, tags and access keys.
+
+``Identities`` is a tuple that begins with the installation's own root user. The functions return an updated tuple, and
+raise OperatorError for an invalid change.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Final, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.encoding import Milliseconds
+from keystead.core.identities.splice import Splice
+from keystead.core.policy.condition_keys import fold_case
+from keystead.core.policy.principals import build_principal, is_role_arn
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
+from keystead.identifiers import PARTITION, AccountId, is_alias_name, is_key_id, parse_arn
+
+MAX_ACCESS_KEYS: Final = 2
+"""Each identity can have a current access key and its replacement."""
+MAX_TAGS: Final = 50
+MAX_TAG_KEY_CHARACTERS: Final = 128
+MAX_TAG_VALUE_CHARACTERS: Final = 256
+MAX_TOTAL_POLICY_BYTES: Final = 32_768
+"""Limit for all policies of one identity, which are included in the proof of each of its requests."""
+DEFAULT_MAX_SESSION_SECONDS: Final = 3_600
+"""The default MaxSessionDuration of a role, which is also the lowest allowed value."""
+_HIGHEST_MAX_SESSION_SECONDS: Final = 43_200
+_ID_PREFIXES_BY_KIND: Final = {"root": "", "user": "AIDA", "role": "AROA"}
+_STS_ARN_PREFIX: Final = f"arn:{PARTITION}:sts::"
+_FEDERATED_USER_SUFFIX: Final = ":federated-user"
+_ArnAndUniqueId: TypeAlias = tuple[str, str]
+
+
+class AccessKey(msgspec.Struct, frozen=True, array_like=True):
+    """An access key. ``repr`` omits the secret."""
+
+    id: str
+    secret: bytes
+    """The secret access key, ASCII."""
+
+    def __repr__(self) -> str:
+        return f"AccessKey({self.id})"
+
+
+class LongTermKey(AccessKey, frozen=True, array_like=True):
+    """An access key that stays valid until it is deactivated or deleted."""
+
+    created: Milliseconds = 0
+    """0 if an earlier version of Keystead created the key."""
+    active: bool = True
+    """Requests signed with an inactive key are rejected."""
+    public: bytes = b""
+    """The public key of an asymmetric access key, whose secret only its owner has; otherwise empty."""
+
+
+class Identity(msgspec.Struct, frozen=True, array_like=True):
+    """The root user of an account, a user, or a role."""
+
+    arn: str
+    unique_id: str
+    """Never reused. For a root user the account number."""
+    policies: tuple[str, ...] = ()
+    """Identity policies as compact JSON; for a root user the service control policies of the account."""
+    boundary: str = ""
+    """The permissions boundary: a JSON document, the ARN of a managed policy, or an empty string."""
+    tags: Mapping[str, str] = {}
+    keys: tuple[LongTermKey, ...] = ()
+    default_key: str = ""
+    """The KMS key for Keystead's own operations if they name none. A root user's applies to the whole account."""
+    trust: str = ""
+    """A role's trust policy as compact JSON, with unique ids instead of ARNs. If empty, the role cannot be assumed."""
+    longest: int = DEFAULT_MAX_SESSION_SECONDS
+    """The role's MaxSessionDuration in seconds."""
+    description: str = ""
+    created: Milliseconds = 0
+    """0 if an earlier version of Keystead created the identity."""
+    policy_names: tuple[str, ...] = ()
+    """The names of ``policies``, in order. Further policies are named by position: ``policy-1`` and so on."""
+    managed: tuple[str, ...] = ()
+    """The ARNs of the attached managed policies, in order of attachment."""
+
+    @property
+    def account(self) -> AccountId:
+        """The identity's account."""
+        return AccountId(self.arn.split(":")[4])
+
+    @property
+    def kind(self) -> str:
+        """``root``, ``user`` or ``role``."""
+        return self.arn.split(":", 5)[5].partition("/")[0]
+
+    @property
+    def inline_policies(self) -> dict[str, str]:
+        """The inline policy documents, by name."""
+        unnamed = range(len(self.policy_names) + 1, len(self.policies) + 1)
+        names = (*self.policy_names, *[f"policy-{position}" for position in unnamed])
+        return dict(zip(names, self.policies, strict=True))
+
+    @property
+    def has_managed_boundary(self) -> bool:
+        """Whether the permissions boundary is a managed policy rather than an inline document."""
+        return self.boundary.startswith("arn:")
+
+    @property
+    def total_policy_bytes(self) -> int:
+        """The size of the inline policies and the boundary. Resolve managed policies first to include them."""
+        return sum(len(policy.encode()) for policy in (*self.policies, self.boundary))
+
+    @property
+    def name(self) -> tuple[str, str, str]:
+        """Account, kind and name without the path. This must be unique, because role session ARNs omit the path."""
+        _, _, _, _, account, resource = self.arn.split(":", 5)
+        return account, resource.partition("/")[0], self.arn.rpartition("/")[2]
+
+
+Identities: TypeAlias = tuple[Identity, ...]
+
+
+def expand_to_arn(identities: Identities, name: str) -> str:
+    """Return the full ARN. ``root``, ``user/...`` and ``role/...`` belong to the installation's own account."""
+    if name.startswith("arn:") or not identities:
+        return name
+    return f"arn:{PARTITION}:iam::{identities[0].account}:{name}"
+
+
+def find_identity(identities: Identities, name: str) -> Identity:
+    """Return the identity with this name or ARN; raises NotFoundError."""
+    arn = expand_to_arn(identities, name)
+    for identity in identities:
+        if identity.arn == arn:
+            return identity
+    raise NotFoundError(
+        f"{arn} is not registered", "see keystead principal list, or register it with keystead principal put"
+    )
+
+
+def put_identity(identities: Identities, identity: Identity) -> Identities:
+    """Add or replace an identity. An existing one keeps its unique id, access keys and creation time."""
+    _check_identity(identity)
+    for existing in identities:
+        if existing.arn == identity.arn:
+            updated = replace(identity, unique_id=existing.unique_id, keys=existing.keys, created=existing.created)
+            return _replace_by_arn(identities, updated)
+        if existing.name == identity.name:
+            raise ForbiddenError(
+                f"{existing.arn} already has this name", "choose another name: names must be unique across paths"
+            )
+    return (*identities, identity)
+
+
+def add_access_key(
+    identities: Identities, arn: str, key: AccessKey, created: int = 0, public: bytes = b""
+) -> Identities:
+    """Add an access key to an identity; ``created`` may be 0 if the creation time is irrelevant.
+
+    ``public`` is the public key of an asymmetric access key. Its owner chose the id, so the id may already be in use.
+    """
+    identity = find_identity(identities, arn)
+    if identity.kind == "role":
+        raise ForbiddenError(
+            f"{arn} is a role, which cannot have access keys",
+            "create a session for the role: keystead principal session",
+        )
+    if len(identity.keys) >= MAX_ACCESS_KEYS:
+        raise ForbiddenError(
+            f"{arn} has {MAX_ACCESS_KEYS} access keys already", "revoke one with keystead principal revoke"
+        )
+    if any(known.id == key.id for other in identities for known in other.keys):
+        raise ForbiddenError(f"access key {key.id} already exists", "create another one: keystead signer")
+    added = LongTermKey(key.id, key.secret, created, public=public)
+    return _replace_by_arn(identities, replace(identity, keys=(*identity.keys, added)))
+
+
+def remove_access_key(identities: Identities, key_id: str) -> Identities:
+    """Remove an access key."""
+    for identity in identities:
+        remaining = tuple(key for key in identity.keys if key.id != key_id)
+        if len(remaining) < len(identity.keys):
+            return _replace_by_arn(identities, replace(identity, keys=remaining))
+    raise NotFoundError(f"there is no access key {key_id}", "see keystead principal list")
+
+
+def remove_identity(identities: Identities, name: str) -> Identities:
+    """Remove an identity. Its access keys and sessions become invalid."""
+    removed = find_identity(identities, name)
+    if removed is identities[0]:
+        raise ForbiddenError(
+            "the installation's own root user cannot be removed",
+            "revoke its access keys with keystead principal revoke",
+        )
+    remaining = tuple(identity for identity in identities if identity is not removed)
+    if (
+        removed.kind == "root"
+        and removed.policies
+        and any(identity.account == removed.account for identity in remaining)
+    ):
+        raise ForbiddenError(
+            "this root user's policies still apply to other principals in the account",
+            "remove those principals first, or put the root user without --policy",
+        )
+    return remaining
+
+
+def index_account_policies(identities: Identities) -> dict[AccountId, tuple[str, ...]]:
+    """Return the service control policies of each account, which are stored with its root user."""
+    return {identity.account: identity.policies for identity in identities if identity.kind == "root"}
+
+
+def get_unique_id_prefix(arn: str) -> str:
+    """Return the prefix of an identity's unique id, empty for a root user; raises UsageError for an invalid ARN."""
+    kind = arn.partition("/")[0].rpartition(":")[2]
+    try:
+        if not is_role_arn(arn):
+            build_principal(arn)
+        return _ID_PREFIXES_BY_KIND[kind]
+    except (FormatError, KeyError):
+        raise UsageError(
+            f"{arn} is not a root user, user or role", "give root, user/NAME, role/NAME or the ARN of one"
+        ) from None
+
+
+def check_tags(tags: Mapping[str, str]) -> None:
+    """Raise UsageError if the tags are not valid for a principal."""
+    if len(tags) > MAX_TAGS:
+        raise UsageError(f"too many tags: {len(tags)}", f"give {MAX_TAGS} at most")
+    if len(set(map(fold_case, tags))) < len(tags):
+        raise UsageError("two tag keys differ only in case", "policies ignore case, so keep only one of them")
+    for key, value in tags.items():
+        if (
+            not 0 < len(key) <= MAX_TAG_KEY_CHARACTERS
+            or len(value) > MAX_TAG_VALUE_CHARACTERS
+            or key.lower().startswith("aws:")
+        ):
+            raise UsageError(
+                f"tag {key!r} is not valid",
+                f"use a key of 1 to {MAX_TAG_KEY_CHARACTERS} characters without the prefix aws:, "
+                f"and a value of up to {MAX_TAG_VALUE_CHARACTERS}",
+            )
+
+
+def _check_identity(identity: Identity) -> None:
+    if identity.kind == "root" and (identity.boundary or identity.tags):
+        raise ForbiddenError(
+            "a root user cannot have a permissions boundary or tags", "limit the whole account with --policy instead"
+        )
+    if identity.total_policy_bytes > MAX_TOTAL_POLICY_BYTES:
+        raise ForbiddenError(
+            f"the policies have {identity.total_policy_bytes} bytes in total",
+            f"shorten them to {MAX_TOTAL_POLICY_BYTES} bytes",
+        )
+    if identity.kind != "role" and identity.trust:
+        raise ForbiddenError(f"{identity.arn} is not a role", "omit --trust: only roles can be assumed")
+    if not DEFAULT_MAX_SESSION_SECONDS <= identity.longest <= _HIGHEST_MAX_SESSION_SECONDS:
+        raise UsageError(
+            f"a maximum session duration of {identity.longest} seconds is out of range", "give 3600 to 43200"
+        )
+    check_tags(identity.tags)
+    _check_default_key(identity.default_key)
+
+
+def _check_default_key(text: str) -> None:
+    arn = parse_arn(text)
+    resource = text if arn is None else arn.resource.removeprefix("key/")
+    if text and not (is_key_id(resource) or is_alias_name(resource)):
+        raise UsageError(f"{text!r} cannot be a default key", "give a key id, alias/NAME or the ARN of either")
+
+
+def _replace_by_arn(identities: Identities, identity: Identity) -> Identities:
+    return tuple(identity if entry.arn == identity.arn else entry for entry in identities)
+
+
+class PrincipalNames:
+    """Translates between the ARNs of principals, which can be reused, and their unique ids, which cannot."""
+
+    def __init__(self, identities: Identities) -> None:
+        """Index these identities."""
+        everything = Splice(0, (), identities)
+        self._names = everything.apply_to_dict({}, _list_names)
+        self._prefixes = everything.apply_to_dict({}, _list_session_prefixes)
+        """Prefixes of the names of role sessions, which are not stored themselves."""
+        self._accounts = everything.apply_to_totals({}, _count_for_account)
+
+    def apply_change(self, changed: Splice[Identity]) -> "PrincipalNames":
+        """Return the names after a change of the identities."""
+        names = PrincipalNames(())
+        names._names = changed.apply_to_dict(self._names, _list_names)
+        names._prefixes = changed.apply_to_dict(self._prefixes, _list_session_prefixes)
+        names._accounts = changed.apply_to_totals(self._accounts, _count_for_account)
+        return names
+
+    def find_existing(self, names: Iterable[str]) -> dict[str, str]:
+        """Return the unique id of each named principal that exists, by ARN.
+
+        Accounts and federated users have only one name, which is never reused.
+        """
+        return dict([pair for name in names if (pair := self._find_arn_and_unique_id(name))])
+
+    def _find_arn_and_unique_id(self, name: str) -> _ArnAndUniqueId | None:
+        if name in self._names:
+            return self._names[name]
+        start, separator, session = name.rpartition("/" if name.startswith(_STS_ARN_PREFIX) else ":")
+        is_federated = start.startswith(_STS_ARN_PREFIX) and start.endswith(_FEDERATED_USER_SUFFIX)
+        if (start[len(_STS_ARN_PREFIX) : -len(_FEDERATED_USER_SUFFIX)] if is_federated else name) in self._accounts:
+            return name, name
+        prefixes = self._prefixes.get(start + separator)
+        return prefixes and (prefixes[0] + session, prefixes[1] + session)
+
+
+def _list_names(identity: Identity) -> list[tuple[str, _ArnAndUniqueId]]:
+    pair = identity.arn, identity.unique_id
+    return [] if identity.kind == "root" else [(name, pair) for name in pair]
+
+
+def _list_session_prefixes(identity: Identity) -> list[tuple[str, _ArnAndUniqueId]]:
+    account, kind, name = identity.name
+    pair = f"{_STS_ARN_PREFIX}{account}:assumed-role/{name}/", f"{identity.unique_id}:"
+    return [(prefix, pair) for prefix in pair] if kind == "role" else []
+
+
+def _count_for_account(identity: Identity) -> tuple[str, int]:
+    return identity.account, 1

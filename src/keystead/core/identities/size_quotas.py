@@ -1,0 +1,41 @@
+"""Size quotas for changes of the identity store through IAM.
+
+Hosts send each other the whole store in one message. If it were too large for that, no later change would reach the
+other hosts, including the revocation of an access key.
+"""
+
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.identities.store import IdentityStore
+from keystead.core.identities.store_index import StoreIndex
+from keystead.errors import ServiceError
+from keystead.identifiers import AccountId
+
+MAX_ACCOUNT_BYTES: Final = 4 * 1024 * 1024
+"""Total size of one account's users, roles and managed policies."""
+MAX_STORE_BYTES: Final = 12 * 1024 * 1024
+"""Size of the whole store. The remaining capacity of a message is reserved for ``keystead principal``."""
+
+
+def check_size_quota(index: StoreIndex, before: IdentityStore, after: IdentityStore, account: AccountId) -> None:
+    """Raise ServiceError LimitExceeded if an account's change takes the identity store over a size quota.
+
+    ``index`` belongs to ``before``. A change that does not grow the store, such as a deletion or the deactivation of an
+    access key, is always allowed.
+    """
+    sizes = index.compute_account_bytes(before, after)
+    size = sizes.get(account, 0)
+    if size <= index.account_bytes.get(account, 0):
+        return
+    if size > MAX_ACCOUNT_BYTES:
+        raise ServiceError(
+            "LimitExceeded",
+            f"All users, roles and policies of the account would have {size} bytes together. "
+            f"Cannot exceed quota for SizePerAccount: {MAX_ACCOUNT_BYTES}",
+        )
+    other_fields = replace(after, identities=(), policies=())
+    if sum(sizes.values()) + len(msgspec.msgpack.encode(other_fields)) > MAX_STORE_BYTES:
+        raise ServiceError("LimitExceeded", "The identity store is full. Contact the operators of this service.")

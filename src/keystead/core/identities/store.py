@@ -1,0 +1,208 @@
+"""The identity store, and the life cycle of the sealing keys that it contains (``spec/register.md``).
+
+Session tokens, bucket records and the key store registry each have a sealing key with generations. The newest
+generation seals. Older generations only open data that was sealed earlier.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from enum import StrEnum
+from itertools import pairwise
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.encoding import Bytes32, Milliseconds, OperatorIdField, StrictCodec
+from keystead.core.identities.history import History
+from keystead.core.identities.issuers import Issuers
+from keystead.core.identities.managed_policies import ManagedPolicy
+from keystead.core.identities.principals import Identities
+from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS, Revocations
+from keystead.identifiers import OperatorId
+
+OWN_KEYS_FORMAT_LEVEL: Final = 3
+"""The format level from which the identity store can contain its own sealing keys."""
+_SESSION_KEY_ROTATION_MS: Final = 30 * 86_400_000
+_KEY_PROPAGATION_MS: Final = 600_000
+"""Time after which all hosts are assumed to use a new key."""
+
+
+class SealingKeyPurpose(StrEnum):
+    """The kinds of sealing key that an operator can replace."""
+
+    REGISTER = "register"
+    SESSIONS = "sessions"
+    BUCKETS = "buckets"
+    KEY_STORES = "key-stores"
+
+
+class SealingKey(msgspec.Struct, frozen=True, array_like=True):
+    """One generation of a key. ``repr`` omits the secret."""
+
+    generation: Annotated[int, msgspec.Meta(ge=1, lt=2**32)]
+    secret: Bytes32
+    retired_at: Milliseconds = 0
+    """When an operator or the removal of a host forced the key's replacement; 0 if neither has happened."""
+    created_at: Milliseconds = 0
+    """When the key became the newest generation; 0 if that has not been recorded yet."""
+
+    def __repr__(self) -> str:
+        return f"SealingKey({self.generation})"
+
+
+SealingKeys: TypeAlias = tuple[SealingKey, ...]
+"""All generations of a key that are still needed, newest first."""
+SEALING_KEYS_CODEC: Final[StrictCodec[SealingKeys]] = StrictCodec(SealingKeys, "sealing keys")
+
+
+class KeyHolders(msgspec.Struct, frozen=True, array_like=True):
+    """The authentication services that are allowed to have the sealing keys."""
+
+    version: int = 0
+    """The version of the domain that lists these services."""
+    operators: tuple[OperatorIdField, ...] = ()
+    """Their operator ids, sorted."""
+
+
+class StorageService(msgspec.Struct, frozen=True, array_like=True):
+    """The progress of a storage service in resealing its bucket records."""
+
+    operator: OperatorIdField
+    generation: int
+    """All of the service's bucket records are sealed under this key generation or a later one."""
+
+
+class TrailEnd(msgspec.Struct, frozen=True, array_like=True):
+    """The position of an authentication service's audit trail when that service last changed the identity store."""
+
+    operator: OperatorIdField
+    events: Annotated[int, msgspec.Meta(ge=1)]
+    digest: Bytes32
+    """The digest of the block that contains the last event."""
+
+
+class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
+    """One version of the identity store: identities, managed policies, issuers, revocations and sealing keys."""
+
+    identities: Identities = ()
+    session_keys: SealingKeys = ()
+    bucket_keys: SealingKeys = ()
+    holders: KeyHolders = KeyHolders()
+    storage: tuple[StorageService, ...] = ()
+    """Sorted by operator."""
+    key_store_keys: SealingKeys = ()
+    """Every generation is kept, because a key store service that was offline for long needs the last one it knew."""
+    policies: tuple[ManagedPolicy, ...] = ()
+    """The managed policies of all accounts."""
+    trail: tuple[TrailEnd, ...] = ()
+    """Sorted by operator."""
+    ended: Revocations = ()
+    """Revocations of sessions."""
+    issuers: Issuers = ()
+    """The OpenID Connect issuers whose tokens can be used to assume roles."""
+    history: History | None = None
+    """This version and its predecessors; None before format level 4."""
+
+
+def set_trail_end(stored: IdentityStore, operator: OperatorId, end: TrailEnd | None) -> IdentityStore:
+    """Return the store with the end of an operator's audit trail updated. ``end`` is None for an empty trail."""
+    ends = {known.operator: known for known in stored.trail if known.operator != operator}
+    if end is not None:
+        ends[operator] = end
+    return replace(stored, trail=tuple([ends[operator_id] for operator_id in sorted(ends)]))
+
+
+def replace_sealing_keys(
+    stored: IdentityStore,
+    purposes: Iterable[SealingKeyPurpose],
+    generate_secret: Callable[[], bytes],
+    now: int,
+    *,
+    revoke_sessions: bool,
+) -> IdentityStore:
+    """Return the store with new keys for these purposes.
+
+    Sessions sealed under older keys stay valid until they expire, unless ``revoke_sessions`` is set.
+    """
+    chosen = frozenset(purposes)
+    sessions, buckets, key_stores = stored.session_keys, stored.bucket_keys, stored.key_store_keys
+    if SealingKeyPurpose.SESSIONS in chosen:
+        sessions = _add_key_generation(sessions, generate_secret(), now)
+        sessions = sessions[:1] if revoke_sessions else _drop_expired_keys(sessions, now)
+    if SealingKeyPurpose.BUCKETS in chosen:
+        buckets = _add_key_generation(buckets, generate_secret(), now)
+    if SealingKeyPurpose.KEY_STORES in chosen:
+        key_stores = _add_key_generation(key_stores, generate_secret(), now)
+    return replace(stored, session_keys=sessions, bucket_keys=buckets, key_store_keys=key_stores)
+
+
+def _add_key_generation(keys: SealingKeys, secret: bytes, now: int) -> SealingKeys:
+    older = tuple([key if key.retired_at else replace(key, retired_at=now) for key in keys])
+    return (SealingKey(older[0].generation + 1 if older else 1, secret, created_at=now), *older)
+
+
+def needs_new_session_key(stored: IdentityStore, now: int) -> bool:
+    """Whether the key that seals session tokens is at least 30 days old."""
+    newest = stored.session_keys[0]
+    return bool(newest.created_at) and now >= newest.created_at + _SESSION_KEY_ROTATION_MS
+
+
+def rotate_session_key(stored: IdentityStore, secret: bytes, now: int) -> IdentityStore:
+    """Return the store with a new key for session tokens, as a scheduled rotation.
+
+    The old key is not suspected to be compromised, so all of its sessions stay valid until they expire, even root's.
+    """
+    newest = SealingKey(stored.session_keys[0].generation + 1, secret, created_at=now)
+    return replace(stored, session_keys=(newest, *stored.session_keys))
+
+
+def maintain_session_keys(stored: IdentityStore, now: int) -> IdentityStore:
+    """Record the creation time of the newest session key if it is missing, and drop expired session keys."""
+    newest, *older = stored.session_keys
+    keys = (newest if newest.created_at else replace(newest, created_at=now), *older)
+    return replace(stored, session_keys=_drop_expired_keys(keys, now))
+
+
+def _drop_expired_keys(keys: SealingKeys, now: int) -> SealingKeys:
+    """Return the keys without those whose last session has expired."""
+    replaced = [key.retired_at or successor.created_at for successor, key in pairwise(keys)]
+    return (
+        keys[0],
+        *[key for key, since in zip(keys[1:], replaced, strict=True) if now < since + MAX_SESSION_DURATION_MS],
+    )
+
+
+def compute_key_holders(version: int, vouching: Iterable[OperatorId], before: KeyHolders) -> KeyHolders:
+    """Return the key holders, given the operators that have the vouch permission at this domain version.
+
+    The holders stay unchanged if the version is older than theirs or has the same operators.
+    """
+    operators = tuple(sorted(vouching))
+    return before if version < before.version or operators == before.operators else KeyHolders(version, operators)
+
+
+def has_lost_holder(before: KeyHolders, after: KeyHolders) -> bool:
+    """Whether a service that may know the keys has been removed from the holders."""
+    return not set(before.operators) <= set(after.operators)
+
+
+def update_storage_generations(
+    stored: IdentityStore, reported: Mapping[OperatorId, int], removed: Collection[bytes], now: int
+) -> IdentityStore:
+    """Record the key generations that storage services have reported, and drop bucket keys that are not needed.
+
+    An old bucket key is dropped once no storage service needs it, ignoring those in ``removed``. It is kept for at
+    least ten minutes after its replacement, because another host may still use it. If no storage service has reported,
+    it is kept.
+    """
+    known = {service.operator: service.generation for service in stored.storage} | dict(reported)
+    storage = tuple(
+        [StorageService(operator, known[operator]) for operator in sorted(known) if operator not in removed]
+    )
+    needed = min((service.generation for service in storage), default=0)
+    keys = [
+        key
+        for key in stored.bucket_keys
+        if not key.retired_at or key.generation >= needed or now < key.retired_at + _KEY_PROPAGATION_MS
+    ]
+    return replace(stored, storage=storage, bucket_keys=tuple(keys))

@@ -1,0 +1,131 @@
+"""Scheduled deletion of keys and of expired key material (``spec/shredding.md``, section 5).
+
+Deletion needs two modules. One applies the dates in the sealed metadata, and another must have signed a statement that
+these dates have passed. So one wrong or manipulated clock cannot destroy anything.
+"""
+
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta
+
+from keystead.core.domain.state import DomainState
+from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
+from keystead.core.keys.attachments import decode_aliases
+from keystead.core.keys.imported import find_expired_versions, remove_material
+from keystead.core.keys.metadata import KeyMetadata, get_end_date
+from keystead.core.keys.next_state import build_next_state
+from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, AliasChange, Change, OpenedKey
+from keystead.core.keys.vault import Vault
+from keystead.core.tokens.envelope import join_length_prefixed
+from keystead.errors import EndNotDue, NotAgreed
+from keystead.identifiers import ModuleId
+from keystead.primitives.digest import sha256
+from keystead.primitives.labels import Label
+from keystead.primitives.signatures import IdentityKey, verify
+
+
+class DueStatement(msgspec.Struct, frozen=True, array_like=True):
+    """A member's signed statement that, by its clock, an end date in a key's metadata has passed."""
+
+    domain: Bytes32
+    head: Bytes32
+    """SHA-256 of the sealed metadata."""
+    due: Annotated[int, Meta(ge=1, lt=2**53)]
+    """The date when the key ends or its material expires."""
+    member: Bytes16
+    signature: bytes
+
+
+DUE_STATEMENT_CODEC: Final[DocumentCodec[DueStatement]] = DocumentCodec(DueStatement, "keystead end due", 1)
+
+
+def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
+    """Return the latest end date that has passed; raises EndNotDue if none has."""
+    end_dates = (
+        () if metadata.shredded else (get_end_date(metadata), *(version.expires for version in metadata.all_versions))
+    )
+    past_dates = [due_date for due_date in end_dates if 0 < due_date <= now]
+    if not past_dates:
+        raise EndNotDue("by this module's clock, neither the key nor its material is due for deletion")
+    return max(past_dates)
+
+
+def sign_due_statement(domain: bytes, key: OpenedKey, now: int, member: ModuleId, identity: IdentityKey) -> bytes:
+    """Return the member's signed statement that an end date has passed; raises EndNotDue."""
+    due_date = get_latest_due_date(key.metadata, now)
+    digest = sha256(key.sealed)
+    signature = identity.sign(Label.END_DUE, _encode_signed_content(domain, digest, due_date, member))
+    return DUE_STATEMENT_CODEC.encode(DueStatement(domain, digest, due_date, member, signature))
+
+
+def verify_due_statement(state: DomainState, key: OpenedKey, statement: bytes, member: ModuleId, now: int) -> int:
+    """Verify another member's statement, and return the latest end date that has passed by both clocks.
+
+    If this module is the only active member, no statement is needed. Raises EndNotDue, NotAgreed, FormatError or
+    SignatureError.
+    """
+    due_here = get_latest_due_date(key.metadata, now)
+    others = state.active_member_ids - {member}
+    if not others:
+        return due_here
+    if not statement:
+        raise NotAgreed("a scheduled deletion needs a statement from a second member")
+    due_statement = DUE_STATEMENT_CODEC.decode(statement)
+    expected = (state.domain, sha256(key.sealed))
+    # Stops a module from agreeing with itself, and stops the replay of a statement after the key has changed, for
+    # example after its deletion was cancelled.
+    if due_statement.member not in others or (due_statement.domain, due_statement.head) != expected:
+        raise NotAgreed("the statement is for another key state, or was not signed by another active member")
+    author = state.members_by_id[ModuleId(due_statement.member)]
+    verify(
+        author.identity,
+        Label.END_DUE,
+        _encode_signed_content(*expected, due_statement.due, author.id),
+        due_statement.signature,
+    )
+    return get_latest_due_date(key.metadata, min(due_here, due_statement.due))
+
+
+def build_end_change(vault: Vault, key: OpenedKey, due_date: int, now: int) -> Change:
+    """Return the change for an agreed due date: delete the key if it is due, otherwise remove expired material."""
+    if 0 < get_end_date(key.metadata) <= due_date:
+        return _build_deletion_change(vault, key, now)
+    removed = find_expired_versions(key.metadata, due_date)
+    return Change(
+        (
+            build_next_state(
+                vault, key, removed=removed, **remove_material(key.metadata, removed, vault.newest_domain_key)
+            ),
+        )
+    )
+
+
+def _build_deletion_change(vault: Vault, key: OpenedKey, now: int) -> Change:
+    change = build_next_state(
+        vault, key, attachments=build_emptied_attachments(key.metadata), **build_shred_mark_fields(now)
+    )
+    return Change((change,), build_alias_removals(key))
+
+
+def build_shred_mark_fields(marked: int) -> dict[str, Any]:
+    """Return the metadata changes that mark a key for shredding at the time ``marked``."""
+    return {"shredded": marked, "state": "Disabled", "deletion": 0, "deletion_window": 0, "rule": None}
+
+
+def build_emptied_attachments(metadata: KeyMetadata) -> dict[str, bytes]:
+    """Return empty replacements for the aliases and grants of a key that ends."""
+    return {kind: b"" for kind in (ALIASES_ATTACHMENT, GRANTS_ATTACHMENT) if metadata.get_attachment_digest(kind)}
+
+
+def build_alias_removals(key: OpenedKey) -> tuple[AliasChange, ...]:
+    """Return the index changes that free the key's aliases; raises RecordError if the aliases were not supplied."""
+    metadata = key.metadata
+    return tuple(
+        AliasChange(metadata.account, metadata.region, alias.name, None, metadata.key_id)
+        for alias in decode_aliases(key.get_attachment(ALIASES_ATTACHMENT))
+    )
+
+
+def _encode_signed_content(domain: bytes, head: bytes, due_date: int, member: bytes) -> bytes:
+    return join_length_prefixed(domain, head, due_date.to_bytes(8, "big"), member)

@@ -1,0 +1,49 @@
+"""Evaluates a bucket's CORS rules, which decide whether web pages of another origin may read a response."""
+
+from collections.abc import Collection
+from typing import Final
+from xml.etree.ElementTree import Element
+
+from keystead.core.objects.documents import parse_document
+
+_VARY_HEADER_VALUE: Final = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method"
+
+
+def build_cors_headers(rules: bytes, origin: str, method: str, headers: Collection[str] = ()) -> dict[str, str]:
+    """Return the CORS response headers of the first matching rule, or none if no rule matches.
+
+    ``headers`` are the lower-case names that the page wants to send. Raises ServiceError for malformed rules.
+    """
+    for rule in parse_document(rules).iterfind("{*}CORSRule"):
+        origins, methods, allowed = (
+            _list_element_texts(rule, f"Allowed{name}") for name in ("Origin", "Method", "Header")
+        )
+        if (
+            method in methods
+            and any(_matches_pattern(pattern, origin) for pattern in origins)
+            and all(any(_matches_pattern(pattern.lower(), name) for pattern in allowed) for name in headers)
+        ):
+            allows_any_origin = "*" in origins
+            response_headers = {
+                "Access-Control-Allow-Origin": "*" if allows_any_origin else origin,
+                "Access-Control-Allow-Methods": ", ".join(methods),
+                "Access-Control-Allow-Headers": ", ".join(headers),
+                "Access-Control-Allow-Credentials": "" if allows_any_origin else "true",
+                "Access-Control-Expose-Headers": ", ".join(_list_element_texts(rule, "ExposeHeader")),
+                "Access-Control-Max-Age": rule.findtext("{*}MaxAgeSeconds", ""),
+                "Vary": _VARY_HEADER_VALUE,
+            }
+            return {name: value for name, value in response_headers.items() if value}
+    return {}
+
+
+def _list_element_texts(rule: Element, name: str) -> list[str]:
+    return [element.text or "" for element in rule.iterfind(f"{{*}}{name}")]
+
+
+def _matches_pattern(pattern: str, text: str) -> bool:
+    """Whether a string matches a pattern that may contain one asterisk as a wildcard."""
+    first, asterisk, last = pattern.partition("*")
+    if not asterisk:
+        return text == pattern
+    return len(text) >= len(first) + len(last) and text.startswith(first) and text.endswith(last)

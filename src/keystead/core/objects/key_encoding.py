@@ -1,0 +1,47 @@
+"""Encodes object keys as names for the object store.
+
+Object stores that use a directory tree treat ``a//b`` and ``a/b`` as one name, reject ``./a``, and do not list in
+character order. So slashes and periods are escaped. The encoding preserves the order of keys, and the encoding of a
+prefix is a prefix of the encoded key, so listings work on either.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from keystead.errors import FormatError, ServiceError
+
+MAX_STORED_NAME_BYTES: Final = 1024
+"""The longest name that every object store accepts."""
+_ESCAPES: Final[Mapping[str, str]] = {".": ".1", "/": ".2", "[": "[1", "\\": "[2"}
+_ESCAPE_TABLE: Final = str.maketrans(dict(_ESCAPES))
+_UNESCAPES: Final = {code: character for character, code in _ESCAPES.items()}
+_ESCAPE_CHARACTERS: Final = (".", "[")
+HIGHEST_CHARACTER: Final = "\U0010ffff"
+"""Appended to a prefix to continue a listing after all names with that prefix."""
+
+
+def encode_object_key(key: str) -> str:
+    """Return the name of an object in the object store; raises ServiceError KeyTooLongError."""
+    name = key.translate(_ESCAPE_TABLE)
+    if len(name.encode()) > MAX_STORED_NAME_BYTES:
+        raise ServiceError("KeyTooLongError", "Your key is too long.")
+    return name
+
+
+def encode_key_prefix(prefix: str) -> str:
+    """Return the prefix that the encoded names of objects with this key prefix have."""
+    return prefix.translate(_ESCAPE_TABLE)
+
+
+def decode_object_key(name: str) -> str:
+    """Return the object key for an encoded name; raises FormatError if the name is not a valid encoding."""
+    parts: list[str] = []
+    start = 0
+    while start < len(name):
+        size = 2 if name[start] in _ESCAPE_CHARACTERS else 1
+        code = name[start : start + size]
+        if size == 2 and code not in _UNESCAPES:  # noqa: PLR2004 - an escape sequence
+            raise FormatError("the stored name has an invalid escape sequence")
+        parts.append(_UNESCAPES.get(code, code))
+        start += size
+    return "".join(parts)

@@ -1,0 +1,72 @@
+"""Finds policy statements about buckets and objects that no request can match. AWS rejects such policies."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.core.objects.operations import OPERATIONS, Scope
+from keystead.core.policy.budget import Budget
+from keystead.core.policy.compiled import covers_action
+from keystead.core.policy.document import Effect, ElementValues, PolicyDocument, Statement
+from keystead.core.policy.malformed import build_malformed_policy_error
+
+_SCOPE_BY_ACTION: Final[dict[str, Scope]] = {
+    # DeleteObjects is addressed to a bucket, and needs its permission on each object.
+    action: "object" if operation.name == "DeleteObjects" else scope
+    for (scope, _, _), operation in OPERATIONS.items()
+    for action in (operation.permission, operation.version_permission)
+    if action
+}
+"""The kind of resource that each action applies to."""
+_REGIONAL_S3_RESOURCES: Final = ("accesspoint/", "access-grants/", "async-request/", "job/", "storage-lens")
+"""Resources of Amazon S3 whose ARNs do have a region or an account. Policies written for AWS may name them."""
+
+
+def find_impossible_arns(document: PolicyDocument) -> Iterator[str]:
+    """Yield ARNs of buckets, objects and IAM resources with a region or account that such ARNs never have."""
+    for statement in document.statements:
+        for text in statement.resources.texts if statement.resources else ():
+            if text == "*" or "${" in ":".join(text.split(":")[:5]):
+                continue
+            _, _, service, region, account, name = text.split(":", 5)
+            is_bucket = service == "s3" and not name.startswith(("*", *_REGIONAL_S3_RESOURCES))
+            if (is_bucket and (region + account).strip("*")) or (service == "iam" and region.strip("*")):
+                yield text
+
+
+def find_inapplicable_actions(statement: Statement) -> Iterator[str]:
+    """Yield the actions that apply to none of the resources, such as ``s3:GetObject`` on the ARN of a bucket."""
+    actions, resources = statement.actions, statement.resources
+    if actions is None or resources is None or actions.negated or resources.negated:
+        return
+    for text in actions.texts:
+        if not text.lower().startswith("s3:"):
+            continue
+        alone = replace(statement, actions=ElementValues((text,)))
+        scopes = {scope for action, scope in _SCOPE_BY_ACTION.items() if covers_action(alone, action, Budget())}
+        if scopes and not any(_may_match(resource, scope) for resource in resources.texts for scope in scopes):
+            yield text
+
+
+def require_effective_denies(document: PolicyDocument) -> None:
+    """Raise MalformedPolicyDocumentException for a Deny whose actions apply to none of its resources."""
+    for statement in document.statements:
+        if statement.effect is Effect.DENY and statement.actions is not None and _is_inapplicable(statement):
+            raise build_malformed_policy_error("Action does not apply to any resource(s) in statement")
+
+
+def _is_inapplicable(statement: Statement) -> bool:
+    inapplicable = find_inapplicable_actions(statement)
+    # Lazily, so that a long list of actions costs little unless all of them are wrong.
+    return statement.actions is not None and all(next(inapplicable, None) == text for text in statement.actions.texts)
+
+
+def _may_match(resource: str, scope: Scope) -> bool:
+    """Whether a resource in a policy can be of this kind."""
+    name = resource.split(":", 5)[-1]
+    if scope == "service":
+        return not name.strip("*")
+    if scope == "bucket":
+        return "/" not in name.partition("${")[0]
+    return any(character in name for character in "/*?$")

@@ -1,0 +1,251 @@
+"""Keystead.CreateKey and Keystead.Encrypt, in which callers name keys and their material.
+
+Only the newest material of a key is designated to encrypt. A request that names older material is rejected, rather than
+silently served with different material than the caller expects (``spec/designated-material.md``).
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.core.keys.attachments import encode_aliases
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN, KeyMetadata, KeyVersion
+from keystead.core.keys.next_state import NO_ATTACHMENTS, write_metadata
+from keystead.core.keys.record import ALIASES_ATTACHMENT, POLICY_ATTACHMENT, AliasChange, Change, KeyChange, OpenedKey
+from keystead.core.operations.access.aliases import build_alias, require_not_reserved
+from keystead.core.operations.access.policies import validate_key_policy
+from keystead.core.operations.context import OperationContext, OperationResult, open_changed_key
+from keystead.core.operations.lifecycle.last_usage import record_last_use
+from keystead.core.operations.lifecycle.rotation import build_rotation_change
+from keystead.core.operations.lookup import KeyLookup, OptionalKey, RequiredKeys
+from keystead.core.operations.operation import Operation, perform_unrecorded
+from keystead.core.operations.preconditions import build_missing_member_error, build_validation_error
+from keystead.core.operations.references import ALIAS_PREFIX, AliasReference, expand_key_name, parse_key_reference
+from keystead.core.policy.document import parse_policy
+from keystead.core.protocols.aws_json import extension
+from keystead.core.protocols.aws_json.model import Shape
+from keystead.core.protocols.aws_json.shapes import CreateAliasRequest, CreateKeyRequest, EncryptRequest
+from keystead.errors import ServiceError
+from keystead.identifiers import AccountId, AliasName, Region
+
+MATERIAL_SUPERSEDED_ERROR: Final = "KeyMaterialSupersededException"
+_MATERIAL_ID_PATTERN: Final = re.compile(r"[0-9a-f]{64}")
+"""The format of generated key material ids, which callers cannot use as names."""
+
+
+class NewMaterialRequest(Shape, frozen=True, kw_only=True):
+    """An internal request to create new key material as a step of another operation."""
+
+    key_id: str
+    key_material_id: str | None
+
+
+def encrypt_with_named_material(
+    encrypt: Operation,
+    rotate: Operation,
+    context: OperationContext,
+    request: extension.DesignatedEncryptRequest,
+    keys: tuple[OpenedKey, ...],
+) -> OperationResult:
+    """Encrypt with the material that the request names, creating it first if no material has that name.
+
+    ``encrypt`` and ``rotate`` are the table rows of Encrypt and RotateKeyOnDemand, whose permissions these steps need.
+    """
+    kms_request = EncryptRequest(
+        key_id=expand_key_name(str(request.key_id)),
+        plaintext=request.plaintext,
+        encryption_context=request.encryption_context,
+    )
+    # First, so that a caller who may not encrypt learns nothing of the key's material.
+    result = perform_unrecorded(encrypt, context, kms_request, keys)
+    (key,) = keys
+    if _uses_current_material(key.metadata, request):
+        return record_last_use(encrypt.name, context, keys, _build_encrypt_result(result, key.metadata))
+    material = NewMaterialRequest(key_id=kms_request.key_id, key_material_id=request.key_material_id)
+    change = _get_change(perform_unrecorded(rotate, context, material, keys))
+    renewed = open_changed_key(context, change, key)
+    return _build_encrypt_result(
+        perform_unrecorded(encrypt, context, kms_request, (renewed,)), renewed.metadata, change
+    )
+
+
+def create_named_key(
+    create: Operation,
+    check_alias: Operation,
+    rotate: Operation,
+    context: OperationContext,
+    request: extension.CreateNamedKeyRequest,
+    keys: tuple[OpenedKey, ...],
+) -> OperationResult:
+    """Create a key with the requested name; if such a key exists, create new material for it.
+
+    ``create``, ``check_alias`` and ``rotate`` are the table rows of CreateKey, CreateAlias and RotateKeyOnDemand.
+    """
+    alias = AliasName(f"{ALIAS_PREFIX}{request.key_id}")
+    if keys:
+        metadata = keys[0].metadata
+        material = NewMaterialRequest(key_id=alias, key_material_id=request.key_material_id)
+        # First, so that a caller without permission learns nothing of the key.
+        change = _get_change(perform_unrecorded(rotate, context, material, keys))
+        if request.policy is not None:
+            _require_same_policy(context, keys[0], request.policy, alias)
+        if request.key_material_id in get_material_names(metadata.newest_version):  # a retry after a lost response
+            return OperationResult(_build_create_response(metadata))
+        if request.key_material_id and _has_material(metadata, request.key_material_id):
+            raise _build_superseded_error(metadata, request.key_material_id)
+        return OperationResult(_build_create_response(open_changed_key(context, change, keys[0]).metadata), change)
+    _reject_reserved_name(request.key_material_id)
+    kms_request = CreateKeyRequest(description=request.description, policy=request.policy)
+    creation = create_with_alias(create, check_alias, context, kms_request, alias, request.key_material_id or "")
+    return OperationResult(_build_create_response(open_changed_key(context, creation).metadata), creation)
+
+
+def _require_same_policy(context: OperationContext, key: OpenedKey, policy: str, alias: AliasName) -> None:
+    """Raise AlreadyExistsException unless the key has this policy, and the signers that the policy names.
+
+    This stops name squatting: if another user created the name first, the caller would encrypt under that user's key.
+    """
+    requested = validate_key_policy(context, key, policy, bypass=True)
+    # Parsed policies are compared, so that white space and the order of JSON members do not matter.
+    if requested.signers != key.metadata.signers or parse_policy(requested.text) != parse_policy(
+        key.get_attachment(POLICY_ATTACHMENT)
+    ):
+        raise ServiceError(
+            "AlreadyExistsException",
+            f"{alias} is the name of {key.metadata.arn}, whose policy or signers differ from those in the request. "
+            "Choose another name, or omit Policy to create new material for that key.",
+        )
+
+
+def create_with_alias(
+    create: Operation,
+    check_alias: Operation,
+    context: OperationContext,
+    request: CreateKeyRequest,
+    alias: AliasName,
+    material: str = "",
+    inherited: Mapping[str, bytes] = NO_ATTACHMENTS,
+    successor_of: KeyMetadata | None = None,
+) -> Change:
+    """Return the change that creates a key together with an alias.
+
+    ``material`` is the name of the key's material. ``inherited`` holds attachments that replace the new key's own.
+    ``successor_of`` is the key that they come from; the new key also gets its signers. Only a service that acts for a
+    customer can use a reserved alias name.
+    """
+    if not context.claims.is_forwarded:
+        require_not_reserved(alias)
+    (creation,) = _get_change(perform_unrecorded(create, context, request, ())).keys
+    metadata = open_changed_key(context, Change((creation,))).metadata
+    version = replace(metadata.newest_version, description=material)
+    metadata = replace(metadata, versions=(version,))
+    if successor_of is not None:
+        metadata = replace(metadata, rekeyed_from=successor_of.key_id, signers=successor_of.signers)
+
+    def build_change(**aliases: bytes) -> KeyChange:
+        attachments = {**creation.attachments, **inherited, **aliases}
+        return write_metadata(context.vault, metadata, tokens=creation.tokens, attachments=attachments)
+
+    key_without_alias = open_changed_key(context, Change((build_change(),)))
+    perform_unrecorded(
+        check_alias, context, CreateAliasRequest(alias_name=alias, target_key_id=metadata.key_id), (key_without_alias,)
+    )
+    index = AliasChange(context.account, context.region, alias, metadata.key_id, None)
+    return Change((build_change(**{ALIASES_ATTACHMENT: encode_aliases((build_alias(context, alias),))}),), (index,))
+
+
+def plan_encrypt_lookup(
+    request: extension.DesignatedEncryptRequest, account: AccountId, region: Region
+) -> RequiredKeys:
+    """Return the lookup for the key; raises ValidationException without a key id or a default key."""
+    if request.key_id is None:
+        raise build_missing_member_error("keyId")
+    return RequiredKeys((KeyLookup(parse_key_reference(expand_key_name(request.key_id), account, region), "newest"),))
+
+
+def plan_named_key_lookup(request: extension.CreateNamedKeyRequest, account: AccountId, region: Region) -> OptionalKey:
+    """Return the lookup for the key that has the requested name, if there is one."""
+    return OptionalKey(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
+
+
+def _get_change(result: OperationResult) -> Change:
+    return result.change or Change(())
+
+
+def _build_create_response(metadata: KeyMetadata) -> extension.CreateNamedKeyResponse:
+    return extension.CreateNamedKeyResponse(
+        key_id=metadata.arn, key_material_id=get_material_names(metadata.newest_version)[0]
+    )
+
+
+def add_named_material(
+    context: OperationContext, request: NewMaterialRequest, keys: tuple[OpenedKey, ...]
+) -> OperationResult:
+    """Add a key version with the name in the request."""
+    (key,) = keys
+    if key.metadata.origin == EXTERNAL_ORIGIN or key.metadata.multi_region is not None:
+        raise ServiceError(
+            "UnsupportedOperationException",
+            "Named key material is not supported for multi-Region keys or for keys with imported material.",
+        )
+    return OperationResult(None, Change((build_rotation_change(context, key, request.key_material_id or ""),)))
+
+
+def _uses_current_material(metadata: KeyMetadata, request: extension.DesignatedEncryptRequest) -> bool:
+    """Return True if the request asks for the newest material, and False if the material has to be created.
+
+    Raises KeyMaterialSupersededException if it asks for older material or is wrong about which material is the newest;
+    also NotFoundException and ValidationException.
+    """
+    requested, newest = request.key_material_id, metadata.newest_version
+    if requested is None or requested in get_material_names(newest):
+        return True
+    if _has_material(metadata, requested):
+        raise _build_superseded_error(metadata, requested)
+    if request.current_key_material_id is None:
+        raise ServiceError(
+            "NotFoundException",
+            f"{metadata.arn} has no key material {requested}. "
+            "To create it, set CurrentKeyMaterialId to the key's current material.",
+        )
+    _reject_reserved_name(requested)
+    if request.current_key_material_id not in get_material_names(newest):
+        raise _build_superseded_error(metadata, request.current_key_material_id)
+    return False
+
+
+def _reject_reserved_name(name: str | None) -> None:
+    """Raise ValidationException for a name that could collide with a generated key material id."""
+    if name and _MATERIAL_ID_PATTERN.fullmatch(name):
+        raise build_validation_error("Names of 64 hexadecimal digits are reserved for key material IDs")
+
+
+def get_material_names(version: KeyVersion) -> tuple[str, ...]:
+    """Return the name that a caller gave a version's material, if any, followed by the material's id."""
+    identifier = version.material_id.hex()
+    return (version.description, identifier) if version.description else (identifier,)
+
+
+def _has_material(metadata: KeyMetadata, name: str) -> bool:
+    return any(name in get_material_names(version) for version in metadata.versions)
+
+
+def _build_superseded_error(metadata: KeyMetadata, requested: str) -> ServiceError:
+    newest = get_material_names(metadata.newest_version)[0]
+    return ServiceError(
+        MATERIAL_SUPERSEDED_ERROR,
+        f"Key material {requested} of {metadata.arn} is not current. The current key material is {newest}.",
+    )
+
+
+def _build_encrypt_result(
+    result: OperationResult, metadata: KeyMetadata, change: Change | None = None
+) -> OperationResult:
+    response = extension.DesignatedEncryptResponse(
+        ciphertext_blob=getattr(result.response, "ciphertext_blob", b""),
+        key_id=metadata.arn,
+        key_material_id=get_material_names(metadata.newest_version)[0],
+    )
+    return OperationResult(response, change)

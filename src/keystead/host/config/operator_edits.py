@@ -1,0 +1,31 @@
+"""Decides which of an operator's edits survive when ``keystead up`` rewrites a configuration file.
+
+The schema determines this: ``keystead up`` owns the required fields and those marked ``SetByUp``. Every other field
+belongs to the operator, so edits of a new field are preserved without listing it anywhere.
+"""
+
+from typing import Any, get_type_hints
+
+import msgspec
+
+from keystead.host.config.schema import SET_BY_UP
+from keystead.host.config.toml_io import Configuration
+
+
+def find_editable_fields(schema_type: type[msgspec.Struct]) -> list[str]:
+    """Return the fields of a configuration type that ``keystead up`` leaves to the operator."""
+    hints = get_type_hints(schema_type, include_extras=True)
+    return [
+        field.name
+        for field in msgspec.structs.fields(schema_type)
+        if not field.required and SET_BY_UP not in getattr(hints[field.name], "__metadata__", ())
+    ]
+
+
+def preserve_edits(generated: Configuration, previous: Configuration) -> Configuration:
+    """Return the generated configuration with the editable fields of the previous one, including within regions."""
+    preserved: dict[str, Any] = {name: getattr(previous, name) for name in find_editable_fields(type(generated))}
+    if regions := getattr(generated, "regions", None):
+        former_regions = {region.region: region for region in getattr(previous, "regions", ())}
+        preserved["regions"] = [preserve_edits(region, former_regions.get(region.region, region)) for region in regions]
+    return msgspec.structs.replace(generated, **preserved)

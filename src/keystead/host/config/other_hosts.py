@@ -1,0 +1,200 @@
+"""Adds the services of the domain's other hosts to a configuration. Services reload these hosts periodically.
+
+There are two files. ``keystead join`` and ``keystead host accept`` write the first. The link builds the second from the
+first, from the reports of other links, and from the domain's list of links. Once the second file exists, its hosts
+replace those of the first.
+"""
+
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.domain.state import Name
+from keystead.core.protocols.links import CLOCK_SERVICE
+from keystead.errors import OperatorError
+from keystead.host.config import schema
+from keystead.host.config.toml_io import decode, load
+from keystead.host.safe_paths import read_regular_file
+from keystead.host.service_names import AUTHENTICATION, COORDINATOR, DATABASE, EVENTS, KEY_STORES
+
+LINK_HOSTS_FILE: Final = "hosts"
+"""Name of the file in the domain's directory in which the link lists the other hosts."""
+
+
+class OtherHost(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A host of the domain."""
+
+    name: Name
+    """The operator name of the host's link."""
+    address: str
+    """Address of its link, ``HOST:PORT``."""
+    modules: list[Name]
+    """Names under which its link offers its security modules."""
+
+
+class ListedHosts(msgspec.Struct, frozen=True):
+    """The other hosts as the link knows them, stored in the domain's directory."""
+
+    hosts: list[OtherHost]
+
+
+class OtherHosts(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The other hosts of the domain, as this one reaches them."""
+
+    sockets: str
+    """Template for the local sockets that lead to their services. HOST and ROLE stand for host and service name."""
+    hosts: list[OtherHost] = []
+
+    def list_addresses(self, *services: str) -> list[str]:
+        """Return the addresses of the given services on every other host."""
+        return [self._format_address(host, service) for host in self.hosts for service in services]
+
+    @property
+    def modules(self) -> list[str]:
+        """The addresses of all modules."""
+        return [self._format_address(host, module) for host in self.hosts for module in host.modules]
+
+    @property
+    def clocks(self) -> dict[str, str]:
+        """The address at which each host reports its time, by host name."""
+        return self.map_addresses_by_host(CLOCK_SERVICE)
+
+    def map_addresses_by_host(self, service: str) -> dict[str, str]:
+        """Return the address of one service on every other host, by host name."""
+        return {host.name: self._format_address(host, service) for host in self.hosts}
+
+    @property
+    def own_link(self) -> str:
+        """The address at which this host's link listens for its front ends. It cannot clash with a host name."""
+        return self.sockets.partition("HOST")[0] + ".front-ends"
+
+    def _format_address(self, host: OtherHost, service: str) -> str:
+        return self.sockets.replace("HOST", host.name).replace("ROLE", service)
+
+
+Configuration = TypeVar("Configuration", bound=msgspec.Struct)
+
+
+def load_with_other_hosts(path: Path, schema_type: type[Configuration]) -> Configuration:
+    """Load a service's configuration, and add the hosts from its ``hosts`` file; raises OperatorError."""
+    configuration = load(path, schema_type)
+    file = getattr(configuration, "hosts", "")
+    others = read_other_hosts(Path(file), _get_domain_directory(configuration)) if file else None
+    return configuration if others is None else add_other_hosts(configuration, others)
+
+
+def read_other_hosts(file: Path, domain_directory: Path) -> OtherHosts | None:
+    """Return the other hosts of the domain; None if ``file`` does not exist. Raises OperatorError."""
+    if not file.exists():
+        return None
+    configured, from_link = load(file, OtherHosts), read_hosts_from_link(domain_directory)
+    return configured if from_link is None else replace(configured, hosts=from_link)
+
+
+def read_hosts_from_link(domain_directory: Path) -> list[OtherHost] | None:
+    """Return the hosts that the link has listed; None if it has not listed any.
+
+    A damaged file counts as missing, so that anyone who can write there cannot stop the other services.
+    """
+    file = domain_directory / LINK_HOSTS_FILE
+    with suppress(OperatorError, OSError):
+        return decode(read_regular_file(file), file, ListedHosts).hosts  # a named pipe would keep ``load`` waiting
+    return None
+
+
+def _get_domain_directory(configuration: msgspec.Struct) -> Path:
+    """Return the domain's directory; for a service with several regions, that of the first."""
+    regions = getattr(configuration, "regions", None)
+    return Path(getattr(regions[0] if regions else configuration, "domain_directory"))  # noqa: B009 - all have one
+
+
+def add_other_hosts(configuration: Configuration, others: OtherHosts) -> Configuration:
+    """Return a service's configuration with the addresses of the remote services that it uses."""
+    match configuration:
+        case schema.CoordinatorConfiguration():
+            named = others.map_addresses_by_host(COORDINATOR)
+            return replace(
+                configuration, modules=[*configuration.modules, *others.modules], others=configuration.others | named
+            )
+        case schema.AuthenticationConfiguration():
+            return replace(
+                configuration,
+                regions=[_add_remote_modules(entry, others) for entry in configuration.regions],
+                others=[*configuration.others, *others.list_addresses(AUTHENTICATION)],
+            )
+        case schema.CryptographyConfiguration():
+            return replace(
+                configuration,
+                regions=[
+                    _add_remote_services(_add_remote_modules(entry, others), others) for entry in configuration.regions
+                ],
+                remote_authentication=[*configuration.remote_authentication, *others.list_addresses(AUTHENTICATION)],
+                clocks=others.clocks | configuration.clocks,
+                link=configuration.link or others.own_link,
+            )
+        case schema.IdentityConfiguration():
+            remote = [*configuration.remote_authentication, *others.list_addresses(AUTHENTICATION)]
+            return replace(configuration, remote_authentication=remote)
+        case schema.LinkConfiguration():
+            services = [
+                COORDINATOR,
+                AUTHENTICATION,
+                KEY_STORES,
+                EVENTS,
+                CLOCK_SERVICE,
+                *{DATABASE} & configuration.offers.keys(),
+            ]
+            peers = [schema.LinkPeer(entry.name, entry.address, [*entry.modules, *services]) for entry in others.hosts]
+            front_ends = configuration.front_ends or others.own_link
+            return replace(configuration, peers=[*configuration.peers, *peers], front_ends=front_ends)
+        case _:
+            return configuration
+
+
+Region = TypeVar("Region", bound=schema.RegionConfiguration)
+
+
+def _add_remote_modules(region: Region, others: OtherHosts) -> Region:
+    return replace(region, remote_modules=[*region.remote_modules, *others.modules])
+
+
+def _add_remote_services(region: schema.KeyRegionConfiguration, others: OtherHosts) -> schema.KeyRegionConfiguration:
+    """Add the event readers and key store services of other hosts, one of which may be the active one.
+
+    A host uses these remote services only if it has such a service itself.
+    """
+    key_stores = others.list_addresses(KEY_STORES) if region.key_stores else []
+    events = others.list_addresses(EVENTS) if region.events else []
+    return replace(
+        region,
+        remote_key_stores=[*region.remote_key_stores, *key_stores],
+        remote_events=[*region.remote_events, *events],
+    )
+
+
+def exclude_hosts(
+    configuration: schema.CryptographyConfiguration, names: Collection[str]
+) -> schema.CryptographyConfiguration:
+    """Return a front end's configuration without the services of the named hosts."""
+    # A host's addresses differ only in the name of the service.
+    affixes = [
+        configuration.clocks[name].rpartition(CLOCK_SERVICE)[::2] for name in names if name in configuration.clocks
+    ]
+
+    def filter_addresses(addresses: list[str]) -> list[str]:
+        return [
+            entry
+            for entry in addresses
+            if not any(entry.startswith(start) and entry.endswith(end) for start, end in affixes)
+        ]
+
+    regions = [
+        replace(region, remote_modules=filter_addresses(region.remote_modules)) for region in configuration.regions
+    ]
+    return replace(
+        configuration, regions=regions, remote_authentication=filter_addresses(configuration.remote_authentication)
+    )

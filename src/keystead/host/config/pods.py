@@ -1,0 +1,133 @@
+"""The configuration of services that run in their own Kubernetes pods.
+
+Each pod is a host of the domain, and a link in each pod connects it to the others. Services therefore use Unix sockets
+here too. Host names are the names of Kubernetes Services.
+"""
+
+from collections.abc import Sequence
+from types import MappingProxyType
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.host import service_names
+from keystead.host.config import production, schema
+
+SECOND_AUTHENTICATION: Final = f"{service_names.AUTHENTICATION}-1"
+"""The authentication service that responds while the first one is down. Both have the same files and operator."""
+LINK_SUFFIX: Final = ".link"
+"""Appended to a service's name to name the configuration of the link in its pod."""
+AUTHENTICATION_SERVICES: Final = (service_names.AUTHENTICATION, SECOND_AUTHENTICATION)
+_CORES_PER_POD: Final = 1
+"""A pod has no CPU limit, and would otherwise count all cores of its node. Scale by adding pods."""
+TLS_DIRECTORY: Final = "/etc/keystead-tls"
+"""Where a client-facing service finds its certificate, under the file names that Kubernetes uses."""
+_CLIENT_FACING_FIELDS: Final = MappingProxyType(
+    {"host": "0.0.0.0", "tls_cert": f"{TLS_DIRECTORY}/tls.crt", "tls_key": f"{TLS_DIRECTORY}/tls.key"}  # noqa: S104 - with a certificate
+)
+
+
+def format_host_name(service: str) -> str:
+    """Return the name of the host, that is the pod, in which a service runs."""
+    return f"keystead-{service}"
+
+
+def list_pod_services(
+    modules: Sequence[str], *, identity: bool = False, authentication: Sequence[str] = AUTHENTICATION_SERVICES
+) -> tuple[str, ...]:
+    """Return the names of all services that have a pod."""
+    further = (service_names.IDENTITY,) if identity else ()
+    return (*modules, service_names.COORDINATOR, *authentication, service_names.CRYPTOGRAPHY, *further)
+
+
+def build_configurations(
+    settings: production.ProductionSettings, authentication: Sequence[str] = AUTHENTICATION_SERVICES
+) -> dict[str, msgspec.Struct]:
+    """Return the configuration of each service, and of the link in its pod."""
+    modules = tuple(settings.modules)
+    by_name = production.build_configurations(settings)
+    by_name |= dict.fromkeys(
+        authentication, by_name[service_names.AUTHENTICATION]
+    )  # each pod has the same files and sockets
+    for service in list_pod_services(modules, identity=settings.identity is not None, authentication=authentication):
+        others = [entry for entry in authentication if entry != service]
+        by_name[service] = _adapt_to_pods(
+            by_name[service], [*map(_format_remote_address, modules)], [*map(_format_remote_address, others)]
+        )
+        by_name[f"{service}{LINK_SUFFIX}"] = _configure_link(service, modules, others, settings)
+    del by_name[service_names.METRICS]  # this configuration is for all processes of a single host
+    # The configurations of archiver and event reader, if there are any, are for those beside each module.
+    return by_name
+
+
+def _adapt_to_pods(configuration: msgspec.Struct, modules: list[str], others: list[str]) -> msgspec.Struct:
+    """Point a configuration at the modules and authentication services (``others``) in other pods."""
+    match configuration:
+        case schema.CoordinatorConfiguration():
+            return replace(configuration, modules=modules)
+        case schema.AuthenticationConfiguration():
+            regions = [replace(entry, modules=modules) for entry in configuration.regions]
+            # No archiver in this pod: a compromised service could use the archiver's network access to leak secrets.
+            return replace(
+                configuration, regions=regions, others=others, cores=_CORES_PER_POD, audit_listen=None, archiver=""
+            )
+        case schema.CryptographyConfiguration():
+            return replace(
+                configuration,
+                cores=_CORES_PER_POD,
+                regions=[_use_remote_modules(entry, modules) for entry in configuration.regions],
+                authentication=others[0],
+                remote_authentication=others[1:],
+                **_CLIENT_FACING_FIELDS,
+            )
+        case schema.IdentityConfiguration():
+            return replace(
+                configuration, authentication=others[0], remote_authentication=others[1:], **_CLIENT_FACING_FIELDS
+            )
+        case _:
+            return configuration
+
+
+def _use_remote_modules(region: schema.KeyRegionConfiguration, modules: list[str]) -> schema.KeyRegionConfiguration:
+    """Return a region whose modules are in other pods, each with an event reader if events are enabled."""
+    readers = [f"{entry.rpartition('/')[0]}/{service_names.EVENTS}" for entry in modules] if region.events else []
+    return replace(region, modules=modules, events="", remote_events=readers)
+
+
+def _format_remote_address(service: str) -> str:
+    """Return the local address at which this pod's link leads to a service in another pod."""
+    link_directory = production.RUNTIME_DIRECTORY / service_names.LINK
+    return f"unix:{link_directory / format_host_name(service) / get_base_service(service)}"
+
+
+def _configure_link(
+    service: str, modules: Sequence[str], others: Sequence[str], settings: production.ProductionSettings
+) -> schema.LinkConfiguration:
+    """Return the configuration of the link in a service's pod. ``others`` are the remote authentication services."""
+    beside_module = [service_names.EVENTS] if settings.events else []
+    to_modules = [_build_peer(entry, [entry]) for entry in modules]
+    to_authentication = [_build_peer(entry, [service_names.AUTHENTICATION]) for entry in others]
+    peers = {
+        service_names.COORDINATOR: to_modules,
+        service_names.AUTHENTICATION: [*to_modules, *to_authentication],
+        service_names.CRYPTOGRAPHY: [
+            *(_build_peer(entry, [entry, *beside_module]) for entry in modules),
+            *to_authentication,
+        ],
+        service_names.IDENTITY: to_authentication,
+    }
+    offered: dict[str, list[str]] = {service_names.CRYPTOGRAPHY: [], service_names.IDENTITY: []}
+    offered |= {entry: [entry, *beside_module] for entry in modules}
+    # Modules request no service, but learn from the coordinator's pod which links the domain lists.
+    wanted = peers.get(get_base_service(service), [_build_peer(service_names.COORDINATOR, [])])
+    return production.configure_link(settings.domain, offered.get(service, [get_base_service(service)]), wanted)
+
+
+def get_base_service(service: str) -> str:
+    """Return the name that a service's files have, and under which the link in its pod offers it."""
+    return service_names.AUTHENTICATION if service in AUTHENTICATION_SERVICES else service
+
+
+def _build_peer(service: str, services: list[str]) -> schema.LinkPeer:
+    return schema.LinkPeer(format_host_name(service), f"{format_host_name(service)}:{production.LINK_PORT}", services)

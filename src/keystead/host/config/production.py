@@ -1,0 +1,369 @@
+"""The files of a production host: their locations, their owners, and the configuration of each service.
+
+The units in ``deploy/systemd`` use exactly these files. So do containers, in which each service sees only its own.
+"""
+
+from collections.abc import Iterable, Mapping
+from enum import StrEnum
+from pathlib import Path
+from typing import Final, Literal
+from urllib.parse import urlsplit
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.errors import NotFoundError
+from keystead.host import builtin_database, service_names
+from keystead.host.config import schema, service_table
+from keystead.host.config.service_table import SERVICES, SINGLE_SERVICES, HostSettings
+
+CONFIGURATION_DIRECTORY: Final = Path("/etc/keystead")
+HOSTS_FILE: Final = CONFIGURATION_DIRECTORY / "hosts.toml"
+"""Lists the other hosts of the domain (see ``other_hosts``)."""
+STATE_DIRECTORY: Final = Path("/var/lib/keystead")
+INCOMING_DIRECTORY: Final = "incoming"
+"""Name of the data directory, inside the state directory, whose files ``keystead init`` moves into place."""
+RUNTIME_DIRECTORY: Final = Path("/run/keystead")
+DOMAIN_DIRECTORY: Final = STATE_DIRECTORY / "domain"
+REPOSITORY_DIRECTORY: Final = STATE_DIRECTORY / "repository"
+"""Directory of the SQLite database and of the other files that SQLite creates beside it."""
+SQLITE_FILE: Final = REPOSITORY_DIRECTORY / "keystead.sqlite"
+PASSWORD_FILE: Final = "pgpass"  # noqa: S105 - the name of a file
+"""The PostgreSQL password file, in the directory of each service that uses the database."""
+OBJECT_STORE_CREDENTIALS_FILE: Final = "object-store"
+"""File with the access key for the object store, in the directory of the storage service."""
+DEVICE_PIN_FILE: Final = "pin"
+"""File with the PIN of a hardware security module, in the directory of its device service."""
+DEVICE_DOMAIN_FILE: Final = "domain"
+"""File with the domain ID, in the directory of a device service."""
+CERTIFICATE: Final = CONFIGURATION_DIRECTORY / "tls.pem"
+CERTIFICATE_KEY: Final = STATE_DIRECTORY / service_names.CRYPTOGRAPHY / "tls.key"
+STORAGE_CERTIFICATE_KEY: Final = STATE_DIRECTORY / service_names.STORAGE / CERTIFICATE_KEY.name
+"""A copy of the front end's TLS key for the storage service, which may not read the front end's files."""
+IDENTITY_CERTIFICATE: Final = CONFIGURATION_DIRECTORY / "identity.pem"
+IDENTITY_CERTIFICATE_KEY: Final = STATE_DIRECTORY / service_names.IDENTITY / CERTIFICATE_KEY.name
+"""A separate key, so that a compromised front end cannot impersonate the identity service."""
+ARCHIVER_SOCKET_DIRECTORY: Final = "archiver"
+"""Holds the archiver's own sockets. The directory named ``audit`` is where modules offer their audit trails."""
+IDENTITY_AUDIT_SOCKET_DIRECTORY: Final = f"{service_names.AUDIT}-{service_names.AUTHENTICATION}"
+"""Directory in which the authentication service offers its audit trail."""
+ARCHIVER_KEY: Final = CONFIGURATION_DIRECTORY / "audit.pub"
+"""Public key of the archiver, for the modules."""
+KEY_STORE_BACKENDS_FILE: Final = CONFIGURATION_DIRECTORY / "key-stores.toml"
+"""The operator's description of HSM clusters and proxies. The key store service's unit starts only if it exists."""
+KEY_STORES_KEY: Final = CONFIGURATION_DIRECTORY / "keystores.pub"
+"""Public key of the key store service, for the modules and the authentication service."""
+LINK_PORT: Final = 7601
+STORAGE_PORT: Final = 7680
+IDENTITY_PORT: Final = 7690
+METRICS_PORT: Final = 9464
+
+
+class Layout(StrEnum):
+    """The system that runs the services of a production host."""
+
+    SYSTEMD = "systemd"
+    CONTAINERS = "containers"
+    KUBERNETES = "kubernetes"
+
+
+CONTAINER_IDS: Final[Mapping[str, int]] = {
+    **{service.user: service.user_id for service in SERVICES.values() if service.user_id},
+    **{service.group: service.socket_group_id for service in SERVICES.values() if service.socket_group_id},
+    "keystead-to-repository": 7618,
+    "keystead-to-domain": 7619,
+    "keystead-to-audit": 7620,
+}
+"""The numeric IDs of users and groups in containers. They never change, because they are stored on volumes."""
+
+
+class UnixAccounts(msgspec.Struct, frozen=True):
+    """The numeric IDs of users and groups, by name."""
+
+    users: Mapping[str, int]
+    groups: Mapping[str, int]
+
+    def look_up_ids(self, user: str, group: str) -> tuple[int, int]:
+        """Return the IDs of a user and a group; raises NotFoundError."""
+        try:
+            return self.users[user], self.groups[group]
+        except KeyError as error:
+            raise NotFoundError(
+                f"there is no user or group {error.args[0]}",
+                "install deploy/systemd/keystead.sysusers.conf, and run systemd-sysusers",
+            ) from None
+
+
+def read_accounts(root: Path) -> UnixAccounts:
+    """Return the users and groups of the host in ``root``; raises NotFoundError if their files are missing."""
+    return UnixAccounts(_read_ids(root / "etc" / "passwd"), _read_ids(root / "etc" / "group"))
+
+
+def _read_ids(file: Path) -> dict[str, int]:
+    """Return the IDs in a passwd(5) or group(5) file, by name."""
+    try:
+        lines = file.read_text(errors="replace").splitlines()
+    except OSError as error:
+        raise NotFoundError(f"cannot read {file}: {error.strerror}", "name the root of a host with --root") from None
+    fields = [line.split(":") for line in lines]
+    return {entry[0]: int(entry[2]) for entry in fields if len(entry) > 2 and entry[2].isdecimal()}  # noqa: PLR2004 - the format
+
+
+class OwnedDirectory(msgspec.Struct, frozen=True):
+    """A directory with its owner, its mode, and the mode of its files."""
+
+    path: Path
+    user: str
+    group: str
+    mode: int = 0o700
+    file_mode: int = 0o600
+
+
+def describe_state_directory(service_name: str) -> OwnedDirectory:
+    """Return the path and owner of a service's directory, which only that service may read."""
+    service = SERVICES[service_name.partition("-")[0]]
+    return OwnedDirectory(STATE_DIRECTORY / service_name, service.user, service.group)
+
+
+OWNED_DOMAIN_DIRECTORY: Final = OwnedDirectory(
+    DOMAIN_DIRECTORY, "keystead-coordinator", "keystead-to-domain", 0o2775, 0o644
+)
+OWNED_REPOSITORY_DIRECTORY: Final = OwnedDirectory(
+    REPOSITORY_DIRECTORY, "keystead-coordinator", "keystead-to-repository", 0o2770, 0o660
+)
+
+OWNED_AUDIT_SOCKET_DIRECTORY: Final = OwnedDirectory(
+    RUNTIME_DIRECTORY / service_names.AUDIT, "keystead-module", "keystead-to-audit", 0o2750
+)
+"""Where modules offer their audit trails."""
+
+
+def format_socket_address(service_name: str) -> str:
+    """Return the address of a service's socket."""
+    return f"unix:{RUNTIME_DIRECTORY / service_name / 'socket'}"
+
+
+def format_monitoring_address(service_name: str) -> str:
+    """Return the address at which a service reports health and metrics."""
+    directory = ARCHIVER_SOCKET_DIRECTORY if service_name == service_names.AUDIT else service_name
+    return f"unix:{RUNTIME_DIRECTORY / directory / 'monitoring'}"
+
+
+_PATHS: Final = service_table.LayoutPaths(
+    state=STATE_DIRECTORY,
+    domain=DOMAIN_DIRECTORY,
+    address=format_socket_address,
+    monitoring_address=format_monitoring_address,
+    keeper_socket=lambda module: RUNTIME_DIRECTORY / module / "keeper",
+    audit_socket=lambda service_name: (
+        RUNTIME_DIRECTORY
+        / (IDENTITY_AUDIT_SOCKET_DIRECTORY if service_name == service_names.AUTHENTICATION else service_names.AUDIT)
+        / f"{service_name}.sock"
+    ),
+    audit_socket_pattern=RUNTIME_DIRECTORY / f"{service_names.AUDIT}*" / "*.sock",
+    archiver_key=ARCHIVER_KEY,
+    storage_key=STATE_DIRECTORY / service_names.locate_operator_key(service_names.STORAGE),
+    object_store_credentials=STATE_DIRECTORY / service_names.STORAGE / OBJECT_STORE_CREDENTIALS_FILE,
+    has_separate_users=True,
+)
+
+
+class IdentityServiceSettings(msgspec.Struct, frozen=True):
+    """The certificate of a host's identity service, and the host name that clients use for it."""
+
+    known_as: str = "localhost"
+    tls_cert: Path | None = None
+    tls_key: Path | None = None
+
+
+class ProductionSettings(HostSettings, frozen=True, kw_only=True):
+    """All settings from which the configuration of a production host is built."""
+
+    domain: str
+    """The domain ID in hexadecimal."""
+    region: str
+    modules: Mapping[str, bool]
+    """For each security module, by name, whether its root secret is only in memory."""
+    devices: Mapping[str, schema.HardwareSecurityModule] = {}
+    """The hardware security modules, by the names of the modules that have one."""
+    database: str | None = None
+    """URL of a PostgreSQL database; None for SQLite."""
+    has_database_credentials: bool = False
+    """Whether each service has a password file or a client certificate for the database."""
+    known_as: str = "localhost"
+    """Host name by which clients reach the services."""
+    object_store: str | None = None
+    """URL of the object store behind the storage service; None if there is no such service."""
+    identity: IdentityServiceSettings | None = None
+    """None if there is no such service."""
+    metrics_host: str = "127.0.0.1"
+    """Address at which the metrics exporter listens."""
+    metrics_port: int = METRICS_PORT
+
+    @property
+    def has_own_database(self) -> bool:
+        """Whether the host runs a server of the built-in PostgreSQL cluster."""
+        return builtin_database.is_builtin_url(self.database)
+
+    def locate_repository(self, service_name: str) -> str:
+        """Return the path or URL with which a service opens the repository."""
+        if self.database is None:
+            return str(SQLITE_FILE)
+        return add_credentials_to_url(
+            self.database, STATE_DIRECTORY / service_name if self.has_database_credentials else None
+        )
+
+
+def find_configuration_directory(data: Path) -> Path | None:
+    """Return the configuration directory for a production host's data directory; None for any other directory."""
+    path_parts, state = data.resolve().parts, STATE_DIRECTORY.parts[1:]
+    return (
+        Path(*path_parts[: -len(state)], *CONFIGURATION_DIRECTORY.parts[1:])
+        if path_parts[-len(state) :] == state
+        else None
+    )
+
+
+def add_credentials_to_url(url: str, directory: Path | None) -> str:
+    """Return a database URL that uses the password file in ``directory``, if one is given.
+
+    The built-in cluster uses a client certificate instead.
+    """
+    if directory is not None and builtin_database.is_builtin_url(url):
+        return builtin_database.build_client_url(directory)
+    mark = "&" if "?" in url else "?"
+    return url if directory is None else f"{url}{mark}passfile={directory / PASSWORD_FILE}"
+
+
+def strip_credentials_from_url(url: str) -> str:
+    """Return a database URL without credentials, so that other hosts may see it."""
+    if builtin_database.is_builtin_url(url):
+        return builtin_database.URL
+    parts = urlsplit(url)
+    user, separator, host = parts.netloc.rpartition("@")
+    parameters = [
+        parameter
+        for parameter in parts.query.split("&")
+        if parameter.partition("=")[0] not in {"", "passfile", "password"}
+    ]
+    return parts._replace(netloc=f"{user.partition(':')[0]}{separator}{host}", query="&".join(parameters)).geturl()
+
+
+def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struct]:
+    """Return the configuration of each service of the host, by name."""
+    paths = replace(_PATHS, hosts=str(HOSTS_FILE)) if choices.name else _PATHS
+    region = schema.KeyRegionConfiguration(
+        region=choices.region,
+        domain_directory=str(DOMAIN_DIRECTORY),
+        domain=choices.domain,
+        modules=[format_socket_address(name) for name in choices.modules],
+        repository=choices.locate_repository(service_names.CRYPTOGRAPHY),
+        key_stores=format_socket_address(service_names.KEY_STORES) if choices.key_stores else "",
+        events=format_socket_address(service_names.EVENTS) if choices.events else "",
+    )
+    database_url = "" if choices.database is None else choices.locate_repository(service_names.AUTHENTICATION)
+    key_stores = [str(KEY_STORES_KEY)] if choices.key_stores else []
+    by_name: dict[str, msgspec.Struct] = {
+        name: replace(
+            service_table.configure_module(name, _choose_root_slot(name, choices), choices, paths),
+            key_stores=key_stores,
+        )
+        for name in choices.modules
+    }
+    by_name[service_names.COORDINATOR] = service_table.configure_coordinator(
+        replace(region, repository=choices.locate_repository(service_names.COORDINATOR)), paths, choices.name
+    )
+    by_name[service_names.AUTHENTICATION] = service_table.configure_authentication(
+        choices, [region], database_url, paths, key_stores
+    )
+    by_name[service_names.CRYPTOGRAPHY] = service_table.configure_front_end(choices, [region], paths)
+    agent = [service_names.DATABASE] if choices.has_own_database else []  # its configuration is written earlier
+    if choices.name:
+        offered = (
+            *choices.modules,
+            service_names.COORDINATOR,
+            service_names.AUTHENTICATION,
+            service_names.KEY_STORES,
+            service_names.EVENTS,
+            *agent,
+        )
+        by_name[service_names.LINK] = configure_link(
+            choices.domain, offered, hosts=paths.hosts, public_address=choices.address
+        )
+    if choices.object_store is not None:
+        by_name[service_names.STORAGE] = service_table.configure_storage(
+            _adapt_for_storage(choices),
+            [replace(region, repository=choices.locate_repository(service_names.STORAGE))],
+            paths,
+            object_store=choices.object_store,
+            known_as=choices.known_as,
+        )
+    if choices.identity is not None:
+        certificate = {"tls_cert": choices.identity.tls_cert, "tls_key": choices.identity.tls_key}
+        identity_settings = replace(choices, port=IDENTITY_PORT, **certificate)
+        by_name[service_names.IDENTITY] = service_table.configure_identity(identity_settings, region, paths)
+    if choices.key_stores:
+        authentication = format_socket_address(service_names.AUTHENTICATION)
+        by_name[service_names.KEY_STORES] = service_table.configure_key_stores(
+            choices, choices.key_stores, region, "", paths, authentication
+        )
+    enabled = [service for service in SINGLE_SERVICES if service.is_enabled(choices)]
+    by_name |= {service.name: service.configure(choices, region, paths) for service in enabled if service.configure}
+    processes = {
+        name: format_monitoring_address(name) for name in (*choices.modules, *(service.name for service in enabled))
+    }
+    by_name[service_names.METRICS] = service_table.configure_metrics(
+        choices.metrics_port, processes, paths, choices.metrics_host
+    )
+    # After the metrics exporter, which may not connect to device services.
+    return by_name | {
+        service_names.format_device_name(name): _configure_device(name, device)
+        for name, device in choices.devices.items()
+    }
+
+
+def _choose_root_slot(module: str, choices: ProductionSettings) -> Literal["file", "memory", "pkcs11"]:
+    if module in choices.devices:
+        return "pkcs11"
+    return "memory" if choices.modules[module] else "file"
+
+
+def _adapt_for_storage(choices: ProductionSettings) -> ProductionSettings:
+    """Return the settings for the storage service, which has its own port and its own copy of the TLS key."""
+    key = STORAGE_CERTIFICATE_KEY if choices.tls_key == CERTIFICATE_KEY else choices.tls_key
+    return replace(choices, port=STORAGE_PORT, tls_key=key)
+
+
+def configure_link(
+    domain: str,
+    offered: Iterable[str],
+    peers: Iterable[schema.LinkPeer] = (),
+    hosts: str = "",
+    public_address: str = "",
+) -> schema.LinkConfiguration:
+    """Return the configuration of a link that offers the given services.
+
+    Its peers are either given or listed in the file ``hosts``. ``public_address`` is where other links reach it.
+    """
+    return schema.LinkConfiguration(
+        operator_key=_PATHS.locate_operator_key(service_names.LINK),
+        domain_directory=str(DOMAIN_DIRECTORY),
+        domain=domain,
+        host="0.0.0.0",  # noqa: S104 - for other hosts, whose links it authenticates
+        port=LINK_PORT,
+        offers={name: format_socket_address(name) for name in offered},
+        peers=list(peers),
+        sockets=f"unix:{RUNTIME_DIRECTORY / service_names.LINK}/HOST/ROLE",
+        group_may_connect=True,
+        monitoring=format_monitoring_address(service_names.LINK),
+        hosts=hosts,
+        address=public_address,
+    )
+
+
+def _configure_device(module: str, device: schema.HardwareSecurityModule) -> schema.DeviceConfiguration:
+    """Return the configuration of a device service, which has its own copies of the PIN and the domain ID."""
+    directory = STATE_DIRECTORY / service_names.format_device_name(module)
+    return service_table.configure_device(
+        module, replace(device, pin_file=str(directory / DEVICE_PIN_FILE)), directory / DEVICE_DOMAIN_FILE, _PATHS
+    )

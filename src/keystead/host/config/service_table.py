@@ -1,0 +1,526 @@
+"""The table of services, the settings of a host, and the configuration that each service gets from those settings.
+
+``SERVICES``, at the end, has one row for each service. Every layout (``keystead up``, systemd, containers, Kubernetes)
+reads it, and so do ``keystead status`` and ``keystead host add-service``. The layouts differ in their ``LayoutPaths``.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, Literal
+
+import msgspec
+
+from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
+from keystead.host import service_names
+from keystead.host.config import request_quotas
+from keystead.host.config import schema as config_schema
+from keystead.host.config.schema import DEFAULT_AUDIT_RETENTION_DAYS
+from keystead.host.cores import ALL_CORES
+
+
+class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """The settings from which the services' configurations are built, besides domains, modules and paths.
+
+    Command options, the plan of ``keystead up`` and ``ProductionSettings`` extend this class, so that each setting is
+    declared once. A setting keeps its default if a command has no option for it.
+    """
+
+    host: str = "127.0.0.1"
+    """Address to listen on."""
+    port: int = 7600
+    """Port to listen on."""
+    cores: int = ALL_CORES
+    """Number of cores that the host's services use together."""
+    tls_cert: Path | None = None
+    """Certificate chain, PEM."""
+    tls_key: Path | None = None
+    """Private key of the certificate, PEM."""
+    request_quotas: tuple[str, ...] = ()
+    """Request quotas, each written as ``NAME=RATE``."""
+    most_keys: int = MAX_KEYS_PER_ACCOUNT
+    """Maximum number of keys per account."""
+    attestation_roots: tuple[Path, ...] = ()
+    """PEM files with the root certificates of attestation documents."""
+    key_stores: Path | None = None
+    """TOML file with the backends of custom key stores; None if there are none."""
+    audit_archives: tuple[str, ...] = ()
+    """Directories and URLs that the audit trails are copied to; without any, the host has no archiver."""
+    audit_keep: int = DEFAULT_AUDIT_RETENTION_DAYS
+    """Days for which archived audit files stay on this disk."""
+    events: bool = False
+    """Whether accounts can look up who used their keys."""
+    identity_names: tuple[str, ...] = ()
+    """Each ``HOST`` or ``HOST:PORT`` that clients use for the identity service; if empty, any name is accepted."""
+    issuer_hosts: tuple[str, ...] = ()
+    """Hosts from which the keys of identity providers are fetched; without any, the host has no fetcher."""
+    strict: bool = True
+    """Whether modules in production refuse to start on a host that cannot protect their memory."""
+    name: str = ""
+    """Name of the host in the domain, if others are to join it."""
+    address: str = ""
+    """``HOST:PORT`` at which other hosts reach this host's link; empty if the link does not announce it."""
+
+    def to_settings_dict(self) -> dict[str, Any]:
+        """Return the fields of this base class, without those of subclasses, by name."""
+        return {name: getattr(self, name) for name in HostSettings.__struct_fields__}
+
+
+class LayoutPaths(msgspec.Struct, frozen=True, kw_only=True):
+    """The locations of the services' files and sockets in one layout, and whether they have separate users."""
+
+    state: Path
+    """Directory with a subdirectory for each service."""
+    domain: Path
+    """Directory of the domain's documents."""
+    address: Callable[[str], str]
+    """Returns the address of a service's socket."""
+    monitoring_address: Callable[[str], str]
+    """Returns the address at which a service reports health and metrics."""
+    keeper_socket: Callable[[str], Path]
+    """Returns the socket at which a module holds other modules' root secrets; ``module-*`` gives a glob pattern."""
+    audit_socket: Callable[[str], Path]
+    """Returns the socket at which a service offers its audit trail."""
+    audit_socket_pattern: Path
+    """Glob pattern that matches the audit trail sockets of all services."""
+    archiver_key: Path
+    """Public key of the archiver, for the modules."""
+    storage_key: Path
+    """Operator key of the storage service."""
+    object_store_credentials: Path
+    """File with the access key for the object store."""
+    partners: str = ""
+    """File with the domains of other regions; empty if a host has one region."""
+    has_separate_users: bool = False
+    """Whether each service has its own user, as in production. Sockets then admit groups, and modules may be strict."""
+    hosts: str = ""
+    """File with the other hosts of the domain; empty if none are joined with this one."""
+
+    def locate_operator_key(self, service: str) -> str:
+        """Return the path of a service's operator key file."""
+        return str(self.state / service_names.locate_operator_key(service))
+
+
+def configure_module(
+    name: str, root_slot: Literal["file", "memory", "pkcs11"], settings: HostSettings, paths: LayoutPaths
+) -> config_schema.ModuleConfiguration:
+    """Return the configuration of a security module."""
+    return config_schema.ModuleConfiguration(
+        name=name,
+        directory=str(paths.state / name),
+        listen=paths.address(name),
+        pin=str(paths.state / service_names.locate_domain_pin(name)),
+        strict=paths.has_separate_users and settings.strict,
+        group_may_connect=paths.has_separate_users,
+        root_slot=root_slot,
+        device=paths.address(service_names.format_device_name(name)) if root_slot == "pkcs11" else "",
+        keeper=f"unix:{paths.keeper_socket(name)}",
+        keepers=str(paths.keeper_socket("module-*")) if root_slot == "memory" else "",
+        attestation_roots=list(map(str, settings.attestation_roots)),
+        key_stores=[]
+        if settings.key_stores is None
+        else [f"{paths.locate_operator_key(service_names.KEY_STORES)}.pub"],
+        partners=paths.partners,
+        monitoring=paths.monitoring_address(name),
+        **({"audit_listen": f"unix:{paths.audit_socket(name)}"} if settings.events else {})
+        | _build_audit_fields(name, settings, paths),
+    )
+
+
+def _build_audit_fields(service: str, settings: HostSettings, paths: LayoutPaths) -> dict[str, Any]:
+    """Return the configuration fields that control the archiving of a service's audit trail."""
+    if not settings.audit_archives:
+        return {"audit_keep": settings.audit_keep}
+    trail = {"audit_listen": f"unix:{paths.audit_socket(service)}", "archiver": str(paths.archiver_key)}
+    return {**trail, "audit_keep": settings.audit_keep}
+
+
+def configure_device(
+    module: str, hsm: config_schema.HardwareSecurityModule, domain_file: Path, paths: LayoutPaths
+) -> config_schema.DeviceConfiguration:
+    """Return the configuration of a module's device service."""
+    name = service_names.format_device_name(module)
+    return config_schema.DeviceConfiguration(
+        library=hsm.library,
+        token=hsm.token,
+        pin_file=hsm.pin_file,
+        domain_keys=hsm.domain_keys,
+        directory=str(paths.state / name),
+        listen=paths.address(name),
+        domain_directory=str(paths.domain),
+        domain_file=str(domain_file),
+        group_may_connect=paths.has_separate_users,
+        monitoring=paths.monitoring_address(name),
+    )
+
+
+def configure_coordinator(
+    region: config_schema.KeyRegionConfiguration, paths: LayoutPaths, name: str = ""
+) -> config_schema.CoordinatorConfiguration:
+    """Return the configuration of a region's coordinator. ``name`` is the host's name, if others may join it."""
+    return config_schema.CoordinatorConfiguration(
+        listen=paths.address(service_names.COORDINATOR),
+        operator_key=paths.locate_operator_key(service_names.COORDINATOR),
+        domain_directory=region.domain_directory,
+        domain=region.domain,
+        modules=region.modules,
+        repository=region.repository,
+        group_may_connect=paths.has_separate_users,
+        name=name,
+        monitoring=paths.monitoring_address(service_names.COORDINATOR),
+        hosts=paths.hosts,
+    )
+
+
+def configure_authentication(
+    settings: HostSettings,
+    regions: Sequence[config_schema.RegionConfiguration],
+    database_url: str,
+    paths: LayoutPaths,
+    key_stores: Sequence[str] = (),
+) -> config_schema.AuthenticationConfiguration:
+    """Return the configuration of the authentication service.
+
+    ``database_url`` is empty without a shared database. ``key_stores`` lists the public key files of the host's key
+    store services.
+    """
+    return config_schema.AuthenticationConfiguration(
+        directory=str(paths.state / service_names.AUTHENTICATION),
+        listen=paths.address(service_names.AUTHENTICATION),
+        operator_key=paths.locate_operator_key(service_names.AUTHENTICATION),
+        regions=[
+            config_schema.RegionConfiguration(region.region, region.domain_directory, region.domain, region.modules)
+            for region in regions
+        ],
+        group_may_connect=paths.has_separate_users,
+        register=database_url,
+        key_stores=list(key_stores),
+        monitoring=paths.monitoring_address(service_names.AUTHENTICATION),
+        hosts=paths.hosts,
+        cores=settings.cores,
+        fetcher=paths.address(service_names.FETCHER) if settings.issuer_hosts else "",
+        request_quotas=request_quotas.parse_options(settings.request_quotas),
+        **_build_audit_fields(service_names.AUTHENTICATION, settings, paths),
+    )
+
+
+def configure_fetcher(
+    settings: HostSettings, _region: config_schema.RegionConfiguration, paths: LayoutPaths
+) -> config_schema.FetcherConfiguration:
+    """Return the configuration of the fetcher."""
+    return config_schema.FetcherConfiguration(
+        listen=paths.address(service_names.FETCHER),
+        hosts=list(settings.issuer_hosts),
+        group_may_connect=paths.has_separate_users,
+        monitoring=paths.monitoring_address(service_names.FETCHER),
+    )
+
+
+def configure_front_end(
+    settings: HostSettings,
+    regions: Sequence[config_schema.KeyRegionConfiguration],
+    paths: LayoutPaths,
+    listener: int | None = None,
+) -> config_schema.CryptographyConfiguration:
+    """Return the configuration of the front end, which may inherit its listening socket."""
+    return config_schema.CryptographyConfiguration(
+        operator_key=paths.locate_operator_key(service_names.CRYPTOGRAPHY),
+        regions=list(regions),
+        authentication=paths.address(service_names.AUTHENTICATION),
+        host=settings.host,
+        port=settings.port,
+        listener=listener,
+        tls_cert=_format_optional_path(settings.tls_cert),
+        tls_key=_format_optional_path(settings.tls_key),
+        request_quotas=request_quotas.parse_options(settings.request_quotas),
+        most_keys=settings.most_keys,
+        monitoring=paths.monitoring_address(service_names.CRYPTOGRAPHY),
+        group_may_connect=paths.has_separate_users,
+        hosts=paths.hosts,
+        cores=settings.cores,
+    )
+
+
+def configure_storage(
+    settings: HostSettings,
+    regions: Sequence[config_schema.KeyRegionConfiguration],
+    paths: LayoutPaths,
+    *,
+    object_store: str,
+    known_as: str,
+    listener: int | None = None,
+) -> config_schema.StorageConfiguration:
+    """Return the configuration of the storage service. ``settings`` must have its port and TLS key."""
+    return config_schema.StorageConfiguration(
+        operator_key=str(paths.storage_key),
+        regions=list(regions),
+        authentication=paths.address(service_names.AUTHENTICATION),
+        object_store=object_store,
+        object_store_credentials=str(paths.object_store_credentials),
+        host=settings.host,
+        port=settings.port,
+        listener=listener,
+        domain_name="localhost" if settings.tls_cert is None else known_as,
+        tls_cert=_format_optional_path(settings.tls_cert),
+        tls_key=_format_optional_path(settings.tls_key),
+        request_quotas=request_quotas.parse_options(settings.request_quotas),
+        monitoring=paths.monitoring_address(service_names.STORAGE),
+        group_may_connect=paths.has_separate_users,
+        hosts=paths.hosts,
+    )
+
+
+def configure_identity(
+    settings: HostSettings, region: config_schema.RegionConfiguration, paths: LayoutPaths, listener: int | None = None
+) -> config_schema.IdentityConfiguration:
+    """Return the configuration of the identity service. ``settings`` must have its port and certificate."""
+    return config_schema.IdentityConfiguration(
+        operator_key=paths.locate_operator_key(service_names.IDENTITY),
+        domain_directory=region.domain_directory,
+        domain=region.domain,
+        authentication=paths.address(service_names.AUTHENTICATION),
+        host=settings.host,
+        port=settings.port,
+        listener=listener,
+        tls_cert=_format_optional_path(settings.tls_cert),
+        tls_key=_format_optional_path(settings.tls_key),
+        names=list(settings.identity_names),
+        monitoring=paths.monitoring_address(service_names.IDENTITY),
+        group_may_connect=paths.has_separate_users,
+        hosts=paths.hosts,
+    )
+
+
+def configure_key_stores(
+    settings: HostSettings,
+    backing: Path,
+    region: config_schema.KeyRegionConfiguration,
+    database_url: str,
+    paths: LayoutPaths,
+    authentication: str,
+) -> config_schema.KeyStoresConfiguration:
+    """Return the configuration of a region's key store service.
+
+    ``database_url`` is empty without a shared database. ``authentication`` is the address of the authentication
+    service, which all regions of a host share.
+    """
+    return config_schema.KeyStoresConfiguration(
+        directory=str(paths.state / service_names.KEY_STORES),
+        listen=paths.address(service_names.KEY_STORES),
+        signing_key=paths.locate_operator_key(service_names.KEY_STORES),
+        domain_directory=region.domain_directory,
+        domain=region.domain,
+        backing=str(backing),
+        request_quotas=request_quotas.parse_options(settings.request_quotas),
+        group_may_connect=paths.has_separate_users,
+        register=database_url,
+        authentication=authentication,
+        monitoring=paths.monitoring_address(service_names.KEY_STORES),
+    )
+
+
+def configure_archiver(
+    settings: HostSettings, _region: config_schema.RegionConfiguration, paths: LayoutPaths
+) -> config_schema.AuditConfiguration:
+    """Return the configuration of the archiver."""
+    return config_schema.AuditConfiguration(
+        directory=str(paths.state / service_names.AUDIT),
+        trails=str(paths.audit_socket_pattern),
+        signing_key=paths.locate_operator_key(service_names.AUDIT),
+        destinations=list(settings.audit_archives),
+        monitoring=paths.monitoring_address(service_names.AUDIT),
+        group_may_connect=paths.has_separate_users,
+    )
+
+
+def configure_event_reader(
+    _settings: HostSettings, region: config_schema.RegionConfiguration, paths: LayoutPaths
+) -> config_schema.EventsConfiguration:
+    """Return the configuration of a region's event reader."""
+    return config_schema.EventsConfiguration(
+        directory=str(paths.state / service_names.EVENTS),
+        listen=paths.address(service_names.EVENTS),
+        trails=str(paths.audit_socket("module-*")),
+        domain_directory=region.domain_directory,
+        domain=region.domain,
+        group_may_connect=paths.has_separate_users,
+        monitoring=paths.monitoring_address(service_names.EVENTS),
+    )
+
+
+def configure_metrics(
+    port: int, processes: Mapping[str, str], paths: LayoutPaths, host: str = "127.0.0.1"
+) -> config_schema.MetricsConfiguration:
+    """Return the configuration of the metrics exporter; ``processes`` are the monitoring addresses by name."""
+    return config_schema.MetricsConfiguration(
+        port=port,
+        host=host,
+        processes=dict(processes),
+        monitoring=paths.monitoring_address(service_names.METRICS),
+        group_may_connect=paths.has_separate_users,
+    )
+
+
+def _format_optional_path(path: Path | None) -> str | None:
+    return None if path is None else str(path)
+
+
+class Service(msgspec.Struct, frozen=True):
+    """A row of the table of services."""
+
+    name: str
+    """Names its command, unit, directories and configuration file. In production it runs as ``keystead-NAME``."""
+    schema: type[msgspec.Struct]
+    enabled_by: str = ""
+    """The setting that enables the service if it is set; empty if the service is not optional."""
+    configure: Callable[[HostSettings, config_schema.RegionConfiguration, LayoutPaths], msgspec.Struct] | None = None
+    """Builds its configuration; None if the layouts do that, because they supply further arguments."""
+    user_id: int | None = None
+    """ID of its user and group in containers. IDs never change, because they are stored on volumes."""
+    socket_group_id: int | None = None
+    """ID of ``keystead-to-NAME``, the group that may connect to its socket; None if it has no such socket."""
+    permission: str = ""
+    """Its permission as an operator of the domain, as in ``--permission``; empty if it is not an operator."""
+    publishes_key: bool = False
+    """Whether the security modules of its host trust it through a public key file instead of through the domain."""
+    has_state: bool = False
+    """Whether it has a directory in a data directory, which ``keystead init`` moves into place."""
+    has_container: bool = True
+    """Whether the containers layout creates a directory for its sockets."""
+    is_per_region: bool = False
+    """Whether ``keystead up`` runs it once for each region, instead of once for the host."""
+    dependents: tuple[str, ...] = ()
+    """Services that ``add-service`` restarts, in order, because they read their settings for it only at startup."""
+    option_field: str = ""
+    """The configuration field that its ``add-service`` option sets."""
+
+    @property
+    def user(self) -> str:
+        """The name of its user in production."""
+        return f"keystead-{self.name}"
+
+    @property
+    def group(self) -> str:
+        """The name of the group that owns its files and sockets in production."""
+        return self.user if self.socket_group_id is None else f"keystead-to-{self.name}"
+
+    def is_enabled(self, settings: HostSettings) -> bool:
+        """Return whether a host runs the service. A layout that lacks the enabling setting never does."""
+        return not self.enabled_by or bool(getattr(settings, self.enabled_by, None))
+
+
+_ROWS: Final = (
+    Service(service_names.DEVICE, config_schema.DeviceConfiguration, user_id=7610, socket_group_id=7621),
+    Service(service_names.MODULE, config_schema.ModuleConfiguration, user_id=7601, socket_group_id=7611),
+    Service(
+        service_names.COORDINATOR,
+        config_schema.CoordinatorConfiguration,
+        user_id=7602,
+        socket_group_id=7612,
+        permission="carry",
+        has_state=True,
+        is_per_region=True,
+    ),
+    Service(
+        service_names.KEY_STORES,
+        config_schema.KeyStoresConfiguration,
+        enabled_by="key_stores",
+        user_id=7605,
+        socket_group_id=7615,
+        publishes_key=True,
+        has_state=True,
+        is_per_region=True,
+        dependents=(
+            service_names.AUTHENTICATION,
+            service_names.CRYPTOGRAPHY,
+            service_names.STORAGE,
+            service_names.MODULE,
+        ),
+    ),
+    Service(
+        service_names.AUDIT,
+        config_schema.AuditConfiguration,
+        enabled_by="audit_archives",
+        configure=configure_archiver,
+        user_id=7608,
+        publishes_key=True,
+        has_state=True,
+        has_container=False,
+        is_per_region=True,
+        dependents=(service_names.AUTHENTICATION, service_names.MODULE),
+        option_field="destinations",
+    ),
+    Service(
+        service_names.EVENTS,
+        config_schema.EventsConfiguration,
+        enabled_by="events",
+        configure=configure_event_reader,
+        user_id=7624,
+        socket_group_id=7625,
+        has_state=True,
+        is_per_region=True,
+        dependents=(service_names.MODULE,),
+    ),
+    Service(
+        service_names.AUTHENTICATION,
+        config_schema.AuthenticationConfiguration,
+        user_id=7603,
+        socket_group_id=7613,
+        permission="vouch",
+        has_state=True,
+    ),
+    Service(
+        service_names.CRYPTOGRAPHY,
+        config_schema.CryptographyConfiguration,
+        user_id=7604,
+        permission="serve",
+        has_state=True,
+    ),
+    Service(
+        service_names.STORAGE,
+        config_schema.StorageConfiguration,
+        enabled_by="object_store",
+        user_id=7622,
+        permission="serve",
+        has_state=True,
+        has_container=False,
+        option_field="object_store",
+    ),
+    Service(
+        service_names.IDENTITY,
+        config_schema.IdentityConfiguration,
+        enabled_by="identity",
+        user_id=7623,
+        permission="identify",
+        has_state=True,
+        option_field="tls_cert",
+    ),
+    Service(
+        service_names.FETCHER,
+        config_schema.FetcherConfiguration,
+        enabled_by="issuer_hosts",
+        configure=configure_fetcher,
+        user_id=7626,
+        socket_group_id=7627,
+        dependents=(service_names.AUTHENTICATION,),
+        option_field="hosts",
+    ),
+    Service(
+        service_names.LINK,
+        config_schema.LinkConfiguration,
+        enabled_by="name",
+        user_id=7606,
+        socket_group_id=7616,
+        permission="link",
+        has_state=True,
+    ),
+    Service(
+        service_names.DATABASE, config_schema.DatabaseConfiguration, enabled_by="has_own_database", has_container=False
+    ),
+    Service(service_names.METRICS, config_schema.MetricsConfiguration, enabled_by="metrics_port", user_id=7609),
+)
+SERVICES: Final[Mapping[str, Service]] = {service.name: service for service in _ROWS}
+"""All services by name, in the order in which ``keystead up`` starts them."""
+SINGLE_SERVICES: Final = tuple(
+    service for service in _ROWS if service.name not in {service_names.MODULE, service_names.DEVICE}
+)
+"""All but security modules and device services, of which a host has numbered instances such as ``module-1``."""

@@ -1,0 +1,229 @@
+"""Writes the configuration files of the services that ``keystead up`` runs, and describes their processes.
+
+When a file is rewritten, the operator's edits are preserved for fields that ``keystead up`` has no option for.
+"""
+
+from collections.abc import Sequence
+from os.path import relpath
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.errors import OperatorError
+from keystead.host import service_names
+from keystead.host.config import schema, service_table
+from keystead.host.config.operator_edits import preserve_edits
+from keystead.host.config.service_table import SINGLE_SERVICES, Service
+from keystead.host.config.toml_io import Configuration, dump, load
+from keystead.host.data_directory import (
+    DOMAIN_DIRECTORY,
+    LOG_DIRECTORY,
+    OBJECT_STORE_DIRECTORY,
+    OBJECT_STORE_KEY_FILE,
+    RUN_DIRECTORY,
+    SQLITE_FILE,
+    RegionDirectory,
+)
+from keystead.host.plan import ProcessSpec, StartupPlan
+from keystead.host.system import HostDisk
+from keystead.host.terminal import try_print_message
+
+_PARTNERS_FILE: Final = RUN_DIRECTORY / "partners.toml"
+"""Lists the domains of the host's other regions, for a region's modules."""
+_PATHS: Final = service_table.LayoutPaths(
+    state=Path(),
+    domain=DOMAIN_DIRECTORY,
+    address=service_names.format_socket_address,
+    monitoring_address=service_names.format_monitoring_address,
+    keeper_socket=lambda module: RUN_DIRECTORY / f"{module}.keeper",
+    audit_socket=lambda role: RUN_DIRECTORY / f"{role}.{service_names.AUDIT}",
+    audit_socket_pattern=RUN_DIRECTORY / f"*.{service_names.AUDIT}",
+    archiver_key=Path(f"{service_names.locate_operator_key(service_names.AUDIT)}.pub"),
+    storage_key=service_names.locate_operator_key(
+        service_names.CRYPTOGRAPHY
+    ),  # older domains list no separate key for it
+    object_store_credentials=OBJECT_STORE_KEY_FILE,
+    partners=str(_PARTNERS_FILE),
+)
+"""All paths are relative to a region's directory, which is the working directory of its services."""
+
+
+class RegionSpec(msgspec.Struct, frozen=True):
+    """A region that this host serves, with its domain and modules."""
+
+    location: RegionDirectory
+    domain: str
+    """The domain ID in hexadecimal."""
+    modules: tuple[str, ...]
+    repository: str | None = None
+    """URL of the PostgreSQL database with the repository; None for the SQLite file in the region's directory."""
+
+    def build_shared_configuration(
+        self, *, key_stores: bool = False, events: bool = False
+    ) -> schema.KeyRegionConfiguration:
+        """Return the region's configuration for services that run in the top data directory."""
+        directory = self.location.directory
+        return schema.KeyRegionConfiguration(
+            region=self.location.region,
+            domain_directory=str(directory / DOMAIN_DIRECTORY),
+            domain=self.domain,
+            modules=[service_names.format_regional_address(self.location, name) for name in self.modules],
+            repository=self.repository or str(directory / SQLITE_FILE),
+            key_stores=service_names.format_regional_address(self.location, service_names.KEY_STORES)
+            if key_stores
+            else "",
+            events=service_names.format_regional_address(self.location, service_names.EVENTS) if events else "",
+        )
+
+    def build_local_configuration(self) -> schema.KeyRegionConfiguration:
+        """Return the region's configuration for services that run in the region's own directory."""
+        return replace(self, location=RegionDirectory(self.location.region, Path())).build_shared_configuration()
+
+
+def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> tuple[ProcessSpec, ...]:
+    """Write a security module's configuration, and return its process, preceded by any device service."""
+    root_slot = service_names.detect_root_slot(location.directory / name)
+    module = _prepare_process(
+        name, service_names.MODULE, service_table.configure_module(name, root_slot, plan, _PATHS), location
+    )
+    return (prepare_device(name, location), module) if root_slot == "pkcs11" else (module,)
+
+
+def prepare_device(module: str, location: RegionDirectory) -> ProcessSpec:
+    """Write the configuration of a module's device service, and return its process."""
+    device = load(location.directory / module / service_names.DEVICE_FILE, schema.HardwareSecurityModule)
+    configuration = service_table.configure_device(module, device, service_names.locate_domain_pin(module), _PATHS)
+    return _prepare_process(service_names.format_device_name(module), service_names.DEVICE, configuration, location)
+
+
+def write_partners(regions: Sequence[RegionSpec]) -> None:
+    """Write the file that tells each region's modules which domains hold the keys of the other regions."""
+    for region in regions:
+        directory = region.location.directory
+        partners = [
+            schema.PartnerDomain(
+                other.location.region, relpath(other.location.directory / DOMAIN_DIRECTORY, directory), other.domain
+            )
+            for other in regions
+            if other is not region
+        ]
+        HostDisk(directory / RUN_DIRECTORY).write(
+            _PARTNERS_FILE.name, dump(schema.PartnersConfiguration(partners)).encode()
+        )
+
+
+def prepare_coordinator(served: RegionSpec) -> ProcessSpec:
+    """Write the configuration of a region's coordinator, and return its process."""
+    configuration = service_table.configure_coordinator(served.build_local_configuration(), _PATHS)
+    return _prepare_process(service_names.COORDINATOR, service_names.COORDINATOR, configuration, served.location)
+
+
+def prepare_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[ProcessSpec]:
+    """Write the configuration of each enabled service except modules and coordinators, and return the processes."""
+    return [
+        _prepare_process(
+            service.name, service.name, _configure_service(service, served, plan, regions), served.location
+        )
+        for service, served in _list_enabled(plan, regions)
+        if service.name != service_names.COORDINATOR
+    ]
+
+
+def _list_enabled(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[tuple[Service, RegionSpec]]:
+    """Return each enabled service with the region in whose directory it runs, in start order."""
+    enabled = [service for service in SINGLE_SERVICES if service.is_enabled(plan)]
+    regional = [(service, served) for served in regions for service in enabled if service.is_per_region]
+    return [*regional, *((service, regions[0]) for service in enabled if not service.is_per_region)]
+
+
+def _configure_service(
+    service: Service, served: RegionSpec, plan: StartupPlan, regions: Sequence[RegionSpec]
+) -> msgspec.Struct:
+    """Return the configuration of a service that runs in the directory of the region ``served``."""
+    region, database = served.build_local_configuration(), served.repository or ""
+    all_regions = [
+        other.build_shared_configuration(key_stores=plan.key_stores is not None, events=plan.events)
+        for other in regions
+    ]
+    configuration: msgspec.Struct
+    match service.name:
+        case _ if service.configure is not None:
+            configuration = service.configure(plan, region, _PATHS)
+        case service_names.AUTHENTICATION:
+            key = f"{service_names.locate_operator_key(service_names.KEY_STORES)}.pub"
+            keys = [str(other.location.directory / key) for other in regions if plan.key_stores is not None]
+            configuration = service_table.configure_authentication(plan, all_regions, database, _PATHS, keys)
+        case service_names.CRYPTOGRAPHY:
+            configuration = service_table.configure_front_end(plan, all_regions, _PATHS, plan.listener)
+        case service_names.KEY_STORES if plan.key_stores is not None:
+            authentication = (
+                f"unix:{relpath(RUN_DIRECTORY / service_names.AUTHENTICATION, served.location.directory)}.sock"
+            )
+            configuration = service_table.configure_key_stores(
+                plan, plan.key_stores, region, database, _PATHS, authentication
+            )
+        case service_names.STORAGE if plan.storage is not None and plan.object_store is not None:
+            storage = service_table.configure_storage(
+                replace(plan, port=plan.storage.port),
+                all_regions,
+                _PATHS,
+                object_store=plan.object_store,
+                known_as=plan.known_as,
+                listener=plan.storage.listener,
+            )
+            configuration = replace(storage, object_store_folder=str(OBJECT_STORE_DIRECTORY))
+        case service_names.IDENTITY if plan.identity is not None:
+            settings = replace(plan, port=plan.identity.port)
+            configuration = service_table.configure_identity(settings, region, _PATHS, plan.identity.listener)
+        case service_names.METRICS if plan.metrics_port is not None:
+            configuration = service_table.configure_metrics(
+                plan.metrics_port, _list_monitoring_addresses(plan, regions), _PATHS
+            )
+        case _:
+            raise NotImplementedError(f"keystead up cannot configure the service {service.name}")
+    return configuration
+
+
+def _list_monitoring_addresses(plan: StartupPlan, regions: Sequence[RegionSpec]) -> dict[str, str]:
+    processes = [(name, served.location) for served in regions for name in served.modules]
+    processes += [(service.name, served.location) for service, served in _list_enabled(plan, regions)]
+    return {
+        format_process_name(name, location): service_names.format_regional_address(location, f"{name}.monitoring")
+        for name, location in processes
+    }
+
+
+def format_process_name(name: str, location: RegionDirectory) -> str:
+    """Return a process's name for messages, which includes the region unless it is the first."""
+    return name if location.is_first else f"{location.region}/{name}"
+
+
+def _prepare_process(name: str, kind: str, configuration: msgspec.Struct, location: RegionDirectory) -> ProcessSpec:
+    path = RUN_DIRECTORY / f"{name}.toml"
+    configuration = _apply_edits(configuration, location.directory / path)
+    # Replaced atomically: the running process reloads it periodically.
+    HostDisk(location.directory / RUN_DIRECTORY).write(path.name, dump(configuration).encode())
+    listener = getattr(configuration, "listener", None)
+    sockets = {service_names.METRICS: RUN_DIRECTORY / f"{name}.monitoring.sock"}  # it has no other Unix socket
+    return ProcessSpec(
+        name=format_process_name(name, location),
+        arguments=("serve", kind, "--config", str(path)),
+        log=(location.directory / LOG_DIRECTORY / f"{name}.log").absolute(),
+        inherited_descriptors=() if listener is None else (listener,),
+        directory=location.directory,
+        socket=RUN_DIRECTORY / f"{name}.sock" if hasattr(configuration, "listen") else sockets.get(name),
+    )
+
+
+def _apply_edits(generated: Configuration, path: Path) -> Configuration:
+    """Return a generated configuration with the operator's edits from the file of the previous start."""
+    if not path.exists():
+        return generated
+    try:
+        previous = load(path, type(generated))
+    except OperatorError as error:  # keys must be usable even so
+        try_print_message(f"{error.problem}; the file was regenerated without your edits")
+        return generated
+    return preserve_edits(generated, previous)

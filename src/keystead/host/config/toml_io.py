@@ -1,0 +1,105 @@
+"""Reads and writes the TOML configuration of a process. Unknown fields and wrong types are rejected."""
+
+import re
+import tomllib
+from math import inf
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from keystead.core.text import decode_text, get_character_name
+from keystead.errors import FormatError, NotFoundError, OperatorError
+
+_ERROR_POSITION_PATTERN: Final = re.compile(r"at line (\d+), column (\d+)")
+_BARE_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_-]+")
+"""Keys that TOML allows without quotes."""
+Configuration = TypeVar("Configuration", bound=msgspec.Struct)
+
+
+def load(path: Path, schema_type: type[Configuration]) -> Configuration:
+    """Read a configuration file; raises OperatorError naming the file and the invalid field."""
+    try:
+        with path.open("rb") as file:
+            content = file.read()
+    except FileNotFoundError:
+        raise NotFoundError(f"there is no configuration file {path}", "check the path after --config") from None
+    except OSError as error:
+        raise OperatorError(f"cannot read {path}: {error.strerror}", "check its permissions") from None
+    return decode(content, path, schema_type)
+
+
+def decode(encoded: bytes, path: Path, schema_type: type[Configuration]) -> Configuration:
+    """Parse the content of a configuration file; raises OperatorError like ``load``."""
+    try:
+        content = _parse_toml(encoded)
+    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        raise OperatorError(f"{path} is not TOML: {error}", "correct the file and start again") from None
+    try:
+        return msgspec.convert(content, type=schema_type)
+    except msgspec.ValidationError as error:
+        raise OperatorError(f"{path}: {error}", "see docs/reference/configuration.md for the fields") from None
+
+
+def _parse_toml(content: bytes) -> dict[str, Any]:
+    """Parse TOML in any encoding that ``decode_text`` accepts; raises TOMLDecodeError with the position."""
+    try:
+        text = decode_text(content)
+    except FormatError as error:
+        raise tomllib.TOMLDecodeError(str(error)) from None
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        raise tomllib.TOMLDecodeError(f"{error}{_name_offending_character(text, error)}") from None
+
+
+def _name_offending_character(text: str, error: tomllib.TOMLDecodeError) -> str:
+    """Return the name of the character at the position of the error, if it is not ASCII."""
+    position = _ERROR_POSITION_PATTERN.search(str(error))
+    if position is None:
+        return ""
+    line = text.split("\n")[int(position[1]) - 1]
+    character = line[int(position[2]) - 1 : int(position[2])]
+    return "" if character.isascii() else f": {get_character_name(character)}"
+
+
+def dump(configuration: msgspec.Struct) -> str:
+    """Serialize a configuration as TOML, omitting fields that have their default value."""
+    lines, tables = [], []
+    for name, value in _select_non_default_fields(configuration).items():
+        if isinstance(value, dict) and value:
+            tables.append(f"\n[{name}]\n{format_fields(value)}")
+        elif isinstance(value, list) and value and isinstance(value[0], msgspec.Struct):
+            tables.extend(f"\n[[{name}]]\n{format_fields(_select_non_default_fields(table))}" for table in value)
+        else:
+            lines.append(format_fields({name: value}))
+    return "".join(lines + tables)
+
+
+def _select_non_default_fields(configuration: msgspec.Struct) -> dict[str, object]:
+    fields = {}
+    for field in msgspec.structs.fields(configuration):
+        value = getattr(configuration, field.name)
+        default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+        if field.required or value != default:
+            fields[field.name] = value
+    return fields
+
+
+def format_fields(values: dict[str, object]) -> str:
+    """Return one line of TOML for each field."""
+    return "".join(
+        f"{name if _BARE_KEY_PATTERN.fullmatch(name) else _format_value(name)} = {_format_value(value)}\n"
+        for name, value in values.items()
+    )
+
+
+def _format_value(value: object) -> str:
+    if isinstance(value, dict):
+        return f"{{{', '.join(f'{_format_value(name)} = {_format_value(item)}' for name, item in value.items())}}}"
+    if isinstance(value, list):
+        return f"[{', '.join(_format_value(item) for item in value)}]"
+    if value == inf:
+        return "inf"
+    # JSON strings, numbers and booleans are valid TOML, except for one control character that JSON does not escape.
+    return msgspec.json.encode(value).decode().replace("\x7f", "\\u007f")

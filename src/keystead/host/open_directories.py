@@ -1,0 +1,103 @@
+"""File operations in directories that other users own, which root often performs for them.
+
+The owner could replace any part of a path with a symbolic link at any moment. Such a directory is therefore opened
+once, and its files are addressed relative to that descriptor.
+"""
+
+import errno
+import os
+import shutil
+import stat
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from keystead.errors import ForbiddenError
+from keystead.host.safe_paths import WRITE_NEW_FLAGS, resolve_safely
+from keystead.host.system import HostDisk
+
+
+@contextmanager
+def open_directory(directory: Path) -> Iterator[int]:
+    """Yield a directory's descriptor; raises ForbiddenError for a link that another user could have planted."""
+    resolved = resolve_safely(directory)
+    with ExitStack() as stack:
+        descriptor = stack.enter_context(_open_without_following(resolved.real))
+        for name in resolved.remaining_names:
+            descriptor = stack.enter_context(_open_without_following(name, descriptor))
+        yield descriptor
+
+
+@contextmanager
+def open_or_create_directory(name: Path | str, parent: int | None = None) -> Iterator[int]:
+    """Yield the descriptor of a directory, optionally inside an open one, and create it if necessary.
+
+    Raises ForbiddenError if it is a symbolic link.
+    """
+    with suppress(FileExistsError):
+        os.mkdir(name, 0o700, dir_fd=parent)
+    with _open_without_following(name, parent) as descriptor:
+        yield descriptor
+
+
+@contextmanager
+def _open_without_following(name: Path | str, parent: int | None = None) -> Iterator[int]:
+    try:
+        descriptor = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+    except NotADirectoryError:
+        raise ForbiddenError(f"{name} is a link or a file, not a directory", "give the directory itself") from None
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def move_into(directory: int, source: Path, name: str) -> None:
+    """Move one of this user's files into an open directory, even across file systems, replacing any existing file."""
+    try:
+        os.rename(source, name, dst_dir_fd=directory)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        _copy_into(directory, source, name)
+        HostDisk(source.parent).remove(source.name)
+
+
+def write_for_owner(directory: int, name: str, content: bytes) -> None:
+    """Replace a file in an open directory, atomically and durably. Only the directory's owner can read it."""
+    temporary_name, owner = f".keystead-{name}.new", os.fstat(directory)
+    with suppress(FileNotFoundError):
+        os.unlink(temporary_name, dir_fd=directory)
+    with os.fdopen(os.open(temporary_name, WRITE_NEW_FLAGS, 0o600, dir_fd=directory), "wb") as file:
+        if owner.st_uid != os.geteuid():
+            os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    os.rename(temporary_name, name, src_dir_fd=directory, dst_dir_fd=directory)
+    os.fsync(directory)
+
+
+def remove_files(directory: int, names: Iterable[str]) -> None:
+    """Durably remove these files from an open directory, ignoring missing ones."""
+    for name in names:
+        with suppress(FileNotFoundError):
+            os.unlink(name, dir_fd=directory)
+    os.fsync(directory)
+
+
+def _copy_into(directory: int, source: Path, name: str) -> None:
+    """Copy a file with its owner and mode, completely or not at all."""
+    temporary_name, status = f".keystead-{name}.new", source.stat()
+    with suppress(FileNotFoundError):
+        os.unlink(temporary_name, dir_fd=directory)
+    with (
+        source.open("rb") as reading,
+        os.fdopen(os.open(temporary_name, WRITE_NEW_FLAGS, 0o600, dir_fd=directory), "wb") as writing,
+    ):
+        shutil.copyfileobj(reading, writing)
+        os.fchown(writing.fileno(), status.st_uid, status.st_gid)
+        os.fchmod(writing.fileno(), stat.S_IMODE(status.st_mode))
+        writing.flush()
+        os.fsync(writing.fileno())
+    os.rename(temporary_name, name, src_dir_fd=directory, dst_dir_fd=directory)

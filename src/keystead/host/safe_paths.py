@@ -1,0 +1,179 @@
+"""Protects the files of a command, which root often runs, against other users of the host.
+
+Secrets are written only to directories in which nobody except this user and root could replace them. Symbolic links
+created by other users are not followed. Requests, signatures and receipts may be anywhere, because they are verified
+when they are read.
+"""
+
+import errno
+import os
+import shlex
+import stat
+from collections.abc import Collection
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from keystead.errors import ForbiddenError, NotFoundError
+
+_READ_FLAGS: Final = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK  # does not block on a named pipe
+WRITE_NEW_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+"""Flags that create a new file, and never follow a symbolic link."""
+_MAX_SYMLINKS: Final = 40
+"""The same limit as the kernel's."""
+
+
+class TrustedOwners(msgspec.Struct, frozen=True):
+    """The users and groups that a command trusts with its files."""
+
+    users: Collection[int]
+    groups: Collection[int]
+
+    @classmethod
+    def for_current_user(cls) -> "TrustedOwners":
+        """Return this user and root, with their groups.
+
+        The user's own group is trusted, because on systems where that group has other members, new directories are not
+        group-writable. The owner of ``/`` counts as root, which has another ID in a user namespace.
+        """
+        root = Path("/").stat()
+        return cls({0, root.st_uid, os.geteuid()}, {0, root.st_gid, os.getegid()})
+
+    def explain_risk(self, directory: os.stat_result) -> str:
+        """Return why another user could replace files in a directory; empty if none can."""
+        if directory.st_uid not in self.users:
+            return "is another user's"
+        if directory.st_mode & stat.S_ISVTX:  # only the owner of a file can replace it there
+            return ""
+        if directory.st_mode & stat.S_IWOTH:
+            return "can be written by every user"
+        if directory.st_mode & stat.S_IWGRP and directory.st_gid not in self.groups:
+            return "can be written by a group"
+        return ""
+
+
+def require_own_directory(directory: Path) -> None:
+    """Raise ForbiddenError if the directory belongs to another user.
+
+    Even root would follow links that the owner placed there, and leave files that the owner cannot read.
+    """
+    if directory.stat().st_uid != os.geteuid():
+        how = f" ({prefix}keystead ...)" if (prefix := format_runuser_prefix(directory)) else ""
+        raise ForbiddenError(
+            f"{directory} is another user's", f"run the command as that user{how}, or name another directory"
+        )
+
+
+def format_runuser_prefix(path: Path) -> str:
+    """Return the prefix with which root runs a command as the owner of a file; empty if this user owns it.
+
+    It is also empty if the owner has no name, as in a container.
+    """
+    try:
+        return "" if path.stat().st_uid == os.geteuid() else f"runuser -u {shlex.quote(path.owner())} -- "
+    except (KeyError, OSError):
+        return ""
+
+
+def resolve_private_directory(directory: Path) -> Path:
+    """Return the real path of a directory that no other user can replace or write to.
+
+    Raises ForbiddenError if another user can, and NotFoundError if the directory does not exist.
+    """
+    resolved = resolve_safely(directory)
+    if resolved.risk:
+        raise ForbiddenError(
+            f"{resolved.real} {resolved.risk}: files in {directory} could be replaced there",
+            "name a folder that only you can write to, and copy the file from there",
+        )
+    return resolved.real
+
+
+class ResolvedPath(msgspec.Struct, frozen=True):
+    """The result of resolving a path for as long as no other user can change it."""
+
+    real: Path
+    """Real path of the directory, or of its first ancestor that another user can change."""
+    risk: str = ""
+    """Why another user can change ``real``; empty if none can."""
+    remaining_names: tuple[str, ...] = ()
+    """The path components that lead from ``real`` to the directory."""
+
+
+def resolve_safely(directory: Path) -> ResolvedPath:
+    """Resolve a path; raises ForbiddenError for a symbolic link of another user, or NotFoundError."""
+    trusted, real, names, links = TrustedOwners.for_current_user(), Path("/"), [*directory.absolute().parts[:0:-1]], 0
+    try:
+        while names:
+            name = names.pop()
+            status = (real / name).lstat()
+            if not stat.S_ISLNK(status.st_mode):
+                real = real.parent if name == ".." else real / name
+                if problem := trusted.explain_risk(status):
+                    return ResolvedPath(real, problem, tuple(reversed(names)))
+                continue
+            _require_own_link(real / name, status)
+            target, links = (real / name).readlink(), links + 1
+            if links > _MAX_SYMLINKS:
+                raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
+            real = Path("/") if target.is_absolute() else real
+            names += [part for part in reversed(target.parts) if part != "/"]
+    except OSError as error:
+        raise NotFoundError(f"cannot use the folder {directory}: {error.strerror}", "check the path") from None
+    return ResolvedPath(real)
+
+
+def require_trusted_link(path: Path) -> None:
+    """Raise ForbiddenError if the path is another user's symbolic link, which could point to a file of root."""
+    if path.is_symlink():
+        _require_own_link(path, path.lstat())
+
+
+def _require_own_link(path: Path, link: os.stat_result) -> None:
+    if link.st_uid not in TrustedOwners.for_current_user().users:
+        raise ForbiddenError(f"{path} is a link that another user made", "remove it, or replace it with its target")
+
+
+def read_regular_file(path: Path, directory: int | None = None) -> bytes:
+    """Read a regular file; raises OSError, or ForbiddenError for a symbolic link of another user.
+
+    ``directory`` is a descriptor of the file's directory, for cases where other users could replace that with a link.
+    """
+    name = path if directory is None else path.name
+    try:
+        descriptor = os.open(name, _READ_FLAGS | os.O_NOFOLLOW, dir_fd=directory)
+    except OSError:
+        status = os.stat(name, dir_fd=directory, follow_symlinks=False)
+        if not stat.S_ISLNK(status.st_mode):
+            raise
+        _require_own_link(path, status)
+        descriptor = os.open(name, _READ_FLAGS, dir_fd=directory)
+    return _read_and_close(descriptor, path)
+
+
+def read_shared_file(path: Path) -> bytes:
+    """Read a file in a directory that others can write to; raises OSError, also for a named pipe.
+
+    Opening such a pipe normally could block forever.
+    """
+    return _read_and_close(os.open(path, _READ_FLAGS), path)
+
+
+def _read_and_close(descriptor: int, path: Path) -> bytes:
+    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+        os.close(descriptor)
+        raise OSError(errno.EINVAL, "it is no regular file", str(path))
+    with os.fdopen(descriptor, "rb") as file:
+        return file.read()
+
+
+def write_new_file(path: Path, content: bytes, mode: int = 0o600) -> None:
+    """Write a new file, completely or not at all; raises OSError if the path exists, even as a link."""
+    descriptor = os.open(path, WRITE_NEW_FLAGS, mode)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            file.write(content)
+    except OSError:
+        path.unlink()
+        raise

@@ -1,0 +1,146 @@
+"""The names of services, the paths of their files and sockets in a data directory, and the roster of modules.
+
+The roster lists the security modules that run. It differs from the domain's membership: a module runs before the domain
+adds it, and until after the domain removes it.
+"""
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+
+from keystead.errors import NotFoundError, OperatorError
+from keystead.host.config import schema
+from keystead.host.config.toml_io import dump, load
+from keystead.host.data_directory import RUN_DIRECTORY, RegionDirectory
+from keystead.host.system import HostDisk
+
+DEFAULT_MODULES: Final = ("module-1", "module-2")
+"""The modules of a data directory that has no roster."""
+MODULE: Final = "module"
+COORDINATOR: Final = "coordinator"
+AUTHENTICATION: Final = "authentication"
+CRYPTOGRAPHY: Final = "cryptography"
+KEY_STORES: Final = "keystores"
+LINK: Final = "link"
+AUDIT: Final = "audit"
+EVENTS: Final = "events"
+METRICS: Final = "metrics"
+STORAGE: Final = "storage"
+IDENTITY: Final = "identity"
+FETCHER: Final = "fetcher"
+DATABASE: Final = "database"
+DEVICE: Final = "device"
+"""Prefix of the names of device services, which end with the number of their module."""
+DEVICE_FILE: Final = "device.toml"
+"""File in a module's directory that names its hardware security module."""
+OPERATOR_KEY_FILE: Final = "operator_key"
+HUMAN_OPERATOR: Final = "operator"
+"""The operator name of the person who ran the first start."""
+ROOT_SLOT_PATTERN: Final = "root-slot-*"
+"""Glob pattern of the root slot files in a module's directory."""
+ROSTER_FILE: Final = "modules.toml"
+_MODULE_NAME_PATTERN: Final = re.compile(r"module-([1-9][0-9]{0,4})")
+
+
+def list_initial_modules(count: int) -> tuple[str, ...]:
+    """Return the names ``module-1`` to ``module-N`` for a first start."""
+    return tuple(f"module-{index}" for index in range(1, count + 1))
+
+
+def is_module(name: str) -> bool:
+    """Return whether a service name is that of a security module."""
+    return _MODULE_NAME_PATTERN.fullmatch(name) is not None
+
+
+def format_socket_address(name: str) -> str:
+    """Return the address of a service's socket, relative to its region's directory."""
+    return f"unix:{RUN_DIRECTORY / name}.sock"
+
+
+def format_monitoring_address(name: str) -> str:
+    """Return the address of a service's monitoring socket, relative to its region's directory."""
+    return format_socket_address(f"{name}.monitoring")
+
+
+def format_regional_address(location: RegionDirectory, name: str) -> str:
+    """Return the address of a service's socket in a region, relative to the data directory."""
+    return f"unix:{location.directory / RUN_DIRECTORY / name}.sock"
+
+
+def locate_link_key(host: str) -> Path:
+    """Return the operator key file of another host's link."""
+    return Path("hosts") / host / OPERATOR_KEY_FILE
+
+
+def locate_domain_pin(module: str) -> Path:
+    """Return the file that pins a module to its domain."""
+    return Path(module) / "pin"
+
+
+def format_device_name(module: str) -> str:
+    """Return the name of a module's device service."""
+    return f"{DEVICE}-{module.rpartition('-')[2]}"
+
+
+def read_device(file: Path) -> schema.HardwareSecurityModule:
+    """Read a file that describes a hardware security module, and make its paths absolute; raises OperatorError."""
+    device = load(file, schema.HardwareSecurityModule)
+    directory = file.absolute().parent
+    resolved = msgspec.structs.replace(
+        device, library=str(directory / device.library), pin_file=str(directory / device.pin_file)
+    )
+    for path in (resolved.library, resolved.pin_file):
+        if not Path(path).is_file():
+            raise NotFoundError(f"there is no file {path}", f"correct its name in {file}")
+    return resolved
+
+
+def write_device_file(module: Path, device: schema.HardwareSecurityModule) -> None:
+    """Configure a new module to store its keys in a hardware security module."""
+    HostDisk(module).write(DEVICE_FILE, dump(device).encode())
+
+
+def detect_root_slot(module: Path) -> Literal["file", "memory", "pkcs11"]:
+    """Return the kind of a module's root slot, which never changes."""
+    if (module / DEVICE_FILE).exists():
+        return "pkcs11"
+    return "memory" if (module / schema.SLOT_NAME_FILE).exists() else "file"
+
+
+def locate_operator_key(name: str) -> Path:
+    """Return the operator key file of a service, or of ``HUMAN_OPERATOR``."""
+    return Path(name) / OPERATOR_KEY_FILE
+
+
+class Roster(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Names of the modules, oldest first."""
+
+    names: list[str]
+
+
+def read_roster(data: Path) -> tuple[str, ...]:
+    """Return the names of the modules, or ``DEFAULT_MODULES`` without a roster; raises OperatorError."""
+    path = data / ROSTER_FILE
+    if not path.exists():
+        return DEFAULT_MODULES
+    names = tuple(load(path, Roster).names)
+    if len(set(names)) < len(names) or any(_MODULE_NAME_PATTERN.fullmatch(name) is None for name in names):
+        raise OperatorError(
+            f"{path} lists an invalid module name, or one twice", "write names such as module-3, each once"
+        )
+    return names
+
+
+def write_roster(data: Path, names: Sequence[str]) -> None:
+    """Write the names of the modules durably."""
+    HostDisk(data).write(ROSTER_FILE, dump(Roster(list(names))).encode())
+
+
+def choose_new_module_name(data: Path) -> str:
+    """Return a module name that is unused, and for which no directory remains from earlier use."""
+    taken = {*read_roster(data), *(path.name for path in data.iterdir())}
+    numbers = [int(match[1]) for name in taken if (match := _MODULE_NAME_PATTERN.fullmatch(name)) is not None]
+    return f"module-{max(numbers, default=0) + 1}"

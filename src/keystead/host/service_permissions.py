@@ -1,0 +1,12 @@
+"""The permission of each service that is an operator of the domain, derived from the table of services."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from keystead.core.domain.state import Permission
+from keystead.host.config.service_table import SERVICES
+
+PERMISSIONS: Final[Mapping[str, Permission]] = {
+    service.name: Permission[service.permission.upper()] for service in SERVICES.values() if service.permission
+}
+"""Not in the table of services itself: ``Permission`` loads the cryptography library, which slows a supervisor."""

@@ -1,0 +1,108 @@
+"""Synchronizes a host's sealed store (identity store or key store registry) with the shared database.
+
+The local file is the host's durable copy. A database that was rolled back, or that lost changes in a failover,
+therefore cannot bring back an older store with access keys that were since revoked: the host writes its newer store to
+the database again.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from keystead.core.failpoints import Step, durable
+from keystead.errors import ConflictError, StateMismatch
+from keystead.persistence.database import Database, Transaction
+from keystead.persistence.sealed_file import SealedFile
+
+IDENTITY_STORE_NAME: Final = "credentials"
+KEY_STORE_REGISTRY_NAME: Final = "key-stores"
+"""The names of the sealed stores in the database."""
+SELECT_STORE: Final = "SELECT content FROM registers WHERE name = ?"
+_UPSERT_STORE: Final = """
+INSERT INTO registers (name, generation, content) VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE
+SET generation = excluded.generation, content = excluded.content"""
+UPSERT_STORE_IF_NEWER: Final = f"{_UPSERT_STORE} WHERE registers.generation < excluded.generation"
+
+
+async def fetch_sealed_store(database: Database, name: str) -> bytes | None:
+    """Return a sealed store from the database; None if no host has shared it."""
+    rows = await database.fetch(SELECT_STORE, (name,))
+    return rows[0][0] if rows else None
+
+
+class SharedStore:
+    """A sealed store that hosts share through the database, which cannot read its content."""
+
+    def __init__(
+        self,
+        database: Database,
+        name: str,
+        file: SealedFile,
+        on_rollback: Callable[[], None] = lambda: None,
+        reconcile: Callable[[bytes], None] = lambda _stored: None,
+    ) -> None:
+        """``on_rollback`` is called whenever the database has an older store than this host.
+
+        ``reconcile`` is called first with any different store of the same or a higher generation. It may replace the
+        local file with that store, or with a merged one of a still higher generation.
+        """
+        self._reconcile = reconcile
+        self._database = database
+        self._name = name
+        self._file = file
+        self._on_rollback = on_rollback
+
+    async def synchronize(self, *, adopt: bool = False) -> None:
+        """Adopt a newer store from the database, or write this host's newer store to the database.
+
+        Raises StateMismatch if both have the same generation but differ, unless ``adopt`` selects the database's.
+        Raises SealError or FormatError if this service did not create the database's store, UnknownSealingKey if only
+        another host has its key, and RepositoryError.
+        """
+        stored = await fetch_sealed_store(self._database, self._name)
+        own = self._file.sealed
+        if (
+            stored is not None
+            and stored != own
+            and self._file.parse_generation(stored) >= self._file.parse_generation(own)
+        ):
+            self._reconcile(stored)
+            own = self._file.sealed
+        stored_generation, own_generation = self._file.parse_generation(stored), self._file.parse_generation(own)
+        if stored is not None and stored_generation > own_generation:
+            self._file.replace_from_peer(stored)
+        elif own is not None and own_generation > stored_generation:
+            if stored is not None:
+                self._on_rollback()
+            await self.publish(own, own_generation)
+        elif stored is None and own is not None:
+            await self._publish_first_generation(own)
+        elif stored is not None and stored != own:
+            if not adopt:
+                raise StateMismatch(
+                    "the database has another register of the same generation: it lost changes in a failover"
+                )
+            self._file.replace_from_peer(stored)
+
+    async def publish(self, sealed: bytes, generation: int, *, force: bool = False) -> None:
+        """Write a sealed store to the database.
+
+        Raises ConflictError unless it is newer than the database's, or ``force`` is set.
+        """
+
+        async def work(transaction: Transaction) -> None:
+            if await transaction.execute(
+                _UPSERT_STORE if force else UPSERT_STORE_IF_NEWER, (self._name, generation, sealed)
+            ):
+                return
+            rows = await transaction.fetch(SELECT_STORE, (self._name,))
+            if rows[0][0] != sealed:  # otherwise an earlier attempt stored it, but its response was lost
+                raise ConflictError("another host has changed the register")
+
+        with durable(Step.REGISTER):
+            await self._database.write(work)
+
+    async def _publish_first_generation(self, own: bytes) -> None:
+        """Publish the store of a host that has not shared it before."""
+        sealed = self._file.seal(self._file.unseal(own), 1)
+        await self.publish(sealed, 1)
+        self._file.replace_from_peer(sealed)

@@ -1,0 +1,104 @@
+"""Protects a process's memory from core dumps, debuggers and swap, and limits what an intruder can do in it.
+
+Only ``memfd_secret`` helps against root on the host. ``docs/threat-model.md`` lists the remaining risks (L1, L2).
+"""
+
+import ctypes
+import os
+import resource
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import asdict
+
+from keystead.errors import OperatorError
+from keystead.primitives.seccomp import install_filter
+from keystead.primitives.secret import Secret, get_arena
+
+_PR_GET_DUMPABLE: Final = 3
+_PR_SET_DUMPABLE: Final = 4
+_PR_SET_NO_NEW_PRIVS: Final = 38
+_CAP_IPC_LOCK: Final = 14
+_MCL_CURRENT: Final = 1
+_MCL_FUTURE: Final = 2
+_MCL_ONFAULT: Final = 4
+_PROC_STATUS_PATH: Final = Path("/proc/self/status")
+
+
+class HardeningStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """Which protections are active. The field names appear in the log."""
+
+    no_core: bool
+    """The kernel writes no core dumps."""
+    not_dumpable: bool
+    """Other processes of the same user cannot trace it or read its memory."""
+    no_debugger: bool
+    """No process traces it now."""
+    no_new_privileges: bool
+    """Programs that it starts cannot gain privileges."""
+    locked: bool
+    """None of the process's memory can be swapped out."""
+    secret_memory: bool
+    """Secrets are in memory that is not mapped in the kernel."""
+    confined: bool
+    """The kernel refuses system calls that a security module does not need."""
+    no_superuser: bool
+    """It does not run as root, which could write to the memory of any process through a file."""
+
+    def list_missing(self) -> tuple[str, ...]:
+        """Return the names of the missing protections."""
+        return tuple(name for name, achieved in asdict(self).items() if not achieved)
+
+
+def hide_memory() -> None:
+    """Disable core dumps, and stop other processes of this user from reading this process's memory.
+
+    Processes that are forked later inherit both settings.
+    """
+    with suppress(OSError, ValueError):  # some container runtimes forbid it
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    ctypes.CDLL(None).prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
+
+
+def harden_process(*, strict: bool, confined: bool = False) -> HardeningStatus:
+    """Enable all protections that the host allows, and report which are active.
+
+    ``confined`` also installs the seccomp filter, for security modules; afterwards the process cannot start a program
+    or load a library. With ``strict``, this raises OperatorError if any protection is missing.
+    """
+    libc = ctypes.CDLL(None, use_errno=True)
+    hide_memory()
+    no_new_privileges = libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0
+    status = _read_proc_status()
+    # Allocate once, to find out whether the kernel provides ``memfd_secret`` memory.
+    Secret.zeros(1).wipe()
+    achieved = HardeningStatus(
+        no_core=resource.getrlimit(resource.RLIMIT_CORE) == (0, 0),
+        not_dumpable=libc.prctl(_PR_GET_DUMPABLE, 0, 0, 0, 0) == 0,
+        no_debugger=status["TracerPid"] == "0",
+        no_new_privileges=no_new_privileges,
+        # Pages are locked when they are first used, so unused mappings take no memory.
+        locked=_may_lock(status) and libc.mlockall(_MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT) == 0,
+        secret_memory=get_arena().is_secret_memory,
+        confined=confined and install_filter(),
+        no_superuser=os.geteuid() != 0,
+    )
+    if strict and achieved.list_missing():
+        raise OperatorError(
+            f"this host does not allow everything that strict = true requires: {', '.join(achieved.list_missing())}",
+            "allow it (docs/reference/configuration.md, strict) or set strict = false",
+        )
+    return achieved
+
+
+def _may_lock(status: dict[str, str]) -> bool:
+    """Whether memory can be locked without a limit that would make later allocations fail."""
+    unlimited = resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] == resource.RLIM_INFINITY
+    return unlimited or bool(int(status["CapEff"], 16) >> _CAP_IPC_LOCK & 1)
+
+
+def _read_proc_status() -> dict[str, str]:
+    fields = (line.partition(":") for line in _PROC_STATUS_PATH.read_text().splitlines())
+    return {name: value.strip() for name, _, value in fields}

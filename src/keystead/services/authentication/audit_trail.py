@@ -1,0 +1,218 @@
+"""The identity audit trail, which records who created sessions and changed identities (``spec/audit-trail.md``).
+
+The authentication service and the commands on its host take turns writing one trail. It has its own lock, because the
+identity store's lock can be held for as long as the database takes to respond.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.core.audit.identity_events import (
+    HOST_USER_PREFIX,
+    IDENTITY_STORE_RESOURCE,
+    IdentityAuditEvent,
+    build_host_event,
+    build_identity_block,
+)
+from keystead.core.audit.writing import ServiceSigner, SharedTrail
+from keystead.core.domain.state import derive_operator_id
+from keystead.core.identities.differences import describe_differences
+from keystead.core.identities.entry_fields import record_version
+from keystead.core.identities.history import HISTORY_FORMAT_LEVEL
+from keystead.core.identities.store import IdentityStore, TrailEnd, set_trail_end
+from keystead.core.ports import AppendOnlyLog, Clock, LockedDisk, LogUsage
+from keystead.errors import NotWrittenDown, OperatorError
+from keystead.primitives.digest import sha256
+from keystead.primitives.openssh import OperatorKey
+from keystead.services.authentication.reconciling import PendingMerge
+
+_EVENT_ID_BYTES: Final = 16
+
+REVOCATION_RESERVE_BYTES: Final = 64 * 1024 * 1024
+"""Disk space reserved for revocations: for their audit records, and for rewriting the identity store."""
+_MAX_RESERVE_FRACTION: Final = 0.1
+"""On a small disk, the reserve is limited to this fraction."""
+_REVOKING_ACTIONS: Final = ("iam:Delete", "iam:Detach", "iam:UpdateAccessKey")
+"""Prefixes of the actions that may use half of the reserve."""
+
+
+def _compute_reserve(event: IdentityAuditEvent, disk_size: int) -> float:
+    """Return how many bytes must be free for this event to be recorded."""
+    if event.standing.principal.startswith(HOST_USER_PREFIX):
+        return 0
+    reserve = min(REVOCATION_RESERVE_BYTES, _MAX_RESERVE_FRACTION * disk_size)
+    # Only half, because a user can deactivate and activate an access key indefinitely.
+    return reserve / 2 if not event.code and event.standing.action.startswith(_REVOKING_ACTIONS) else reserve
+
+
+class IdentityTrail:
+    """Writes the identity audit trail. Any thread may use it."""
+
+    def __init__(
+        self,
+        lock: Callable[[], LockedDisk],
+        log: AppendOnlyLog,
+        key: OperatorKey,
+        clock: Clock,
+        level: Callable[[], int],
+    ) -> None:
+        """``lock`` returns a new handle of the trail's directory; ``key`` is the service's operator key.
+
+        ``level`` returns the current format level.
+        """
+        self._level = level
+        self._lock = lock
+        self._clock = clock
+        self._log = log
+        self._trail = SharedTrail(log, ServiceSigner(key))
+        self.operator: Final = derive_operator_id(key.public)
+
+    def record(self, *events: IdentityAuditEvent) -> None:
+        """Write and sign events durably; raises NotWrittenDown, also if they may not use the remaining disk space."""
+        with self._lock_and_catch_up() as trail:
+            usage = self._log.usage()
+            if any(usage.free < _compute_reserve(event, usage.disk) for event in events):
+                raise NotWrittenDown(f"the last {usage.free} bytes of the disk are reserved for revocations")
+            trail.record(build_identity_block(events, self._clock.now()))
+            trail.sign()
+
+    def add_to_history(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
+        """Add a version for this change to the store's history, if the format level allows a history."""
+        if before.history is None and self._level() < HISTORY_FORMAT_LEVEL:
+            return after
+        return record_version(before, after, self.operator, self._clock.now())
+
+    def read_end(self) -> TrailEnd | None:
+        """Return the end of the trail, or None if it is empty; raises NotWrittenDown if it cannot be appended to."""
+        with self._lock_and_catch_up() as trail:
+            uses, digest = trail.end
+            return TrailEnd(self.operator, uses, digest) if uses else None
+
+    @contextmanager
+    def _lock_and_catch_up(self) -> Iterator[SharedTrail]:
+        """Lock the trail, and read past the records that other processes have appended."""
+        try:
+            with _lock_directory(self._lock(), patient=True):
+                self._trail.catch_up()
+                yield self._trail
+        except OperatorError as error:
+            raise NotWrittenDown(str(error)) from None
+        except OSError as error:
+            raise NotWrittenDown(f"the audit trail cannot be read: {error.strerror}") from None
+
+
+@contextmanager
+def _lock_directory(disk: LockedDisk, *, patient: bool) -> Iterator[None]:
+    disk.hold(wait=patient)
+    try:
+        yield
+    finally:
+        disk.release()
+
+
+class ArchivedIdentityTrail(SharedTrail):
+    """The archiver's view of the trail. It has its own file handles, because the writer runs on other threads."""
+
+    def __init__(
+        self, lock: Callable[[], LockedDisk], log: AppendOnlyLog, key: OperatorKey, is_supported: Callable[[], bool]
+    ) -> None:
+        """``is_supported`` returns whether all archive readers support this trail. Until then it appears empty."""
+        super().__init__(log, ServiceSigner(key))
+        self._lock = lock
+        self._is_supported = is_supported
+
+    @property
+    def finished(self) -> int:
+        """The number of the last completed audit file; 0 if there is none."""
+        return super().finished if self._is_supported() else 0
+
+    def usage(self) -> LogUsage:
+        """Return the oldest audit file's number, and the used and free disk space."""
+        usage = super().usage()
+        return usage if self._is_supported() else usage._replace(oldest=0)
+
+    def finish_part_if_older(self, moment: int) -> None:
+        """Complete the current audit file if its first record is older than this time, unless a writer has the lock.
+
+        Raises NotWrittenDown.
+        """
+        with suppress(OperatorError), _lock_directory(self._lock(), patient=False):
+            super().finish_part_if_older(moment)
+
+
+class TrailQueue:
+    """Writes the audit events of one event loop. Events that arrive during a write are batched into one block."""
+
+    def __init__(self, trail: IdentityTrail) -> None:
+        """Use this trail."""
+        self.trail: Final = trail
+        self.operator: Final = trail.operator
+        self._waiting: list[IdentityAuditEvent] = []
+        self._writing = asyncio.Lock()
+
+    async def record(self, event: IdentityAuditEvent) -> None:
+        """Wait until the event is written durably; raises NotWrittenDown."""
+        self._waiting.append(event)
+        async with self._writing:
+            if not any(queued is event for queued in self._waiting):
+                return  # the previous write included this event
+            events, self._waiting = self._waiting, []
+            try:
+                await asyncio.to_thread(self.trail.record, *events)
+            except BaseException:
+                self._waiting = [
+                    queued for queued in events if queued is not event
+                ] + self._waiting  # each caller retries
+                raise
+
+
+class ChangeRecorder:
+    """Writes the audit event for a change of the identity store, before the change is stored."""
+
+    def __init__(self, trail: IdentityTrail, event: IdentityAuditEvent) -> None:
+        """``event`` identifies the caller. The affected resources are derived from the change itself."""
+        self._trail = trail
+        self._event = event
+
+    def finalize_version(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
+        """Add the history and the current end of the audit trail to a version that is about to be stored."""
+        return set_trail_end(self._trail.add_to_history(before, after), self._trail.operator, self._trail.read_end())
+
+    def record_merge(self, merge: PendingMerge) -> None:
+        """Record a merge as an event of the service itself, if the audit trail can be written.
+
+        A full trail must not keep revocations from reaching this host, and the hosts that made the changes have
+        recorded them.
+        """
+        digest = sha256(merge.sealed)
+        state = {"generation": str(merge.generation), "sha256": digest.hex(), "conflicts": ", ".join(merge.conflicts)}
+        concerned = {**describe_differences(merge.before, merge.after)}
+        event = build_host_event(digest[:_EVENT_ID_BYTES], "authentication", "merge-register", self._trail.operator)
+        with suppress(NotWrittenDown):
+            self._trail.record(
+                replace(
+                    event,
+                    concerned={
+                        IDENTITY_STORE_RESOURCE: {**concerned.pop(IDENTITY_STORE_RESOURCE, {}), **state},
+                        **concerned,
+                    },
+                )
+            )
+
+    def record(self, before: IdentityStore, after: IdentityStore, sealed: bytes, generation: int) -> None:
+        """Record a change, with the digest of the new file; raises NotWrittenDown."""
+        concerned: dict[str, Mapping[str, str]] = {**describe_differences(before, after)}
+        state = {"generation": str(generation), "sha256": sha256(sealed).hex()}
+        self._event = replace(
+            self._event,
+            concerned={IDENTITY_STORE_RESOURCE: {**concerned.pop(IDENTITY_STORE_RESOURCE, {}), **state}, **concerned},
+        )
+        self._trail.record(self._event)
+
+    def record_failure(self, code: str) -> None:
+        """Record that the change did not take effect; raises NotWrittenDown."""
+        self._trail.record(replace(self._event, code=code))

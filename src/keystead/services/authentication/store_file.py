@@ -1,0 +1,120 @@
+"""Reads and writes the sealed file of the identity store, in whichever format that file has."""
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import msgspec
+
+from keystead.core.identities import store
+from keystead.core.identities.legacy_format import encode_legacy_store
+from keystead.core.identities.principals import Identities
+from keystead.core.identities.store import IdentityStore, SealingKey, SealingKeyPurpose
+from keystead.core.ports import Disk, Randomness
+from keystead.errors import FormatError
+from keystead.persistence.sealed_file import KEY_BYTES, SealedFile, has_key_id, unseal_file
+from keystead.primitives.labels import Label
+from keystead.primitives.secret import Secret
+from keystead.services.authentication.store_codec import StoreCodec, encode_store, is_valid_identity
+
+
+def open_store(sealed: bytes, key: Secret, codec: StoreCodec) -> IdentityStore:
+    """Decrypt and decode a sealed store; raises FormatError or SealError unless the service could run on it."""
+    content = unseal_file(sealed, key, Label.CREDENTIALS)
+    if has_key_id(sealed):
+        return codec.decode(content)
+    try:
+        identities = msgspec.msgpack.decode(content, type=Identities)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        raise FormatError("not an identity store") from None
+    if not all(map(is_valid_identity, identities)):
+        raise FormatError("the identity store has a malformed entry")
+    # In the legacy format, the file's key also seals sessions and bucket records.
+    file_key = (SealingKey(1, bytes(key.view)),)
+    return IdentityStore(identities, file_key, file_key)
+
+
+class IdentityStoreFile:
+    """The file that holds the identity store (``spec/register.md``, section 2)."""
+
+    def __init__(
+        self,
+        disk: Disk,
+        randomness: Randomness,
+        codec: StoreCodec,
+        cache_version: Callable[[bytes, IdentityStore], object],
+    ) -> None:
+        """Open the file; the first start creates its key.
+
+        ``cache_version`` is called with each file that ``store`` is about to write, and with its content, so that the
+        file need not be decrypted and decoded again.
+
+        Raises FormatError if the key is damaged, SealError if it is lost.
+        """
+        self._randomness = randomness
+        self._codec = codec
+        self._cache_version = cache_version
+        self.finalize: Callable[[IdentityStore], IdentityStore] = lambda stored: stored
+        """Called with each version before it is stored, to add its history and the end of the audit trail."""
+        self.file: Final = SealedFile(disk, "credentials", Label.CREDENTIALS, randomness, keyed=True)
+
+    def open_sealed(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
+        """Decrypt and decode a sealed store, with ``key`` if this host lacks it; raises FormatError, SealError."""
+        return open_store(sealed, key or self.file.get_key_for(sealed), self._codec)
+
+    def seal(self, stored: IdentityStore, generation: int, new_key: Secret | None) -> bytes:
+        """Seal a store under the current key or a new one, without writing it; raises as ``store`` does."""
+        has_keys = new_key is not None or self.file.is_keyed(self.file.sealed)
+        return self.file.seal(encode_store(stored) if has_keys else encode_legacy_store(stored), generation, new_key)
+
+    def store(self, stored: IdentityStore) -> None:
+        """Write the store durably.
+
+        Raises NeedsHigherLevel if the file still has the legacy format and version 0.2 could not read the new content.
+        """
+        has_keys = self.file.is_keyed(self.file.sealed)
+        stored = self.finalize(stored)
+        if not has_keys:
+            self.file.save(encode_legacy_store(stored))
+            return
+        content, decoded = self._codec.encode(stored)
+        sealed = self.file.seal_next(content)
+        self._cache_version(sealed, decoded)
+        self.file.save_sealed(sealed)
+
+    def replace_keys(
+        self,
+        stored: IdentityStore,
+        purposes: Iterable[SealingKeyPurpose],
+        now: int,
+        *,
+        revoke_sessions: bool = False,
+        after: int = 0,
+    ) -> None:
+        """Durably write the store with new sealing keys for these purposes. The directory must be locked.
+
+        A store in the legacy format gets new keys for all purposes. If the file's own key is replaced, the new
+        generation is above ``after``.
+        """
+        chosen = frozenset(purposes if self.file.is_keyed(self.file.sealed) else SealingKeyPurpose)
+        stored = self.finalize(stored)
+        changed = store.replace_sealing_keys(
+            stored, chosen, self._generate_secret, now, revoke_sessions=revoke_sessions
+        )
+        if SealingKeyPurpose.REGISTER in chosen:
+            self.file.save_under_new_key(encode_store(changed), after=after)
+        else:
+            self.file.save(encode_store(changed))
+
+    def rotate_session_key(self, stored: IdentityStore, now: int) -> None:
+        """Durably write the store with a new key for session tokens. The directory must be locked."""
+        changed = store.rotate_session_key(self.finalize(stored), self._generate_secret(), now)
+        self.file.save(encode_store(changed))
+
+    def create_empty(self) -> IdentityStore:
+        """Return the store of a new installation, which contains only sealing keys."""
+        sessions, buckets, key_stores = ((SealingKey(1, self._generate_secret()),) for _ in range(3))
+        return IdentityStore((), sessions, buckets, key_store_keys=key_stores)
+
+    def _generate_secret(self) -> bytes:
+        with Secret.random(KEY_BYTES, self._randomness) as secret:
+            return bytes(secret.view)

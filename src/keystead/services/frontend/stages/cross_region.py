@@ -1,0 +1,60 @@
+"""Requests that involve two regions: the modules of both execute them in turn, until one returns the response.
+
+The modules exchange sealed replication messages, which this process cannot read, change, or reuse for another request.
+Each region's modules authorize the request with a separate proof (``spec/multi-region.md``, section 4).
+"""
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from keystead.core.operations.lifecycle.replication import build_replica_exists_error
+from keystead.core.protocols.authentication import AuthenticationRequest
+from keystead.errors import DuplicateError, FormatError
+from keystead.identifiers import Region
+from keystead.key_requests.admission import AdmissionController, AdmittedRequest
+from keystead.key_requests.execution import ExecutedRequest, RequestExecutor
+from keystead.services.frontend.ports import Authenticator
+
+
+class CrossRegionStage:
+    """Carries replication messages between the two regions of a request."""
+
+    def __init__(
+        self,
+        authentication: Authenticator,
+        admission: AdmissionController,
+        get_executor: Callable[[Region], RequestExecutor],
+    ) -> None:
+        """The request is also authenticated and admitted in the other region. ``get_executor`` takes a region."""
+        self._authentication = authentication
+        self._admission = admission
+        self._get_executor = get_executor
+
+    async def complete(
+        self, signed: AuthenticationRequest, admitted: AdmittedRequest, executed: ExecutedRequest
+    ) -> ExecutedRequest:
+        """Return the final outcome of a request whose first outcome, ``executed``, is a replication message.
+
+        Raises the errors of ``RequestExecutor.execute`` and the earlier stages, and AlreadyExistsException if the other
+        region already has a replica of the key.
+        """
+        remote_request = await self._admit_in_other_region(signed, admitted)
+        for regional_request in (remote_request, admitted):
+            request = replace(regional_request, replication_message=executed.outcome.replication_message)
+            try:
+                executed = await self._get_executor(regional_request.authenticated.region).execute(request)
+            except DuplicateError:
+                raise build_replica_exists_error() from None
+            if not executed.outcome.replication_message:
+                return executed
+        raise FormatError("the modules of two regions exchanged too many replication messages")
+
+    async def _admit_in_other_region(self, signed: AuthenticationRequest, admitted: AdmittedRequest) -> AdmittedRequest:
+        """Return the request that the other region's modules execute, with a proof for them."""
+        elsewhere = admitted.operation.other_region
+        if elsewhere is None:
+            raise FormatError("a module returned a replication message for a single-region request")
+        signed = replace(signed, other_region=elsewhere.region(admitted.request))
+        authenticated = await self._authentication.authenticate(signed)
+        return self._admission.admit(elsewhere.operation, admitted.body, authenticated, admitted.digest)

@@ -1,0 +1,95 @@
+"""Completes DescribeDomain: once a module has authorized the request, gathers the front end's view of its domain."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from keystead.core import domain_description as described
+from keystead.core.clocks import HostClockReport
+from keystead.core.domain.change_preview import list_state_warnings
+from keystead.core.domain_key_rotation.rotation import Rotation, RotationStage
+from keystead.core.ports import Clock
+from keystead.core.protocols.aws_json import extension
+from keystead.core.protocols.aws_json.rendering import encode_response_body
+from keystead.identifiers import ModuleId
+from keystead.key_requests.admission import AdmittedRequest
+from keystead.key_requests.execution import ExecutedRequest
+from keystead.services.frontend.stages.lookup_events import DomainStateSource
+from keystead.transport.replies import ensure_task
+
+_RATE_MEASUREMENT_SECONDS: Final = 1.0
+"""How long to measure the progress rate of a domain key rotation."""
+
+
+class DescribeDomainStage:
+    """Describes the domain of one region. Owned by the event loop."""
+
+    def __init__(
+        self,
+        domain: DomainStateSource,
+        progress: described.DomainProgress,
+        modules: Callable[[], Awaitable[Collection[ModuleId]]],
+        hosts: Callable[[], Mapping[str, HostClockReport | None]],
+        clock: Clock,
+        software_version: str,
+    ) -> None:
+        """``modules`` returns the IDs of responsive modules, and ``hosts`` the other hosts' latest reports."""
+        self._domain = domain
+        self._progress = progress
+        self._modules = modules
+        self._hosts = hosts
+        self._clock = clock
+        self._software_version = software_version
+
+    async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
+        """Return the outcome with the description, if a module authorized the request; raises RepositoryError."""
+        del admitted
+        if executed.outcome.code:
+            return executed
+        await ensure_task()
+        return ExecutedRequest(replace(executed.outcome, body=encode_response_body(await self._describe_domain())))
+
+    async def _describe_domain(self) -> extension.DescribeDomainResponse:
+        rotation, reachable = (
+            await self._describe_rotation(),
+            await self._modules(),
+        )  # first, because these can take a second
+        state, progress = self._domain.state, self._progress
+        backup = await progress.read_last_backup()
+        return extension.DescribeDomainResponse(
+            domain_id=state.domain.hex(),
+            domain_version=state.version,
+            software_version=self._software_version,
+            hosts=described.describe_hosts(state, self._hosts()),
+            members=described.describe_members(state, reachable, await progress.read_installed_versions()),
+            domain_keys=described.describe_domain_keys(state),
+            versions=[
+                described.describe_version(version, state)
+                for version in await progress.list_versions(described.MAX_LISTED_VERSIONS)
+            ],
+            rotation=rotation,
+            last_backup=None if backup is None else described.describe_backup(*backup, state),
+            warnings=list(list_state_warnings(state)),
+        )
+
+    async def _describe_rotation(self) -> extension.RotationOfDomain | None:
+        rotation, rate = await self._progress.read_last_rotation(), None
+        if rotation is None:
+            return None
+        if rotation.stage is RotationStage.RESEALING and not rotation.paused:
+            rotation, rate = await self._measure_rate(rotation)
+        backlog = await self._progress.read_backlog(rotation) if rotation.is_open else described.RotationBacklog()
+        return described.describe_rotation(rotation, self._domain.state, backlog, rate, self._clock.now())
+
+    async def _measure_rate(self, before: Rotation) -> tuple[Rotation, int | None]:
+        """Return the rotation's state a moment later, and its rate unless it has moved on to another stage."""
+        started = self._clock.monotonic()
+        await asyncio.sleep(_RATE_MEASUREMENT_SECONDS)
+        after = await self._progress.read_last_rotation() or before
+        if (after.number, after.stage) != (before.number, before.stage):
+            return after, None
+        return after, described.estimate_rewrap_rate(
+            before, after, self._clock.monotonic() - started, self._clock.now()
+        )

@@ -1,0 +1,137 @@
+"""Completes LookupEvents: sends a module's permit to the event readers, and builds a page from their responses."""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final, Protocol
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.audit.accounts import list_visible_keys
+from keystead.core.audit.event_pages import (
+    VerifiedEvents,
+    find_unconfirmed_modules,
+    pop_newest_entries,
+    select_best_per_module,
+    verify_events,
+)
+from keystead.core.audit.events import build_cloudtrail_event
+from keystead.core.audit.lookup import parse_user_name
+from keystead.core.audit.reading import AuditEntry
+from keystead.core.domain.state import DomainState
+from keystead.core.operations.access.events import EventsPermitResponse, build_event_page
+from keystead.core.ports import Clock
+from keystead.core.printable import escape_unprintable_json
+from keystead.core.protocols.aws_json import extension
+from keystead.core.protocols.aws_json.rendering import encode_response_body
+from keystead.core.protocols.event_lookup import EventPage, PageToken, TrailEvents, decode_page_token, encode_page_token
+from keystead.core.protocols.signed import get_active_member_keys
+from keystead.errors import FormatError, Refusal, ServiceError
+from keystead.key_requests.admission import AdmittedRequest
+from keystead.key_requests.execution import ExecutedRequest
+from keystead.transport.clients.event_reader_client import EventReaderClient
+from keystead.transport.replies import ensure_task
+
+_MS_PER_SECOND: Final = 1_000
+_MAX_EVENT_BYTES: Final = 100 * 1024
+"""Above this size, CloudTrail omits an event's request parameters."""
+_permit_decoder: Final = msgspec.json.Decoder(EventsPermitResponse)
+
+
+class DomainStateSource(Protocol):
+    """Provides the state of a region's domain."""
+
+    @property
+    def state(self) -> DomainState:
+        """The newest domain state."""
+
+
+class LookupEventsStage:
+    """Looks up events in one region. Owned by the event loop."""
+
+    def __init__(
+        self, readers: EventReaderClient, domain: DomainStateSource, clock: Clock, report: Callable[[str], object]
+    ) -> None:
+        """``domain`` lists the modules whose signatures count; ``report`` logs why a reader's events were dropped."""
+        self._readers = readers
+        self._domain = domain
+        self._clock = clock
+        self._report = report
+
+    async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
+        """Return the outcome with the events, if a module authorized the request.
+
+        Raises PeerUnavailable if no event reader responds, and ServiceError for an invalid pagination token.
+        """
+        request, outcome = admitted.request, executed.outcome
+        if outcome.code or not isinstance(request, extension.LookupEventsRequest):
+            return executed
+        await ensure_task()
+        page = build_event_page(request, admitted.authenticated.account)
+        try:
+            token = decode_page_token(page)
+        except FormatError:
+            raise ServiceError(
+                "InvalidNextTokenException", "NextToken is not the token from the previous page of this query."
+            ) from None
+        responses = await self._readers.fetch_events(_permit_decoder.decode(outcome.body).permit)
+        found = select_best_per_module(self._verify_events(responses, page, token))
+        return ExecutedRequest(
+            replace(outcome, body=encode_response_body(self._build_response(found, page, token.latest)))
+        )
+
+    def _verify_events(
+        self, responses: Sequence[TrailEvents], page: EventPage, token: PageToken
+    ) -> Iterator[VerifiedEvents]:
+        """Yield each module's events, skipping any module whose events fail verification."""
+        members, now = get_active_member_keys(self._domain.state), self._clock.now()
+        ends, is_first = {position.module: position.end for position in token.places}, not page.token
+        for response in responses:
+            module = response.module
+            try:
+                yield verify_events(response, page.query, ends.get(module), members.get(module), now, is_first=is_first)
+            except Refusal as refusal:
+                if is_first:  # on later pages the cause may be a pagination token that the client forged
+                    self._report(f"module {module.hex()}: {refusal}")
+
+    def _build_response(
+        self, found: Sequence[VerifiedEvents], page: EventPage, latest: int
+    ) -> extension.LookupEventsResponse:
+        query, entries = page.query, pop_newest_entries(found, page.limit)
+        missing = find_unconfirmed_modules(found, get_active_member_keys(self._domain.state))
+        completion_times = [trail.until for trail in found if trail.module not in missing and trail.until]
+        since = max((trail.since for trail in found), default=0)
+        next_token = None
+        if any(trail.entries or trail.has_more for trail in found):
+            latest = entries[-1].time if entries else latest
+            next_token = encode_page_token(query, latest, tuple([trail.next_cursor for trail in found]))
+        return extension.LookupEventsResponse(
+            events=[_format_event(entry, query.account) for entry in entries],
+            next_token=next_token,
+            complete_since=since / _MS_PER_SECOND if since else None,
+            complete_until=min([*completion_times, query.end]) / _MS_PER_SECOND if completion_times else None,
+            modules_away=[
+                extension.ModuleAway(module_id=module.hex(), complete_until=until / _MS_PER_SECOND if until else None)
+                for module, until in missing.items()
+            ],
+        )
+
+
+def _format_event(entry: AuditEntry, account: str) -> extension.LookedUpEvent:
+    visible_entry = replace(entry, keys=list_visible_keys(entry.use, entry.keys, entry.standing.account))
+    event = replace(build_cloudtrail_event(visible_entry), recipient_account_id=account)
+    event_json = escape_unprintable_json(msgspec.json.encode(event))
+    if len(event_json) > _MAX_EVENT_BYTES:
+        event_json = escape_unprintable_json(msgspec.json.encode(replace(event, request_parameters=msgspec.UNSET)))
+    return extension.LookedUpEvent(
+        event_id=event.event_id,
+        event_name=event.event_name,
+        read_only=None if event.read_only is msgspec.UNSET else str(event.read_only).lower(),
+        event_time=entry.time // _MS_PER_SECOND,
+        event_source=event.event_source,
+        username=parse_user_name(entry.standing.principal) or None,
+        resources=[
+            extension.EventResource(resource_type=resource.type, resource_name=resource.arn)
+            for resource in event.resources or ()
+        ],
+        cloud_trail_event=event_json.decode(),
+    )

@@ -1,0 +1,54 @@
+"""First stage: find the operation that an HTTP request names. Its signature has not been verified yet."""
+
+from typing import Final
+
+import msgspec
+
+from keystead.core.operations.operation import Operation
+from keystead.core.operations.table import OPERATIONS
+from keystead.core.protocols.authentication import AuthenticationRequest
+from keystead.core.protocols.aws_json.rendering import CONTENT_TYPE
+from keystead.errors import ServiceError
+from keystead.primitives.digest import sha256
+from keystead.transport.http.messages import HttpRequest
+
+API_PATH: Final = b"/"
+_CONTENT_TYPE: Final = CONTENT_TYPE.encode()
+_OPERATIONS_BY_TARGET: Final = {operation.target.encode(): operation for operation in OPERATIONS.values()}
+
+
+class ReceivedRequest(msgspec.Struct, frozen=True, gc=False):
+    """An unauthenticated request for one operation."""
+
+    operation: Operation
+    body: bytes
+    """Exactly as sent: the signature covers these bytes."""
+    signed: AuthenticationRequest
+    """The parts of the request that the authentication service verifies."""
+
+
+def receive_request(request: HttpRequest) -> ReceivedRequest:
+    """Return the request with its operation.
+
+    Raises:
+        ServiceError: UnknownOperationException for another method, path or target, SerializationException for another
+            content type.
+    """
+    if request.method != b"POST" or request.path != API_PATH:
+        raise ServiceError("UnknownOperationException")
+    names, values, body = request.names, request.values, request.body
+    # The last of repeated headers counts; the authentication service rejects repetitions of these two.
+    operation = None if names.target is None else _OPERATIONS_BY_TARGET.get(values[names.target])
+    if operation is None:
+        raise ServiceError("UnknownOperationException")
+    content_type = b"" if names.content_type is None else values[names.content_type]
+    if content_type != _CONTENT_TYPE:
+        _check_content_type(content_type)
+    signed = AuthenticationRequest(request.query, names.text, values, sha256(body), request.source, request.secure)
+    return ReceivedRequest(operation, body, signed)
+
+
+def _check_content_type(value: bytes) -> None:
+    """Raise ServiceError for a wrong content type, ignoring parameters and case (RFC 9110, section 8.3.1)."""
+    if value.partition(b";")[0].strip().lower() != _CONTENT_TYPE:
+        raise ServiceError("SerializationException", f"The content type must be {CONTENT_TYPE}.")

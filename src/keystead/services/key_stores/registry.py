@@ -1,0 +1,105 @@
+"""The key store registry: a sealed file on this host that lists the custom key stores. Other hosts may share it."""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final
+
+import msgspec
+
+from keystead.core.encoding import StrictCodec
+from keystead.core.key_stores.store import KeyStore
+from keystead.core.ports import Disk, Randomness
+from keystead.errors import ProofReplayed
+from keystead.persistence.sealed_file import SealedFile
+from keystead.primitives.labels import Label
+from keystead.primitives.secret import Secret
+
+_MAX_STALE_KEY_LISTS: Final = 30
+"""A key list that lacks the file's current key is ignored this many times in a row before it is accepted."""
+
+
+class _StoredRegistry(msgspec.Struct, frozen=True, array_like=True):
+    stores: tuple[KeyStore, ...] = ()
+    proofs: dict[bytes, int] = {}
+    """The expiry time of each proof that was used for a change, to prevent replays."""
+
+
+class KeyStoreRegistry:
+    """Stores the custom key stores durably. Event loop only."""
+
+    def __init__(self, disk: Disk, randomness: Randomness) -> None:
+        """Load the file; raises SealError or FormatError if it was altered. The service must then not start."""
+        self._file = SealedFile(disk, "key-stores", Label.KEY_STORES, randomness)
+        self._codec = StrictCodec[_StoredRegistry](_StoredRegistry, "the register of key stores")
+        self._file.validate = self._codec.decode
+        content = self._file.read()
+        stored = _StoredRegistry() if content is None else self._codec.decode(content)
+        self._stores = {store.id: store for store in stored.stores}
+        self._proofs = stored.proofs
+        self.share: Callable[[SealedFile], Awaitable[None]] | None = None
+        """Stores the file for other hosts."""
+        self._is_shared = True
+        self._key: Secret | None = None
+        """The key for sealing the next version of the file; None to keep the current key."""
+        self._stale_key_list_count = 0
+
+    @property
+    def file(self) -> SealedFile:
+        """The sealed file that stores the registry."""
+        return self._file
+
+    @property
+    def stores(self) -> Mapping[str, KeyStore]:
+        """All key stores, by id."""
+        return self._stores
+
+    def consume_proof(self, proof: bytes, expires: int, now: int) -> None:
+        """Mark a proof as used, durably with the next write; raises ProofReplayed if it was used before."""
+        if proof in self._proofs:
+            raise ProofReplayed("the proof was already used to change a key store")
+        self._proofs = {used: expiry for used, expiry in self._proofs.items() if expiry > now} | {proof: expires}
+
+    def put(self, *stores: KeyStore) -> None:
+        """Store or replace key stores durably, in one write."""
+        if any(self._stores.get(store.id) is not store for store in stores):
+            self._write({**self._stores, **{store.id: store for store in stores}})
+
+    def remove(self, store: KeyStore) -> None:
+        """Remove a key store durably."""
+        self._write({name: other for name, other in self._stores.items() if name != store.id})
+
+    def use_keys(self, keys: Sequence[Secret]) -> None:
+        """Reseal the file durably under the first of these keys. The others are its predecessors.
+
+        A list that lacks the file's current key usually comes from a host that has not received the newest keys yet,
+        and is ignored. If that persists, the identity store has been restored and the newest keys are lost, so the list
+        is accepted.
+        """
+        file = self._file
+        is_known = not file.is_keyed(file.sealed) or any(map(file.is_sealed_under, keys))
+        self._stale_key_list_count = 0 if is_known else self._stale_key_list_count + 1
+        if not keys or 0 < self._stale_key_list_count <= _MAX_STALE_KEY_LISTS:
+            return
+        self._key = keys[0]
+        if file.is_sealed_under(self._key):
+            file.destroy_old_key()
+        elif file.sealed is not None:
+            self._write(self._stores)
+
+    def _write(self, stores: dict[str, KeyStore]) -> None:
+        content = self._codec.encode(_StoredRegistry(tuple(stores.values()), self._proofs))
+        if self._key is None or self._file.is_sealed_under(self._key):
+            self._file.save(content)
+        else:
+            self._file.save_under_new_key(content, key=self._key)
+        self._stores = stores
+        self._is_shared = False
+
+    async def wait_until_shared(self) -> None:
+        """Return when other hosts have all changes; raises RepositoryError."""
+        if self.share is not None and not self._is_shared:
+            self._is_shared = True
+            try:
+                await self.share(self._file)
+            except BaseException:
+                self._is_shared = False
+                raise

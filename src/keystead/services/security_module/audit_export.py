@@ -1,0 +1,52 @@
+"""Serves the module's audit trail to the archiver and to the event reader (``spec/event-lookup.md``)."""
+
+from collections.abc import Callable
+
+from keystead.core.audit import archiving
+from keystead.core.audit.writing import AuditTrail
+from keystead.core.ports import Clock
+from keystead.core.protocols.event_lookup import STATEMENT_CODEC, AccountStatement
+from keystead.errors import Refusal
+from keystead.services.security_module.module import SecurityModule
+from keystead.transport.audit_trail_server import ArchiverConnection, RemovalPolicy
+
+
+class AuditExportConnection(ArchiverConnection):
+    """An archiver's connection that also handles the requests of the event reader."""
+
+    def __init__(
+        self,
+        module: SecurityModule,
+        trail: AuditTrail,
+        clock: Clock,
+        terms: RemovalPolicy,
+        refused: Callable[[Refusal], object],
+        removed: Callable[[int], object],
+    ) -> None:
+        """Serve the audit trail of ``module``. The other arguments are those of the base class."""
+        super().__init__(trail, clock, terms, refused, removed)
+        self._module = module
+
+    def _handle_request(self, request: archiving.Request) -> archiving.Response:
+        match request:
+            case archiving.ReadLivePart(part, start):
+                return self._read_audit_file(part, start)
+            case archiving.ReadAccountEnd(account):
+                return archiving.AccountEndResponse(self._sign_account_statement(account))
+            case _:
+                return super()._handle_request(request)
+
+    def _read_audit_file(self, part: int, start: int) -> archiving.LivePartContent:
+        module = self._module
+        first, newest = module.trail.usage().oldest, module.trail.newest
+        is_stored = 0 < first <= part <= newest
+        content = module.trail.read_live(part, start, archiving.MAX_CHUNK_BYTES) if is_stored else b""
+        return archiving.LivePartContent(module.identity.id, first, newest, content)
+
+    def _sign_account_statement(self, account: str) -> bytes:
+        """Sign where an account's events end, so that front ends notice if an event reader (T18) omits some (M43)."""
+        module = self._module
+        # Find the end first: doing so can update ``accounts_since``.
+        end = module.trail.get_account_end(account)
+        statement = AccountStatement(module.identity.id, module.clock.now(), account, end, module.trail.accounts_since)
+        return STATEMENT_CODEC.encode(statement, module.identity.signing.sign_ed25519)

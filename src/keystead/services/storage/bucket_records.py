@@ -1,0 +1,86 @@
+"""Stores the bucket records, which the authentication service seals, in the object store's system bucket."""
+
+from base64 import b64encode
+from hashlib import md5
+from typing import Final
+
+from keystead.core.objects.documents import encode_document as write_document
+from keystead.core.objects.requests import SYSTEM_BUCKET
+from keystead.errors import KeysteadError, ServiceError
+from keystead.services.storage.object_store import ObjectStore, require_success
+from keystead.services.storage.ttl_cache import TtlCache
+
+BUCKET_RECORDS_PREFIX: Final = "buckets/"
+COMPLETED_UPLOADS_PREFIX: Final = "completed/"
+"""The object store deletes the records under this prefix after a day."""
+
+
+class SystemBucketTaken(KeysteadError):
+    """Another user of the object store owns the system bucket, and could read and replace its contents."""
+
+    def __init__(self) -> None:
+        super().__init__(f"the bucket {SYSTEM_BUCKET} belongs to another user of the object store")
+
+
+class BucketRecordStore:
+    """Reads and writes sealed bucket records. Owned by one event loop."""
+
+    def __init__(self, store: ObjectStore, cache: TtlCache) -> None:
+        self._store = store
+        self._cache = cache
+        self._is_prepared = False
+
+    async def ensure_system_bucket(self) -> None:
+        """Create the system bucket unless it exists; raises ServiceError."""
+        if self._is_prepared:
+            return
+        try:
+            await self._store.make_bucket(SYSTEM_BUCKET)
+        except ServiceError as error:
+            if error.code == "BucketAlreadyExists":
+                raise SystemBucketTaken from None
+            raise
+        # Always, because the service that created the bucket may have stopped before it set the rule.
+        rule = {
+            "ID": "completed",
+            "Status": "Enabled",
+            "Filter": {"Prefix": COMPLETED_UPLOADS_PREFIX},
+            "Expiration": {"Days": 1},
+        }
+        document = write_document("LifecycleConfiguration", {"Rule": rule})
+        headers = {"content-md5": b64encode(md5(document, usedforsecurity=False).digest()).decode()}
+        require_success(*await self._store.read("PUT", SYSTEM_BUCKET, "lifecycle", headers, document))
+        self._is_prepared = True
+
+    async def read_cached(self, bucket: str) -> bytes:
+        """Return the record of a bucket, which may be half a second old; empty if there is none."""
+        return await self._cache.read(_record_path(bucket))
+
+    async def read_fresh(self, bucket: str) -> tuple[bytes, str]:
+        """Return a bucket record from the object store, bypassing the cache, and the ETag needed to replace it."""
+        self._cache.invalidate(_record_path(bucket))
+        return await self._store.get(_record_path(bucket))
+
+    async def add(self, bucket: str, record: bytes) -> bool:
+        """Store the record of a new bucket; return False if the name is taken."""
+        await self.ensure_system_bucket()
+        self._cache.invalidate(_record_path(bucket))
+        return await self._store.put(_record_path(bucket), record, {"if-none-match": "*"})
+
+    async def replace(self, bucket: str, record: bytes, etag: str) -> None:
+        """Replace a record; raises ServiceError OperationAborted if it has changed meanwhile."""
+        self._cache.invalidate(_record_path(bucket))
+        if not await self._store.put(_record_path(bucket), record, {"if-match": etag}):
+            raise ServiceError(
+                "OperationAborted",
+                "A conflicting conditional operation is currently in progress against this resource. Try again.",
+            )
+
+    async def remove(self, bucket: str) -> None:
+        """Delete a record."""
+        self._cache.invalidate(_record_path(bucket))
+        require_success(*await self._store.read("DELETE", _record_path(bucket)))
+
+
+def _record_path(bucket: str) -> str:
+    return f"{SYSTEM_BUCKET}/{BUCKET_RECORDS_PREFIX}{bucket}"

@@ -1,0 +1,192 @@
+"""Has the authentication service authorize a request, and obtains its data keys from the security modules."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Final, Protocol, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.core.objects.data_keys import StoredDataKey
+from keystead.core.objects.requests import ObjectRequest
+from keystead.core.protocols.authentication import ProvenKeyRequest, StorageRequest
+from keystead.core.protocols.sigv4.s3 import SignedChunks
+from keystead.errors import FormatError, ServiceError
+from keystead.identifiers import AccountId, Region, parse_arn
+from keystead.primitives.secret import Secret
+from keystead.services.storage.bucket_records import BucketRecordStore
+from keystead.transport.clients.authentication_client import StoragePermission
+
+T = TypeVar("T")
+_KEY_NOT_FOUND_CODE: Final = "NotFoundException"
+_UNKNOWN_MATERIAL_CODE: Final = "InvalidCiphertextException"
+
+
+class ReceivedRequest(msgspec.Struct, frozen=True, gc=False):
+    """A client's request that has been parsed but not authenticated."""
+
+    parsed: ObjectRequest
+    signed: StorageRequest
+    cors_headers: Mapping[str, str] = {}
+    """Headers that let a web page of another origin read the response."""
+
+
+class AuthenticationService(Protocol):
+    """The part of the authentication service that the storage service calls."""
+
+    def authorize(self, request: StorageRequest) -> Awaitable[StoragePermission]:
+        """Authorize a request and return its proofs; raises ServiceError, PeerUnavailable."""
+
+
+class KeyService(Protocol):
+    """Executes KMS requests on the security modules."""
+
+    async def execute(self, request: ProvenKeyRequest, voucher: bytes, region: Region) -> bytes:
+        """Return the response body of a KMS request; raises ServiceError, PeerUnavailable."""
+
+
+class DataKey(msgspec.Struct, frozen=True, gc=False):
+    """A data key in plaintext and in encrypted form. The caller wipes the plaintext."""
+
+    secret: Secret
+    stored: StoredDataKey
+
+
+class _KmsResponse(msgspec.Struct, frozen=True, gc=False):
+    """The fields used from the responses of GenerateDataKey, Decrypt and ReEncrypt."""
+
+    key_id: str = msgspec.field(name="KeyId")
+    plaintext: bytes = msgspec.field(name="Plaintext", default=b"")
+    ciphertext: bytes = msgspec.field(name="CiphertextBlob", default=b"")
+
+
+_response_decoder: Final = msgspec.json.Decoder(_KmsResponse)
+
+
+class DataKeyProvider:
+    """Authorizes requests and obtains their data keys, without caching either. Owned by one event loop."""
+
+    def __init__(self, authorization: AuthenticationService, keys: KeyService, records: BucketRecordStore) -> None:
+        self._authorization = authorization
+        self._keys = keys
+        self._records = records
+        self._default_key_locks: defaultdict[AccountId, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """By account; held while the account's default key is created."""
+
+    async def permit(self, received: ReceivedRequest, **extra_fields: Any) -> StoragePermission:  # noqa: ANN401 - fields of StorageRequest
+        """Authorize a request. ``extra_fields`` add what was read from its body or from the object store.
+
+        Raises ServiceError with Amazon S3's error code, or PeerUnavailable.
+        """
+        target, source = received.parsed.target, received.parsed.source
+        record = await self._records.read_cached(target.bucket) if target.bucket else b""
+        source_record = b"" if source is None else await self._records.read_cached(source.bucket)
+        records = {"record": record, "source_record": source_record}
+        return await self._authorization.authorize(replace(received.signed, **(records | extra_fields)))
+
+    async def generate_data_key(self, received: ReceivedRequest, *, has_parts: bool) -> DataKey:
+        """Return a new data key for the object that the request stores; raises as ``permit`` does."""
+        response, _ = await self._execute_with_default_key(received)
+        return DataKey(Secret.from_result(response.plaintext), _to_stored_data_key(response, has_parts=has_parts))
+
+    async def decrypt_data_keys(self, received: ReceivedRequest, *stored: Sequence[StoredDataKey]) -> list[Secret]:
+        """Return the plaintext data keys that the request uses; the caller wipes them. Raises as ``permit`` does.
+
+        For each object, ``stored`` has the current encrypted data key, followed by fallbacks to try if the modules lack
+        its key material.
+        """
+        return await _try_newest_first(stored, lambda chosen: self._decrypt(received, chosen))
+
+    async def _decrypt(self, received: ReceivedRequest, stored: tuple[StoredDataKey, ...]) -> list[Secret]:
+        permitted = await self.permit(received, data_keys=stored)
+        secrets: list[Secret] = []
+        try:
+            for index in range(len(permitted.request.key_requests)):
+                response = await self._execute_key_request(permitted, index)
+                secrets.append(Secret.from_result(response.plaintext))
+        except BaseException:
+            for secret in secrets:
+                secret.wipe()
+            raise
+        return secrets
+
+    async def verify_chunks(self, received: ReceivedRequest, chunks: SignedChunks) -> None:
+        """Verify chunk signatures of the request's body; raises as ``permit`` does."""
+        await self.permit(received, chunks=chunks)
+
+    async def reencrypt_data_key(
+        self,
+        received: ReceivedRequest,
+        stored: Sequence[StoredDataKey],
+        *,
+        copies_tags: bool = False,
+        needs_plaintext: bool = False,
+    ) -> DataKey:
+        """Re-encrypt a data key for the object that the request creates; raises as ``permit`` does.
+
+        ``stored`` is as in ``decrypt_data_keys``. The plaintext is blank unless ``needs_plaintext`` is set.
+        """
+
+        async def encrypt(chosen: tuple[StoredDataKey, ...]) -> DataKey:
+            response, permitted = await self._execute_with_default_key(
+                received, data_keys=chosen, copies_tags=copies_tags
+            )
+            plaintext = (await self._execute_key_request(permitted, 1)).plaintext if needs_plaintext else bytes(1)
+            return DataKey(Secret.from_result(plaintext), _to_stored_data_key(response, has_parts=stored[0].has_parts))
+
+        return await _try_newest_first((stored,), encrypt)
+
+    async def _execute_with_default_key(
+        self,
+        received: ReceivedRequest,
+        **extra_fields: Any,  # noqa: ANN401 - as above
+    ) -> tuple[_KmsResponse, StoragePermission]:
+        """Execute the first key request, creating the default key if it is missing.
+
+        Returns the KMS response and the authorization result.
+        """
+        try:
+            permitted = await self.permit(received, **extra_fields)
+            return await self._execute_key_request(permitted), permitted
+        except ServiceError as error:
+            if error.code != _KEY_NOT_FOUND_CODE or received.parsed.key_id is not None:
+                raise
+        await self._create_default_key(received)
+        permitted = await self.permit(received, **extra_fields)
+        return await self._execute_key_request(permitted), permitted
+
+    async def _execute_key_request(self, permitted: StoragePermission, index: int = 0) -> _KmsResponse:
+        request = permitted.request.key_requests[index]
+        return _response_decoder.decode(await self._keys.execute(request, permitted.voucher, permitted.request.region))
+
+    async def _create_default_key(self, received: ReceivedRequest) -> None:
+        """Create the default key of the bucket's owner. Another service may do so concurrently."""
+        permitted = await self.permit(received, needs_default_key=True)
+        (request,) = permitted.request.key_requests
+        async with self._default_key_locks[request.account]:
+            await self._keys.execute(request, permitted.voucher, permitted.request.region)
+
+
+async def _try_newest_first(
+    stored: Sequence[Sequence[StoredDataKey]], use: Callable[[tuple[StoredDataKey, ...]], Awaitable[T]]
+) -> T:
+    """Call ``use`` with the newest data keys that the modules can decrypt.
+
+    After a restore from a backup, the modules may lack newer key material.
+    """
+    oldest = max(map(len, stored)) - 1
+    for age in range(oldest):
+        try:
+            return await use(tuple([keys[min(age, len(keys) - 1)] for keys in stored]))
+        except ServiceError as error:
+            if error.code != _UNKNOWN_MATERIAL_CODE:
+                raise
+    return await use(tuple([keys[-1] for keys in stored]))
+
+
+def _to_stored_data_key(response: _KmsResponse, *, has_parts: bool) -> StoredDataKey:
+    arn = parse_arn(response.key_id)
+    if arn is None:
+        raise FormatError("the security module's response does not contain a key ARN")
+    return StoredDataKey(1, has_parts, arn.region, arn.account, response.ciphertext)

@@ -1,0 +1,39 @@
+"""A key writer for the storage service, which has read-only access to the key repository.
+
+The security modules hold each change until a coordinator writes it, so this writer only waits.
+"""
+
+import asyncio
+from typing import Final
+
+from keystead.core.keys.record import Change
+from keystead.core.keys.repository import KeyReader, KeyWriter
+from keystead.errors import DuplicateError, PeerUnavailable, RepositoryUnavailable
+
+_POLL_INTERVAL_SECONDS: Final = 0.1
+_MAX_POLLS: Final = 100
+
+
+class WaitingKeyWriter(KeyWriter):
+    """Waits until a coordinator has stored a new key. Owned by one event loop."""
+
+    def __init__(self, reader: KeyReader) -> None:
+        """Poll for new keys with ``reader``."""
+        self._reader = reader
+
+    async def apply(self, change: Change, *, revokes_access: bool = False) -> None:  # noqa: ARG002 - it only creates
+        """Return once a new key is stored.
+
+        Raises DuplicateError if another key has its alias, and PeerUnavailable if no coordinator stores it in time. An
+        update of a key's last-used time is not worth waiting for, and raises RepositoryUnavailable immediately.
+        """
+        if all(key.replaces for key in change.keys):
+            raise RepositoryUnavailable("only the coordinator records when a key was last used")
+        for _ in range(_MAX_POLLS):
+            if await self._reader.get_record(change.keys[0].key_id) is not None:
+                return
+            for alias in change.aliases:
+                if await self._reader.resolve_alias(alias.account, alias.region, alias.name) is not None:
+                    raise DuplicateError("another key has the alias")
+            await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+        raise PeerUnavailable("timed out waiting for a coordinator to store the new key")

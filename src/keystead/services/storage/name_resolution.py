@@ -1,0 +1,61 @@
+"""Recovers object names whose control characters the object store replaced in a listing.
+
+XML cannot contain most control characters. Amazon S3 URL-encodes names in all listings. SeaweedFS does so only in
+listings of objects; in listings of versions and uploads it writes U+FFFD for each such character. It does compare
+prefixes exactly, so prefix queries reveal the real name.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from keystead.core.objects.documents import FORBIDDEN_XML_CHARACTERS
+from keystead.errors import ServiceError
+
+_REPLACEMENT_CHARACTER: Final = "\ufffd"
+_CANDIDATE_CHARACTERS: Final = sorted({*FORBIDDEN_XML_CHARACTERS, _REPLACEMENT_CHARACTER} - {"\0"})
+"""The characters that U+FFFD can stand for. SeaweedFS stores no name with NUL."""
+_MAX_QUERIES_PER_PAGE: Final = 2_000
+"""Limit on object store queries for one client page. Half of it resolves a name with 30 control characters."""
+
+
+class NameResolver:
+    """Resolves the names of one page, with a bounded number of queries."""
+
+    def __init__(self) -> None:
+        self._query_count = 0
+
+    @property
+    def is_budget_low(self) -> bool:
+        """Whether the page should end, because the remaining queries may not be enough for another name."""
+        return self._query_count > _MAX_QUERIES_PER_PAGE // 2
+
+    async def resolve(self, listed_name: str, has_prefix: Callable[[str], Awaitable[bool]]) -> str:
+        """Return the real name of an entry, or the listed name if the query limit is reached.
+
+        ``has_prefix`` queries whether the object store lists the entry under a prefix. Raises ServiceError
+        ServiceUnavailable if the entry has been deleted in the meantime.
+        """
+        name, *rest = listed_name.split(_REPLACEMENT_CHARACTER)
+        if (
+            not rest
+            or self._query_count >= _MAX_QUERIES_PER_PAGE
+            or await self._find_matching_prefix([listed_name], has_prefix)
+        ):
+            return listed_name
+        for following in rest:
+            if self._query_count >= _MAX_QUERIES_PER_PAGE:
+                return listed_name
+            name = await self._find_matching_prefix(
+                [name + character + following for character in _CANDIDATE_CHARACTERS], has_prefix
+            )
+            if not name:
+                raise ServiceError("ServiceUnavailable", "The bucket changed while it was being listed. Try again.")
+        return name
+
+    async def _find_matching_prefix(self, prefixes: list[str], has_prefix: Callable[[str], Awaitable[bool]]) -> str:
+        """Return the first of these prefixes that the name has, or an empty string."""
+        for prefix in prefixes:
+            self._query_count += 1
+            if await has_prefix(prefix):
+                return prefix
+        return ""

@@ -1,0 +1,72 @@
+"""Has all bucket records resealed after the authentication service has rotated their sealing key."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeAlias
+
+from keystead.core.objects.requests import SYSTEM_BUCKET
+from keystead.core.protocols.authentication import MAX_RESEALED_RECORDS, ResealRecordsResponse
+from keystead.errors import PeerUnavailable, ServiceError
+from keystead.services.storage.bucket_records import BUCKET_RECORDS_PREFIX, BucketRecordStore
+from keystead.services.storage.object_store import ObjectStore
+from keystead.services.storage.stored_listings import list_pages
+
+POLL_INTERVAL_SECONDS: Final = 60.0
+"""How often to check for a new sealing key."""
+RenewRecords: TypeAlias = Callable[[int, Sequence[tuple[str, bytes]]], Awaitable[ResealRecordsResponse]]
+"""Calls the authentication service to reseal records; raises PeerUnavailable."""
+
+
+class RecordRenewal:
+    """Reseals the bucket records under the newest key. Owned by one event loop."""
+
+    def __init__(self, store: ObjectStore, records: BucketRecordStore, renew: RenewRecords) -> None:
+        self._store = store
+        self._records = records
+        self._renew = renew
+        self._generation = 0
+        """All records are sealed under a key of this generation or a later one."""
+
+    async def run(self, report: Callable[[str], object]) -> None:
+        """Poll for a new sealing key until canceled."""
+        while True:
+            try:
+                await self.poll()
+            except PeerUnavailable:
+                pass  # a service of version 0.2 never rotates its key
+            except ServiceError as error:
+                report(str(error))
+            await asyncio.sleep(POLL_INTERVAL_SECONDS)
+
+    async def poll(self) -> None:
+        """Reseal all records if there is a new key; raises PeerUnavailable, ServiceError.
+
+        The next poll reports to the authentication service that no record is left under a former key.
+        """
+        newest = (await self._renew(self._generation, ())).generation
+        if newest > self._generation and (newest == 1 or await self._renew_all()):
+            self._generation = newest
+            await self._renew(newest, ())
+
+    async def _renew_all(self) -> bool:
+        """Reseal all records; return True if none needed it, which shows that no older one was stored concurrently."""
+        await self._records.ensure_system_bucket()
+        are_renewed = True
+        async for page in list_pages(self._store, SYSTEM_BUCKET, f"list-type=2&prefix={BUCKET_RECORDS_PREFIX}"):
+            names = [
+                entry.findtext("{*}Key", "").removeprefix(BUCKET_RECORDS_PREFIX)
+                for entry in page.iterfind("{*}Contents")
+            ]
+            for start in range(0, len(names), MAX_RESEALED_RECORDS):
+                are_renewed &= await self._renew_batch(names[start : start + MAX_RESEALED_RECORDS])
+        return are_renewed
+
+    async def _renew_batch(self, names: Sequence[str]) -> bool:
+        current_records = {name: await self._records.read_fresh(name) for name in names}
+        response = await self._renew(
+            self._generation, [(name, sealed) for name, (sealed, _) in current_records.items()]
+        )
+        renewed = [(name, record) for name, record in zip(current_records, response.records, strict=True) if record]
+        for name, record in renewed:
+            await self._records.replace(name, record, current_records[name][1])
+        return not renewed

@@ -1,0 +1,131 @@
+"""Serves a process's audit trail to the archiver, and removes archived audit files (``spec/audit-archive.md``).
+
+The protocol calls an audit file a *part*.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, Protocol
+
+import msgspec
+
+from keystead.core.audit import archiving
+from keystead.core.audit.reading import Author
+from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, LogUsage
+from keystead.errors import FormatError, NotArchived, NotWrittenDown, PartUnavailable, Refusal, SignatureError
+from keystead.primitives.openssh import OperatorPublicKey
+
+MAX_OPEN_FILE_AGE_MS: Final = 60_000
+"""An audit file is finished this long after its first record, so that it can be archived."""
+
+
+class ArchivableTrail(Protocol):
+    """The audit trail of the process that serves it."""
+
+    @property
+    def author(self) -> Author:
+        """The signer of the audit trail."""
+
+    @property
+    def finished(self) -> int:
+        """Number of the newest audit file that will not change again; 0 if there is none."""
+
+    def finish_part_if_older(self, moment: int) -> None:
+        """Finish the current audit file if its first record is older than ``moment``; raises NotWrittenDown."""
+
+    def is_needed(self, part: int) -> bool:
+        """Return whether the author needs this audit file to continue the trail after a restart."""
+
+    def usage(self) -> LogUsage:
+        """Return the oldest audit file's number, and the used and free disk space."""
+
+    def read(self, part: int, start: int, size: int) -> bytes:
+        """Return a byte range of a finished audit file; raises PartUnavailable, OSError."""
+
+    def remove(self, part: int, digest: bytes) -> None:
+        """Remove the oldest audit file, which must end with ``digest``; raises NotArchived, NotWrittenDown, OSError."""
+
+
+class RemovalPolicy(msgspec.Struct, frozen=True):
+    """The conditions under which audit files are removed from the disk."""
+
+    archiver: OperatorPublicKey | None
+    """The archiver's key, which verifies acknowledgements. Without it, no audit file is ever removed."""
+    retention: archiving.Retention
+
+
+class ArchiverConnection(ChannelHandler):
+    """Serves one connection from the archiver. The socket's file mode decides who may connect."""
+
+    def __init__(
+        self,
+        trail: ArchivableTrail,
+        clock: Clock,
+        policy: RemovalPolicy,
+        on_rejected: Callable[[Refusal], object],
+        on_removed: Callable[[int], object],
+    ) -> None:
+        """``on_rejected`` logs a rejected request, and ``on_removed`` the number of a removed audit file."""
+        self._trail = trail
+        self._clock = clock
+        self._policy = policy
+        self._on_rejected = on_rejected
+        self._on_removed = on_removed
+        self._channel: Channel | None = None
+
+    def opened(self, channel: Channel) -> None:
+        """Store the channel."""
+        self._channel = channel
+
+    def received(self, message: Buffer) -> None:
+        """Respond to a request."""
+        if self._channel is None:
+            return
+        try:
+            response = self._handle_request(archiving.REQUEST_CODEC.decode(message))
+        except Refusal as refusal:
+            response = self._reject(refusal)
+        except OSError as error:
+            response = self._reject(PartUnavailable(f"the audit trail cannot be read: {error.strerror}"))
+        self._channel.send(archiving.RESPONSE_CODEC.encode(response))
+
+    def closed(self) -> None:
+        """Drop the channel."""
+        self._channel = None
+
+    def _reject(self, refusal: Refusal) -> archiving.TrailErrorResponse:
+        self._on_rejected(refusal)
+        return archiving.TrailErrorResponse(refusal.number, str(refusal))
+
+    def _handle_request(self, request: archiving.Request) -> archiving.Response:
+        match request:
+            case archiving.ReadPart(part, start):
+                return archiving.PartContent(self._trail.read(part, start, archiving.MAX_CHUNK_BYTES))
+            case archiving.ReadTrail():
+                return self._build_status()
+            case archiving.RemovePart():
+                self._remove_file(request)
+                return archiving.PartRemoved()
+            case _:
+                raise FormatError("only security modules support this request")
+
+    def _build_status(self) -> archiving.TrailStatus:
+        trail, now = self._trail, self._clock.now()
+        with suppress(NotWrittenDown):  # on a full disk, removing older files frees space
+            trail.finish_part_if_older(now - MAX_OPEN_FILE_AGE_MS)
+        usage = trail.usage()
+        is_removable = self._policy.archiver is not None and not trail.is_needed(usage.oldest)
+        is_due = is_removable and self._policy.retention.has_expired(usage, now)
+        return archiving.TrailStatus(trail.author, usage.oldest, trail.finished, is_due)
+
+    def _remove_file(self, request: archiving.RemovePart) -> None:
+        """Remove an acknowledged audit file; raises SignatureError, NotArchived, NotWrittenDown."""
+        if self._policy.archiver is None:
+            raise SignatureError("the configuration names no archiver")
+        acknowledgement = archiving.verify_acknowledgement(request, self._policy.archiver)
+        if acknowledgement.module != self._trail.author:
+            raise NotArchived("the acknowledgement is for another trail")
+        if not self._policy.retention.has_expired(self._trail.usage(), self._clock.now()):
+            raise NotArchived("the retention period of this audit file has not ended")
+        self._trail.remove(acknowledgement.part, acknowledgement.digest)
+        self._on_removed(acknowledgement.part)

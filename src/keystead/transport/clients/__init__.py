@@ -1,0 +1,1 @@
+"""Clients of the services other than the security module."""

@@ -1,0 +1,394 @@
+"""A front end's client of the authentication services: sends requests in batches, and returns the verdicts.
+
+If no batch is in flight, one is sent as soon as the event loop has no more requests to read. Otherwise it is sent when
+the previous batch returns. Batches therefore grow with the load, and a lone request does not wait. Once
+PIPELINE_THRESHOLD_REQUESTS are waiting, they are sent as a second batch in flight, so that both processes work in
+parallel instead of taking turns.
+
+One service is active, normally the one on this host. The others stay connected, and take over if it disconnects, stops
+responding, or has no session with some region's modules. Unanswered requests are then resent, because verifying a
+request twice is harmless.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from keystead.core import metrics
+from keystead.core.backoff import Backoff
+from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
+from keystead.core.protocols.authentication import (
+    AuthenticatedRequest,
+    AuthenticationBatch,
+    AuthenticationRequest,
+    AuthenticVerdict,
+    Challenge,
+    DenialVerdict,
+    Introduction,
+    PermittedRequest,
+    StorageBatch,
+    StorageRequest,
+    VerdictBatch,
+    decode_at_front_end,
+    encode,
+)
+from keystead.errors import FormatError, PeerUnavailable, ServiceError
+from keystead.identifiers import OperatorId
+from keystead.primitives.digest import sha256
+from keystead.primitives.labels import Label
+from keystead.primitives.openssh import OperatorKey
+from keystead.transport.replies import PendingReply
+
+MAX_BATCH_REQUESTS: Final = 64
+PIPELINE_THRESHOLD_REQUESTS: Final = 16
+"""This many waiting requests are sent immediately, even while another batch is in flight."""
+MAX_GATHERED_REQUESTS: Final = 8
+"""Once this many requests are waiting, the batch is sent without waiting for more to arrive."""
+REQUEST_TIMEOUT_SECONDS: Final = 2.0
+_TICK_INTERVAL_SECONDS: Final = 0.25
+"""Each tick checks for overdue requests."""
+_REQUEST_TIMEOUT_TICKS: Final = round(REQUEST_TIMEOUT_SECONDS / _TICK_INTERVAL_SECONDS) + 1
+"""One extra tick, because the first may come immediately after the request."""
+_FAILOVER_TIMEOUT_SECONDS: Final = 0.5
+"""A batch that is unanswered for this long is resent to another service at the next tick."""
+_TICKS_PER_PROBE: Final = 4
+"""If there are several services, idle ones are probed with an empty batch at this interval."""
+_CONNECT_TIMEOUT_SECONDS: Final = 1.0
+"""Includes the wait for the service's challenge."""
+_MAX_LOCAL_RECONNECT_DELAY_SECONDS: Final = 0.1
+"""Short, so that a restarted service on this host is found quickly."""
+_MAX_REMOTE_RECONNECT_DELAY_SECONDS: Final = 1.0
+_UNSIGNED_REQUEST: Final = AuthenticationRequest(b"", b"", (), sha256(), "", False)  # noqa: FBT003 - not TLS
+
+
+class StoragePermission(NamedTuple):
+    """The verdict that allows a storage request, with the voucher that modules use to verify its proofs."""
+
+    request: PermittedRequest
+    voucher: bytes
+
+
+class _PendingRequest(msgspec.Struct, frozen=True):
+    request: AuthenticationRequest | StorageRequest
+    verdict: PendingReply[Any]
+    """Resolves to an AuthenticatedRequest or a StoragePermission."""
+    deadline_tick: int
+
+
+class _SentBatch(NamedTuple):
+    """A batch in flight."""
+
+    number: int
+    pending: list[_PendingRequest]
+    sent_at: float
+    """In event loop time."""
+
+
+class AuthenticationClient:
+    """Client of the authentication services. Every field is owned by the event loop that ``run`` runs on."""
+
+    def __init__(
+        self,
+        network: Network,
+        address: str,
+        operator: OperatorId,
+        key: OperatorKey,
+        remote: Sequence[str] = (),
+        batch: type[AuthenticationBatch] | type[StorageBatch] = AuthenticationBatch,
+    ) -> None:
+        """Set up the client; ``run`` connects. ``remote`` lists the addresses of services on other hosts.
+
+        A client sends only one kind of batch, so use either ``authenticate`` or ``authorize``, not both.
+        """
+        self._batch_type: Callable[[int, tuple[Any, ...]], AuthenticationBatch | StorageBatch] = batch
+        self._network = network
+        self._addresses = tuple(dict.fromkeys((address, *remote)))
+        """In order of preference."""
+        self._operator = operator
+        self._key = key
+        self._waiting: deque[_PendingRequest] = deque()
+        self._tasks: asyncio.TaskGroup | None = None
+        self._connecting: dict[str, asyncio.Task[None]] = {}
+        self._ready: dict[str, _ServiceConnection] = {}
+        """Services whose challenge has been answered, by address."""
+        self._channel: Channel | None = None
+        """The channel to the active service."""
+        self._in_flight: deque[_SentBatch] = deque()
+        """The batches in flight to the active service."""
+        self._batch_number = 0
+        self._is_flush_scheduled = False
+        self._batch_metrics = metrics.BatchStatistics()
+        self._waiting_since = 0.0
+        """Event loop time at which the oldest waiting request arrived."""
+        self._ticks = 0
+        self._ticker: asyncio.TimerHandle | None = None
+
+    def samples(self) -> Iterator[metrics.Sample]:
+        """Return the metric samples about batches."""
+        return self._batch_metrics.samples(len(self._waiting), "authentication", "")
+
+    def authenticate(self, request: AuthenticationRequest) -> PendingReply[AuthenticatedRequest]:
+        """Return the verdict; awaiting it raises the ServiceError for the client, or PeerUnavailable."""
+        return self._enqueue(request)
+
+    def authorize(self, request: StorageRequest) -> PendingReply[StoragePermission]:
+        """Return the verdict on a request to the storage service; awaiting it raises like ``authenticate``."""
+        return self._enqueue(request)
+
+    async def can_authenticate(self) -> bool:
+        """Return whether some service responds and has a session with the modules of every region."""
+        try:
+            await self.authenticate(_UNSIGNED_REQUEST)
+        except ServiceError:  # the denial comes with the service's vouchers
+            return any(service.can_vouch for service in self._ready.values())
+        except PeerUnavailable:
+            return False
+        return False
+
+    def _enqueue(self, request: AuthenticationRequest | StorageRequest) -> PendingReply[Any]:
+        verdict: PendingReply[Any] = PendingReply()
+        if not self._waiting:
+            self._waiting_since = asyncio.get_running_loop().time()
+        self._waiting.append(_PendingRequest(request, verdict, self._ticks + _REQUEST_TIMEOUT_TICKS))
+        if len(self._waiting) % PIPELINE_THRESHOLD_REQUESTS:
+            self._flush_soon()
+        else:
+            self._flush()
+        return verdict
+
+    async def run(self) -> None:
+        """Keep the services connected until cancelled, then fail the pending requests."""
+        self._tick()
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                self._tasks = tasks
+                self.use(self._addresses[0], self._addresses[1:])
+                await asyncio.Event().wait()
+        finally:
+            self._tasks = None
+            self._connecting.clear()
+            if self._ticker is not None:
+                self._ticker.cancel()
+            while self._waiting:
+                _fail_request(self._waiting.popleft())
+
+    def use(self, address: str, remote: Sequence[str] = ()) -> None:
+        """Replace the addresses. Requests in flight to a removed service are resent to another one."""
+        self._addresses = tuple(dict.fromkeys((address, *remote)))
+        for removed in self._connecting.keys() - set(self._addresses):
+            self._connecting.pop(removed).cancel()
+        if self._tasks is not None:
+            for service_address in self._addresses:
+                if service_address not in self._connecting:
+                    self._connecting[service_address] = self._tasks.create_task(self._keep_connected(service_address))
+        self._choose_service()
+
+    def answer_challenge(self, service: "_ServiceConnection", channel: Channel, challenge: Challenge) -> None:
+        """Sign the service's challenge, after which batches can be sent to it."""
+        signature = self._key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge.nonce)
+        channel.send(encode(Introduction(self._operator, signature)))
+        self._ready[service.address] = service
+        self._choose_service()
+        self._probe(service)
+
+    def receive_verdicts(self, service: "_ServiceConnection", verdicts: VerdictBatch) -> None:
+        """Resolve the service's oldest batch in flight; raises FormatError if the verdicts do not match it."""
+        if not service.in_flight:
+            raise FormatError("received verdicts, but no batch is in flight")
+        number, sent, sent_at = service.in_flight[0]
+        if verdicts.number != number or len(verdicts.verdicts) != len(sent):
+            raise FormatError("the verdicts do not match the oldest batch in flight")
+        try:
+            results = [_convert_verdict(verdict, verdicts.vouchers) for verdict in verdicts.verdicts]
+        except IndexError:
+            raise FormatError("a proof refers to a voucher that is missing") from None
+        service.in_flight.popleft()
+        if sent:
+            self._batch_metrics.count_completed(len(sent), asyncio.get_running_loop().time() - sent_at)
+        can_vouch = b"" not in verdicts.vouchers
+        if can_vouch is not service.can_vouch and self._update_can_vouch(service, can_vouch=can_vouch):
+            self._requeue(sent)
+            return
+        if self._waiting:
+            self._flush()
+        for pending, verdict in zip(sent, results, strict=True):
+            pending.verdict.resolve(verdict)
+
+    def handle_disconnect(self, service: "_ServiceConnection") -> None:
+        """Resend the requests in flight to another service, or to this one after it reconnects."""
+        if self._ready.get(service.address) is service:
+            del self._ready[service.address]
+        unanswered = [pending for sent in service.in_flight for pending in sent.pending]
+        service.in_flight.clear()
+        self._choose_service()
+        self._requeue(unanswered)
+
+    async def _keep_connected(self, address: str) -> None:
+        """Connect to a service, and reconnect whenever the connection fails or closes."""
+        backoff = Backoff(
+            max_seconds=_MAX_LOCAL_RECONNECT_DELAY_SECONDS
+            if address == self._addresses[0]
+            else _MAX_REMOTE_RECONNECT_DELAY_SECONDS
+        )
+        while True:
+            service = _ServiceConnection(self, address)
+            try:
+                async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
+                    await self._network.connect(address, service)
+                    await service.challenged.wait()
+                if not service.ended.is_set():
+                    backoff.reset()
+                await service.ended.wait()
+            except (PeerUnavailable, TimeoutError):
+                pass
+            finally:
+                service.close()
+            await asyncio.sleep(backoff.next_delay())
+
+    def _choose_service(self) -> None:
+        """Activate the first service that has sessions in all regions, or else the first one that is connected."""
+        ready = [self._ready[address] for address in self._addresses if address in self._ready]
+        chosen = next((service for service in ready if service.can_vouch), ready[0] if ready else None)
+        if chosen is None:
+            self._channel, self._in_flight = None, deque()
+        else:
+            self._channel, self._in_flight = chosen.channel, chosen.in_flight
+        self._flush_soon()
+
+    def _update_can_vouch(self, service: "_ServiceConnection", *, can_vouch: bool) -> bool:
+        """Record whether a service has sessions in all regions; return True if not, and another service is active."""
+        service.can_vouch = can_vouch
+        self._choose_service()
+        return not can_vouch and self._channel is not service.channel
+
+    def _requeue(self, unanswered: list[_PendingRequest]) -> None:
+        if not self._waiting:
+            self._waiting_since = asyncio.get_running_loop().time()
+        self._waiting.extendleft(reversed(unanswered))
+        self._flush_soon()
+
+    def _flush_soon(self) -> None:
+        if not self._is_flush_scheduled and self._can_send() and self._channel is not None:
+            self._is_flush_scheduled = True
+            asyncio.get_running_loop().call_soon(self._gather_requests, 0)
+
+    def _gather_requests(self, previous_count: int) -> None:
+        """Send a batch once an event loop iteration adds no request, because requests often arrive together.
+
+        ``previous_count`` is the number that were waiting in the previous iteration.
+        """
+        if previous_count < len(self._waiting) < MAX_GATHERED_REQUESTS:
+            asyncio.get_running_loop().call_soon(self._gather_requests, len(self._waiting))
+        else:
+            self._flush()
+
+    def _flush(self) -> None:
+        self._is_flush_scheduled = False
+        if self._channel is None or not self._waiting or not self._can_send():
+            return
+        batch = [self._waiting.popleft() for _ in range(min(MAX_BATCH_REQUESTS, len(self._waiting)))]
+        now = asyncio.get_running_loop().time()
+        self._batch_metrics.count_sent(now - self._waiting_since)
+        self._waiting_since = now  # of the requests that are left
+        self._send(self._channel, self._in_flight, batch)
+
+    def _send(self, channel: Channel, in_flight: deque[_SentBatch], batch: list[_PendingRequest]) -> None:
+        self._batch_number += 1
+        in_flight.append(_SentBatch(self._batch_number, batch, asyncio.get_running_loop().time()))
+        channel.send(encode(self._batch_type(self._batch_number, tuple([pending.request for pending in batch]))))
+
+    def _can_send(self) -> bool:
+        return not self._in_flight or (len(self._in_flight) == 1 and len(self._waiting) >= PIPELINE_THRESHOLD_REQUESTS)
+
+    def _probe(self, service: "_ServiceConnection") -> None:
+        """Send an empty batch to learn whether a service responds and has its sessions, if there are several."""
+        if len(self._addresses) > 1 and service.channel is not None and not service.in_flight:
+            self._send(service.channel, service.in_flight, [])
+
+    def _tick(self) -> None:
+        """Disconnect from unresponsive services, and fail overdue requests."""
+        self._ticks += 1
+        self._ticker = asyncio.get_running_loop().call_later(_TICK_INTERVAL_SECONDS, self._tick)
+        for service in list(self._ready.values()):
+            if service.in_flight and self._is_unresponsive(service):
+                service.close()
+            elif self._ticks % _TICKS_PER_PROBE == 0:
+                self._probe(service)
+        while self._waiting and self._waiting[0].deadline_tick <= self._ticks:
+            _fail_request(self._waiting.popleft())
+
+    def _is_unresponsive(self, service: "_ServiceConnection") -> bool:
+        """Return whether to give up on the oldest batch. If no other service is ready, wait until it is overdue."""
+        _, pending, sent_at = service.in_flight[0]
+        is_overdue = bool(pending) and pending[0].deadline_tick <= self._ticks
+        must_wait = bool(pending) and len(self._ready) == 1
+        return is_overdue or (
+            not must_wait and sent_at + _FAILOVER_TIMEOUT_SECONDS <= asyncio.get_running_loop().time()
+        )
+
+
+def _fail_request(pending: _PendingRequest) -> None:
+    pending.verdict.resolve(PeerUnavailable("the authentication service does not answer"))
+
+
+def _convert_verdict(
+    verdict: AuthenticVerdict | PermittedRequest | DenialVerdict, vouchers: tuple[bytes, ...]
+) -> AuthenticatedRequest | StoragePermission | ServiceError:
+    if isinstance(verdict, AuthenticVerdict):
+        return AuthenticatedRequest(verdict.proof, vouchers[verdict.voucher], verdict.account, verdict.region)
+    if isinstance(verdict, PermittedRequest):
+        return StoragePermission(verdict, vouchers[verdict.voucher])
+    return ServiceError(verdict.code, verdict.message)
+
+
+class _ServiceConnection(ChannelHandler):
+    """One connection to an authentication service, which sends a challenge and then verdicts."""
+
+    def __init__(self, owner: AuthenticationClient, address: str) -> None:
+        self.address = address
+        self.channel: Channel | None = None
+        self.in_flight: deque[_SentBatch] = deque()
+        """The batches in flight, oldest first."""
+        self.can_vouch = False
+        """Whether the service had a session with the modules of every region when it last responded."""
+        self.challenged = asyncio.Event()
+        """Set when the challenge arrives or the connection closes."""
+        self.ended = asyncio.Event()
+        self._owner = owner
+
+    def opened(self, channel: Channel) -> None:
+        """Store the channel."""
+        self.channel = channel
+
+    def received(self, message: Buffer) -> None:
+        """Handle a challenge or verdicts; close the channel after anything else."""
+        channel = self.channel
+        if channel is None:
+            return
+        try:
+            decoded = decode_at_front_end(message)
+            if isinstance(decoded, Challenge):
+                self._owner.answer_challenge(self, channel, decoded)
+                self.challenged.set()
+            else:
+                self._owner.receive_verdicts(self, decoded)
+        except FormatError:
+            self.close()
+
+    def closed(self) -> None:
+        """Notify the owner."""
+        self.close()
+
+    def close(self) -> None:
+        """Close the connection without waiting for the service, which may be unresponsive."""
+        channel, self.channel = self.channel, None
+        if self.ended.is_set():
+            return
+        self.ended.set()
+        self.challenged.set()
+        self._owner.handle_disconnect(self)
+        if channel is not None:
+            channel.close()

@@ -1,0 +1,171 @@
+"""Client of the coordinator: installs domain tokens, reads the status, and controls the rotation of domain keys."""
+
+import asyncio
+from typing import Final, Self, TypeVar
+
+from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
+from keystead.core.protocols import coordination
+from keystead.errors import FormatError, PeerUnavailable, Refusal
+
+RESPONSE_TIMEOUT_SECONDS: Final = 5.0
+"""Does not apply to requests that wait for something, such as the end of an installation."""
+_CONNECT_RETRY_INTERVAL_SECONDS: Final = 0.02
+
+A = TypeVar("A")
+
+
+async def install_domain_token(
+    network: Network,
+    address: str,
+    request: coordination.InstallToken,
+    *,
+    timeout_seconds: float | None = RESPONSE_TIMEOUT_SECONDS,
+) -> coordination.InstalledVersion:
+    """Install a domain token, and return when every member has it or a later one.
+
+    Cancelling this call does not stop the installation. It waits up to ``timeout_seconds`` for the coordinator to
+    start, and as long again for it to accept the token; with None the caller must limit the time. Raises the
+    coordinator's Refusal, or PeerUnavailable, after which the call can be retried.
+    """
+    async with _Connection() as connection:
+        await connection.connect_with_retry(network, address, timeout_seconds)
+        accepted = await connection.request(request, coordination.AcceptedResponse, timeout_seconds)
+        return await connection.request(
+            coordination.AwaitInstallation(accepted.version), coordination.InstalledVersion, None
+        )
+
+
+async def abandon_installation(network: Network, address: str, approved: bytes) -> int:
+    """Abandon an installation and return its version; raises the coordinator's Refusal, or PeerUnavailable."""
+    async with _Connection() as connection:
+        await connection.connect(network, address)
+        response = await connection.request(
+            coordination.AbandonInstallation(approved), coordination.AcceptedResponse, RESPONSE_TIMEOUT_SECONDS
+        )
+        return response.version
+
+
+async def discard_damaged_key_parts(network: Network, address: str, approved: bytes) -> None:
+    """Discard the damaged parts of the keys named in the approved request, and wait until that is done.
+
+    Raises the coordinator's Refusal, or PeerUnavailable, after which the call can be retried.
+    """
+    async with _Connection() as connection:
+        await connection.connect(network, address)
+        await connection.request(coordination.DiscardDamage(approved), coordination.AcceptedResponse, None)
+
+
+async def fetch_status(network: Network, address: str) -> coordination.DomainStatus:
+    """Return the status of the domain; raises PeerUnavailable."""
+    async with _Connection() as connection:
+        await connection.connect(network, address)
+        return await connection.request(coordination.ReadStatus(), coordination.DomainStatus, RESPONSE_TIMEOUT_SECONDS)
+
+
+async def fetch_format_levels(
+    network: Network, address: str, raise_to: int | None = None
+) -> coordination.FormatLevelStatus:
+    """Return the current format level and the levels that the modules support, after applying ``raise_to`` if given.
+
+    Raises ProcessesTooOld, or PeerUnavailable, which a coordinator of version 0.1.0 also causes.
+    """
+    request = coordination.ReadFormatLevel() if raise_to is None else coordination.RaiseFormatLevel(raise_to)
+    async with _Connection() as connection:
+        await connection.connect(network, address)
+        return await connection.request(request, coordination.FormatLevelStatus, RESPONSE_TIMEOUT_SECONDS)
+
+
+async def fetch_rotation_status(network: Network, address: str) -> coordination.RotationStatus:
+    """Return the status of the latest domain key rotation; raises PeerUnavailable, RotationDenied."""
+    return await _request_rotation(network, address, coordination.ReadRotation())
+
+
+async def send_rotation_command(
+    network: Network, address: str, command: coordination.SubmitRotationOrder
+) -> coordination.RotationStatus:
+    """Send a rotation command and return the resulting status; raises the coordinator's Refusal, or PeerUnavailable.
+
+    After PeerUnavailable the command may still have been executed; check the status.
+    """
+    return await _request_rotation(network, address, command)
+
+
+async def _request_rotation(
+    network: Network, address: str, request: coordination.SubmitRotationOrder | coordination.ReadRotation
+) -> coordination.RotationStatus:
+    async with _Connection() as connection:
+        await connection.connect_with_retry(network, address)
+        return await connection.request(request, coordination.RotationStatus, RESPONSE_TIMEOUT_SECONDS)
+
+
+class _Connection(ChannelHandler):
+    """One connection, with one request at a time."""
+
+    def __init__(self) -> None:
+        self._channel: Channel | None = None
+        self._response: asyncio.Future[coordination.Response] = asyncio.get_running_loop().create_future()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._channel is not None:
+            self._channel.close()
+        self._response.cancel()
+
+    async def connect(self, network: Network, address: str) -> None:
+        """Connect; raises PeerUnavailable."""
+        await network.connect(address, self)
+
+    async def connect_with_retry(
+        self, network: Network, address: str, timeout_seconds: float | None = RESPONSE_TIMEOUT_SECONDS
+    ) -> None:
+        """Retry connecting until the timeout, if there is one, and then raise PeerUnavailable."""
+        loop = asyncio.get_running_loop()
+        started = loop.time()
+        while True:
+            try:
+                return await self.connect(network, address)
+            except PeerUnavailable:
+                if timeout_seconds is not None and loop.time() - started > timeout_seconds:
+                    raise
+            await asyncio.sleep(_CONNECT_RETRY_INTERVAL_SECONDS)
+
+    async def request(self, request: coordination.Request, kind: type[A], timeout_seconds: float | None) -> A:
+        """Return the response, of type ``kind``; raises the coordinator's Refusal, PeerUnavailable, or FormatError."""
+        if self._channel is None:
+            raise PeerUnavailable("the coordinator closed the connection")
+        self._response = asyncio.get_running_loop().create_future()
+        self._channel.send(coordination.REQUEST_CODEC.encode(request))
+        try:
+            async with asyncio.timeout(timeout_seconds):
+                response = await self._response
+        except TimeoutError:
+            raise PeerUnavailable("the coordinator does not answer") from None
+        if isinstance(response, coordination.ErrorResponse):
+            raise response.to_exception()
+        if not isinstance(response, kind):
+            raise FormatError(
+                f"unexpected response from the coordinator: expected {kind.__name__}, got {type(response).__name__}"
+            )
+        return response
+
+    def opened(self, channel: Channel) -> None:
+        """Store the channel."""
+        self._channel = channel
+
+    def received(self, message: Buffer) -> None:
+        """Pass the response to the caller of ``request``."""
+        if self._response.done():
+            return
+        try:
+            self._response.set_result(coordination.RESPONSE_CODEC.decode(message))
+        except Refusal as refusal:
+            self._response.set_exception(refusal)
+
+    def closed(self) -> None:
+        """Fail the pending request."""
+        self._channel = None
+        if not self._response.done():
+            self._response.set_exception(PeerUnavailable("the coordinator closed the connection"))
+            self._response.exception()  # marks it as retrieved, in case nobody awaits it

@@ -1,0 +1,41 @@
+"""Queries the event readers of all hosts for the events that a module's permit covers."""
+
+import asyncio
+from collections.abc import Collection
+
+from keystead.core.ports import Network
+from keystead.core.protocols.event_lookup import RESPONSE_CODEC, TrailEvents
+from keystead.errors import FormatError, PeerUnavailable, ServiceError
+from keystead.transport.exchange import send_one_request
+
+
+class EventReaderClient:
+    """Client of all event readers in one region."""
+
+    def __init__(self, network: Network) -> None:
+        """Start with no addresses."""
+        self._network = network
+        self._addresses: Collection[str] = ()
+
+    def use(self, addresses: Collection[str]) -> None:
+        """Replace the addresses of the readers. There is one for each host."""
+        self._addresses = addresses
+
+    async def fetch_events(self, permit: bytes) -> list[TrailEvents]:
+        """Send a module's permit to all readers, and return the events from those that respond.
+
+        Raises PeerUnavailable if none responds, and ServiceError if the region has no event reader.
+        """
+        if not self._addresses:
+            raise ServiceError("UnsupportedOperationException", "No event reader runs in this region.")
+        responses = await asyncio.gather(*[self._query_reader(address, permit) for address in self._addresses])
+        found = [response for response in responses if response is not None]
+        if not found:
+            raise PeerUnavailable("no event reader answers")
+        return [trail for response in found for trail in response]
+
+    async def _query_reader(self, address: str, permit: bytes) -> tuple[TrailEvents, ...] | None:
+        try:
+            return RESPONSE_CODEC.decode(await send_one_request(self._network, address, permit, "the event reader"))
+        except (PeerUnavailable, FormatError):
+            return None

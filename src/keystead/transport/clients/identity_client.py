@@ -1,0 +1,153 @@
+"""The identity service's client of the authentication services.
+
+It uses the first service that responds, normally the one on its own host. A request is never resent, because a service
+that failed to respond may already have created a user or an access key.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any, Final
+
+from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
+from keystead.core.protocols.authentication import (
+    AuthenticationRequest,
+    Challenge,
+    IdentityRequest,
+    IdentityResponse,
+    Introduction,
+    decode_at_identity_service,
+    encode,
+)
+from keystead.errors import FormatError, PeerUnavailable
+from keystead.primitives.labels import Label
+from keystead.transport.modules.session_keeper import OperatorIdentity
+
+MAX_REQUESTS_IN_FLIGHT: Final = 64
+"""Further requests are queued."""
+REQUEST_TIMEOUT_SECONDS: Final = 15.0
+"""Includes time in the queue. A change must wait for the identity store, which other hosts may be changing."""
+_CONNECT_TIMEOUT_SECONDS: Final = 1.0
+"""Includes the wait for the service's challenge."""
+_RECONNECT_DELAY_SECONDS: Final = 1.0
+"""An unreachable service is skipped for this long."""
+
+
+class IdentityClient:
+    """Forwards AWS STS and IAM requests to an authentication service. Owned by one event loop."""
+
+    def __init__(self, network: Network, identity: OperatorIdentity, address: str, remote: Sequence[str] = ()) -> None:
+        """``remote`` has the addresses of services on other hosts."""
+        self._network = network
+        self._identity = identity
+        self._addresses = tuple(dict.fromkeys((address, *remote)))
+        self._connections: dict[str, _Connection] = {}
+        self._skip_until: dict[str, float] = {}
+        """For each unreachable service, the event loop time at which it may be tried again."""
+        self._connect_lock = asyncio.Lock()
+        self._in_flight_slots = asyncio.Semaphore(MAX_REQUESTS_IN_FLIGHT)
+
+    def use(self, address: str, remote: Sequence[str] = ()) -> None:
+        """Replace the addresses. Requests in flight still get their responses."""
+        self._addresses = tuple(dict.fromkeys((address, *remote)))
+
+    async def ask(self, signed: AuthenticationRequest, body: bytes) -> IdentityResponse:
+        """Return the response for the client; raises PeerUnavailable if no service responds."""
+        connection = None
+        try:
+            async with asyncio.timeout(REQUEST_TIMEOUT_SECONDS), self._in_flight_slots:
+                connection = await self._get_connection()
+                return await connection.send_request(signed, body)
+        except TimeoutError:
+            if connection is not None:
+                connection.close()
+            raise PeerUnavailable("the authentication service does not answer") from None
+
+    def close(self) -> None:
+        """Close all connections."""
+        for connection in self._connections.values():
+            connection.close()
+
+    async def _get_connection(self) -> "_Connection":
+        """Return a connection to the first service that can be reached."""
+        async with self._connect_lock:
+            for address in self._addresses:
+                connection = self._connections.get(address)
+                if connection is not None and connection.is_open:
+                    return connection
+                if self._skip_until.get(address, 0.0) <= (now := asyncio.get_running_loop().time()):
+                    try:
+                        return await self._connect(address)
+                    except (PeerUnavailable, TimeoutError):
+                        self._skip_until[address] = now + _RECONNECT_DELAY_SECONDS
+        raise PeerUnavailable("no authentication service can be reached")
+
+    async def _connect(self, address: str) -> "_Connection":
+        connection = self._connections[address] = _Connection(self._identity)
+        async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
+            await self._network.connect(address, connection)
+            await connection.introduced
+        return connection
+
+
+class _Connection(ChannelHandler):
+    """One connection to an authentication service, which sends a challenge and then responses in any order."""
+
+    def __init__(self, identity: OperatorIdentity) -> None:
+        self._identity = identity
+        self._channel: Channel | None = None
+        self._request_number = 0
+        self._unanswered: dict[int, asyncio.Future[IdentityResponse]] = {}
+        self.introduced: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    @property
+    def is_open(self) -> bool:
+        return self._channel is not None and self.introduced.done()
+
+    async def send_request(self, signed: AuthenticationRequest, body: bytes) -> IdentityResponse:
+        if self._channel is None:
+            raise PeerUnavailable("the authentication service closed the connection")
+        self._request_number += 1
+        number = self._request_number
+        response: asyncio.Future[IdentityResponse] = asyncio.get_running_loop().create_future()
+        self._unanswered[number] = response
+        try:
+            self._channel.send(encode(IdentityRequest(number, signed, body)))
+            return await response
+        finally:
+            del self._unanswered[number]
+
+    def close(self) -> None:
+        if self._channel is not None:
+            self._channel.close()
+
+    def opened(self, channel: Channel) -> None:
+        """Wait for the challenge."""
+        self._channel = channel
+
+    def received(self, message: Buffer) -> None:
+        """Answer the challenge, or resolve a request; close the channel after anything else."""
+        try:
+            match decode_at_identity_service(message):
+                case Challenge(nonce) if not self.introduced.done() and self._channel is not None:
+                    signature = self._identity.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, nonce)
+                    self._channel.send(encode(Introduction(self._identity.operator, signature)))
+                    self.introduced.set_result(None)
+                case IdentityResponse() as response if response.number in self._unanswered:
+                    if not self._unanswered[response.number].done():
+                        self._unanswered[response.number].set_result(response)
+                case IdentityResponse(number=number) if number <= self._request_number:
+                    pass  # the caller has stopped waiting
+                case _:
+                    self.close()
+        except FormatError:
+            self.close()
+
+    def closed(self) -> None:
+        """Fail all pending requests."""
+        self._channel = None
+        error = PeerUnavailable("the authentication service closed the connection")
+        unresolved: list[asyncio.Future[Any]] = [self.introduced, *self._unanswered.values()]
+        for waiting in unresolved:
+            if not waiting.done():
+                waiting.set_exception(error)
+                waiting.exception()  # marks it as retrieved: after a timeout nobody awaits it

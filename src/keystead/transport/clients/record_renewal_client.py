@@ -1,0 +1,38 @@
+"""Requests that the authentication service reseal bucket records under its newest key."""
+
+import asyncio
+from collections.abc import Sequence
+
+from keystead.core.ports import Network
+from keystead.core.protocols import authentication
+from keystead.errors import FormatError, PeerUnavailable, Refusal
+from keystead.primitives.labels import Label
+from keystead.transport.clients.authentication_connection import RESPONSE_TIMEOUT_SECONDS, AuthenticationConnection
+from keystead.transport.modules.session_keeper import OperatorIdentity
+
+
+async def renew_records(
+    network: Network, address: str, identity: OperatorIdentity, generation: int, records: Sequence[tuple[str, bytes]]
+) -> authentication.ResealRecordsResponse:
+    """Return the resealed records; see ``RenewRecords``. Raises PeerUnavailable.
+
+    Each call uses a new connection, because a service of version 0.2 closes the connection on this request.
+    """
+    connection = AuthenticationConnection(authentication.decode_at_storage_service)
+    try:
+        async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
+            challenge = await connection.connect(network, address)
+            signature = identity.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge)
+            connection.send(authentication.Introduction(identity.operator, signature))
+            response = await connection.send_request(
+                authentication.ResealRecordsRequest(generation, tuple(records)), authentication.ResealRecordsResponse
+            )
+            if len(response.records) != len(records):
+                raise FormatError("the authentication service returned the wrong number of records")
+            return response
+    except TimeoutError:
+        raise PeerUnavailable("the authentication service does not answer") from None
+    except Refusal as refusal:
+        raise PeerUnavailable(f"the authentication service renewed no records: {refusal}") from None
+    finally:
+        connection.close()

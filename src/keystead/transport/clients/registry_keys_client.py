@@ -1,0 +1,65 @@
+"""Fetches the keys that encrypt the key store registry from an authentication service (``spec/register.md``)."""
+
+import asyncio
+from collections.abc import Callable
+
+from keystead.core.domain.state import DomainState
+from keystead.core.identities.store import SEALING_KEYS_CODEC, SealingKeys
+from keystead.core.ports import Network, Randomness
+from keystead.core.protocols import authentication
+from keystead.errors import PeerUnavailable
+from keystead.primitives.hpke import RecipientKey
+from keystead.primitives.labels import Label
+from keystead.primitives.openssh import OperatorKey
+from keystead.transport.clients.authentication_connection import (
+    RESPONSE_TIMEOUT_SECONDS,
+    AuthenticationConnection,
+    verify_response,
+)
+
+
+class RegistryKeysClient:
+    """Queries this host's authentication service, on a new connection each time."""
+
+    def __init__(
+        self,
+        network: Network,
+        address: str,
+        key: OperatorKey,
+        state: Callable[[], DomainState],
+        randomness: Randomness,
+    ) -> None:
+        """``key`` is the key store service's operator key; ``state`` lists the operators that may respond."""
+        self._network = network
+        self._address = address
+        self._key = key
+        self._state = state
+        self._randomness = randomness
+
+    async def fetch_keys(self) -> SealingKeys:
+        """Return the keys, newest first. There are none until the identity store has keys of its own.
+
+        Raises PeerUnavailable if the service does not respond, for example because it runs version 0.2 or does not know
+        this operator. Raises Refusal if the response is invalid.
+        """
+        recipient = RecipientKey.generate(self._randomness)
+        connection = AuthenticationConnection(authentication.decode_at_key_store_service)
+        try:
+            async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
+                challenge = await connection.connect(self._network, self._address)
+                request = self._build_request(challenge, recipient.public)
+                response = await connection.send_request(request, authentication.KeyStoreKeysResponse)
+        except TimeoutError:
+            raise PeerUnavailable("the authentication service does not answer") from None
+        finally:
+            connection.close()
+        signed = response.encode_signed_content(recipient.public)
+        verify_response(self._state(), response.operator, Label.KEY_STORE_KEYS, signed, response.signature)
+        if not response.sealed:
+            return ()
+        with recipient.open(Label.KEY_STORE_KEYS.value, response.sealed) as opened:
+            return SEALING_KEYS_CODEC.decode(opened.view)
+
+    def _build_request(self, challenge: bytes, recipient: bytes) -> authentication.KeyStoreKeysRequest:
+        signature = self._key.sign_ed25519(Label.KEY_STORE_KEYS_REQUEST, challenge + recipient)
+        return authentication.KeyStoreKeysRequest(self._key.public.ed25519, recipient, signature)

@@ -1,0 +1,135 @@
+"""Connections to the security modules of a domain. Modules can be added and removed at any time."""
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+
+from keystead.core import metrics
+from keystead.core.ports import Clock, Network, Randomness
+from keystead.core.protocols.module_session.handshake import Session
+from keystead.errors import FormatError
+from keystead.identifiers import DomainId
+from keystead.transport.modules.module_client import ClientOwner, ModuleClient
+from keystead.transport.modules.module_connection import ModuleConnection
+from keystead.transport.modules.session_keeper import DomainView, OperatorIdentity, SessionKeeper
+
+
+class ConnectedModules(ClientOwner):
+    """Base class for clients of all of a domain's modules. Owned by the event loop that runs ``run``."""
+
+    def __init__(
+        self,
+        network: Network,
+        addresses: Sequence[str],
+        identity: OperatorIdentity,
+        view: DomainView,
+        clock: Clock,
+        randomness: Randomness,
+    ) -> None:
+        """Set up the clients; ``run`` connects them."""
+        self._modules = ModuleClients(lambda address: ModuleClient(network, address, randomness, self), addresses)
+        self._view = view
+        self._session_keeper = SessionKeeper(identity, view, clock, randomness, self._renew_connections)
+
+    @property
+    def domain(self) -> DomainId:
+        """The modules' domain."""
+        return self._view.domain
+
+    @property
+    def current_session(self) -> Session | None:
+        """The current session, if any."""
+        return self._session_keeper.session
+
+    @property
+    def live_count(self) -> int:
+        """Number of modules that currently accept frames."""
+        return sum(module.connection is not None and module.connection.is_attached for module in self._modules)
+
+    def samples(self, region: str) -> Iterator[metrics.Sample]:
+        """Return the metric samples about the region's modules."""
+        yield metrics.MODULES_CONNECTED.sample(self.live_count, region)
+
+    async def run(self) -> None:
+        """Maintain the connections and the session until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._modules.run())
+            tasks.create_task(self._session_keeper.run(self._modules))
+
+    def use(self, addresses: Sequence[str], remote: Sequence[str] = ()) -> None:
+        """Replace the addresses; ``remote`` are on other hosts. Frames in flight to removed modules still complete."""
+        self._modules.use((*addresses, *remote))
+
+    def on_session_rejected(self, session: Session) -> None:
+        """Negotiate another session, unless this one is new and another module accepts it."""
+        self._session_keeper.discard(session, in_use=self.live_count > 0)
+
+    def _renew_connections(self) -> None:
+        for module in self._modules:
+            module.renew_connection()
+
+
+class DomainSession(ConnectedModules):
+    """The session of an operator that sends no frames, such as the authentication service."""
+
+    def on_connected(self) -> None:
+        """Do nothing, because nothing waits for a connection."""
+        return
+
+    def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
+        """Reject a response, because no frame was sent."""
+        del connection, content
+        raise FormatError("the module sent an unexpected response")
+
+    def on_connection_lost(self, connection: ModuleConnection) -> None:
+        """Do nothing, because no frame was in flight."""
+        del connection
+
+
+class ModuleClients:
+    """One client for each module address. Owned by the event loop that runs ``run``."""
+
+    def __init__(self, create_client: Callable[[str], ModuleClient], addresses: Sequence[str]) -> None:
+        """``create_client`` returns the client for a module's address; ``run`` connects the clients."""
+        self.current: tuple[ModuleClient, ...] = ()
+        self._create_client = create_client
+        self._tasks: asyncio.TaskGroup | None = None
+        self._running: dict[ModuleClient, asyncio.Task[None]] = {}
+        self.use(addresses)
+
+    def __iter__(self) -> Iterator[ModuleClient]:
+        """Iterate over a snapshot of the clients, connected ones first, so that callers do not wait for a dead host."""
+        return iter(sorted(self.current, key=lambda client: client.connection is None))
+
+    async def run(self) -> None:
+        """Keep the clients connected until cancelled."""
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                self._tasks = tasks
+                for client in self.current:
+                    self._running[client] = tasks.create_task(client.run())
+                await asyncio.Event().wait()
+        finally:
+            self._tasks = None
+            self._running.clear()
+
+    def use(self, addresses: Sequence[str]) -> None:
+        """Replace the addresses. Frames in flight to removed modules still complete."""
+        previous = {client.address: client for client in self.current}
+        wanted = dict.fromkeys(addresses)
+        self.current = tuple(
+            [
+                previous[new_address] if new_address in previous else self._start_client(new_address)
+                for new_address in wanted
+            ]
+        )
+        for address in previous.keys() - wanted.keys():
+            client = previous[address]
+            client.drain()
+            if (running := self._running.pop(client, None)) is not None:
+                running.cancel()
+
+    def _start_client(self, address: str) -> ModuleClient:
+        client = self._create_client(address)
+        if self._tasks is not None:
+            self._running[client] = self._tasks.create_task(client.run())
+        return client

@@ -1,0 +1,180 @@
+"""One connection to a security module. It carries control calls and frames, each answered in order."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Any, NamedTuple, Protocol
+
+from keystead.core.ports import Buffer, Channel, ChannelHandler
+from keystead.core.protocols.module_session import operator_connection
+from keystead.core.protocols.module_session.handshake import Session
+from keystead.core.protocols.module_session.messages import ErrorResponse, Greeting, Request, Response
+from keystead.errors import FormatError, PeerUnavailable, Refusal
+from keystead.primitives.secret import wipe
+
+
+class ConnectionOwner(Protocol):
+    """Receives the events of a connection, on the event loop."""
+
+    def on_response(self, connection: "ModuleConnection", content: bytearray) -> None:
+        """Handle the response to the oldest frame in flight, and remove that frame. The content is wiped afterwards.
+
+        Raising a Refusal closes the connection.
+        """
+
+    def on_closed(self, connection: "ModuleConnection") -> None:
+        """Handle the end of the connection; called once. The frames left in ``in_flight`` were not answered."""
+
+
+class Frame(NamedTuple):
+    """A frame in flight."""
+
+    batch: list[Any]
+    """The owner's items that the frame carries."""
+    sent_at: float
+    """In event loop time."""
+
+
+class ModuleConnection(ChannelHandler):
+    """Runs the session protocol over a channel. Owned by the event loop that created it."""
+
+    def __init__(self, owner: ConnectionOwner) -> None:
+        """Set up the connection; ``opened`` starts the protocol."""
+        self.in_flight: deque[Frame] = deque()
+        """The frames in flight, oldest first."""
+        self.greeting: asyncio.Future[Greeting] = asyncio.get_running_loop().create_future()
+        self.close_reason: Refusal | PeerUnavailable = PeerUnavailable("the module closed the connection")
+        self._owner = owner
+        self._protocol = operator_connection.OperatorEnd()
+        self._pending_calls: deque[asyncio.Future[Response]] = deque()
+        self._channel: Channel | None = None
+        self._draining = False
+
+    @property
+    def is_live(self) -> bool:
+        """Whether control calls can be made."""
+        return self._channel is not None and self._protocol.state not in {
+            operator_connection.OperatorState.CONNECTING,
+            operator_connection.OperatorState.CLOSED,
+        }
+
+    @property
+    def is_attached(self) -> bool:
+        """Whether the module has accepted the session."""
+        return self._protocol.state is operator_connection.OperatorState.ATTACHED
+
+    @property
+    def accepts_frames(self) -> bool:
+        """Whether a frame may be sent now."""
+        return not self._draining and self._protocol.state is operator_connection.OperatorState.ATTACHED
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether a frame may be sent, and none is in flight."""
+        return not self.in_flight and self.accepts_frames
+
+    async def call(self, request: Request) -> Response:
+        """Make a control call and return the response; raises the module's Refusal, or PeerUnavailable."""
+        return await self._send_call(lambda: self._protocol.encode_call(request))
+
+    async def attach(self, session: Session, client_nonce: bytes) -> None:
+        """Use the session on this connection; raises the module's Refusal, or PeerUnavailable."""
+        await self._send_call(lambda: self._protocol.attach(session, client_nonce))
+
+    def send_frame(self, batch: list[Any], content: Buffer, now: float) -> None:
+        """Send ``content``, the encoded ``batch``, as a frame. Call this only while ``accepts_frames`` is true."""
+        self.in_flight.append(Frame(batch, now))
+        try:
+            frame = self._protocol.seal(content)
+        except Refusal as refusal:
+            self.close(refusal)
+            return
+        if self._channel is not None:
+            self._channel.send(frame)
+
+    def drain(self) -> None:
+        """Close when all frames in flight are answered."""
+        self._draining = True
+        self._close_if_drained()
+
+    def close(self, reason: Refusal | PeerUnavailable | None = None) -> None:
+        """Close now. The owner can retry the frames in flight."""
+        channel, self._channel = self._channel, None
+        if self._protocol.state is operator_connection.OperatorState.CLOSED:
+            return
+        self._protocol.close()
+        if reason is not None:
+            self.close_reason = reason
+        _fail_future(self.greeting, self.close_reason)
+        for response in self._pending_calls:
+            _fail_future(response, self.close_reason)
+        self._pending_calls.clear()
+        if channel is not None:
+            channel.close()
+        self._owner.on_closed(self)
+
+    def opened(self, channel: Channel) -> None:
+        """Store the channel."""
+        if self._protocol.state is operator_connection.OperatorState.CLOSED:
+            channel.close()
+        else:
+            self._channel = channel
+
+    def received(self, message: Buffer) -> None:
+        """Handle a message; close the connection if it violates the protocol."""
+        if self._channel is None:
+            return
+        try:
+            self._handle_message(message)
+        except Refusal as refusal:
+            self.close(refusal)
+
+    def closed(self) -> None:
+        """Handle the peer's disconnect like ``close``."""
+        self.close()
+
+    def _handle_message(self, message: Buffer) -> None:
+        event = self._protocol.receive(message)
+        if isinstance(event, operator_connection.GreetingEvent):
+            if not self.greeting.done():  # it is cancelled if the caller stopped waiting
+                self.greeting.set_result(event.greeting)
+        elif isinstance(event, operator_connection.ReplyEvent):
+            self._resolve_call(event.response)
+        elif isinstance(event, operator_connection.FrameRejectionEvent):
+            raise event.refusal.to_exception()
+        elif not self.in_flight:
+            raise FormatError("received a response, but no frame is in flight")
+        else:
+            try:
+                self._owner.on_response(self, event.content)
+            finally:
+                wipe(event.content)
+        self._close_if_drained()
+
+    def _resolve_call(self, response: Response) -> None:
+        future = self._pending_calls.popleft()
+        if future.done():
+            return
+        if isinstance(response, ErrorResponse):
+            future.set_exception(response.to_exception())
+        else:
+            future.set_result(response)
+
+    async def _send_call(self, encode_message: Callable[[], bytes]) -> Response:
+        if self._channel is None:
+            raise PeerUnavailable("the connection to the module is closed")
+        message = encode_message()
+        response: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
+        self._pending_calls.append(response)
+        self._channel.send(message)
+        return await response
+
+    def _close_if_drained(self) -> None:
+        if self._draining and not self.in_flight and not self._pending_calls:
+            self.close()
+
+
+def _fail_future(future: asyncio.Future[Any], reason: Exception) -> None:
+    if not future.done():
+        future.set_exception(reason)
+        future.exception()  # marks it as retrieved, in case nobody awaits it

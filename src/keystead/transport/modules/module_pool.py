@@ -1,0 +1,524 @@
+"""A front end's pool of security modules: batches items into frames, and retries lost frames on another module.
+
+An item is one KMS request with its key records, and any module can execute any item. Items wait in one queue. If no
+frame is in flight, one is sent on the next event loop iteration; otherwise it is sent when the previous frame returns.
+Frames therefore grow with the load, and a lone item does not wait. Once PIPELINE_THRESHOLD_ITEMS are waiting, they are
+sent as a second frame in flight, so that both processes work in parallel instead of taking turns. All frames go to one
+module, which keeps its caches warm, until it cannot keep up.
+
+Modules are ranked in three tiers: those on this host, those on other hosts, and those that were recently slow or
+unresponsive. A tier gets work only when the tier before it is unavailable or busy.
+
+If a module does not respond within a second, its items go to another one. This is safe because modules keep no
+per-customer state, and repositories accept a change only once. A host that vanishes does not close its connections, so
+idle modules on other hosts are probed continuously.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from keystead.core import metrics
+from keystead.core.keys.record import KeyRecord
+from keystead.core.ports import Buffer, Clock, Network, Randomness
+from keystead.core.protocols.module_session.handshake import Session
+from keystead.core.protocols.module_session.messages import Identify, Request, Response
+from keystead.core.protocols.module_session.work import (
+    MAX_ITEMS_PER_FRAME,
+    Outcome,
+    RequestFrame,
+    ResponseFrame,
+    WorkItem,
+    decode_outcomes,
+    encode_work,
+    pack_work,
+)
+from keystead.errors import FormatError, KeysteadError, PeerUnavailable, Refusal, ServiceError
+from keystead.identifiers import ModuleId
+from keystead.primitives.digest import sha256
+from keystead.transport.modules.connected_modules import ConnectedModules
+from keystead.transport.modules.module_client import ModuleClient
+from keystead.transport.modules.module_connection import ModuleConnection
+from keystead.transport.modules.session_keeper import DomainView, OperatorIdentity
+from keystead.transport.replies import PendingReply
+
+
+class PendingItem(msgspec.Struct):
+    """An item that has no outcome yet."""
+
+    item: WorkItem
+    digest: bytes
+    """SHA-256 of the item's body, which its outcome must repeat."""
+    voucher: bytes
+    """The operator key token under which the item's proof was made."""
+    outcome: PendingReply[Outcome]
+    deadline_sweep: int
+    """The number of the sweep at which the item times out."""
+    attempts: int = 0
+
+
+def encode_frame(batch: Sequence[PendingItem], max_bytes: int) -> tuple[bytes, int]:
+    """Encode the first items of the batch, and return the frame's content and the number of items in it.
+
+    The frame has as many items as fit into about ``max_bytes``, and at least one.
+    """
+    work = pack_work([(pending.item, pending.voucher) for pending in batch], max_bytes)
+    return encode_work(work), len(work.items)
+
+
+def decode_batch_outcomes(batch: Sequence[PendingItem], content: Buffer) -> ResponseFrame:
+    """Decode the outcomes in a response frame; raises FormatError unless each matches its item."""
+    decoded = decode_outcomes(content)
+    if len(decoded.outcomes) != len(batch):
+        raise FormatError(f"the module returned {len(decoded.outcomes)} outcomes for {len(batch)} items")
+    for pending, outcome in zip(batch, decoded.outcomes, strict=True):
+        if outcome.request != pending.digest:
+            raise FormatError("the module returned the outcome of another request")
+    return decoded
+
+
+ITEM_TIMEOUT_SECONDS: Final = 2.0
+FRAME_TIMEOUT_SECONDS: Final = 1.0
+"""A frame that is unanswered for this long is resent to another module."""
+PIPELINE_THRESHOLD_ITEMS: Final = 16
+"""This many waiting items are sent immediately, even as a second frame in flight to the same module."""
+SECOND_MODULE_THRESHOLD_ITEMS: Final = 32
+"""This many waiting items go to a second module while the first is busy.
+
+For fewer items, one larger frame slightly later is cheaper.
+"""
+MAX_BATCHING_DELAY_SECONDS: Final = 0.005
+"""How long fewer items than that wait for the frame in flight before they go to another module."""
+SLOW_FRAME_SECONDS: Final = 0.1
+"""After this long in flight, a frame no longer holds up other items, and its module counts as slow."""
+REMOTE_PROBE_INTERVAL_SECONDS: Final = 0.5
+INITIAL_PENALTY_SECONDS: Final = 2.0
+MAX_PENALTY_SECONDS: Final = 64.0
+"""A slow module is ranked last for a penalty period, which doubles each time that it is soon slow again."""
+MAX_ITEM_ATTEMPTS: Final = 3
+"""Limited so that an item that crashes modules cannot crash all of them."""
+MAX_FRAME_CONTENT_BYTES: Final = 8 * 1024 * 1024
+"""Half of a channel's maximum message size."""
+TARGET_FRAME_CONTENT_BYTES: Final = 256 * 1024
+"""Beyond this size, further items go into another frame, because a frame blocks its module for all other clients."""
+_SWEEP_INTERVAL_SECONDS: Final = 0.1
+_ITEM_TIMEOUT_SWEEPS: Final = round(ITEM_TIMEOUT_SECONDS / _SWEEP_INTERVAL_SECONDS) + 1
+
+
+class _Penalty(msgspec.Struct, eq=False):
+    """A period during which a slow module is ranked last."""
+
+    seconds: float
+    end: float
+    """In event loop time."""
+    is_over: bool = False
+
+
+class ModulePool(ConnectedModules):
+    """Distributes items over the modules of one domain. Owned by the event loop that runs ``run``."""
+
+    def __init__(
+        self,
+        network: Network,
+        addresses: Sequence[str],
+        identity: OperatorIdentity,
+        view: DomainView,
+        clock: Clock,
+        randomness: Randomness,
+        remote: Sequence[str] = (),
+        local_index: int | None = None,
+    ) -> None:
+        """Set up the pool; ``run`` connects. ``remote`` lists the addresses of modules on other hosts.
+
+        ``local_index`` selects the preferred module on this host. If it is None, one is chosen at random.
+        """
+        super().__init__(network, (*addresses, *remote), identity, view, clock, randomness)
+        self._waiting: deque[PendingItem] = deque()
+        self._busy: dict[ModuleConnection, None] = {}  # a dict, because a set would make simulations differ
+        """Connections with frames in flight that further items wait for."""
+        self._watched: dict[ModuleConnection, None] = {}
+        """Connections with frames in flight that no item waits for: slow frames, and frames without items."""
+        self._preferred_remote_index = randomness.token(1)[0]
+        """Random, so that different front ends prefer different modules on other hosts."""
+        self._preferred_local_index = self._preferred_remote_index if local_index is None else local_index
+        self._local_count = len(dict.fromkeys(addresses))
+        """Number of modules on this host. They come first in the list of modules."""
+        self._penalties: dict[ModuleClient, _Penalty] = {}
+        self._tiers: tuple[tuple[ModuleClient, ...], ...] = ()
+        """The modules in the order in which they get work."""
+        self._rank_modules()
+        self._sweeps = 0
+        self._is_flush_scheduled = False
+        self._is_frame_late = False
+        self._last_sent = 0.0
+        """Event loop time at which the last frame was sent."""
+        self._batch_metrics = metrics.BatchStatistics()
+        self._waiting_since = 0.0
+        """Event loop time at which the oldest waiting item arrived."""
+        self._frame_timer: asyncio.TimerHandle | None = None
+        self._sweeper: asyncio.TimerHandle | None = None
+        self._became_ready = asyncio.Event()
+
+    @property
+    def session(self) -> Session:
+        """The current session; raises PeerUnavailable if there is none."""
+        session = self._session_keeper.session
+        if session is None:
+            raise PeerUnavailable("no module has granted a session yet")
+        return session
+
+    def samples(self, region: str) -> Iterator[metrics.Sample]:
+        """Return the metric samples about the region's modules and batches."""
+        yield from super().samples(region)
+        yield from self._batch_metrics.samples(len(self._waiting), "modules", region)
+
+    async def has_responsive_module(self) -> bool:
+        """Return whether any connected module responds."""
+        connections = [module.connection for module in self._modules]
+        calls = [
+            asyncio.ensure_future(connection.call(Identify()))
+            for connection in connections
+            if connection is not None and connection.is_attached
+        ]
+        try:
+            for response in asyncio.as_completed(calls, timeout=FRAME_TIMEOUT_SECONDS):
+                with suppress(PeerUnavailable):
+                    with suppress(Refusal):  # a refusal also shows that the module responds
+                        await response
+                    return True
+        except TimeoutError:
+            pass
+        finally:
+            for call in calls:
+                call.cancel()
+        return False
+
+    async def find_responsive_modules(self) -> frozenset[ModuleId]:
+        """Return the IDs of all modules that respond in time."""
+        connections = [module.connection for module in self._modules]
+        found = await asyncio.gather(
+            *[
+                _identify_module(connection)
+                for connection in connections
+                if connection is not None and connection.is_attached
+            ]
+        )
+        return frozenset(filter(None, found))
+
+    async def run(self) -> None:
+        """Maintain the connections and the session until cancelled, then fail waiting items with PeerUnavailable."""
+        checking = asyncio.create_task(self._probe_remote_modules())
+        try:
+            await super().run()
+        finally:
+            checking.cancel()
+            if self._sweeper is not None:
+                self._sweeper.cancel()
+                self._sweeper = None
+            if self._frame_timer is not None:
+                self._frame_timer.cancel()
+                self._frame_timer = None
+            for pending in self._waiting:
+                _fail_item(pending, "this process is stopping")
+            self._waiting.clear()
+
+    def use(self, addresses: Sequence[str], remote: Sequence[str] = ()) -> None:
+        """Replace the addresses. Frames in flight to removed modules still complete."""
+        super().use(addresses, remote)
+        self._local_count = len(dict.fromkeys(addresses))
+        self._penalties = {
+            module: penalty for module, penalty in self._penalties.items() if module in self._modules.current
+        }
+        self._rank_modules()
+
+    async def wait_until_ready(self) -> None:
+        """Wait until a module is connected."""
+        while not self.live_count:
+            self._became_ready.clear()
+            await self._became_ready.wait()
+
+    def submit(self, item: WorkItem, voucher: bytes, digest: bytes = b"") -> PendingReply[Outcome]:
+        """Queue an item for a module, and return its outcome, which must be awaited.
+
+        ``voucher`` is the operator key token under which the item's proof was made. ``digest`` is the SHA-256 of the
+        item's body, if the caller has already computed it.
+
+        Awaiting raises PeerUnavailable if no module responds within ITEM_TIMEOUT_SECONDS, and LimitExceededException if
+        the item is too large, which can happen only if its keys have many grants.
+        """
+        outcome: PendingReply[Outcome] = PendingReply()
+        if not self._waiting:
+            self._waiting_since = asyncio.get_running_loop().time()
+        self._waiting.append(
+            PendingItem(item, digest or sha256(item.body), voucher, outcome, self._sweeps + _ITEM_TIMEOUT_SWEEPS)
+        )
+        if not len(self._waiting) % PIPELINE_THRESHOLD_ITEMS:
+            self._flush()
+        elif not self._is_flush_scheduled and not self._busy:
+            self._is_flush_scheduled = True
+            asyncio.get_running_loop().call_soon(self._flush)
+        if self._busy and self._frame_timer is None:
+            self._frame_timer = asyncio.get_running_loop().call_later(
+                MAX_BATCHING_DELAY_SECONDS, self._check_batching_delay
+            )
+        if self._sweeper is None:
+            self._sweeper = asyncio.get_running_loop().call_later(_SWEEP_INTERVAL_SECONDS, self._sweep)
+        return outcome
+
+    def announce(self, heads: Sequence[bytes]) -> None:
+        """Send written metadata records to every connected module, ahead of any later item."""
+        content = encode_work(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
+        self._send_without_items([module.connection for module in self._modules.current], content)
+
+    async def control(self, request: Request) -> Response:
+        """Try a control call on each connected module in turn, and return the first response.
+
+        Raises the last module's Refusal, or PeerUnavailable.
+        """
+        failure: KeysteadError = PeerUnavailable("no module is connected")
+        for module in [client for client in self._modules if client.connection is not None]:
+            try:
+                return await module.control(request)
+            except (PeerUnavailable, Refusal) as error:
+                failure = error
+        raise failure
+
+    def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
+        """Resolve the items of a frame; raises FormatError, which closes the connection, if an outcome is wrong."""
+        batch, sent_at = connection.in_flight[0]
+        decoded = decode_batch_outcomes(batch, content)
+        connection.in_flight.popleft()
+        if batch:
+            self._batch_metrics.count_completed(len(batch), asyncio.get_running_loop().time() - sent_at)
+        if not connection.in_flight:
+            self._busy.pop(connection, None)
+        if self._waiting:
+            self._flush()
+        for pending, outcome in zip(batch, decoded.outcomes, strict=True):
+            pending.outcome.resolve(outcome)
+
+    def on_connection_lost(self, connection: ModuleConnection) -> None:
+        """Put a closed connection's items in flight back at the front of the queue."""
+        self._busy.pop(connection, None)
+        self._watched.pop(connection, None)
+        unanswered = [
+            pending for frame in connection.in_flight for pending in frame.batch if not pending.outcome.done()
+        ]
+        connection.in_flight.clear()
+        for pending in reversed(unanswered):
+            if pending.attempts < MAX_ITEM_ATTEMPTS:
+                self._waiting.appendleft(pending)
+            else:
+                _fail_item(pending, f"no outcome after {MAX_ITEM_ATTEMPTS} attempts; {connection.close_reason}")
+        self._flush()
+
+    def on_connected(self) -> None:
+        """Send waiting items over a new connection."""
+        self._became_ready.set()
+        self._flush()
+
+    def _flush(self) -> None:
+        self._is_flush_scheduled = False
+        while self._waiting and (connection := self._choose_connection()) is not None:
+            self._send_batch(connection, self._take_batch())
+        self._is_frame_late = self._is_frame_late and bool(self._waiting)
+
+    def _choose_connection(self) -> ModuleConnection | None:
+        """Return the connection for the next frame; None if the items should wait for the frame in flight."""
+        waiting = len(self._waiting)
+        may_use_idle = not self._busy or self._is_frame_late or waiting >= SECOND_MODULE_THRESHOLD_ITEMS
+        for tier in self._tiers:
+            if may_use_idle and (connection := _find_idle_connection(tier)) is not None:
+                return connection
+            if waiting >= PIPELINE_THRESHOLD_ITEMS and (connection := _find_connection_to_pipeline(tier)) is not None:
+                return connection
+        return None
+
+    def _rank_modules(self) -> None:
+        """Sort the modules into tiers, each beginning with the preferred module."""
+        modules, local_count = self._modules.current, self._local_count
+        ordered = [
+            *_rotate(modules[:local_count], self._preferred_local_index),
+            *_rotate(modules[local_count:], self._preferred_remote_index),
+        ]
+        penalized = [module for module in ordered if module in self._penalties and not self._penalties[module].is_over]
+        tiers = [
+            [module for module in ordered if module in group and module not in penalized]
+            for group in (modules[:local_count], modules[local_count:])
+        ]
+        self._tiers = tuple([tuple(tier) for tier in (*tiers, penalized) if tier])
+
+    def _penalize(self, connection: ModuleConnection) -> None:
+        """Rank a slow module last for a while, unless it already is. Even if it responds soon, it may be slow again."""
+        loop = asyncio.get_running_loop()
+        now = loop.time()
+        for module in self._modules.current:
+            previous = self._penalties.get(module)
+            if module.connection is connection and (previous is None or previous.is_over):
+                is_repeated = previous is not None and now < previous.end + previous.seconds
+                seconds = (
+                    min(2 * previous.seconds, MAX_PENALTY_SECONDS)
+                    if previous and is_repeated
+                    else INITIAL_PENALTY_SECONDS
+                )
+                self._penalties[module] = penalty = _Penalty(seconds, now + seconds)
+                loop.call_at(penalty.end, self._end_penalty, penalty)
+                self._rank_modules()
+
+    def _end_penalty(self, penalty: _Penalty) -> None:
+        penalty.is_over = True
+        self._rank_modules()
+
+    async def _probe_remote_modules(self) -> None:
+        """Send empty frames to modules on other hosts until cancelled, so that ``_sweep`` detects unresponsive ones."""
+        empty_frame = encode_work(RequestFrame((), (), ()))
+        while True:
+            await asyncio.sleep(REMOTE_PROBE_INTERVAL_SECONDS)
+            connections = [module.connection for module in self._modules.current[self._local_count :]]
+            self._send_without_items(
+                [connection for connection in connections if connection is not None and connection.is_idle], empty_frame
+            )
+
+    def _send_without_items(self, connections: Iterable[ModuleConnection | None], content: bytes) -> None:
+        """Send a frame on each connection that accepts frames, without waiting for the responses."""
+        loop = asyncio.get_running_loop()
+        for connection in connections:
+            if connection is not None and connection.accepts_frames:
+                self._watched[connection] = None
+                connection.send_frame([], content, loop.time())
+                if self._sweeper is None:
+                    self._sweeper = loop.call_later(_SWEEP_INTERVAL_SECONDS, self._sweep)
+
+    def _check_batching_delay(self) -> None:
+        """Allow waiting items to go to another module once the frame in flight has taken too long."""
+        self._frame_timer = None
+        if not (self._waiting and self._busy):
+            return
+        loop = asyncio.get_running_loop()
+        left = self._last_sent + MAX_BATCHING_DELAY_SECONDS - loop.time()
+        if left > 0:
+            self._frame_timer = loop.call_later(left, self._check_batching_delay)
+        else:
+            self._is_frame_late = True
+            self._flush()
+
+    def _take_batch(self) -> list[PendingItem]:
+        """Take the oldest items until they add up to MAX_ITEMS requests, so large batches travel separately."""
+        waiting, taken, size = self._waiting, list[PendingItem](), 0
+        while waiting and size < MAX_ITEMS_PER_FRAME:
+            taken.append(waiting.popleft())
+            size += taken[-1].item.size
+        return taken
+
+    def _send_batch(self, connection: ModuleConnection, batch: list[PendingItem]) -> None:
+        content, fitting = encode_frame(batch, TARGET_FRAME_CONTENT_BYTES)
+        if fitting < len(batch):
+            self._waiting.extendleft(reversed(batch[fitting:]))
+            batch = batch[:fitting]
+        if len(content) > MAX_FRAME_CONTENT_BYTES and fitting == 1:
+            batch[0].outcome.resolve(_make_too_large_error())
+            return
+        for pending in batch:
+            pending.attempts += 1
+        self._busy[connection] = None
+        self._last_sent = asyncio.get_running_loop().time()
+        self._batch_metrics.count_sent(self._last_sent - self._waiting_since)
+        self._waiting_since = self._last_sent  # of the items that are left
+        connection.send_frame(batch, content, self._last_sent)
+
+    def _sweep(self) -> None:
+        """Fail overdue items, and close the connections to unresponsive modules."""
+        self._sweeps += 1
+        loop = asyncio.get_running_loop()
+        self._close_unresponsive(loop.time())
+        for connection in self._busy | self._watched:
+            for frame in connection.in_flight:
+                _fail_overdue(frame.batch, self._sweeps)
+        while self._waiting and self._waiting[0].deadline_sweep <= self._sweeps:
+            _fail_item(self._waiting.popleft(), "no module answered in time")
+        is_needed = self._waiting or self._busy or self._watched
+        self._sweeper = loop.call_later(_SWEEP_INTERVAL_SECONDS, self._sweep) if is_needed else None
+
+    def _close_unresponsive(self, now: float) -> None:
+        """Close connections whose frame has timed out, and stop items from waiting for slow frames."""
+        unresponsive = []
+        for connection in self._busy | self._watched:
+            waited = now - connection.in_flight[0].sent_at if connection.in_flight else 0.0
+            if waited >= SLOW_FRAME_SECONDS:
+                self._penalize(connection)
+                self._busy.pop(connection, None)
+                self._watched[connection] = None
+            elif not connection.in_flight:
+                self._watched.pop(connection, None)
+            if waited >= FRAME_TIMEOUT_SECONDS:
+                unresponsive.append(connection)
+        for connection in unresponsive:  # after the loop above, so that none of them receives another's requeued items
+            connection.close(PeerUnavailable("the module did not answer in time"))
+
+
+async def _identify_module(connection: ModuleConnection) -> ModuleId | None:
+    """Return the module's ID, or None if it does not respond in time."""
+    try:
+        async with asyncio.timeout(FRAME_TIMEOUT_SECONDS):
+            await connection.call(Identify())
+    except (TimeoutError, PeerUnavailable, Refusal):
+        return None
+    return ModuleId(connection.greeting.result().module)
+
+
+def _rotate(modules: Sequence[ModuleClient], offset: int) -> Sequence[ModuleClient]:
+    """Return the modules rotated left by ``offset``."""
+    start = offset % len(modules) if modules else 0
+    return (*modules[start:], *modules[:start])
+
+
+def _find_idle_connection(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
+    """Return the first connection that is idle, ignoring recently sent frames without items."""
+    for module in modules:
+        connection = module.connection
+        if connection is not None and (
+            connection.is_idle or (connection.accepts_frames and _has_only_recent_empty_frames(connection))
+        ):
+            return connection
+    return None
+
+
+def _has_only_recent_empty_frames(connection: ModuleConnection) -> bool:
+    now = asyncio.get_running_loop().time()
+    in_flight = connection.in_flight
+    return now - in_flight[0].sent_at < SLOW_FRAME_SECONDS and not any(frame.batch for frame in in_flight)
+
+
+def _find_connection_to_pipeline(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
+    """Return the first connection that has exactly one frame in flight, sent recently."""
+    now = asyncio.get_running_loop().time()
+    for module in modules:
+        connection = module.connection
+        if (
+            connection is not None
+            and len(connection.in_flight) == 1
+            and connection.accepts_frames
+            and now - connection.in_flight[0].sent_at < MAX_BATCHING_DELAY_SECONDS
+        ):
+            return connection
+    return None
+
+
+def _fail_overdue(batch: Sequence[PendingItem], sweeps: int) -> None:
+    for pending in batch:
+        if pending.deadline_sweep <= sweeps:
+            _fail_item(pending, "no module answered in time")
+
+
+def _make_too_large_error() -> ServiceError:
+    return ServiceError(
+        "LimitExceededException", "The keys in this request have too many grants to be processed in one request."
+    )
+
+
+def _fail_item(pending: PendingItem, reason: str) -> None:
+    pending.outcome.resolve(PeerUnavailable(reason))

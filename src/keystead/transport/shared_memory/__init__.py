@@ -1,0 +1,1 @@
+"""State that the worker processes of one service share through memory."""

@@ -1,0 +1,32 @@
+"""Invalidates cached keys and aliases in all front ends on a host, through version stamps in shared memory."""
+
+from collections.abc import Hashable
+from mmap import mmap
+from typing import Final
+
+from keystead.core.ports import Randomness
+
+_SLOT_COUNT: Final = 16_384
+_STAMP_BYTES: Final = 8
+
+
+class InvalidationStamps:
+    """A stamp for every key and alias, which each change replaces. Create it before the processes are forked.
+
+    Several keys can share a slot. A change to one then causes a harmless extra read of the others. Stamps are random,
+    so an old value never returns, even with concurrent writers. The CPU writes each stamp atomically, so no lock is
+    needed.
+    """
+
+    def __init__(self, randomness: Randomness) -> None:
+        """Start with all stamps at zero."""
+        self._randomness = randomness
+        self._stamps: memoryview[int] = memoryview(mmap(-1, _SLOT_COUNT * _STAMP_BYTES)).cast("Q")
+
+    def get_stamp(self, key_or_alias: Hashable) -> int:
+        """Return the current stamp of a key or alias, which differs after each change."""
+        return self._stamps[hash(key_or_alias) % _SLOT_COUNT]
+
+    def invalidate(self, key_or_alias: Hashable) -> None:
+        """Replace the stamp of a key or alias that has changed."""
+        self._stamps[hash(key_or_alias) % _SLOT_COUNT] = int.from_bytes(self._randomness.token(_STAMP_BYTES), "big")
