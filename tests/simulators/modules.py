@@ -452,7 +452,7 @@ class FrontEnd:
             "issued": now,
             "expires": now + PROOF_LIFETIME_MS,
             "context": {"aws:sourceip": "192.0.2.1"},
-            "existing": list_existing_principals(action, body),
+            "existing_principals": list_existing_principals(action, body),
         }
         return Claims(**fields | changed)
 

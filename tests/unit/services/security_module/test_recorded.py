@@ -103,7 +103,7 @@ def test_what_another_region_refuses_names_the_key_there(recorded: Recorded) -> 
     key = recorded.front_end.create(MultiRegion=True)
     body = json.dumps({"KeyId": key, "PrimaryRegion": REGION}).encode()
     stranger = f"arn:aws:iam::{ACCOUNT}:user/stranger"
-    signed = {"principal": stranger, "region": "us-east-1", "elsewhere": REGION}
+    signed = {"principal": stranger, "region": "us-east-1", "other_region": REGION}
     (entry,) = recorded.ask(
         recorded.front_end.item("UpdatePrimaryRegion", body, recorded.front_end.records[key], **signed)
     )
