@@ -24,7 +24,7 @@ MEMBERS = [
 def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.MonkeyPatch) -> list[MembershipChange]:
     """Return what etcd was told by agents of which each saw one state, and began with the files of the one before."""
     local_etcd = AsyncMock()
-    local_etcd.members.return_value = MEMBERS
+    local_etcd.list_members.return_value = MEMBERS
     monkeypatch.setattr(agent, "Etcd", lambda *_: local_etcd)
     monkeypatch.setattr(agent.patroni, "Patroni", lambda *_: AsyncMock())
     monkeypatch.setattr(agent, "send_one_request", AsyncMock(return_value=B.signed()))
@@ -34,7 +34,7 @@ def steps_after(states: list[DomainState], folder: Path, monkeypatch: pytest.Mon
         one = agent.Agent(A.introduction, folders, disk, disk, Mock(), Mock())
         with pytest.raises(EOFError):
             asyncio.run(one.run(Mock(side_effect=[state, EOFError]), lambda: {"host-b": "its agent"}, lambda: False))
-    return [call.args[0] for call in local_etcd.take.call_args_list]
+    return [call.args[0] for call in local_etcd.change_membership.call_args_list]
 
 
 @pytest.mark.parametrize(("version", "steps"), [(1, []), (3, [MembershipChange("remove", B.introduction, 1)])])
@@ -59,7 +59,7 @@ def test_no_takeover_begins_after_a_removal_until_a_remaining_host_has_every_com
     def list_hosts_after(
         state: DomainState, members: list[EtcdMember], others: str, standings: dict[str, str]
     ) -> list[str]:
-        local_etcd.members.return_value = members
+        local_etcd.list_members.return_value = members
         restarted = agent.Agent(A.introduction, files.Directories(*[tmp_path] * 4), disk, disk, Mock(), Mock())
         restarted.monitor.standings = standings
         with pytest.raises(EOFError):
@@ -91,7 +91,7 @@ def test_the_request_to_go_on_alone_stays_until_etcd_has_started_with_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The agent still polls between the operator's ``touch`` and the restart."""
-    monkeypatch.setattr(etcd, "JsonClient", lambda *_: Mock(ask=AsyncMock(return_value=Mock(members=[]))))
+    monkeypatch.setattr(etcd, "JsonClient", lambda *_: Mock(request_json=AsyncMock(return_value=Mock(members=[]))))
     monkeypatch.setattr(asyncio, "create_subprocess_exec", AsyncMock())
     member, marker = etcd.Etcd(A.introduction, files.Directories(*[tmp_path] * 4)), tmp_path / files.ALONE
     marker.touch()

@@ -40,7 +40,10 @@ class Domain:
         if self.state is not None:
             self.removed |= {one.id for one in self.state.operators} - by_id.keys()
         self.state = SimpleNamespace(
-            operator=by_id.get, operators=tuple(by_id.values()), version=self.version, former=tuple(self.removed)
+            find_operator=by_id.get,
+            operators=tuple(by_id.values()),
+            version=self.version,
+            removed_operators=tuple(self.removed),
         )
 
 

@@ -258,7 +258,7 @@ class Connection:
         one = person("somebody", *permissions)
         self.operators = {one.operator.id: one.operator}
         nobody: Any = None
-        state: Any = SimpleNamespace(operator=self.operators.get)
+        state: Any = SimpleNamespace(find_operator=self.operators.get)
         self.served = ClientConnection(
             nobody, nobody, nobody, lambda: state, nobody, SettableClock(), SeededRandomness(1, "a"), requests
         )

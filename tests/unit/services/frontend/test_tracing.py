@@ -36,7 +36,7 @@ def maker(front_end: FrontEnd) -> Callable[[Callable[[Any], Any]], KmsApplicatio
     parts = vars(front_end.application)
 
     def make(wrap: Callable[[Any], Any]) -> KmsApplication:
-        executions = {region: execution.wrap_dependencies(wrap) for region, execution in parts["_executions"].items()}
+        executions = {region: execution.wrap_dependencies(wrap) for region, execution in parts["_executors"].items()}
         others = [parts[name] for name in ("_health_check", "_request_ids", "_report")]
         return KmsApplication(wrap(parts["_authentication"]), parts["_admission"], executions, *others)
 

@@ -48,7 +48,7 @@ class World:
         self.wire = Wire()
         one = person("identity", *(permissions or [Permission.IDENTIFY]))
         self.operators = {one.operator.id: one.operator}
-        state: Any = SimpleNamespace(operator=self.operators.get)
+        state: Any = SimpleNamespace(find_operator=self.operators.get)
         self.services = {name: Answering(name) for name in ("near", "far")}
         for name, answering in self.services.items():
             self.wire.services[name] = lambda answering=answering: ClientConnection(

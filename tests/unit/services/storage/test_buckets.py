@@ -203,7 +203,7 @@ def test_buckets_are_listed_page_by_page():
     for shown, left in (("a", "abc"), ("b", "bc"), ("c", "c")):
         answer = encode_document("ListBucketResult", [("Contents", {"Key": f"{folder}{name}"}) for name in left])
         buckets = BucketHandler(
-            Store(GET=(200, answer)), Permission(), SimpleNamespace(prepare=prepare), NoAmendments()
+            Store(GET=(200, answer)), Permission(), SimpleNamespace(ensure_system_bucket=prepare), NoAmendments()
         )
         page = parse_document(serve(buckets.list_buckets, "GET", f"/?max-buckets=1&continuation-token={token}").body)
         assert [name.text for name in page.iterfind("*/*/{*}Name")] == [shown]

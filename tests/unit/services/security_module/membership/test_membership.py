@@ -344,7 +344,7 @@ def test_a_token_contains_no_key_in_clear() -> None:
                     identity.sealing.open(info, package.sealed_random_key)
 
 
-@pytest.mark.parametrize("name", ["RANDOM_KEY", "DOMAIN_KEY"])
+@pytest.mark.parametrize("name", ["RANDOM_KEY_BYTES", "DOMAIN_KEY_BYTES"])
 def test_keys_of_the_wrong_size_are_refused(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also in a token that is otherwise valid."""
     domain = ModuleDomain().found()

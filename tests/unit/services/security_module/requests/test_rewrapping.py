@@ -246,7 +246,7 @@ def test_prepared_domain_keys_are_dropped_after_a_frame(rotation: Rotation) -> N
     before = dict(domain_keys.operation_counts)
     rotation.rewrap(rotation.resting)
     assert domain_keys.operation_counts != before
-    assert vars(domain_keys)["_ready"] == {}
+    assert vars(domain_keys)["_prepared"] == {}
 
 
 def test_too_many_records_are_refused(rotation: Rotation) -> None:
