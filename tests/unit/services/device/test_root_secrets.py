@@ -150,7 +150,7 @@ def test_devices_with_templates_of_their_own_keep_root_secrets(
     hsm: UnreliableHsm, tmp_path: Path, manufacturer: str
 ) -> None:
     """And as safely as others: they cannot be read, nor used for anything else."""
-    getattr(hsm, f"be_{manufacturer}")()
+    getattr(hsm, f"emulate_{manufacturer}")()
     pin = f"kmsuser:{PASSWORD}" if manufacturer == "cloudhsm" else PASSWORD
     keys = token(hsm, tmp_path, manufacturer, pin=pin)
     secret = Device(DirectDevice(keys)).create_root_secret(1)
