@@ -25,7 +25,7 @@ from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
 _INDEX_FILE: Final = "index.sqlite"
-_NICENESS: Final = 10
+_NICE_INCREMENT: Final = 10
 """Lowers this process's CPU priority: on a busy host, serving requests matters more than indexing them."""
 
 
@@ -35,7 +35,7 @@ def serve(config: Path) -> int:
     configuration = load(config, EventsConfiguration)
     domain = load_pinned_domain(configuration.domain_directory, configuration.domain)
     HostDisk(Path(configuration.directory)).hold()
-    os.nice(_NICENESS)
+    os.nice(_NICE_INCREMENT)
     run_event_loop(_serve(configuration, domain))
     return 0
 

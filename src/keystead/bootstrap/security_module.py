@@ -222,7 +222,7 @@ async def open_root_slot(
     listener = None
     if configuration.keeper is not None:
         escrow = RootSecretEscrow(randomness)
-        # Unlike the module's other sockets, this one is never opened to the group: whoever can connect gets secrets.
+        # Unlike the module's other sockets, this one is never opened to the group: any client receives secrets.
         listener = await UnixNetwork().listen(configuration.keeper, partial(EscrowConnection, escrow))
     try:
         if configuration.root_slot == "file":

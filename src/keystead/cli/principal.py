@@ -14,7 +14,7 @@ DEFAULT_SESSION_SECONDS: Final = 3_600
 
 
 class KeyPurpose(StrEnum):
-    """What a replaceable key encrypts. Duplicated from ``core.identities.sealing_keys``, which is slow to import."""
+    """The purpose of a replaceable key. Duplicates ``SealingKeyPurpose``, whose module is slow to import."""
 
     REGISTER = "register"
     SESSIONS = "sessions"
@@ -214,9 +214,9 @@ def end_sessions(
     as_json: JsonOption = False,
 ) -> None:
     """Revoke sessions on all hosts, including any sessions that were obtained with them."""
-    from keystead.admin.iam.revoke_sessions import revoke_sessions as end
+    from keystead.admin.iam import revoke_sessions as revocation
 
-    raise typer.Exit(end(data, name, before, as_json=as_json))
+    raise typer.Exit(revocation.revoke_sessions(data, name, before, as_json=as_json))
 
 
 @app.command()

@@ -45,9 +45,9 @@ def recover(
     as_json: JsonOption = False,
 ) -> None:
     """Restore lost changes to the database from the hosts' copies of the change journal."""
-    from keystead.admin.repository.lost_changes import recover_lost_changes as recover_changes
+    from keystead.admin.repository.lost_changes import recover_lost_changes
 
-    raise typer.Exit(recover_changes(data, copy, as_json=as_json))
+    raise typer.Exit(recover_lost_changes(data, copy, as_json=as_json))
 
 
 @app.command()
@@ -58,6 +58,6 @@ def accept_loss(
     as_json: JsonOption = False,
 ) -> None:
     """Accept that the lost changes are gone, and resume service without them."""
-    from keystead.admin.repository.lost_changes import accept_loss as accept
+    from keystead.admin.repository import lost_changes
 
-    raise typer.Exit(accept(data, yes=yes, as_json=as_json))
+    raise typer.Exit(lost_changes.accept_loss(data, yes=yes, as_json=as_json))

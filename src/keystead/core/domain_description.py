@@ -58,7 +58,7 @@ class DomainProgress(Protocol):
         """Return the last rotation."""
 
     async def read_backlog(self, rotation: Rotation) -> RotationBacklog:
-        """Return what still depends on the old domain keys of a rotation."""
+        """Return a rotation's backlog: the data that still depends on the old domain keys."""
 
     async def read_last_backup(self) -> tuple[int, frozenset[DomainKeyId] | None] | None:
         """Return when the last backup was taken, and the domain keys that it needs if they are known."""

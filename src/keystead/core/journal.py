@@ -24,7 +24,7 @@ MAX_BATCH_BYTES: Final = 1024 * 1024
 RETENTION_MS: Final = 7 * 86_400_000
 MAX_RETAINED_BYTES: Final = 512 * 1024 * 1024
 _HASH_PURPOSE: Final = "keystead.journal-entry"
-_VERSION: Final = 1
+_HASH_FORMAT_VERSION: Final = 1
 
 
 class KeysChanged(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -90,7 +90,7 @@ class JournalEntry(msgspec.Struct, frozen=True, array_like=True):
 def hash_entry(entry: JournalEntry) -> bytes:
     """Return the hash that an intact entry has."""
     fields = (entry.epoch, entry.position, entry.time, entry.previous, sha256(entry.content))
-    return sha256(msgspec.msgpack.encode((_HASH_PURPOSE, _VERSION, *fields)))
+    return sha256(msgspec.msgpack.encode((_HASH_PURPOSE, _HASH_FORMAT_VERSION, *fields)))
 
 
 def build_entry(newest: Checkpoint | None, changes: Sequence[bytes], now: int) -> JournalEntry:

@@ -68,7 +68,7 @@ def get_character_name(character: str) -> str:
 
 
 def _guess_encoding(content: bytes) -> str:
-    """Guess the encoding of a text without a byte-order mark. All our formats start with an ASCII character."""
+    """Guess the encoding of text without a byte-order mark. All our formats start with an ASCII character."""
     if content[1:2] == b"\0":
         return "utf-16-le"
     return "utf-16-be" if content[:1] == b"\0" else "utf-8"

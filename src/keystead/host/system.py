@@ -77,7 +77,7 @@ class HostDisk:
     def hold(self, *, wait: bool = False) -> None:
         """Lock the directory until ``release`` or the end of this process.
 
-        If another process holds the lock, raises OperatorError, or waits if ``patient``. Lock the directory before
+        If another process holds the lock, raises OperatorError, or blocks if ``wait``. Lock the directory before
         reading files that you will replace.
         """
         self._create_directory()

@@ -159,7 +159,7 @@ class DomainDirectory:
     def refresh(self) -> None:
         """Read and verify new tokens.
 
-        Raises what ``succession.accept`` and ``require_promises`` raise, after accepting the tokens before the bad one.
+        Raises what ``verify_successor`` and ``require_promises`` raise, after accepting the tokens before the bad one.
         """
         for _, successor in _verify_successors(self._disk, self._state, self._hash):
             self._state, self._hash, self.token = successor.state, successor.hash, successor.encoded

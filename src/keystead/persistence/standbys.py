@@ -50,7 +50,7 @@ class PostgresqlStandbys(Queries):
         return bool(self._servers.list_readable_standbys(self._clock.monotonic()))
 
     async def fetch(self, statement: str, values: Sequence[Value] = ()) -> Rows:
-        """Return the rows of a query. If they come from a standby, ``is_reading_standby`` is true on return.
+        """Return the rows of a query. If they come from a standby, ``are_in_use()`` is true on return.
 
         A pending query is not cancelled in favor of another server: on a busy host, the servers might alternate
         forever.
@@ -73,7 +73,7 @@ class PostgresqlStandbys(Queries):
                     response.exception()  # otherwise asyncio logs that the exception was never retrieved
 
     async def run(self, report: Callable[[bool], None]) -> None:
-        """Monitor the servers until cancelled; call ``report`` whenever ``is_reading_standby`` changes."""
+        """Monitor the servers until cancelled; call ``report`` whenever ``are_in_use()`` changes."""
         pollers: dict[str, asyncio.Task[None]] = {}
         was_reading_standby = False
         async with asyncio.TaskGroup() as tasks:

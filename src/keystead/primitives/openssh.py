@@ -30,7 +30,7 @@ KeyType = Literal["ssh-ed25519", "sk-ssh-ed25519@openssh.com"]
 ED25519_KEY_TYPE: Final[KeyType] = "ssh-ed25519"
 FIDO_KEY_TYPE: Final[KeyType] = "sk-ssh-ed25519@openssh.com"
 _MAGIC: Final = b"SSHSIG"
-_VERSION: Final = 1
+_SSHSIG_VERSION: Final = 1
 _SHA512: Final = b"sha512"
 _HASHES: Final = {b"sha256": hashlib.sha256, _SHA512: hashlib.sha512}
 _ED25519_KEY_BYTES: Final = 32
@@ -265,7 +265,7 @@ def has_default_parameters(namespace: str, signature: bytes) -> bool:
 def _parse_signature(namespace: str, signature: bytes) -> _SshSignature:
     """Split an SSHSIG signature into its fields; raises FormatError."""
     reader = SshReader(signature)
-    if reader.read_bytes(len(_MAGIC)) != _MAGIC or reader.read_bytes(4) != struct.pack(">I", _VERSION):
+    if reader.read_bytes(len(_MAGIC)) != _MAGIC or reader.read_bytes(4) != struct.pack(">I", _SSHSIG_VERSION):
         raise FormatError("not an SSH signature of version 1")
     signer = reader.read_string()
     # Stops a signature that the operator made for another purpose, such as a Git commit, from counting here.
@@ -303,7 +303,7 @@ def build_signed_data(namespace: str, message: bytes, algorithm: bytes = _SHA512
 
 def encode_sshsig(public: OperatorPublicKey, namespace: str, wire: bytes) -> bytes:
     """Wrap a raw signature in the SSHSIG format, without armor."""
-    head = _MAGIC + struct.pack(">I", _VERSION)
+    head = _MAGIC + struct.pack(">I", _SSHSIG_VERSION)
     return head + b"".join(map(encode_ssh_string, (public.to_wire(), namespace.encode(), b"", _SHA512, wire)))
 
 

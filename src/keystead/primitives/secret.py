@@ -162,7 +162,7 @@ class Secret:
     """The bytes, writable. Release slices of it before the secret is wiped."""
 
     def __init__(self, size: int) -> None:
-        """Use ``blank``, ``random`` or ``from_buffer``."""
+        """Use ``zeros``, ``random`` or ``from_buffer``."""
         self._wiped = True
         self._arena = _arena
         self._size = size

@@ -187,7 +187,7 @@ def _unpack_and_verify(archive: Path, work_directory: Path) -> Iterator[tuple[Pa
 
 
 def find_losses(manifest: Manifest, against: Path) -> list[str]:
-    """Return what the replaced directory has and the backup lacks; raises OperatorError if the backup is unusable."""
+    """List the data that restoring over the directory would lose; raises OperatorError if the backup is unusable."""
     state = verify_domain(against, manifest.domain)
     if state.version < manifest.version:
         raise ForbiddenError(f"{against} is older than the backup", "specify the newest data directory with --against")

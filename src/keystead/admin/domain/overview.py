@@ -17,7 +17,7 @@ from keystead.host.service_names import COORDINATOR, format_socket_address
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json
 from keystead.identifiers import ModuleId
-from keystead.transport.clients.coordinator_client import fetch_status as query_status
+from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def show_installation(data: Path, *, as_json: bool) -> int:
     enter_data_directory(data.resolve())
     try:
         report = build_status_report(
-            asyncio.run(query_status(UnixNetwork(), format_socket_address(COORDINATOR))), warnings
+            asyncio.run(fetch_status(UnixNetwork(), format_socket_address(COORDINATOR))), warnings
         )
     except PeerUnavailable as error:
         raise UnreachableError(

@@ -13,8 +13,7 @@ from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, NoDomain, NotAMember, NotFoundError, PeerUnavailable, RepositoryError
 from keystead.host.config import other_hosts, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
-from keystead.host.service_names import COORDINATOR, read_roster
-from keystead.host.service_names import format_socket_address as address_of
+from keystead.host.service_names import COORDINATOR, format_socket_address, read_roster
 from keystead.identifiers import KeyId, key_arn, key_id_from_arn
 from keystead.persistence.engine import open_and_close
 from keystead.persistence.key_reader import SqlKeyReader
@@ -51,7 +50,7 @@ class HostPeers:
         others = config_directory and other_hosts.read_other_hosts(
             config_directory / production.HOSTS_FILE.name, self._data / DOMAIN_DIRECTORY
         )
-        return [*map(address_of, read_roster(self._data)), *(others.modules if others else ())]
+        return [*map(format_socket_address, read_roster(self._data)), *(others.modules if others else ())]
 
     def collect_offers(self, dropping: bytes) -> dict[bytes, bytes]:
         """Return the offers for dropping a domain key from all modules that respond, by member ID."""
@@ -86,7 +85,9 @@ class HostPeers:
         arn, record = asyncio.run(_read_key_record(locate_repository(self._data), key_id))
         for name in read_roster(self._data):
             try:
-                result = self._call(address_of(name), messages.FindDamage(record), messages.FindDamageResponse)
+                result = self._call(
+                    format_socket_address(name), messages.FindDamage(record), messages.FindDamageResponse
+                )
             except (NoDomain, NotAMember, PeerUnavailable):
                 continue
             if result.key is not None and not result.versions:
@@ -97,7 +98,9 @@ class HostPeers:
     def fetch_pending_token_hash(self) -> bytes:
         """Return the hash of the domain token that is being installed; raises FormatError if there is none."""
         status = asyncio.run(
-            coordinator_client.fetch_status(unix.UnixNetwork(), self._resolve_address(address_of(COORDINATOR)))
+            coordinator_client.fetch_status(
+                unix.UnixNetwork(), self._resolve_address(format_socket_address(COORDINATOR))
+            )
         )
         if status.in_flight_hash is None:
             raise FormatError("nothing is being installed")
@@ -106,7 +109,9 @@ class HostPeers:
     def find_modules(self, name: str) -> list[bytes]:
         """Return the IDs of the modules with this name, including any that the pending token adds."""
         status = asyncio.run(
-            coordinator_client.fetch_status(unix.UnixNetwork(), self._resolve_address(address_of(COORDINATOR)))
+            coordinator_client.fetch_status(
+                unix.UnixNetwork(), self._resolve_address(format_socket_address(COORDINATOR))
+            )
         )
         return [module.module for module in status.modules if module.name == name]
 
@@ -141,7 +146,7 @@ async def _read_key_record(repository: str, key_id: KeyId) -> tuple[str, KeyReco
 
 def list_local_modules() -> list[str]:
     """Return the addresses of this host's modules. The working directory must be the data directory."""
-    return [address_of(name) for name in read_roster(Path())]
+    return [format_socket_address(name) for name in read_roster(Path())]
 
 
 async def call_module(address: str, request: messages.Request) -> messages.Response:

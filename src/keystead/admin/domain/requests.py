@@ -213,7 +213,7 @@ def _sign_and_install(
 
 
 def preview_request(domain: DomainDirectory, request: change_request.ChangeRequest) -> ChangePreview:
-    """Return what a request would change; raises OperatorError if it is invalid or for another domain state."""
+    """Preview a request's changes; raises OperatorError if it is invalid or for another domain state."""
     if request.domain != domain.state.domain:
         raise ForbiddenError(
             "the request is for another domain", "use the documents of that domain, with --data or --domain-directory"
@@ -232,7 +232,7 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
 
 
 def check_approval(domain: DomainDirectory, approved: change_request.ApprovedRequest) -> approval.ApprovalProgress:
-    """Return who signed a request, and whether they form a quorum; raises OperatorError if it is invalid."""
+    """Return the signers of a request, and whether they form a quorum; raises OperatorError if it is invalid."""
     request = change_request.CODEC.decode(approved.request)
     preview_request(domain, request)
     try:

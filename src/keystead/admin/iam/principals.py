@@ -16,7 +16,7 @@ from keystead.admin.audit.principal_commands import audit_command
 from keystead.admin.iam.policy_review import describe_changed_meanings, find_policy_problems
 from keystead.admin.output.credentials import ProcessCredentials, print_credentials
 from keystead.admin.output.formatting import create_console, create_table, format_command, format_multiline_cell
-from keystead.core.identities import principals as registers
+from keystead.core.identities import principals
 from keystead.core.identities.managed_policies import resolve_all_managed_policies
 from keystead.core.identities.revocations import revoke_revived_sessions
 from keystead.core.identities.session import StsSession, check_session, describe_session, format_iso_time
@@ -28,7 +28,7 @@ from keystead.host import data_directory, endpoint, safe_paths, service_names, s
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.persistence.engine import is_url
 from keystead.persistence.sealed_file import format_sealed_file_name
-from keystead.persistence.shared_store import IDENTITY_STORE_NAME as SHARED_CREDENTIALS
+from keystead.persistence.shared_store import IDENTITY_STORE_NAME
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
@@ -110,7 +110,7 @@ class Attachments(msgspec.Struct, frozen=True, kw_only=True):
     """Tags as ``KEY=VALUE``."""
     default_key: str = ""
     trust: Path | None = None
-    max_session_seconds: int = registers.DEFAULT_MAX_SESSION_SECONDS
+    max_session_seconds: int = principals.DEFAULT_MAX_SESSION_SECONDS
     """The role's MaxSessionDuration."""
 
 
@@ -152,17 +152,17 @@ class IdentityReport(msgspec.Struct, frozen=True):
 def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
     """Remove a user or role from the identity store."""
     with lock_credentials(data, "remove") as credentials:
-        removed = registers.find_identity(credentials.identities, name)
-        credentials.replace_identities(registers.remove_identity(credentials.identities, name))
+        removed = principals.find_identity(credentials.identities, name)
+        credentials.replace_identities(principals.remove_identity(credentials.identities, name))
         return print_identity(removed, as_json=as_json)
 
 
 def create_access_key(data: Path, name: str, *, as_json: bool) -> int:
     """Create an access key, and print its secret, which cannot be shown again."""
     with lock_credentials(data, "key") as credentials:
-        arn, key = registers.expand_to_arn(credentials.identities, name), credentials.generate_access_key("AKIA")
+        arn, key = principals.expand_to_arn(credentials.identities, name), credentials.generate_access_key("AKIA")
         now = system.HostClock().now()
-        credentials.replace_identities(registers.add_access_key(credentials.identities, arn, key, now))
+        credentials.replace_identities(principals.add_access_key(credentials.identities, arn, key, now))
         if arn == credentials.identities[0].arn and endpoint.should_store_credentials(data):
             for directory in (
                 data,
@@ -180,9 +180,9 @@ def register_signer_key(data: Path, name: str, public_key_text: str) -> str:
     """Register the public key of an asymmetric access key, and return its id; raises OperatorError."""
     access_key_id, public = parse_signer_public_key(public_key_text)
     with lock_credentials(data, "key") as credentials:
-        arn, key = registers.expand_to_arn(credentials.identities, name), registers.AccessKey(access_key_id, b"")
+        arn, key = principals.expand_to_arn(credentials.identities, name), principals.AccessKey(access_key_id, b"")
         stored, now = credentials.current, system.HostClock().now()
-        identities = registers.add_access_key(stored.identities, arn, key, now, public)
+        identities = principals.add_access_key(stored.identities, arn, key, now, public)
         # Its owner chose the id, so this key may have been registered and revoked before.
         ended = revoke_revived_sessions(stored.ended, stored.identities, identities, now)
         credentials.store(replace(stored, identities=identities, ended=ended))
@@ -202,7 +202,7 @@ def add_signer_key(data: Path, name: str, public_key_text: str, *, as_json: bool
 def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
     """Delete an access key."""
     with lock_credentials(data, "revoke") as credentials:
-        remaining = registers.remove_access_key(credentials.identities, access_key_id)
+        remaining = principals.remove_access_key(credentials.identities, access_key_id)
         root_credentials = endpoint.read_credentials(data)
         if root_credentials is not None and root_credentials.access_key_id == access_key_id:
             raise errors.ForbiddenError(
@@ -218,7 +218,7 @@ def create_session(data: Path, name: str, options: SessionOptions, *, as_json: b
     """Create a session and print its temporary credentials."""
     policies = tuple(load_policy(path, PolicyKind.SESSION) for path in options.attachments.policies)
     credentials = _open_credentials(open_store_directory(data))
-    identity, now = registers.find_identity(credentials.identities, name), system.HostClock().now()
+    identity, now = principals.find_identity(credentials.identities, name), system.HostClock().now()
     session = StsSession(
         key=credentials.generate_access_key("ASIA"),
         arn=identity.arn,
@@ -258,7 +258,7 @@ def list_principals(data: Path, *, as_json: bool) -> int:
 def check_principals(data: Path, *, as_json: bool) -> int:
     """Print warnings for stored policies, and the statements that earlier versions evaluated differently.
 
-    Only warnings cause ``Exit.WAITING``, because the new evaluation is usually what a statement's author meant.
+    Only warnings cause ``ExitStatus.WAITING``, because the new evaluation is usually what a statement's author meant.
     """
     findings: dict[str, list[str]] = {}
     has_problems = False
@@ -295,12 +295,12 @@ def read_identity_store(data: Path) -> IdentityStore:
 def read_trail_ends(data: Path) -> tuple[TrailEnd, ...]:
     """Return the audit trail positions recorded in the identity store; none if the data directory has no store."""
     directory = data / service_names.AUTHENTICATION
-    if not (directory / format_sealed_file_name(SHARED_CREDENTIALS)).exists():
+    if not (directory / format_sealed_file_name(IDENTITY_STORE_NAME)).exists():
         return ()
     return _open_credentials(system.HostDisk(directory)).without_identities.trail
 
 
-def read_resolved_identities(data: Path) -> registers.Identities:
+def read_resolved_identities(data: Path) -> principals.Identities:
     """Return a data directory's identities with their managed policies resolved; raises OperatorError."""
     stored = read_identity_store(data)
     return resolve_all_managed_policies(stored.identities, stored.policies)
@@ -368,7 +368,7 @@ def open_store_directory(data: Path) -> system.HostDisk:
         raise errors.NotFoundError(
             f"no service was started on {data}", "start one with keystead up, or name its data directory with --data"
         )
-    sealed = directory / format_sealed_file_name(SHARED_CREDENTIALS)
+    sealed = directory / format_sealed_file_name(IDENTITY_STORE_NAME)
     # The directory itself may be root's, as the volumes of containers are.
     safe_paths.require_own_directory(sealed if os.access(sealed, os.F_OK) else directory)
     return system.HostDisk(directory)
@@ -393,7 +393,7 @@ def load_policy(path: Path, kind: PolicyKind) -> str:
     return msgspec.json.format(text, indent=_COMPACT_JSON_INDENT)
 
 
-def print_identity(identity: registers.Identity, *, as_json: bool) -> int:
+def print_identity(identity: principals.Identity, *, as_json: bool) -> int:
     """Print a principal's ARN, or its full description as JSON."""
     if as_json:
         print_json(_build_report(identity))
@@ -402,7 +402,7 @@ def print_identity(identity: registers.Identity, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def _build_report(identity: registers.Identity) -> IdentityReport:
+def _build_report(identity: principals.Identity) -> IdentityReport:
     return IdentityReport(
         arn=identity.arn,
         unique_id=identity.unique_id,
@@ -422,7 +422,7 @@ def _build_report(identity: registers.Identity) -> IdentityReport:
     )
 
 
-def _print_key(key: registers.AccessKey, token: str = "", expiration: str = "", *, as_json: bool) -> int:
+def _print_key(key: principals.AccessKey, token: str = "", expiration: str = "", *, as_json: bool) -> int:
     credentials = ProcessCredentials(
         key.id, key.secret.decode(), session_token=token or UNSET, expiration=expiration or UNSET
     )

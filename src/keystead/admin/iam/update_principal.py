@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from keystead import errors
 from keystead.admin.iam.principals import Attachments, load_policy, lock_credentials, parse_pairs, print_identity
-from keystead.core.identities import principals as registers
+from keystead.core.identities import principals
 from keystead.core.identities.principals import Identities, Identity
 from keystead.core.identities.trust import prepare_trust_policy
 from keystead.core.policy.condition_keys import fold_case
@@ -65,17 +65,17 @@ def put_principal(data: Path, name: str, attachments: Attachments, *, as_json: b
     while True:
         with lock_credentials(data, "put") as credentials:
             identities = credentials.identities
-            arn = registers.expand_to_arn(identities, name)
-            prefix = registers.get_unique_id_prefix(arn)
+            arn = principals.expand_to_arn(identities, name)
+            prefix = principals.get_unique_id_prefix(arn)
             unique_id = credentials.generate_id(prefix) if prefix else arn.split(":")[4]
             after = apply_options(Identity(arn, unique_id, created=system.HostClock().now()), identities)
-            changed = registers.put_identity(identities, after)
+            changed = principals.put_identity(identities, after)
             before = next((identity for identity in identities if identity.arn == arn), after)
             removed = list(list_removals(before, after))
             if not must_ask or set(removed) <= set(accepted):
                 credentials.replace_identities(changed)
                 _print_removals(arn, [line for line in removed if line not in accepted])
-                return print_identity(registers.find_identity(changed, arn), as_json=as_json)
+                return print_identity(principals.find_identity(changed, arn), as_json=as_json)
         # The question is asked without the lock, so the next round checks that nothing was attached meanwhile.
         print_message(f"this removes from {arn}:", *removed)
         if not confirm("Remove these?"):
@@ -91,9 +91,9 @@ def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json
         raise errors.UsageError("no changes were specified", "see keystead principal update --help")
     apply_options = _prepare_update(options)
     with lock_credentials(data, "update") as credentials:
-        before = registers.find_identity(credentials.identities, name)
+        before = principals.find_identity(credentials.identities, name)
         after = apply_options(before, credentials.identities)
-        credentials.replace_identities(registers.put_identity(credentials.identities, after))
+        credentials.replace_identities(principals.put_identity(credentials.identities, after))
     _print_removals(before.arn, list(list_removals(before, after)))
     return print_identity(after, as_json=as_json)
 
@@ -112,7 +112,7 @@ def list_removals(before: Identity, after: Identity) -> Iterator[str]:
     ):
         if old and old != new:
             yield f"{label}: {old}"
-    if before.longest not in (after.longest, registers.DEFAULT_MAX_SESSION_SECONDS):
+    if before.longest not in (after.longest, principals.DEFAULT_MAX_SESSION_SECONDS):
         yield f"maximum session duration: {before.longest} seconds"
 
 
@@ -173,6 +173,6 @@ def _change_tags(identity: Identity, added: Mapping[str, str], removed: tuple[st
 def _resolve_trust_policy(policy: str, identities: Identities) -> str:
     """Validate a trust policy and return it in its stored format; raises ForbiddenError."""
     try:
-        return prepare_trust_policy(policy, registers.PrincipalNames(identities))
+        return prepare_trust_policy(policy, principals.PrincipalNames(identities))
     except errors.ServiceError as error:
         raise errors.ForbiddenError(f"the trust policy is invalid: {error.message}", "correct the policy") from None

@@ -32,31 +32,31 @@ def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
         raise ForbiddenError("this host does not use a database password", "see docs/how-to/postgresql.md")
     old_password = _read_password_file(state, service_names.COORDINATOR)
     changed = [path.parent.name for path in sorted(state.glob(f"*/{production.PASSWORD_FILE}"))]
-    changed = [role for role in changed if _read_password_file(state, role) == old_password]
-    with TemporaryDirectory() as folder:
-        disk = HostDisk(Path(folder))
+    changed = [service for service in changed if _read_password_file(state, service) == old_password]
+    with TemporaryDirectory() as directory:
+        disk = HostDisk(Path(directory))
         disk.write(production.PASSWORD_FILE, production_host.build_password_file(source))
         url = production.add_credentials_to_url(
-            production.strip_credentials_from_url(installation.repository), Path(folder)
+            production.strip_credentials_from_url(installation.repository), Path(directory)
         )
         try:
             asyncio.run(require_usable_database(url, DomainId(bytes.fromhex(installation.domain))))
         except RepositoryUnavailable as error:
             raise OperatorError(f"nothing was changed: {error}", "check the database, and repeat the command") from None
         # The coordinator comes last: a repeated command compares with its password to find the files that are left.
-        for role in sorted(changed, key=lambda name: name == service_names.COORDINATOR):
-            disk.write(role, production_host.build_password_file(source))
-            with open_directories.open_or_create_directory(state / role) as target:
+        for service in sorted(changed, key=lambda name: name == service_names.COORDINATOR):
+            disk.write(service, production_host.build_password_file(source))
+            with open_directories.open_or_create_directory(state / service) as target:
                 owner = os.fstat(target)
-                os.chown(Path(folder) / role, owner.st_uid, owner.st_gid)
-                open_directories.move_into(target, Path(folder) / role, production.PASSWORD_FILE)
+                os.chown(Path(directory) / service, owner.st_uid, owner.st_gid)
+                open_directories.move_into(target, Path(directory) / service, production.PASSWORD_FILE)
     if as_json:
         print_json({"roles": changed})
     print_message(f"{', '.join(changed)} use the new password from their next connection on; next: the other hosts")
     return ExitStatus.DONE
 
 
-def _read_password_file(state: Path, role: str) -> bytes:
+def _read_password_file(state: Path, service: str) -> bytes:
     """Return a service's password file. The service owns the directory, so symbolic links are not followed."""
-    with open_directories.open_or_create_directory(state / role) as folder:
-        return read_regular_file(Path(production.PASSWORD_FILE), folder)
+    with open_directories.open_or_create_directory(state / service) as directory:
+        return read_regular_file(Path(production.PASSWORD_FILE), directory)

@@ -27,11 +27,11 @@ def issue_missing_certificates() -> None:
     # The agent owns the parent directory, and could replace this one with a symbolic link.
     with open_directories.open_or_create_directory(
         builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY
-    ) as folder:
-        os.fchmod(folder, 0o755)  # each key has a mode of its own
-        for role in service_users.DATABASE_SERVICES:
-            if not service_users.locate_certificate(builtin_database.PUBLIC_DIRECTORY, role).exists():
-                _issue_certificate(role, organization, folder)
+    ) as directory:
+        os.fchmod(directory, 0o755)  # each key has a mode of its own
+        for service in service_users.DATABASE_SERVICES:
+            if not service_users.locate_certificate(builtin_database.PUBLIC_DIRECTORY, service).exists():
+                _issue_certificate(service, organization, directory)
 
 
 def discard_certificates() -> None:
@@ -40,16 +40,16 @@ def discard_certificates() -> None:
     shutil.rmtree(builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY, ignore_errors=True)
 
 
-def _issue_certificate(role: str, organization: str, folder: int) -> None:
+def _issue_certificate(service: str, organization: str, directory: int) -> None:
     """Write the key first, so that the agent never publishes a certificate whose key is missing."""
-    certificate, key = pinned_certificates.generate(organization, service_users.format_user_name(role))
-    private_name = service_users.locate_credentials(builtin_database.PUBLIC_DIRECTORY, role).name
-    public_name = service_users.locate_certificate(builtin_database.PUBLIC_DIRECTORY, role).name
+    certificate, key = pinned_certificates.generate(organization, service_users.format_user_name(service))
+    private_name = service_users.locate_credentials(builtin_database.PUBLIC_DIRECTORY, service).name
+    public_name = service_users.locate_certificate(builtin_database.PUBLIC_DIRECTORY, service).name
     with TemporaryDirectory() as name:
         staging = Path(name)
         HostDisk(staging).write(private_name, certificate + key)
         HostDisk(staging, public=True).write(public_name, certificate)
-        shutil.chown(staging / private_name, production.describe_state_directory(role).user)
+        shutil.chown(staging / private_name, production.describe_state_directory(service).user)
         for file_name in (private_name, public_name):
-            open_directories.move_into(folder, staging / file_name, file_name)
-            os.fsync(folder)
+            open_directories.move_into(directory, staging / file_name, file_name)
+            os.fsync(directory)

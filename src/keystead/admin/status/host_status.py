@@ -40,8 +40,7 @@ from keystead.persistence.engine import format_display_name, is_url, open_and_cl
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.rewrapping import list_metadata_domain_keys
 from keystead.persistence.rotations import read_last_backup
-from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status
-from keystead.transport.clients.coordinator_client import fetch_status as ask_coordinator
+from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status, fetch_status
 from keystead.transport.monitoring import read_reports
 from keystead.transport.unix import UnixNetwork, list_worker_addresses, make_worker_address, parse_socket_path
 
@@ -191,7 +190,7 @@ async def _collect_status(data: Path) -> StatusReport:
 
 async def _query_domain_status() -> DomainStatus | None:
     try:
-        return await ask_coordinator(UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR))
+        return await fetch_status(UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR))
     except PeerUnavailable:
         return None
 

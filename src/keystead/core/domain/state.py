@@ -30,7 +30,7 @@ ID_SIZE = 16
 
 @unique
 class Permission(IntEnum):
-    """What an operator may do. Numbers are never reused."""
+    """A permission that an operator can hold. Numbers are never reused."""
 
     GOVERN = 1
     """Sign change requests."""

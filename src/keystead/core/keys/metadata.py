@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
-from keystead.core.keys.specs import get_material_kind as kind_of
+from keystead.core.keys.specs import get_material_kind
 from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_json import shapes
 from keystead.errors import FormatError
@@ -298,7 +298,9 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
             case "grants":
                 return self.grants
             case "public_key":
-                return self.newest_version.material_id if self.versions and kind_of(self.spec) == "pair" else b""
+                return (
+                    self.newest_version.material_id if self.versions and get_material_kind(self.spec) == "pair" else b""
+                )
             case _:
                 return b""
 

@@ -11,8 +11,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 import msgspec
 
 from keystead.core.encoding import StrictCodec
-from keystead.core.objects.documents import encode_document as write_document
-from keystead.core.objects.documents import parse_document
+from keystead.core.objects.documents import encode_document, parse_document
 from keystead.core.tokens.ciphertext_blob import decode_any_blob
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, Region, key_arn
@@ -111,4 +110,4 @@ def parse_tagging_document(document: bytes) -> dict[str, str]:
 def render_tagging_document(tags: Mapping[str, str]) -> bytes:
     """Return a Tagging document."""
     listed = [("Tag", {"Key": key, "Value": value}) for key, value in tags.items()]
-    return write_document("Tagging", {"TagSet": listed})
+    return encode_document("Tagging", {"TagSet": listed})

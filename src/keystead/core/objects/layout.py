@@ -101,7 +101,7 @@ def encode_manifest(parts: Sequence[Part]) -> bytes:
 
 
 def build_trailer(parts: Sequence[Part], manifest: bytes) -> bytes:
-    """Return what follows the streams of the parts: zeros, the sealed manifest, and its length."""
+    """Return the bytes that follow the streams of the parts: zeros, the sealed manifest, and its length."""
     zeros = object_size(sum(part.size for part in parts)) - sum(stream_size(part.size) for part in parts)
     return (
         bytes(zeros - len(manifest) - MANIFEST_LENGTH_FIELD.size) + manifest + MANIFEST_LENGTH_FIELD.pack(len(manifest))

@@ -85,7 +85,7 @@ def format_part_name(part: int) -> str:
 
 
 def select_trail_names(names: Iterable[str]) -> list[str]:
-    """Return those names that are audit trails. Each module's trails are in the order in which they began."""
+    """Select the names of audit trails. Each module's trails are in the order in which they began."""
     parsed = [(match[1], int(match[2] or 1), match[0]) for match in map(_TRAIL_NAME_PATTERN.fullmatch, names) if match]
     return [name for _, _, name in sorted(parsed)]
 

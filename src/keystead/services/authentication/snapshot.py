@@ -1,7 +1,7 @@
 """The credentials of one version of the identity store.
 
 A worker thread builds a snapshot, and the thread that signs proofs only looks things up in it. Every cache of
-credentials is part of a snapshot, so no cached answer outlives the version that it came from.
+credentials is part of a snapshot, so no cached result outlives the version that it came from.
 """
 
 from collections.abc import Mapping

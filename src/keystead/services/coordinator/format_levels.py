@@ -8,8 +8,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
-from keystead.core.domain.change_request import APPROVED_CODEC
-from keystead.core.domain.change_request import get_required_format_level as request_level
+from keystead.core.domain.change_request import APPROVED_CODEC, get_required_format_level
 from keystead.core.domain.domain_token import BODY_CODEC, CODEC
 from keystead.core.domain.state import DomainState, MemberRole
 from keystead.core.format_level import NEWEST_LEVEL, OLDEST_LEVEL
@@ -139,7 +138,7 @@ class FormatLevelManager:
             approved = BODY_CODEC.decode(CODEC.decode(request.token).body).approved
         else:
             approved = APPROVED_CODEC.decode(request.approved)
-        if request_level(approved) > await self._repository.level():
+        if get_required_format_level(approved) > await self._repository.level():
             raise NeedsHigherLevel(
                 "processes of an earlier version cannot read this request: it has the permission link or "
                 "identify, or a signature over SHA-256. Finish the upgrade first: keystead upgrade finish"

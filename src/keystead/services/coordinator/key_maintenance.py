@@ -174,8 +174,8 @@ class DamageDiscarder:
     async def discard(self, approved: bytes) -> int:
         """Process an approved request, and return the version of the domain that it names. Can be repeated.
 
-        Raises what ``approved_change`` raises, the last module's refusal, PeerUnavailable, RepositoryError. Keys that
-        were processed before stay processed.
+        Raises the errors of ``verify_approved_change``, the last module's refusal, PeerUnavailable, RepositoryError.
+        Keys that were processed before stay processed.
         """
         state, position = self._ledger.installed
         change = verify_approved_change(state, position.hash, approved, self._clock.now(), DiscardDamagedKeys)

@@ -14,7 +14,7 @@ from keystead.primitives.enveloped_data import encrypt_enveloped_data, load_reci
 
 
 class AttestationVerifier:
-    """Accepts a document only if its certificate chain ends at a configured root. Implements ``Attestation``."""
+    """A ``RecipientVerifier`` that accepts a document only if its certificate chain ends at a configured root."""
 
     def __init__(self, roots: TrustRoots, randomness: Randomness) -> None:
         """Trust these root certificates."""

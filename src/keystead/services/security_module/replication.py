@@ -38,7 +38,7 @@ class PartnerDomainSource(Protocol):
 
 
 class NoPartners:
-    """The ``Partners`` of a module that has no other regions."""
+    """The ``PartnerDomainSource`` of a module that has no other regions."""
 
     def state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol
         """Return None."""

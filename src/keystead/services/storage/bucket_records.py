@@ -4,7 +4,7 @@ from base64 import b64encode
 from hashlib import md5
 from typing import Final
 
-from keystead.core.objects.documents import encode_document as write_document
+from keystead.core.objects.documents import encode_document
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.errors import KeysteadError, ServiceError
 from keystead.services.storage.object_store import ObjectStore, require_success
@@ -47,7 +47,7 @@ class BucketRecordStore:
             "Filter": {"Prefix": COMPLETED_UPLOADS_PREFIX},
             "Expiration": {"Days": 1},
         }
-        document = write_document("LifecycleConfiguration", {"Rule": rule})
+        document = encode_document("LifecycleConfiguration", {"Rule": rule})
         headers = {"content-md5": b64encode(md5(document, usedforsecurity=False).digest()).decode()}
         require_success(*await self._store.read("PUT", SYSTEM_BUCKET, "lifecycle", headers, document))
         self._is_prepared = True

@@ -217,7 +217,7 @@ async def _pad_stream(stream: AsyncIterable[bytes], size: int) -> AsyncIterator[
 
 
 def select_headers(headers: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
-    """Return those of the headers that have one of these names."""
+    """Return the headers that have one of these names."""
     return {name: headers[name] for name in names if name in headers}
 
 

@@ -5,7 +5,7 @@ delete it. It is an orphan only if several complete listings agree, and every li
 other metadata. Any error or doubt keeps it.
 
 Callers list the amendments first. An amendment is written after its object is stored, and no later object has the same
-metadata, so an owner that is missing afterwards is gone for good.
+metadata, so an owner that is missing afterwards is permanently gone.
 """
 
 import re
@@ -38,7 +38,7 @@ class _Inconclusive(Exception):
 
 
 async def find_orphans(store: ObjectStore, scope: ObjectName, amendments: Collection[str]) -> set[str]:
-    """Return those of the amendments whose objects are provably gone.
+    """Return the amendments whose objects are provably gone.
 
     ``scope`` is the key that all of them belong to, or their bucket if it has no key.
     """

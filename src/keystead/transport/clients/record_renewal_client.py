@@ -14,7 +14,7 @@ from keystead.transport.modules.session_keeper import OperatorIdentity
 async def renew_records(
     network: Network, address: str, identity: OperatorIdentity, generation: int, records: Sequence[tuple[str, bytes]]
 ) -> authentication.ResealRecordsResponse:
-    """Return the resealed records; see ``RenewRecords``. Raises PeerUnavailable.
+    """Return the resealed records; see ``ResealRecordsRequest``. Raises PeerUnavailable.
 
     Each call uses a new connection, because a service of version 0.2 closes the connection on this request.
     """

@@ -3,6 +3,7 @@
 This is safe because browsers hold no credentials for the service: a page must sign requests with its own access key.
 """
 
+from http import HTTPStatus
 from typing import Final
 
 from keystead.core.request_ids import format_request_id
@@ -14,7 +15,7 @@ CORS_HEADERS: Final = (
 )
 """Headers of every response to a request with ``Origin``."""
 _PREFLIGHT_HEAD: Final = encode_response_head(
-    200, {"Access-Control-Allow-Methods": "POST", "Access-Control-Max-Age": "172800"}
+    HTTPStatus.OK.value, {"Access-Control-Allow-Methods": "POST", "Access-Control-Max-Age": "172800"}
 )
 
 

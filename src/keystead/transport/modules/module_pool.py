@@ -407,7 +407,7 @@ class ModulePool(ConnectedModules):
             self._flush()
 
     def _take_batch(self) -> list[PendingItem]:
-        """Take the oldest items until they add up to MAX_ITEMS requests, so large batches travel separately."""
+        """Take the oldest items until they reach MAX_ITEMS_PER_FRAME requests, so large batches travel separately."""
         waiting, taken, size = self._waiting, list[PendingItem](), 0
         while waiting and size < MAX_ITEMS_PER_FRAME:
             taken.append(waiting.popleft())

@@ -389,7 +389,7 @@ class DiskSpace(msgspec.Struct, frozen=True, array_like=True, tag=18):
 
     module: encoding.ModuleIdField
     trail: Annotated[int, msgspec.Meta(ge=0)]
-    """Size of the trail."""
+    """Size of the audit trail."""
     free: Annotated[int, msgspec.Meta(ge=0)]
     disk: Annotated[int, msgspec.Meta(ge=0)]
     """Size of the disk."""

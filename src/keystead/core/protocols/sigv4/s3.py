@@ -273,7 +273,7 @@ def _parse_timestamp(timestamp: str) -> int:
         ) from None
 
 
-def _build_candidate_strings(method: str, path: bytes, *rest: Any) -> tuple[bytes, ...]:  # noqa: ANN401 - those of _string_to_sign
+def _build_candidate_strings(method: str, path: bytes, *rest: Any) -> tuple[bytes, ...]:  # noqa: ANN401 - see _build_string_to_sign
     """Return the strings that the client may have signed; raises as ``_build_string_to_sign`` does."""
     paths = dict.fromkeys((path, _ENCODED_SLASH_PATTERN.sub(b"/", path)))
     return tuple([_build_string_to_sign(method, variant, *rest) for variant in paths])

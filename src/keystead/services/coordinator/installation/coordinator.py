@@ -67,8 +67,8 @@ class Coordinator:
     async def resume(self) -> None:
         """Verify and add stored tokens that the ledger lacks, and continue their installation.
 
-        Called at the start, and after another coordinator changed the repository. Raises what ``succession.accept`` and
-        ``Entry.check_promise`` raise, RepositoryUnavailable.
+        Called at the start, and after another coordinator changed the repository. Raises what ``verify_successor`` and
+        ``LedgerEntry.check_promise`` raise, RepositoryUnavailable.
         """
         async with self._lock:
             await self._catch_up()
@@ -79,7 +79,7 @@ class Coordinator:
 
         The installation continues even if the caller is cancelled. Submitting the same token again is harmless.
         ``reported`` has the positions that modules report as installed. Raises UnknownOperator, NotPermitted,
-        SignatureError, InstallationDenied, and the errors of ``succession.accept``.
+        SignatureError, InstallationDenied, and the errors of ``verify_successor``.
         """
         # If the operator disconnects after the decision is stored, the ledger must still get the token.
         return await asyncio.shield(self._install(request, reported))
@@ -112,7 +112,7 @@ class Coordinator:
         """Install a token that a module promised and this coordinator does not know, unless another one is in flight.
 
         The submitter may never return, and no other token can be installed before this one is installed or abandoned.
-        Raises what ``succession.accept`` raises, and InstallationDenied if another coordinator was first.
+        Raises what ``verify_successor`` raises, and InstallationDenied if another coordinator was first.
         """
         await asyncio.shield(self._install_promised(token))
 
@@ -135,7 +135,7 @@ class Coordinator:
         await self._advance()
 
     async def record_promise(self, member: ModuleId, promise: bytes) -> None:
-        """Store a member's promise of the token in flight; raises what ``Entry.check_promise`` raises."""
+        """Store a member's promise of the token in flight; raises what ``LedgerEntry.check_promise`` raises."""
         async with self._lock:
             entry = self.ledger.in_flight
             if entry is None:
@@ -158,7 +158,7 @@ class Coordinator:
     async def abandon(self, approved: bytes) -> int:
         """Abandon the token in flight, as a quorum decided; return its version.
 
-        Raises what ``release.approved_abandonment`` raises. Raises InstallationDenied if another token or none is in
+        Raises the errors of ``verify_abandonment_request``. Raises InstallationDenied if another token or none is in
         flight, if a module has installed it, or if all members promised it and the quorum declares some of them lost: a
         lost member may have written records under the token's key, so the token must be installed.
         """
@@ -188,7 +188,7 @@ class Coordinator:
             return entry.position.version
 
     async def record_release(self, member: ModuleId, release: bytes) -> None:
-        """Store a module's release of the abandoned token; raises what ``Entry.check_release`` raises."""
+        """Store a module's release of the abandoned token; raises what ``LedgerEntry.check_release`` raises."""
         async with self._lock:
             entry = self.ledger.in_flight
             if entry is None or entry.stage is not installation.InstallationStage.ABANDONING:

@@ -237,7 +237,7 @@ class Ledger:
         return self.entries[-1] if self.entries and self.entries[-1].stage is not InstallationStage.INSTALLED else None
 
     def verify(self, token: bytes, now: int | None) -> LedgerEntry:
-        """Verify a token against the newest one and return its entry; raises what ``succession.accept`` raises."""
+        """Verify a token against the newest one and return its entry; raises what ``verify_successor`` raises."""
         state, position = self.newest
         return LedgerEntry(predecessor=state, successor=verify_successor(state, position.hash, token, now))
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core import domain_description as described
+from keystead.core import domain_description
 from keystead.core.clocks import HostClockReport
 from keystead.core.domain.change_preview import list_state_warnings
 from keystead.core.domain_key_rotation.rotation import Rotation, RotationStage
@@ -29,7 +29,7 @@ class DescribeDomainStage:
     def __init__(
         self,
         domain: DomainStateSource,
-        progress: described.DomainProgress,
+        progress: domain_description.DomainProgress,
         modules: Callable[[], Awaitable[Collection[ModuleId]]],
         hosts: Callable[[], Mapping[str, HostClockReport | None]],
         clock: Clock,
@@ -62,15 +62,15 @@ class DescribeDomainStage:
             domain_id=state.domain.hex(),
             domain_version=state.version,
             software_version=self._software_version,
-            hosts=described.describe_hosts(state, self._hosts()),
-            members=described.describe_members(state, reachable, await progress.read_installed_versions()),
-            domain_keys=described.describe_domain_keys(state),
+            hosts=domain_description.describe_hosts(state, self._hosts()),
+            members=domain_description.describe_members(state, reachable, await progress.read_installed_versions()),
+            domain_keys=domain_description.describe_domain_keys(state),
             versions=[
-                described.describe_version(version, state)
-                for version in await progress.list_versions(described.MAX_LISTED_VERSIONS)
+                domain_description.describe_version(version, state)
+                for version in await progress.list_versions(domain_description.MAX_LISTED_VERSIONS)
             ],
             rotation=rotation,
-            last_backup=None if backup is None else described.describe_backup(*backup, state),
+            last_backup=None if backup is None else domain_description.describe_backup(*backup, state),
             warnings=list(list_state_warnings(state)),
         )
 
@@ -80,8 +80,10 @@ class DescribeDomainStage:
             return None
         if rotation.stage is RotationStage.RESEALING and not rotation.paused:
             rotation, rate = await self._measure_rate(rotation)
-        backlog = await self._progress.read_backlog(rotation) if rotation.is_open else described.RotationBacklog()
-        return described.describe_rotation(rotation, self._domain.state, backlog, rate, self._clock.now())
+        backlog = (
+            await self._progress.read_backlog(rotation) if rotation.is_open else domain_description.RotationBacklog()
+        )
+        return domain_description.describe_rotation(rotation, self._domain.state, backlog, rate, self._clock.now())
 
     async def _measure_rate(self, before: Rotation) -> tuple[Rotation, int | None]:
         """Return the rotation's state a moment later, and its rate unless it has moved on to another stage."""
@@ -90,6 +92,6 @@ class DescribeDomainStage:
         after = await self._progress.read_last_rotation() or before
         if (after.number, after.stage) != (before.number, before.stage):
             return after, None
-        return after, described.estimate_rewrap_rate(
+        return after, domain_description.estimate_rewrap_rate(
             before, after, self._clock.monotonic() - started, self._clock.now()
         )

@@ -53,7 +53,7 @@ class RecordRewrapper:
 
     def _rewrap_tokens(self, key: OpenedKey, newest: DomainKeyId) -> "_RewrappedTokens":
         """Rewrap the key's tokens. Tokens of a key that is marked for shredding stay under the old domain key."""
-        # ``key.token`` raises for a missing token. Skipping it would lose the key together with the old domain key.
+        # ``get_token`` raises for a missing token. Skipping it would lose the key together with the old domain key.
         under_old_keys = [
             version.number
             for version in key.metadata.all_versions

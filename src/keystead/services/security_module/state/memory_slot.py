@@ -82,7 +82,7 @@ class MemoryRootSlot:
         return self._secrets[self._current_generation]
 
     def destroy(self, generation: int) -> None:
-        """Wipe the secret here. Escrows discard it with the next revision; see ``erasure_complete``."""
+        """Wipe the secret here. Escrows discard it with the next revision; see ``is_erasure_complete``."""
         self._secrets.pop(generation).wipe()
         if generation == self._current_generation:
             self._current_generation = generation - 1
