@@ -4,10 +4,9 @@ A promoted server takes the first number for which it has no history file. If a 
 the same number, Patroni would not notice on its return that the two have diverged, and would use it as a standby.
 """
 
+import os
 from pathlib import Path
 from typing import Final
-
-from keystead.host.system import fsync_directory
 
 _PLACEHOLDER: Final = b"# Skipped: another server may have used this timeline.\n"
 
@@ -21,7 +20,11 @@ def skip_timelines(wal_directory: Path, first: int, last: int) -> None:
         path = wal_directory / f"{timeline:08X}.history"
         if not path.exists():
             path.write_bytes(_PLACEHOLDER)
-    fsync_directory(wal_directory)
+    descriptor = os.open(wal_directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def remove_unused_placeholders(wal_directory: Path) -> None:
