@@ -62,25 +62,33 @@ _OF_SIGNERS = {
         "core/operations/lifecycle/named_material.py", ", signers=successor_of.signers", "", _IN_MODULE
     ),
     "a later policy names other signers": without(_SIGNERS, "policy.signers != signers", _IN_MODULE),
-    "an alias leads to an ordinary key": Mistake(_SIGNERS, "(theirs and set(", "(set(", _IN_MODULE),
-    "an alias leads to a further signer": Mistake(_SIGNERS, "set(theirs) <= set(", "set(theirs) & set(", _IN_MODULE),
+    "an alias leads to an ordinary key": Mistake(_SIGNERS, "(destination_signers and set(", "(set(", _IN_MODULE),
+    "an alias leads to a further signer": Mistake(
+        _SIGNERS, "set(destination_signers) <= set(", "set(destination_signers) & set(", _IN_MODULE
+    ),
     "a change is remembered by its proof": Mistake(
         _CONTEXT, "RecentProof(signed.id,", "RecentProof(claims.id,", _IN_MODULE
     ),
     "a change is forgotten with its proof": Mistake(_CONTEXT, "signed.expires", "claims.expires", _IN_MODULE),
-    "a change is forgotten before other hosts refuse it": Mistake(_SIGNATURE, "2 * WINDOW", "WINDOW", _IN_MODULE),
+    "a change is forgotten before other hosts refuse it": Mistake(
+        _SIGNATURE, "2 * MAX_REQUEST_TIME_SKEW_MS", "MAX_REQUEST_TIME_SKEW_MS", _IN_MODULE
+    ),
     "a change is remembered by its signature": Mistake(
         _SIGNATURE, "id=sha256(text)", "id=sha256(signature.signature)", _IN_MODULE
     ),
     "a change without effect is not remembered": Mistake(
-        "core/operations/access/grants.py", ", signature_remembered(context, key))", ")", _IN_MODULE
+        "core/operations/access/grants.py", "existing), record_signed_request(context, key)", "existing)", _IN_MODULE
     ),
     "the signature is not verified": Mistake(
         _SIGNATURE, "raise WrongSignature(str(error)) from None", "del error", _VECTORS
     ),
-    "an old signature will do": Mistake(_SIGNATURE, "now - signed <= WINDOW", "now - signed", _VECTORS),
-    "a signature from the future will do": Mistake(_SIGNATURE, "-WINDOW <= now", "now", _VECTORS),
-    "a header may have two lines": without(_SIGNATURE, "any(map(_CONTROL.search, signature.values))", _VECTORS),
+    "an old signature will do": Mistake(
+        _SIGNATURE, "now - signed <= MAX_REQUEST_TIME_SKEW_MS", "now - signed", _VECTORS
+    ),
+    "a signature from the future will do": Mistake(_SIGNATURE, "-MAX_REQUEST_TIME_SKEW_MS <= now", "now", _VECTORS),
+    "a header may have two lines": without(
+        _SIGNATURE, "any(map(_CONTROL_CHARACTERS.search, signature.values))", _VECTORS
+    ),
     "a signature does for any operation": Mistake(_PROOF, "if (signed.action,", "if (claims.action,", _IN_MODULE),
     "a signature does for any region": Mistake(_PROOF, "signed.region,", "claims.region,", _REGIONS),
     "a signature does for a service": Mistake(_PROOF, "claims.region, ())", "claims.region, claims.chain)", _IN_MODULE),
@@ -107,20 +115,22 @@ _OF_TOKENS = {
         _TOKENS, "SignatureError:\n            continue", "SignatureError:\n            pass", _OF_TOKEN
     ),
     "a token of any issuer will do": Mistake(_TOKENS, " if entry.url == url]", "]", _OF_TOKEN),
-    "a token for any audience will do": Mistake(_TOKENS, " if one in issuer.audiences]", "]", _OF_TOKEN),
+    "a token for any audience will do": Mistake(_TOKENS, " if audience in issuer.audiences]", "]", _OF_TOKEN),
     "an expired token will do": without(_TOKENS, "expires <= now", _OF_TOKEN),
     "a claim passes for the subject": Mistake(
-        _TOKENS, "ignoring_case(name) not in _OWN", "name not in _OWN", _OF_TOKEN
+        _TOKENS, "fold_case(name) not in _VERIFIED_CLAIM_KEYS", "name not in _VERIFIED_CLAIM_KEYS", _OF_TOKEN
     ),
     "a token's issuer is the first with its URL": Mistake(
-        _TOKENS, "        return issuer\n", "        return known[0]\n", _OF_TOKEN
+        _TOKENS, "        return issuer\n", "        return matching_issuers[0]\n", _OF_TOKEN
     ),
     "a trust policy needs no subject": without(_TRUST, "not required", _OF_TRUST),
-    "IfExists names a subject": Mistake(_TRUST, " and not one.if_exists", "", _OF_TRUST),
-    "ForAllValues names a subject": Mistake(_TRUST, ' and one.qualifier != "ForAllValues"', "", _OF_TRUST),
-    "a wildcard may be in the organization": without(_TRUST, "_ORGANIZATION.match(literal[0]) is None", _OF_TRUST),
+    "IfExists names a subject": Mistake(_TRUST, " and not condition.if_exists", "", _OF_TRUST),
+    "ForAllValues names a subject": Mistake(_TRUST, ' and condition.qualifier != "ForAllValues"', "", _OF_TRUST),
+    "a wildcard may be in the organization": without(
+        _TRUST, "_ORGANIZATION_PREFIX_PATTERN.match(literal[0]) is None", _OF_TRUST
+    ),
     "a role for everybody admits tokens": Mistake(
-        _TRUST, "one.effect is Effect.DENY or providers_in(one)", "True", _WEB
+        _TRUST, "statement.effect is Effect.DENY or list_providers(statement)", "True", _WEB
     ),
     "the fetcher asks any host": without("services/fetcher/issuers.py", "host not in self._hosts", _FETCHER),
 }
@@ -136,14 +146,14 @@ _RIGHTS = "unit/services/authentication/test_iam_rights.py"
 _ASKING = "unit/services/authentication/test_identity_requests.py"
 _OF_ROLES = {
     "a front end gets sessions": Mistake(
-        "services/authentication/server.py", "self._introduced_operator(Permission.IDENTIFY)", "pass", _ASKING
+        "services/authentication/server.py", "self._require_operator(Permission.IDENTIFY)", "pass", _ASKING
     ),
     "an identity service changes the body": without(
         _REQUESTS, "sha256(request.body) != request.signed.body_digest", _ASKING
     ),
     "a session is not written down": Mistake(
         _REQUESTS,
-        "await self._trail.record(_of_session(act, done.session, done.events))",
+        "await self._trail.record(_build_session_event(event, result.session, result.events))",
         "pass",
         "unit/services/authentication/test_identity_trail.py",
     ),
@@ -151,15 +161,19 @@ _OF_ROLES = {
         _TRUST, "PolicyKind.TRUST, existing, author", "PolicyKind.TRUST, {}, author", _OF_TRUST
     ),
     "tags need no permission": Mistake(_ROLE, '("sts:TagSession",) if tags else ()', "()", _TAKING),
-    "a chain begins anew with each link": Mistake(_ROLE, "before.began", "before.issued", _TAKING),
-    "a chain forgets its origin": Mistake(_ROLE, "before.origin or before.key.id", "before.key.id", _TAKING),
-    "a chain escapes its end": Mistake(_ENDS, "session.began < self._ended", "session.issued < self._ended", _ENDING),
+    "a chain begins anew with each link": Mistake(_ROLE, "parent.chain_started_at", "parent.issued", _TAKING),
+    "a chain forgets its origin": Mistake(_ROLE, "parent.origin or parent.key.id", "parent.key.id", _TAKING),
+    "a chain escapes its end": Mistake(
+        _ENDS, "session.chain_started_at < self._cutoffs", "session.issued < self._cutoffs", _ENDING
+    ),
     "a session outlives its issuer": without(_ENDS, "issuer not in self._issuers", _WEB),
     "a session outlives whom it came from": without(_ENDS, "unique_id not in self._valid_ids", _ENDING),
-    "ended sessions are not refused": without(_CREDENTIALS, "self.index.session_ends.has_ended(session)", _TAKING),
+    "ended sessions are not refused": without(
+        _CREDENTIALS, "self.index.revocation_checker.is_revoked(session)", _TAKING
+    ),
     "a first login may be in the future": Mistake(
         "core/identities/session.py",
-        "session.began <= session.issued <=",
+        "session.chain_started_at <= session.issued <=",
         "session.issued <=",
         "unit/services/authentication/test_forged_sessions.py",
     ),
@@ -174,13 +188,17 @@ _OF_ROLES = {
     ),
     "a user is found in any account": Mistake(
         _SUBJECTS,
-        "asked.index.identities_by_name.get((account, kind.word, name))",
-        "next((user for user in asked.index.stored.identities if user.name[1:] == (kind.word, name)), None)",
+        "context.index.identities_by_name.get((account, kind.resource_type, name))",
+        "next((user for user in context.index.stored.identities if user.name[1:] == (kind.resource_type, name)), None)",
         _RIGHTS,
     ),
-    "a policy is found in any account": Mistake(_SUBJECTS, " and found.account == asked.signer.account", "", _RIGHTS),
-    "a user is judged without his path": Mistake(_SUBJECTS, " if found is None else found.arn", "", _RIGHTS),
-    "a user's session makes access keys": Mistake(_SUBJECTS, "_require_lasting(asked.signer)", "pass", _RIGHTS),
+    "a policy is found in any account": Mistake(
+        _SUBJECTS, " and match.account == context.signed_caller.account", "", _RIGHTS
+    ),
+    "a user is judged without his path": Mistake(_SUBJECTS, " if identity is None else identity.arn", "", _RIGHTS),
+    "a user's session makes access keys": Mistake(
+        _SUBJECTS, "_reject_user_session_without_mfa(context.signed_caller)", "pass", _RIGHTS
+    ),
 }
 
 _PAGES = "core/audit/event_pages.py"
@@ -189,19 +207,21 @@ _LOOKING = "unit/services/event_reader/test_looking_up.py"
 _OF_EVENTS = {
     "a reader takes any permit": Mistake(
         "services/event_reader/server.py",
-        "verified(PERMITS, permit, active_members(self._state()), self._clock.now())",
-        "PERMITS.decode(permit)",
+        "verify_module_message(\n"
+        "            PERMIT_CODEC, permit, get_active_member_keys(self._state()), self._clock.now()\n"
+        "        )",
+        "PERMIT_CODEC.decode(permit)",
         _CAPTURED,
     ),
-    "a reader may leave events out": without(_PAGES, "digest != rest.digest", _CAPTURED),
+    "a reader may leave events out": without(_PAGES, "digest != expected_end.digest", _CAPTURED),
     "a reader may state where a trail ends": Mistake(
-        _PAGES, "STATEMENTS.verify(ed25519, answer.statement)", "pass", _CAPTURED
+        _PAGES, "STATEMENT_CODEC.verify(ed25519, response.statement)", "pass", _CAPTURED
     ),
     "a reader may show another account": without(
-        _PAGES, "used.account != query.account", "vectors/test_event_lookup.py"
+        _PAGES, "records.account != query.account", "vectors/test_event_lookup.py"
     ),
     "owners learn the names of others": Mistake(
-        "core/audit/accounts.py", "else _without_name(one)", "else one", _LOOKING
+        "core/audit/accounts.py", "else _anonymize_claims(claims)", "else claims", _LOOKING
     ),
 }
 

@@ -9,8 +9,8 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 SOURCE = ROOT / "src" / "keystead"
 FILES = [path for folder in ("bootstrap", "services", "transport") for path in (SOURCE / folder).rglob("*.py")]
-LOGGING = {"log", "log_throttled", "info", "warning", "error", "rarely", "event", "_report", "report"}
-WITH_REASON = {"_make_partner_reporter", "reporter"}
+LOGGING = {"log", "log_throttled", "info", "warning", "error", "_report", "_report_failure", "report"}
+WITH_REASON = {"_make_partner_reporter", "create_reporter"}
 """Functions that return one which logs this event with a reason."""
 LEVELS = {"info", "warning", "error"}
 COMPUTED = {
@@ -40,7 +40,7 @@ def call(path: Path, node: ast.Call) -> Iterator[tuple[str, str, set[str], bool]
     words = [one.value for one in arguments if isinstance(one, ast.Constant) and isinstance(one.value, str)]
     events = [word for word in words if word not in LEVELS and re.fullmatch("[a-z][a-z_ ]*", word)]
     fields = {word.arg for word in node.keywords if word.arg}
-    is_wrapper = path.parent.name == "bootstrap"  # the functions in WITH_REASON
+    is_wrapper = path.parent.name in {"bootstrap", "runtime"}  # the functions in WITH_REASON
     if name in WITH_REASON and events:
         yield path.name, events[0], {"reason"}, True
     elif name in LOGGING and events:

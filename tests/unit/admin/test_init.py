@@ -441,7 +441,7 @@ def test_the_identity_service_has_a_certificate_of_its_own(root: Path) -> None:
         {"tls_cert": certificate, "tls_key": key, "identity_tls_cert": certificate, "identity_tls_key": key},
         {"identity_tls_cert": certificate},
     ):
-        with pytest.raises(UsageError, match=r"pose as|certificate and its key"):
+        with pytest.raises(UsageError, match=r"impersonate|certificate and its key"):
             init(root, identity=True, **given)
     assert init(root, identity=True, identity_tls_cert=certificate, identity_tls_key=key) == 0
 

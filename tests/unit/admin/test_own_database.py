@@ -22,9 +22,9 @@ NAMED = ("--name", "host-a", "--address", "host-a.example:7601")
     ("options", "told"),
     [
         (("--database", "postgresql://db/keys", *NAMED), "only one database"),
-        (("--layout", "containers", *NAMED), "only the units"),
-        (("--root", "image", *NAMED), "only the units"),
-        (("--database-password-file", "password", *NAMED), "no passwords"),
+        (("--layout", "containers", *NAMED), "works only with systemd on this host"),
+        (("--root", "image", *NAMED), "works only with systemd on this host"),
+        (("--database-password-file", "password", *NAMED), "certificates, not passwords"),
         (("--name", "host-a"), "give --name and --address"),
         (("--name", "host-a", "--address", "[2001:db8::1]:7601"), "a host name or an IPv4 address"),
     ],

@@ -47,13 +47,13 @@ def test_roles_that_were_added_by_hand_are_checked() -> None:
         (damaged, *problems), warnings = asyncio.run(service_checks.check_configured_services(Path()))
     assert "fetcher.toml is not TOML" in damaged.what
     assert [problem.what for problem in problems] == [
+        "keystead-events does not answer",
         "keystead-storage runs, but does not answer in time",
         "keystead-identity does not answer",
-        "keystead-events does not answer",
     ]
-    assert "systemctl start keystead-events" in problems[-1].next_step
+    assert "systemctl start keystead-events" in problems[0].next_step
     assert len(warnings) == 2
-    assert 'add events = "unix:events.sock" to [processes]' in warnings[-1]
+    assert 'add events = "unix:events.sock" to [processes]' in warnings[0]
 
 
 @pytest.mark.parametrize("listening", ["front end", "coordinator", "nothing"])

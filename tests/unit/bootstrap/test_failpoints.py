@@ -20,9 +20,9 @@ from keystead.errors import OperatorError
 SOME = "after-module-file"
 PROGRAM = """
 import os
-from keystead.bootstrap.runtime.process import arm_from
+from keystead.bootstrap.runtime.process import arm_failpoints
 from keystead.core.failpoints import Step, durable
-arm_from(os.environ)
+arm_failpoints(os.environ)
 for step in [*Step, *Step]:
     with durable(step):
         pass

@@ -23,7 +23,7 @@ except Exception:
         ("authentication", "serve", "Path('none')"),
         ("coordinator", "serve", "Path('none')"),
         ("frontend", "serve", "Path('none')"),
-        ("supervisor.recipe", "supervise", "'none', 1, again=False"),
+        ("supervisor.main", "supervise", "'none', 1, is_restart=False"),
     ],
 )
 def test_a_role_leaves_no_core_file_and_cannot_be_traced(module: str, function: str, argument: str) -> None:

@@ -12,8 +12,8 @@ from keystead.bootstrap.runtime.prefork import STARTUP_FAILURE_EXIT_STATUS
 
 PROGRAM = """
 import os, signal, sys
-from keystead.bootstrap.runtime.prefork import processes
-number = processes(3, "test")
+from keystead.bootstrap.runtime.prefork import start_workers
+number = start_workers(3, "test")
 {act}
 os.write(1, b"%d %d\\n" % (number, os.getpid()))
 signal.pause()

@@ -17,7 +17,7 @@ def after(statement: str) -> list[str]:
     told = dedent(
         """
         import ctypes, os, platform, struct, sys
-        from keystead.bootstrap.runtime.process import request_long_slices
+        from keystead.bootstrap.runtime.process import request_long_scheduler_slices
         def tell():
             room = ctypes.create_string_buffer(56)
             number = {"x86_64": 315, "aarch64": 275}[platform.machine()]
@@ -39,10 +39,10 @@ def test_turns_are_longer_and_nothing_else_changes() -> None:
     """Niceness and policy do not change; child processes inherit the slice."""
     release = tuple(int(part) for part in Path("/proc/sys/kernel/osrelease").read_text().split(".")[:2])
     turn = SCHEDULER_SLICE_NS if release >= SLICES_SINCE else 0
-    assert after("os.nice(3); assert request_long_slices()") == [f"{os.nice(0) + 3} 0 {turn}"] * 2
+    assert after("os.nice(3); assert request_long_scheduler_slices()") == [f"{os.nice(0) + 3} 0 {turn}"] * 2
 
 
 def test_a_policy_that_the_operator_chose_stays() -> None:
     """A batch process stays one."""
     batch = "os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))"
-    assert after(f"{batch}; assert not request_long_slices()") == after(batch)
+    assert after(f"{batch}; assert not request_long_scheduler_slices()") == after(batch)

@@ -15,7 +15,7 @@ SOURCE = Path(keystead.__file__).parent
 REPOSITORIES = [
     SOURCE / "persistence" / f"{name}.py" for name in ("domain_tokens", "key_writer", "rewrapping", "rotations")
 ]
-READING = {"newest", "accepted", "abandoned"}
+READING = {"get_latest", "list_accepted", "list_abandoned"}
 """Methods that read within a transaction that may write, so that nothing changes meanwhile."""
 
 
@@ -67,7 +67,7 @@ def test_every_sync_of_a_running_role_is_a_step() -> None:
     syncing = {
         path.relative_to(SOURCE).as_posix()
         for path in SOURCE.rglob("*.py")
-        if any(call in path.read_text() for call in ("os.fsync(", "sync_names("))
+        if any(call in path.read_text() for call in ("os.fsync(", "fsync_directory("))
     }
     assert syncing == {
         "host/system.py",
@@ -82,6 +82,7 @@ def test_every_sync_of_a_running_role_is_a_step() -> None:
         "admin/provision/production_host.py",
         "admin/provision/service_files.py",
         "bootstrap/database_clone.py",
+        "services/database/skipped_timelines.py",  # PostgreSQL's files, not the service's own
     }
 
 

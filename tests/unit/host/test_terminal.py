@@ -14,8 +14,8 @@ pytestmark = pytest.mark.slow
 
 
 TELLING = """
-from keystead.host.terminal import try_show, try_print_message
-try_show('ready')
+from keystead.host.terminal import try_print_lines, try_print_message
+try_print_lines('ready')
 try_print_message('a role ended')
 raise SystemExit(7)
 """
@@ -48,10 +48,10 @@ def test_who_reads_no_further_halts_nothing() -> None:
 def test_closed_files_are_not_replaced_by_others(tmp_path: Path) -> None:
     """Messages never go into files that the process opened itself."""
     program = (
-        "from keystead.host.terminal import try_show, open_standard_files, try_print_message\n"
+        "from keystead.host.terminal import try_print_lines, open_standard_files, try_print_message\n"
         "open_standard_files()\n"
         f"opened = [open({str(tmp_path)!r} + '/' + name, 'wb') for name in 'ab']\n"
-        "try_show('ready')\n"
+        "try_print_lines('ready')\n"
         "try_print_message('a role ended')\n"
         "raise SystemExit(7)\n"
     )

@@ -15,12 +15,12 @@ from pathlib import Path
 from types import SimpleNamespace
 from keystead.cli import options
 
-options.STATE = Path(sys.argv[1])
+options.STATE_DIRECTORY = Path(sys.argv[1])
 os.chmod(".", 0)
 if os.geteuid() == 0:  # root may search any directory
     os.seteuid(65534)
 context = SimpleNamespace(get_parameter_source=lambda _: SimpleNamespace(name="DEFAULT"))
-print(options._of_this_host(context, Path("keystead-data")))
+print(options._resolve_data_directory(context, Path("keystead-data")))
 """
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 SOURCE = Path(__file__).parents[3] / "src" / "keystead"
-PRINTING = {"show", "print_message", "try_show", "try_print_message", "confirm"}
+PRINTING = {"print_lines", "print_message", "try_print_lines", "try_print_message", "confirm"}
 
 
 def texts(node: ast.AST) -> Iterator[str]:
@@ -29,7 +29,7 @@ def broken_lines(source: str) -> list[int]:
 
 
 def test_no_printed_line_has_a_line_break() -> None:
-    assert broken_lines('show(f"{a}\\n" if b else c)\nterminal.show(*a.split("\\n"))') == [1]
+    assert broken_lines('print_lines(f"{a}\\n" if b else c)\nterminal.print_lines(*a.split("\\n"))') == [1]
     files = [path for part in ("admin", "bootstrap", "cli", "host") for path in (SOURCE / part).rglob("*.py")]
     found = {str(path): broken_lines(path.read_text()) for path in files}
     assert {path: lines for path, lines in found.items() if lines} == {}

@@ -31,7 +31,7 @@ def test_a_copy_is_written_from_its_beginning_to_its_end(
             written.extend(row["key_id"] for row in rows)
         insert(writing, insertion, rows)
 
-    monkeypatch.setattr(copying, "_insert_rows", partial(noted, vars(copying)["_insert"]))
+    monkeypatch.setattr(copying, "_insert_rows", partial(noted, vars(copying)["_insert_rows"]))
 
     async def copied() -> list[tuple[KeyId, bytes]]:
         async with open_and_close(url) as database:

@@ -99,12 +99,12 @@ def test_a_register_whose_key_is_lost_can_be_replaced(repository, hosts):
 PROGRAM = """
 import os, sys
 from pathlib import Path
-from keystead.bootstrap.runtime.process import arm_from
-from keystead.core.identities.store import Purpose
-from tests.simulators.identity_trail import change
-with change(Path(sys.argv[1]), sys.argv[2]) as credentials:
-    arm_from(os.environ)
-    credentials.replace_keys(Purpose, 1)
+from keystead.bootstrap.runtime.process import arm_failpoints
+from keystead.core.identities.store import SealingKeyPurpose
+from tests.simulators.identity_trail import change_identity_store
+with change_identity_store(Path(sys.argv[1]), sys.argv[2]) as credentials:
+    arm_failpoints(os.environ)
+    credentials.replace_keys(SealingKeyPurpose, 1)
 """
 
 

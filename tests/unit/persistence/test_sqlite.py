@@ -255,7 +255,7 @@ if os.getuid() == 0:
 async def read():
     reader = SqlKeyReader(SqliteDatabase(Path(sys.argv[1])))
     for _ in sys.stdin:
-        print(await reader.count(), flush=True)
+        print(await reader.count_keys(), flush=True)
 
 asyncio.run(read())
 """

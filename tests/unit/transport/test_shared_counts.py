@@ -16,8 +16,8 @@ from keystead.transport.shared_memory.request_counts import SharedRequestCounts
 COUNTED = (AccountId("000000000000"), Region("us-east-1"), "CreateKey")
 PROGRAM = """
 import os
-from keystead.transport.shared_memory.request_counts import SharedCounts
-counts = SharedCounts()
+from keystead.transport.shared_memory.request_counts import SharedRequestCounts
+counts = SharedRequestCounts()
 number = 0
 for number in range(1, 5):
     if os.fork() == 0:
@@ -25,7 +25,7 @@ for number in range(1, 5):
 else:
     number = 0
 if number:
-    allowed = sum(counts.spend(("account", "region", "quota"), 10.0, 1000) for _ in range(1000))
+    allowed = sum(counts.try_consume(("account", "region", "quota"), 10.0, 1000) for _ in range(1000))
     os.write(1, b"%d\\n" % allowed)
     os._exit(0)
 for _ in range(4):

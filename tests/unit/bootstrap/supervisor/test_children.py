@@ -158,9 +158,9 @@ def refuses(problem: str, *, may_pass: bool = False) -> str:
     """Return a program that reports a refusal, as a role does."""
     return (
         "import sys\n"
-        "from keystead.host.terminal import report_refusal\n"
+        "from keystead.host.terminal import report_startup_error\n"
         "from keystead.errors import OperatorError\n"
-        f"report_refusal(int(sys.argv[-1]), OperatorError({problem!r}, 'mend it', may_pass={may_pass}))\n"
+        f"report_startup_error(int(sys.argv[-1]), OperatorError({problem!r}, 'mend it', may_pass={may_pass}))\n"
         "raise SystemExit(1)\n"
     )
 

@@ -62,7 +62,7 @@ def test_every_field_of_a_new_host_is_tried() -> None:
     """A field that comes later needs a case above."""
     assert {f"the module's {field}" for field in Member.__struct_fields__} <= REPLACED.keys()
     assert Operator.__struct_fields__ == ("name", "key", "permissions")
-    assert AddHost.__struct_fields__ == ("member", "operators", "further")
+    assert AddHost.__struct_fields__ == ("member", "operators", "other_members")
 
 
 def test_the_fingerprint_of_a_host_is_as_specified() -> None:

@@ -304,12 +304,16 @@ def test_a_refusal_comes_after_the_answers_to_earlier_requests() -> None:
 
 
 SLOW: dict[str, tuple[bytes, dict[str, float], int | None]] = {
-    "nothing at all": (b"", {"first_byte": 0.05}, None),
-    "empty lines only": (b"\r\n\r\n", {"first_byte": 0.05}, None),
-    "part of the request line": (b"POST", {"head": 0.05}, 408),
-    "part of the header": (b"POST / HTTP/1.1\r\nHost: localhost\r\n", {"head": 0.05}, 408),
-    "part of the body": (post("Content-Length: 10\r\n", b"abc", close=False), {"body": 0.05}, 408),
-    "part of a chunk": (post("Transfer-Encoding: chunked\r\n", b"5\r\nab", close=False), {"body": 0.05}, 408),
+    "nothing at all": (b"", {"first_byte_timeout_seconds": 0.05}, None),
+    "empty lines only": (b"\r\n\r\n", {"first_byte_timeout_seconds": 0.05}, None),
+    "part of the request line": (b"POST", {"head_timeout_seconds": 0.05}, 408),
+    "part of the header": (b"POST / HTTP/1.1\r\nHost: localhost\r\n", {"head_timeout_seconds": 0.05}, 408),
+    "part of the body": (post("Content-Length: 10\r\n", b"abc", close=False), {"body_timeout_seconds": 0.05}, 408),
+    "part of a chunk": (
+        post("Transfer-Encoding: chunked\r\n", b"5\r\nab", close=False),
+        {"body_timeout_seconds": 0.05},
+        408,
+    ),
 }
 
 
