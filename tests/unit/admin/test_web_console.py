@@ -146,7 +146,7 @@ def test_every_answer_keeps_other_pages_out(console, method, path, headers, stat
 
 def test_the_list_has_what_the_page_and_the_specification_name():
     """And nothing that uses a key."""
-    named = re.findall(r'(?:call|ask|list)\(\s*"([\w.]+)"|operation: "([\w.]+)"', SCRIPTS)
+    named = re.findall(r'(?:call|callForKey|list)\(\s*"([\w.]+)"|operation: "([\w.]+)"', SCRIPTS)
     assert {one or other for one, other in named} == ALLOWED_OPERATIONS
     rows = re.findall(
         r"^\| that (read|change) \| (.*) \|$", (Path(__file__).parents[3] / "spec/console.md").read_text(), re.MULTILINE

@@ -1,37 +1,41 @@
 // Event counts by hour, as a bar chart and as a table.
 
-import { h, quiet, table } from "./elements.js";
-import { count, moment, number } from "./format.js";
+import { h, mutedParagraph, table } from "./elements.js";
+import { formatCount, formatNumber, formatTime } from "./format.js";
 
-export const HOUR = 3_600;
-const LABELS = 6;
+export const SECONDS_PER_HOUR = 3_600;
+const MAX_AXIS_LABELS = 6;
 
 /** Count events in `hours` hourly buckets from `start`. Buckets that begin before `knownSince` may be incomplete. */
-export function byHour(events, start, hours, knownSince) {
-    const found = Array.from({ length: hours }, (_, place) => ({
-        begins: start + place * HOUR,
+export function countByHour(events, start, hours, knownSince) {
+    const buckets = Array.from({ length: hours }, (_, index) => ({
+        startTime: start + index * SECONDS_PER_HOUR,
         succeeded: 0,
         failed: 0,
     }));
     for (const event of events) {
-        const hour = found[Math.min(Math.floor((event.time - start) / HOUR), hours - 1)];
+        const hour = buckets[Math.min(Math.floor((event.time - start) / SECONDS_PER_HOUR), hours - 1)];
         if (hour) hour[event.error ? "failed" : "succeeded"]++;
     }
-    return found.map((hour) => ({ ...hour, total: hour.succeeded + hour.failed, isPartial: hour.begins < knownSince }));
+    return buckets.map((hour) => ({
+        ...hour,
+        total: hour.succeeded + hour.failed,
+        isPartial: hour.startTime < knownSince,
+    }));
 }
 
-export function chart(hours) {
-    const busiest = hours.reduce((most, hour) => (hour.total > most.total ? hour : most));
-    const top = roundedUp(busiest.total);
+export function renderChart(hours) {
+    const busiest = hours.reduce((busiestSoFar, hour) => (hour.total > busiestSoFar.total ? hour : busiestSoFar));
+    const scaleMax = chooseScaleMax(busiest.total);
     const summary = busiest.total
-        ? `Events by hour. The busiest hour started at ${hourName(busiest)}, with ${number(busiest.total)}.`
+        ? `Events by hour. The busiest hour started at ${formatHour(busiest)}, with ${formatNumber(busiest.total)}.`
         : "No events in any hour.";
-    const labelled = hours.filter((_, place) => place % Math.ceil(hours.length / LABELS) === 0);
+    const labelled = hours.filter((_, index) => index % Math.ceil(hours.length / MAX_AXIS_LABELS) === 0);
     const label = (hour) =>
-        sized(
-            h("span", {}, hourName(hour).slice(hours.length > 24 ? 5 : 11)),
+        setRelativeSize(
+            h("span", {}, formatHour(hour).slice(hours.length > 24 ? 5 : 11)),
             "width",
-            Math.ceil(hours.length / LABELS) / hours.length,
+            Math.ceil(hours.length / MAX_AXIS_LABELS) / hours.length,
         );
     return h(
         "div",
@@ -39,18 +43,18 @@ export function chart(hours) {
         h(
             "div",
             { class: "scale" },
-            [top, top / 2, 0].map((value) => h("span", {}, number(value))),
+            [scaleMax, scaleMax / 2, 0].map((value) => h("span", {}, formatNumber(value))),
         ),
         h(
             "div",
             { class: hours.length > 24 ? "bars narrow" : "bars" },
-            hours.map((hour) => bar(hour, top)),
+            hours.map((hour) => renderBar(hour, scaleMax)),
         ),
         h("div", { class: "hours" }, labelled.map(label)),
     );
 }
 
-export function legend(hours) {
+export function renderLegend(hours) {
     const entry = (kind, text) => h("span", { class: "legend" }, h("i", { class: kind }), text);
     return [
         entry("succeeded", "Succeeded"),
@@ -59,35 +63,40 @@ export function legend(hours) {
     ];
 }
 
-export function hourTable(hours) {
+export function renderHourTable(hours) {
     const rows = hours
         .filter((hour) => hour.total)
-        .map((hour) => [hourName(hour), number(hour.succeeded), number(hour.failed), hour.isPartial ? "no" : "yes"]);
+        .map((hour) => [
+            formatHour(hour),
+            formatNumber(hour.succeeded),
+            formatNumber(hour.failed),
+            hour.isPartial ? "no" : "yes",
+        ]);
     return rows.length
         ? table("Events by hour", ["Hour", "Succeeded", "Failed", "Complete"], rows.reverse())
-        : quiet("No events.");
+        : mutedParagraph("No events.");
 }
 
 /** Set a width or height through the style property, because the content security policy forbids style attributes. */
-export function sized(element, side, share) {
-    element.style[side] = `${100 * share}%`;
+export function setRelativeSize(element, dimension, fraction) {
+    element.style[dimension] = `${100 * fraction}%`;
     return element;
 }
 
-function bar(hour, top) {
-    const title = `${hourName(hour)}: ${hour.isPartial ? "at least " : ""}${count(hour.total, "event")}, ${number(hour.failed)} failed`;
+function renderBar(hour, scaleMax) {
+    const title = `${formatHour(hour)}: ${hour.isPartial ? "at least " : ""}${formatCount(hour.total, "event")}, ${formatNumber(hour.failed)} failed`;
     const parts = ["failed", "succeeded"]
         .filter((kind) => hour[kind])
-        .map((kind) => sized(h("i", { class: kind }), "height", hour[kind] / top));
+        .map((kind) => setRelativeSize(h("i", { class: kind }), "height", hour[kind] / scaleMax));
     return h("div", { class: hour.isPartial && "partial", title }, parts);
 }
 
-function hourName(hour) {
-    return moment(hour.begins).slice(0, 16);
+function formatHour(hour) {
+    return formatTime(hour.startTime).slice(0, 16);
 }
 
 /** Return the top of the vertical axis: a round, even number, so that the middle label is an integer. */
-function roundedUp(most) {
-    const power = 10 ** Math.floor(Math.log10(Math.max(most, 1)));
-    return [2, 4, 6, 8, 10].map((step) => step * power).find((top) => top >= most);
+function chooseScaleMax(maximum) {
+    const power = 10 ** Math.floor(Math.log10(Math.max(maximum, 1)));
+    return [2, 4, 6, 8, 10].map((step) => step * power).find((scaleMax) => scaleMax >= maximum);
 }

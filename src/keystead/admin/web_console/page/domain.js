@@ -1,45 +1,45 @@
 // The read-only view of the domain's state. Pending changes are shown by name only, never by content.
 
 import {
+    absoluteTime,
     badge,
     card,
     checkbox,
     code,
-    exactly,
-    facts,
-    failure,
-    fill,
+    definitionList,
+    errorNotice,
     h,
     heading,
+    mutedParagraph,
     notice,
-    quiet,
-    scrolling,
+    relativeTime,
+    scrollRegion,
+    setContent,
     table,
-    when,
 } from "./elements.js";
-import { capital, count, duration, number, relative, words } from "./format.js";
-import { call, pause } from "./service.js";
+import { capitalize, formatCount, formatDuration, formatEnumName, formatNumber, formatRelativeTime } from "./format.js";
+import { call, sleep } from "./service.js";
 
-const BUSY = 3_000; // while an installation or rotation is in progress
-const CALM = 30_000;
-const LASTING = ["AccessDeniedException", "ConsoleStopped", "NoSession"];
-const HOSTS = new Map([
+const BUSY_POLL_INTERVAL_MS = 3_000; // while an installation or rotation is in progress
+const IDLE_POLL_INTERVAL_MS = 30_000;
+const PERMANENT_ERROR_CODES = ["AccessDeniedException", "ConsoleStopped", "NoSession"];
+const HOST_STATUS_TONES = new Map([
     ["SERVING", "good"],
     ["NOT_SERVING", "warning"],
     ["UNREACHABLE", "bad"],
 ]);
-const SLOTS = new Map([
+const ROOT_SLOT_LABELS = new Map([
     ["FILE", "File"],
     ["MEMORY", "Memory"],
     ["PKCS11", "HSM"],
 ]);
-const CAUSES = new Map([
+const ROTATION_CAUSE_LABELS = new Map([
     ["ORDER", "an operator"],
     ["AGE", "the age of the domain key"],
     ["OPERATIONS", "the domain key’s operation count"],
 ]);
-const STEPS = ["Add a domain key", "Rewrap all keys", "Retire the old one", "Drop it"];
-const STEPS_DONE = new Map([
+const ROTATION_STEPS = ["Add a domain key", "Rewrap all keys", "Retire the old one", "Drop it"];
+const COMPLETED_STEPS_BY_STAGE = new Map([
     ["PLANNED", 0],
     ["ADDED", 1],
     ["FENCED", 1],
@@ -48,86 +48,94 @@ const STEPS_DONE = new Map([
     ["RETIRED", 3],
     ["DROPPED", 4],
 ]);
-const INSTALLING = new Map([
+const INSTALLATION_STAGE_PHRASES = new Map([
     ["ACCEPTED", "is waiting for a promise from"],
     ["SPREADING", "is waiting to be installed by"],
 ]);
 
-export function domainView({ signal, me }) {
-    const content = h("div", { class: "stack", "aria-busy": "true" }, quiet("Loading…"));
-    const following = checkbox("Refresh automatically", { checked: true });
+export function renderDomainView({ signal, caller }) {
+    const content = h("div", { class: "stack", "aria-busy": "true" }, mutedParagraph("Loading…"));
+    const autoRefresh = checkbox("Refresh automatically", { checked: true });
 
-    async function follow() {
+    async function poll() {
         for (;;) {
             const domain = await call("Keystead.DescribeDomain", {}, signal).catch((error) => error);
-            fill(content, domain instanceof Error ? refused(domain) : described(domain));
+            setContent(content, domain instanceof Error ? renderError(domain) : renderDomain(domain));
             content.removeAttribute("aria-busy");
-            if (LASTING.includes(domain.code)) return;
+            if (PERMANENT_ERROR_CODES.includes(domain.code)) return;
             // Every request adds an event to the audit trail, so do not poll while the tab is hidden.
-            await pause(!(domain instanceof Error) && isBusy(domain) ? BUSY : CALM, signal);
-            while (document.hidden || !following.control.checked) await pause(BUSY, signal);
+            await sleep(
+                !(domain instanceof Error) && isBusy(domain) ? BUSY_POLL_INTERVAL_MS : IDLE_POLL_INTERVAL_MS,
+                signal,
+            );
+            while (document.hidden || !autoRefresh.control.checked) await sleep(BUSY_POLL_INTERVAL_MS, signal);
         }
     }
 
-    follow().catch((error) => fill(content, failure(error)));
-    return [heading("Domain", `The security modules that hold the keys of ${me.Region}`, following), content];
+    poll().catch((error) => setContent(content, errorNotice(error)));
+    return [heading("Domain", `The security modules that hold the keys of ${caller.Region}`, autoRefresh), content];
 }
 
 function isBusy({ Versions, Rotation }) {
     return (
-        Versions.some((one) => one.Stage !== "INSTALLED") || (STEPS_DONE.get(Rotation?.Stage) < 2 && !Rotation.IsPaused)
+        Versions.some((entry) => entry.Stage !== "INSTALLED") ||
+        (COMPLETED_STEPS_BY_STAGE.get(Rotation?.Stage) < 2 && !Rotation.IsPaused)
     );
 }
 
-function refused(error) {
+function renderError(error) {
     if (error.code !== "AccessDeniedException" || !error.message.includes("no service control policy"))
-        return failure(error);
+        return errorNotice(error);
     const policy = JSON.stringify({
         Version: "2012-10-17",
         Statement: { Effect: "Allow", Action: ["*", "keystead:DescribeDomain"], Resource: "*" },
     });
-    const commands = h("pre", {}, `echo '${policy}' > account.json\nkeystead principal update root --add-policy account.json`);
+    const commands = h(
+        "pre",
+        {},
+        `echo '${policy}' > account.json\nkeystead principal update root --add-policy account.json`,
+    );
     return card("Operators decide who sees the domain", [
-        quiet(
+        mutedParagraph(
             "The domain is shared by all accounts, so by default not even a root user can see it. An operator can grant access to the first account with these commands, or to another account by using its root user’s ARN. If the account already has a policy, omit the action *, which would broaden it.",
         ),
-        scrolling("Commands", commands),
+        scrollRegion("Commands", commands),
     ]);
 }
 
-function described(domain) {
-    const waits = [...waitedFor(domain)];
-    const version = (one) => [
-        one.DomainVersion,
-        code(one.Change),
-        badge(one.Stage === "INSTALLED" ? "good" : "warning", words(one.Stage)),
-        when(one.AcceptedDate),
+function renderDomain(domain) {
+    const alerts = [...renderAlerts(domain)];
+    const versionRow = (entry) => [
+        entry.DomainVersion,
+        code(entry.Change),
+        badge(entry.Stage === "INSTALLED" ? "good" : "warning", formatEnumName(entry.Stage)),
+        relativeTime(entry.AcceptedDate),
     ];
-    const domainKey = (one) => [
-        code(one.DomainKeyId.slice(0, 16)),
-        badge(one.DomainKeyStatus === "ACTIVE" ? "good" : "plain", words(one.DomainKeyStatus)),
-        one.AddedInVersion,
+    const domainKeyRow = (entry) => [
+        code(entry.DomainKeyId.slice(0, 16)),
+        badge(entry.DomainKeyStatus === "ACTIVE" ? "good" : "plain", formatEnumName(entry.DomainKeyStatus)),
+        entry.AddedInVersion,
     ];
     return [
         h(
             "dl",
             { class: "figures" },
-            figures(domain).map(([name, value, remark]) =>
+            listSummaryFigures(domain).map(([name, value, remark]) =>
                 h("div", { class: "card" }, h("dt", {}, name), h("dd", {}, h("b", {}, value), h("small", {}, remark))),
             ),
         ),
-        waits.length
-            ? waits
+        alerts.length
+            ? alerts
             : notice("good", "All active members are reachable", "No domain change is being installed."),
         domain.Rotation &&
             card(
                 `Rotation ${domain.Rotation.Number}`,
-                rotation(domain.Rotation),
+                renderRotation(domain.Rotation),
                 domain.Rotation.IsPaused && badge("warning", "Paused"),
             ),
         card(
             "Members",
-            table("Members", ["Module", "State", "Version", "Root slot", "ID"], domain.Members.map(member)),
+            table("Members", ["Module", "State", "Version", "Root slot", "ID"], domain.Members.map(renderMemberRow)),
         ),
         domain.Hosts.length > 0 &&
             card(
@@ -135,7 +143,10 @@ function described(domain) {
                 table(
                     "Hosts",
                     ["Host", "State"],
-                    domain.Hosts.map((one) => [one.Name, badge(HOSTS.get(one.Status) ?? "plain", words(one.Status))]),
+                    domain.Hosts.map((entry) => [
+                        entry.Name,
+                        badge(HOST_STATUS_TONES.get(entry.Status) ?? "plain", formatEnumName(entry.Status)),
+                    ]),
                 ),
             ),
         h(
@@ -143,11 +154,11 @@ function described(domain) {
             { class: "pair" },
             card(
                 "Latest versions",
-                table("Versions", ["Version", "Change", "Stage", "Accepted"], domain.Versions.map(version)),
+                table("Versions", ["Version", "Change", "Stage", "Accepted"], domain.Versions.map(versionRow)),
             ),
             card(
                 "Domain keys",
-                table("Domain keys", ["ID", "Status", "Since version"], domain.DomainKeys.map(domainKey).reverse()),
+                table("Domain keys", ["ID", "Status", "Since version"], domain.DomainKeys.map(domainKeyRow).reverse()),
             ),
         ),
         h(
@@ -160,104 +171,138 @@ function described(domain) {
     ];
 }
 
-function figures({ DomainId, DomainVersion, Hosts, Members, LastBackup }) {
-    const active = Members.filter((one) => one.Role === "ACTIVE");
-    const serving = Hosts.filter((one) => one.Status === "SERVING");
+function listSummaryFigures({ DomainId, DomainVersion, Hosts, Members, LastBackup }) {
+    const active = Members.filter((entry) => entry.Role === "ACTIVE");
+    const serving = Hosts.filter((entry) => entry.Status === "SERVING");
     return [
         ["Version", DomainVersion, ["of domain ", code(DomainId.slice(0, 16))]],
-        ["Members", `${active.filter((one) => one.IsReachable).length} of ${active.length}`, "active modules are reachable"],
+        [
+            "Members",
+            `${active.filter((entry) => entry.IsReachable).length} of ${active.length}`,
+            "active modules are reachable",
+        ],
         Hosts.length
             ? ["Hosts", `${serving.length} of ${Hosts.length}`, "are known to be serving"]
             : ["Hosts", 1, "no other host has joined"],
         LastBackup
-            ? ["Last backup", capital(relative(LastBackup.TakenDate)), restorable(LastBackup)]
+            ? ["Last backup", capitalize(formatRelativeTime(LastBackup.TakenDate)), describeRestorability(LastBackup)]
             : ["Last backup", "None", code("keystead backup")],
     ];
 }
 
-function restorable({ IsRestorable }) {
+function describeRestorability({ IsRestorable }) {
     if (IsRestorable === undefined) return "its domain keys are unknown";
     return IsRestorable ? "its domain keys still exist" : "cannot be restored";
 }
 
-function* waitedFor({ Versions, Members, Hosts, LastBackup, Warnings }) {
-    for (const one of Versions.filter((version) => version.Stage !== "INSTALLED")) {
+function* renderAlerts({ Versions, Members, Hosts, LastBackup, Warnings }) {
+    for (const entry of Versions.filter((version) => version.Stage !== "INSTALLED")) {
         const awaited =
-            one.AwaitedMembers.length > 0 && `It ${INSTALLING.get(one.Stage)} ${one.AwaitedMembers.join(", ")}.`;
-        const title = `Version ${one.DomainVersion} is being ${one.Stage === "ABANDONING" ? "abandoned" : "installed"}`;
+            entry.AwaitedMembers.length > 0 &&
+            `It ${INSTALLATION_STAGE_PHRASES.get(entry.Stage)} ${entry.AwaitedMembers.join(", ")}.`;
+        const title = `Version ${entry.DomainVersion} is being ${entry.Stage === "ABANDONING" ? "abandoned" : "installed"}`;
         yield notice(
             "warning",
             title,
             "The change ",
-            code(one.Change),
-            ` was accepted ${relative(one.AcceptedDate)}. `,
+            code(entry.Change),
+            ` was accepted ${formatRelativeTime(entry.AcceptedDate)}. `,
             awaited,
         );
     }
-    const away = Members.filter((one) => one.Role === "ACTIVE" && !one.IsReachable).map((one) => one.Name);
-    if (away.length)
+    const unreachable = Members.filter((entry) => entry.Role === "ACTIVE" && !entry.IsReachable).map(
+        (entry) => entry.Name,
+    );
+    if (unreachable.length)
         yield notice(
             "bad",
-            `No response from ${away.join(", ")}`,
+            `No response from ${unreachable.join(", ")}`,
             "Other modules serve the requests. Most domain changes wait until every member is reachable.",
         );
-    const down = Hosts.filter((one) => ["NOT_SERVING", "UNREACHABLE"].includes(one.Status)).map((one) => one.Name);
+    const down = Hosts.filter((entry) => ["NOT_SERVING", "UNREACHABLE"].includes(entry.Status)).map(
+        (entry) => entry.Name,
+    );
     if (down.length)
-        yield notice("bad", `Not serving: ${down.join(", ")}`, "Run ", code("keystead status"), " on the affected host to see why.");
+        yield notice(
+            "bad",
+            `Not serving: ${down.join(", ")}`,
+            "Run ",
+            code("keystead status"),
+            " on the affected host to see why.",
+        );
     if (LastBackup?.IsRestorable === false)
         yield notice(
             "bad",
             "The last backup cannot be restored",
             "A domain key that it needs has been dropped. Take a new backup.",
         );
-    for (const warning of Warnings) yield notice("warning", "Keys are at risk", `${capital(warning)}.`);
+    for (const warning of Warnings) yield notice("warning", "Keys are at risk", `${capitalize(warning)}.`);
 }
 
-function member(one) {
-    const answers = one.IsReachable ? badge("good", "Reachable") : badge("bad", "Unreachable");
+function renderMemberRow(member) {
+    const reachability = member.IsReachable ? badge("good", "Reachable") : badge("bad", "Unreachable");
     return [
-        one.Name,
-        one.Role === "RECOVERY" ? badge("plain", "Recovery member") : answers,
-        one.DomainVersion ?? "unknown",
-        SLOTS.get(one.RootSlot) ?? one.RootSlot,
-        code(one.ModuleId),
+        member.Name,
+        member.Role === "RECOVERY" ? badge("plain", "Recovery member") : reachability,
+        member.DomainVersion ?? "unknown",
+        ROOT_SLOT_LABELS.get(member.RootSlot) ?? member.RootSlot,
+        code(member.ModuleId),
     ];
 }
 
-function rotation(one) {
-    const done = STEPS_DONE.get(one.Stage);
-    const step = (text, place) =>
+function renderRotation(rotation) {
+    const done = COMPLETED_STEPS_BY_STAGE.get(rotation.Stage);
+    const step = (text, index) =>
         h(
             "li",
-            { class: place < done && "done", "aria-current": place === done && "step" },
+            { class: index < done && "done", "aria-current": index === done && "step" },
             text,
-            place < done && h("span", { class: "visually-hidden" }, " (done)"),
+            index < done && h("span", { class: "visually-hidden" }, " (done)"),
         );
-    const total = one.RewrappedKeys + one.RemainingKeys;
+    const total = rotation.RewrappedKeys + rotation.RemainingKeys;
     const progress =
-        done === 1 && h("progress", { max: total || 1, value: one.RewrappedKeys, "aria-label": "Rewrapped keys" });
+        done === 1 && h("progress", { max: total || 1, value: rotation.RewrappedKeys, "aria-label": "Rewrapped keys" });
     return [
-        done === undefined ? quiet(`${words(one.Stage)}.`) : h("ol", { class: "steps" }, STEPS.map(step)),
-        facts(
-            ["Keys", [`${number(one.RewrappedKeys)} rewrapped, ${number(one.RemainingKeys)} left`, progress]],
-            ["Rate", one.KeysPerSecond !== undefined && `${count(one.KeysPerSecond, "key")} per second`],
-            ["Time left", one.SecondsLeft !== undefined && `About ${duration(one.SecondsLeft)}`],
-            ["Started", [exactly(one.BegunDate), `, triggered by ${CAUSES.get(one.Cause) ?? one.Cause}`]],
-            ["Next change request", nextRequest(one)],
+        done === undefined
+            ? mutedParagraph(`${formatEnumName(rotation.Stage)}.`)
+            : h("ol", { class: "steps" }, ROTATION_STEPS.map(step)),
+        definitionList(
+            [
+                "Keys",
+                [
+                    `${formatNumber(rotation.RewrappedKeys)} rewrapped, ${formatNumber(rotation.RemainingKeys)} left`,
+                    progress,
+                ],
+            ],
+            [
+                "Rate",
+                rotation.KeysPerSecond !== undefined && `${formatCount(rotation.KeysPerSecond, "key")} per second`,
+            ],
+            ["Time left", rotation.SecondsLeft !== undefined && `About ${formatDuration(rotation.SecondsLeft)}`],
+            [
+                "Started",
+                [
+                    absoluteTime(rotation.BegunDate),
+                    `, triggered by ${ROTATION_CAUSE_LABELS.get(rotation.Cause) ?? rotation.Cause}`,
+                ],
+            ],
+            ["Next change request", renderNextRequest(rotation)],
             [
                 "Before the drop",
-                one.Obstacles.length > 0 &&
+                rotation.Obstacles.length > 0 &&
                     h(
                         "ul",
                         {},
-                        one.Obstacles.map((text) => h("li", {}, capital(text))),
+                        rotation.Obstacles.map((text) => h("li", {}, capitalize(text))),
                     ),
             ],
         ),
     ];
 }
 
-function nextRequest({ Stage }) {
+function renderNextRequest({ Stage }) {
     const name = { PLANNED: "add-domain-key", RESEALED: "retire-domain-key", RETIRED: "drop-domain-key" }[Stage];
-    return name && [code(name), ". ", code("keystead rotation status"), " shows whether operators have to sign it now."];
+    return (
+        name && [code(name), ". ", code("keystead rotation status"), " shows whether operators have to sign it now."]
+    );
 }

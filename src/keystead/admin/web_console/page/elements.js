@@ -1,12 +1,12 @@
 // Builders for DOM elements, and the only way to add content to the page. Strings become text nodes, never markup.
 
-import { STATES, moment, relative, words } from "./format.js";
+import { KEY_STATE_TONES, formatEnumName, formatRelativeTime, formatTime } from "./format.js";
 
 // Invisible and bidirectional control characters could make one name look like another. Many scripts need joiners.
-const INVISIBLE = /(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\u2028\u2029]/gu;
-const SHOWN = 6_000;
+const INVISIBLE_CHARACTERS = /(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\u2028\u2029]/gu;
+const ANNOUNCEMENT_DURATION_MS = 6_000;
 let lastId = 0;
-let announced;
+let announcementTimer;
 
 /** Create an element. Function attributes become event listeners; false and undefined values are omitted. */
 export function h(tag, attributes, ...children) {
@@ -15,79 +15,82 @@ export function h(tag, attributes, ...children) {
         if (typeof value === "function") element.addEventListener(name, value);
         else if (value !== false && value !== undefined) element.setAttribute(name, value === true ? "" : value);
     }
-    element.append(...nodes(children));
+    element.append(...toNodes(children));
     return element;
 }
 
-function nodes(children) {
+function toNodes(children) {
     const present = children.flat(Infinity).filter((child) => child !== false && child !== undefined && child !== null);
-    return present.map((child) => (child instanceof Node ? child : printable(String(child))));
+    return present.map((child) => (child instanceof Node ? child : escapeInvisible(String(child))));
 }
 
-export function printable(text) {
-    return text.replace(INVISIBLE, (character) => `\\u{${character.codePointAt(0).toString(16)}}`);
+export function escapeInvisible(text) {
+    return text.replace(INVISIBLE_CHARACTERS, (character) => `\\u{${character.codePointAt(0).toString(16)}}`);
 }
 
 /** Replace the content of an element, moving the keyboard focus to the equivalent new element if there is one. */
-export function fill(element, ...children) {
+export function setContent(element, ...children) {
     const focused = element.contains(document.activeElement) ? document.activeElement : undefined;
-    element.replaceChildren(...nodes(children));
+    element.replaceChildren(...toNodes(children));
     if (!focused || focused.isConnected) return;
-    const name = (one) => one.getAttribute("aria-label") ?? one.textContent;
-    const same = [...element.querySelectorAll(focused.tagName)].find((one) => name(one) === name(focused));
-    (same ?? document.querySelector("h1"))?.focus({ preventScroll: true });
+    const name = (candidate) => candidate.getAttribute("aria-label") ?? candidate.textContent;
+    const replacement = [...element.querySelectorAll(focused.tagName)].find(
+        (candidate) => name(candidate) === name(focused),
+    );
+    (replacement ?? document.querySelector("h1"))?.focus({ preventScroll: true });
 }
 
-export function newId() {
+export function createId() {
     return `id-${++lastId}`;
 }
 
 /** Show a temporary status message, which screen readers also announce. */
 export function announce(text) {
     const region = document.getElementById("announcement");
-    fill(region, h("p", {}, text));
-    clearTimeout(announced);
-    announced = setTimeout(() => fill(region), SHOWN);
+    setContent(region, h("p", {}, text));
+    clearTimeout(announcementTimer);
+    announcementTimer = setTimeout(() => setContent(region), ANNOUNCEMENT_DURATION_MS);
 }
 
-export function heading(title, subtitle, ...beside) {
-    document.title = `${printable(title)} · Keystead`;
+export function heading(title, subtitle, ...actions) {
+    document.title = `${escapeInvisible(title)} · Keystead`;
     const text = h("div", {}, h("h1", { tabindex: -1 }, title), subtitle && h("p", { class: "muted" }, subtitle));
-    return h("div", { class: "heading" }, text, h("div", { class: "row" }, beside));
+    return h("div", { class: "heading" }, text, h("div", { class: "row" }, actions));
 }
 
-export function card(title, content, ...beside) {
-    const head = h("div", { class: "card-head" }, h("h2", {}, title), h("div", { class: "row" }, beside));
+export function card(title, content, ...actions) {
+    const head = h("div", { class: "card-head" }, h("h2", {}, title), h("div", { class: "row" }, actions));
     return h("section", { class: "card" }, head, content);
 }
 
 /** Return a placeholder that shows a promise's result when it resolves, or its error when it rejects. */
-export function later(promise) {
-    const place = h("div", { "aria-busy": "true" }, quiet("Loading…"));
+export function asyncContent(promise) {
+    const container = h("div", { "aria-busy": "true" }, mutedParagraph("Loading…"));
     promise
         .then(
-            (content) => fill(place, content),
-            (error) => fill(place, failure(error)),
+            (content) => setContent(container, content),
+            (error) => setContent(container, errorNotice(error)),
         )
-        .finally(() => place.removeAttribute("aria-busy"));
-    return place;
+        .finally(() => container.removeAttribute("aria-busy"));
+    return container;
 }
 
-export function failure(error) {
+export function errorNotice(error) {
     if (error.name === "AbortError") return undefined;
-    if (error.code === "AccessDeniedException") return notice("warning", "You do not have permission to see this", error.message);
-    return h("div", { role: "alert" }, notice("bad", errorTitle(error), error.message));
+    if (error.code === "AccessDeniedException")
+        return notice("warning", "You do not have permission to see this", error.message);
+    return h("div", { role: "alert" }, notice("bad", formatErrorTitle(error), error.message));
 }
 
-export function errorTitle(error) {
-    return words(String(error.code ?? "UnexpectedResponse").replace(/^KMS|Exception$/g, ""));
+export function formatErrorTitle(error) {
+    return formatEnumName(String(error.code ?? "UnexpectedResponse").replace(/^KMS|Exception$/g, ""));
 }
 
 export function notice(tone, title, ...content) {
     return h("div", { class: `notice ${tone}` }, h("strong", {}, title), h("div", {}, content));
 }
 
-export function quiet(...content) {
+export function mutedParagraph(...content) {
     return h("p", { class: "muted-paragraph" }, content);
 }
 
@@ -96,7 +99,7 @@ export function badge(tone, text) {
 }
 
 export function stateBadge(state) {
-    return badge(STATES.get(state) ?? "plain", words(state));
+    return badge(KEY_STATE_TONES.get(state) ?? "plain", formatEnumName(state));
 }
 
 export function chip(text) {
@@ -111,41 +114,46 @@ export function button(text, click, attributes = {}) {
     return h("button", { type: "button", click, ...attributes }, text);
 }
 
-export function copyable(text, what) {
-    const copy = () => navigator.clipboard.writeText(printable(text)).then(() => announce(`Copied the ${what}.`));
+export function copyableCode(text, label) {
+    const copy = () =>
+        navigator.clipboard.writeText(escapeInvisible(text)).then(() => announce(`Copied the ${label}.`));
     return h(
         "span",
         { class: "copyable" },
         code(text),
-        button("Copy", copy, { class: "small", "aria-label": `Copy the ${what}` }),
+        button("Copy", copy, { class: "small", "aria-label": `Copy the ${label}` }),
     );
 }
 
 export function link(path, parameters, ...content) {
-    return h("a", { href: address(path, parameters) }, content);
+    return h("a", { href: buildViewUrl(path, parameters) }, content);
 }
 
 /** Return the URL of a view. It is always a fragment of this page, whatever the arguments contain. */
-export function address(path, parameters = {}) {
+export function buildViewUrl(path, parameters = {}) {
     const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
     return `#/${path.map(encodeURIComponent).join("/")}${query && `?${query}`}`;
 }
 
-export function when(seconds) {
-    return h("time", { datetime: new Date(seconds * 1000).toISOString(), title: moment(seconds) }, relative(seconds));
+export function relativeTime(seconds) {
+    return h(
+        "time",
+        { datetime: new Date(seconds * 1000).toISOString(), title: formatTime(seconds) },
+        formatRelativeTime(seconds),
+    );
 }
 
-export function exactly(seconds) {
-    return [moment(seconds), " ", h("span", { class: "muted" }, `(${relative(seconds)})`)];
+export function absoluteTime(seconds) {
+    return [formatTime(seconds), " ", h("span", { class: "muted" }, `(${formatRelativeTime(seconds)})`)];
 }
 
 /** Render name-value pairs, omitting those without a value. */
-export function facts(...pairs) {
-    const known = pairs.filter(([, value]) => value !== undefined && value !== false);
+export function definitionList(...pairs) {
+    const present = pairs.filter(([, value]) => value !== undefined && value !== false);
     return h(
         "dl",
         { class: "facts" },
-        known.map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]),
+        present.map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]),
     );
 }
 
@@ -162,17 +170,17 @@ export function table(name, columns, rows) {
             cells.map((cell) => h("td", {}, cell)),
         ),
     );
-    return scrolling(name, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
+    return scrollRegion(name, h("table", {}, h("thead", {}, head), h("tbody", {}, body)));
 }
 
 /** Wrap content in a scrollable region that can be reached with the keyboard. */
-export function scrolling(name, content) {
+export function scrollRegion(name, content) {
     return h("div", { class: "scroll-region", role: "group", "aria-label": name, tabindex: 0 }, content);
 }
 
 export function field(label, control, hint = undefined) {
-    control.id = newId();
-    const help = hint && h("span", { class: "hint", id: newId() }, hint);
+    control.id = createId();
+    const help = hint && h("span", { class: "hint", id: createId() }, hint);
     if (help) control.setAttribute("aria-describedby", help.id);
     return h("div", { class: "field" }, h("label", { for: control.id }, label), control, help);
 }
@@ -185,14 +193,14 @@ export function checkbox(label, attributes) {
     return h("label", { class: "checkbox" }, h("input", { type: "checkbox", ...attributes }), label);
 }
 
-export function select(name, choices, chosen = undefined) {
-    return h("select", { name }, options(choices, chosen));
+export function select(name, choices, selected = undefined) {
+    return h("select", { name }, options(choices, selected));
 }
 
-export function options(choices, chosen = undefined) {
-    return [...choices].map(([value, text]) => h("option", { value, selected: value === chosen }, text));
+export function options(choices, selected = undefined) {
+    return [...choices].map(([value, text]) => h("option", { value, selected: value === selected }, text));
 }
 
-export function json(name, text) {
-    return scrolling(name, h("pre", {}, JSON.stringify(JSON.parse(text), null, 2)));
+export function jsonBlock(name, text) {
+    return scrollRegion(name, h("pre", {}, JSON.stringify(JSON.parse(text), null, 2)));
 }

@@ -1,80 +1,80 @@
 // The events view: who used which key. The service returns no totals, so counts cover only the events loaded so far.
 
-import { HOUR, byHour, chart, hourTable, legend, sized } from "./chart.js";
-import { show } from "./dialog.js";
+import { SECONDS_PER_HOUR, countByHour, renderChart, renderHourTable, renderLegend, setRelativeSize } from "./chart.js";
+import { showDialog } from "./dialog.js";
 import {
-    address,
     badge,
+    buildViewUrl,
     button,
     card,
     code,
-    errorTitle,
-    failure,
+    errorNotice,
     field,
-    fill,
+    formatErrorTitle,
     h,
     heading,
     input,
-    json,
+    jsonBlock,
     link,
+    mutedParagraph,
     notice,
-    quiet,
     select,
+    setContent,
     table,
 } from "./elements.js";
-import { count, isAlias, moment, number } from "./format.js";
+import { formatCount, formatNumber, formatTime, isAlias } from "./format.js";
 import { keyLink } from "./key-names.js";
-import { call, pause } from "./service.js";
+import { call, sleep } from "./service.js";
 
-const PAGES = 20; // each page has up to 50 events; the user can request more
-const PACE = 500; // matches the account's request quota
-const ROWS = 25;
-const TOP = 5;
-const SPANS = new Map([
+const MAX_PAGES_PER_READ = 20; // each page has up to 50 events; the user can request more
+const PAGE_INTERVAL_MS = 500; // matches the account's request quota
+const INITIAL_ROWS = 25;
+const RANKING_SIZE = 5;
+const TIME_RANGES = new Map([
     ["6", "Last 6 hours"],
     ["24", "Last 24 hours"],
     ["168", "Last 7 days"],
 ]);
-const KINDS = new Map([
+const REQUEST_KINDS = new Map([
     ["", "Uses and changes"],
     ["changes", "Changes"],
     ["failures", "Failures"],
     ["all", "All, including read-only"],
 ]);
-const READING = /^(Keystead\.)?(Check|Describe|Get|List|Lookup|Search)/;
+const READ_ONLY_OPERATION_PATTERN = /^(Keystead\.)?(Check|Describe|Get|List|Lookup|Search)/;
 
-export function eventsView({ query, signal }) {
-    const hours = SPANS.has(query.get("hours")) ? query.get("hours") : "24";
-    const wanted = {
+export function renderEventsView({ query, signal }) {
+    const hours = TIME_RANGES.has(query.get("hours")) ? query.get("hours") : "24";
+    const filter = {
         key: query.get("key") ?? "",
         caller: query.get("caller") ?? "",
         kind: query.get("kind") ?? "",
         hours,
     };
     const results = h("div", { class: "stack" });
-    let reading = new AbortController();
+    let lookupController = new AbortController();
 
-    function look(chosen) {
-        reading.abort();
-        reading = new AbortController();
-        history.replaceState(null, "", address(["events"], chosen));
-        fill(results, report(chosen, AbortSignal.any([signal, reading.signal])));
+    function lookUp(newFilter) {
+        lookupController.abort();
+        lookupController = new AbortController();
+        history.replaceState(null, "", buildViewUrl(["events"], newFilter));
+        setContent(results, renderResults(newFilter, AbortSignal.any([signal, lookupController.signal])));
     }
 
     function submit(event) {
         event.preventDefault();
-        look(Object.fromEntries([...new FormData(event.target)].map(([name, value]) => [name, value.trim()])));
+        lookUp(Object.fromEntries([...new FormData(event.target)].map(([name, value]) => [name, value.trim()])));
     }
 
     const filters = [
-        field("Key", input("key", { value: wanted.key, placeholder: "Key ID, ARN or alias/name" })),
-        field("Caller", input("caller", { value: wanted.caller, placeholder: "Name of a user, role or session" })),
-        field("Requests", select("kind", KINDS, wanted.kind)),
-        field("Time", select("hours", SPANS, hours)),
+        field("Key", input("key", { value: filter.key, placeholder: "Key ID, ARN or alias/name" })),
+        field("Caller", input("caller", { value: filter.caller, placeholder: "Name of a user, role or session" })),
+        field("Requests", select("kind", REQUEST_KINDS, filter.kind)),
+        field("Time", select("hours", TIME_RANGES, hours)),
         h("button", { class: "primary" }, "Look up"),
     ];
     const change = ({ target }) => target.matches("select") && target.form.requestSubmit();
-    look(wanted);
+    lookUp(filter);
     return [
         heading("Events", "Who used the keys of this account, from the audit trails of the security modules"),
         h("form", { class: "card filters", role: "search", submit, change }, filters),
@@ -83,214 +83,224 @@ export function eventsView({ query, signal }) {
 }
 
 /** Return the result section for one lookup, which updates as each page of events arrives. */
-function report(wanted, signal) {
-    const hours = Number(wanted.hours);
-    const start = new Date().setMinutes(0, 0, 0) / 1000 - (hours - 1) * HOUR;
-    const [gaps, colours, bars, numbers, rankings, list] = ["stack", "row", "", "", "thirds", ""].map((name) =>
-        h("div", { class: name }),
+function renderResults(filter, signal) {
+    const hours = Number(filter.hours);
+    const start = new Date().setMinutes(0, 0, 0) / 1000 - (hours - 1) * SECONDS_PER_HOUR;
+    const [gaps, legendRow, chartArea, hourTableArea, rankings, list] = ["stack", "row", "", "", "thirds", ""].map(
+        (name) => h("div", { class: name }),
     );
-    const [status, older] = [h("span", { role: "status" }), h("span", {})];
-    const everything = h(
+    const [status, loadMore] = [h("span", { role: "status" }), h("span", {})];
+    const container = h(
         "div",
         { class: "stack" },
         gaps,
         card(
             "By hour",
             [
-                bars,
-                h("details", {}, h("summary", {}, "As a table"), numbers),
-                h("div", { class: "card-foot" }, status, older),
+                chartArea,
+                h("details", {}, h("summary", {}, "As a table"), hourTableArea),
+                h("div", { class: "card-foot" }, status, loadMore),
             ],
-            colours,
+            legendRow,
         ),
         rankings,
         card("Newest first", list),
     );
     const events = [];
-    let token,
-        first,
-        rows = ROWS;
+    let nextToken,
+        firstPage,
+        rows = INITIAL_ROWS;
 
-    async function read() {
-        everything.setAttribute("aria-busy", "true");
-        fill(older);
-        fill(status, "Loading…");
+    async function readPages() {
+        container.setAttribute("aria-busy", "true");
+        setContent(loadMore);
+        setContent(status, "Loading…");
         try {
-            const members = { StartTime: start, LookupAttributes: await attributes(wanted, signal) };
-            for (let pages = 0; pages === 0 || (token && pages < PAGES); pages++) {
-                const paced = pause(PACE);
-                const page = await call("Keystead.LookupEvents", { ...members, NextToken: token }, signal);
-                events.push(...page.Events.map(eventOf));
-                [token, first] = [page.NextToken, first ?? page];
+            const request = { StartTime: start, LookupAttributes: await buildLookupAttributes(filter, signal) };
+            for (let pages = 0; pages === 0 || (nextToken && pages < MAX_PAGES_PER_READ); pages++) {
+                const interval = sleep(PAGE_INTERVAL_MS);
+                const page = await call("Keystead.LookupEvents", { ...request, NextToken: nextToken }, signal);
+                events.push(...page.Events.map(parseEvent));
+                [nextToken, firstPage] = [page.NextToken, firstPage ?? page];
                 draw();
-                if (token) await paced;
+                if (nextToken) await interval;
             }
-            const found = count(events.filter((event) => matches(event, wanted)).length, "event");
-            fill(status, token ? `${found} since ${moment(knownSince())}. Older events are available.` : found);
-            fill(older, token && button("Load older events", read));
+            const total = formatCount(events.filter((event) => matchesFilter(event, filter)).length, "event");
+            setContent(
+                status,
+                nextToken ? `${total} since ${formatTime(getCompleteSince())}. Older events are available.` : total,
+            );
+            setContent(loadMore, nextToken && button("Load older events", readPages));
         } catch (error) {
-            fill(everything, error.code === "UnsupportedOperationException" ? withoutReader() : failure(error));
+            setContent(
+                container,
+                error.code === "UnsupportedOperationException" ? renderNoReaderNotice() : errorNotice(error),
+            );
         }
-        everything.removeAttribute("aria-busy");
+        container.removeAttribute("aria-busy");
     }
 
-    function knownSince() {
-        return Math.max(token ? (events.at(-1)?.time ?? Date.now() / 1000) : 0, first.CompleteSince ?? 0);
+    function getCompleteSince() {
+        return Math.max(nextToken ? (events.at(-1)?.time ?? Date.now() / 1000) : 0, firstPage.CompleteSince ?? 0);
     }
 
     function draw() {
-        const shown = events.filter((event) => matches(event, wanted));
-        const hourly = byHour(shown, start, hours, knownSince());
-        fill(gaps, missing(first, start));
-        fill(colours, legend(hourly));
-        fill(bars, chart(hourly));
-        fill(numbers, hourTable(hourly));
-        fill(
+        const matching = events.filter((event) => matchesFilter(event, filter));
+        const hourly = countByHour(matching, start, hours, getCompleteSince());
+        setContent(gaps, renderGapWarnings(firstPage, start));
+        setContent(legendRow, renderLegend(hourly));
+        setContent(chartArea, renderChart(hourly));
+        setContent(hourTableArea, renderHourTable(hourly));
+        setContent(
             rankings,
-            ranking(
+            renderRanking(
                 "Callers",
-                shown.map((event) => event.caller),
+                matching.map((event) => event.caller),
                 (name) =>
                     callerLink(
-                        shown.find((event) => event.caller === name),
-                        wanted,
+                        matching.find((event) => event.caller === name),
+                        filter,
                     ),
             ),
-            ranking(
+            renderRanking(
                 "Keys",
-                shown.flatMap((event) => event.keys),
+                matching.flatMap((event) => event.keys),
                 keyLink,
             ),
-            ranking(
+            renderRanking(
                 "Operations",
-                shown.map((event) => event.name),
+                matching.map((event) => event.name),
                 (name) => name,
             ),
         );
         const more = () => {
-            rows += 2 * ROWS;
+            rows += 2 * INITIAL_ROWS;
             draw();
         };
-        const listed = table(
+        const eventTable = table(
             "Events",
             ["Time", "Operation", "Caller", "Key", "Result", "Event"],
-            shown.slice(0, rows).map((event) => row(event, wanted)),
+            matching.slice(0, rows).map((event) => renderRow(event, filter)),
         );
-        fill(
+        setContent(
             list,
-            shown.length ? listed : quiet("No matching events."),
-            shown.length > rows &&
+            matching.length ? eventTable : mutedParagraph("No matching events."),
+            matching.length > rows &&
                 h(
                     "div",
                     { class: "card-foot" },
-                    `${number(rows)} of ${number(shown.length)}`,
+                    `${formatNumber(rows)} of ${formatNumber(matching.length)}`,
                     button("Show more", more),
                 ),
         );
     }
 
-    read();
-    return everything;
+    readPages();
+    return container;
 }
 
-/** The service accepts only one lookup attribute; `matches` applies the other filters in the browser. */
-async function attributes({ key, caller, kind }, signal) {
+/** The service accepts only one lookup attribute; `matchesFilter` applies the other filters in the browser. */
+async function buildLookupAttributes({ key, caller, kind }, signal) {
     const id = isAlias(key) ? (await call("DescribeKey", { KeyId: key }, signal)).KeyMetadata.Arn : key;
-    const known = [
+    const candidates = [
         ["ResourceName", id],
         ["Username", caller],
         ["ReadOnly", kind === "changes" && "false"],
     ];
-    return known
+    return candidates
         .filter(([, value]) => value)
         .slice(0, 1)
         .map(([AttributeKey, AttributeValue]) => ({ AttributeKey, AttributeValue }));
 }
 
-function matches(event, { caller, kind }) {
+function matchesFilter(event, { caller, kind }) {
     if (caller && caller !== event.user && caller !== event.role) return false;
     if (kind === "changes") return event.isChange;
     if (kind === "failures") return Boolean(event.error);
-    return kind === "all" || !READING.test(event.name);
+    return kind === "all" || !READ_ONLY_OPERATION_PATTERN.test(event.name);
 }
 
-function eventOf({ EventName, EventTime, ReadOnly, Resources, Username, CloudTrailEvent }) {
+function parseEvent({ EventName, EventTime, ReadOnly, Resources, Username, CloudTrailEvent }) {
     const { userIdentity: identity, errorCode } = JSON.parse(CloudTrailEvent);
     const role = identity.sessionContext?.sessionIssuer?.userName;
     // Also show the token's subject: it is verified, whereas callers choose their own session names.
     const [subject] = Object.values(identity.sessionContext?.webIdFederationData?.attributes ?? {});
-    const named = [role, Username].filter(Boolean).join("/") + (subject ? ` (${subject})` : "");
+    const displayName = [role, Username].filter(Boolean).join("/") + (subject ? ` (${subject})` : "");
     return {
         name: EventName,
         time: EventTime,
         isChange: ReadOnly === "false",
-        keys: Resources.map((one) => one.ResourceName),
+        keys: Resources.map((resource) => resource.ResourceName),
         user: Username,
         role,
-        caller: Username ? named : `account ${identity.accountId}`,
+        caller: Username ? displayName : `account ${identity.accountId}`,
         error: errorCode,
-        whole: CloudTrailEvent,
+        rawEvent: CloudTrailEvent,
     };
 }
 
-function callerLink(event, wanted) {
-    return event.user ? link(["events"], { ...wanted, caller: event.user }, event.caller) : event.caller;
+function callerLink(event, filter) {
+    return event.user ? link(["events"], { ...filter, caller: event.user }, event.caller) : event.caller;
 }
 
-function row(event, wanted) {
-    const details = () => show(`${event.name} at ${moment(event.time)}`, json("Event", event.whole));
+function renderRow(event, filter) {
+    const details = () => showDialog(`${event.name} at ${formatTime(event.time)}`, jsonBlock("Event", event.rawEvent));
     return [
-        h("span", { class: "nowrap" }, moment(event.time)),
+        h("span", { class: "nowrap" }, formatTime(event.time)),
         event.name,
-        callerLink(event, wanted),
+        callerLink(event, filter),
         event.keys.map((arn) => h("div", {}, keyLink(arn))),
-        event.error ? badge("bad", errorTitle({ code: event.error })) : badge("good", "Succeeded"),
+        event.error ? badge("bad", formatErrorTitle({ code: event.error })) : badge("good", "Succeeded"),
         button("Details", details, {
             class: "small",
-            "aria-label": `Details of ${event.name} at ${moment(event.time)}`,
+            "aria-label": `Details of ${event.name} at ${formatTime(event.time)}`,
         }),
     ];
 }
 
-function ranking(title, values, label) {
+function renderRanking(title, values, label) {
     const counts = new Map();
     for (const value of values) counts.set(value, (counts.get(value) ?? 0) + 1);
-    const most = [...counts].sort((one, other) => other[1] - one[1]).slice(0, TOP);
+    const top = [...counts].sort((first, second) => second[1] - first[1]).slice(0, RANKING_SIZE);
     const entry = ([value, times]) =>
         h(
             "li",
             {},
             h("span", {}, label(value)),
-            h("b", {}, number(times)),
-            sized(h("i", {}), "width", times / most[0][1]),
+            h("b", {}, formatNumber(times)),
+            setRelativeSize(h("i", {}), "width", times / top[0][1]),
         );
     return card(
         title,
-        most.length ? h("ol", { class: "ranking" }, most.map(entry)) : quiet("None."),
-        counts.size > TOP && h("small", {}, `${TOP} of ${number(counts.size)}`),
+        top.length ? h("ol", { class: "ranking" }, top.map(entry)) : mutedParagraph("None."),
+        counts.size > RANKING_SIZE && h("small", {}, `${RANKING_SIZE} of ${formatNumber(counts.size)}`),
     );
 }
 
-function missing({ ModulesAway, CompleteSince }, start) {
-    const away = ModulesAway.map((one) =>
+function renderGapWarnings({ ModulesAway, CompleteSince }, start) {
+    const unavailable = ModulesAway.map((module) =>
         h(
             "div",
             {},
             "Module ",
-            code(one.ModuleId),
+            code(module.ModuleId),
             " does not respond",
-            one.CompleteUntil && `: its events are complete only until ${moment(one.CompleteUntil)}`,
+            module.CompleteUntil && `: its events are complete only until ${formatTime(module.CompleteUntil)}`,
             ".",
         ),
     );
     return [
-        away.length > 0 && notice("warning", "Events may be missing", away),
+        unavailable.length > 0 && notice("warning", "Events may be missing", unavailable),
         CompleteSince > start &&
-            notice("warning", "Older events may be missing", `Events are complete only since ${moment(CompleteSince)}.`),
+            notice(
+                "warning",
+                "Older events may be missing",
+                `Events are complete only since ${formatTime(CompleteSince)}.`,
+            ),
     ];
 }
 
-function withoutReader() {
+function renderNoReaderNotice() {
     return notice(
         "warning",
         "This service does not let accounts look up events",

@@ -1,16 +1,16 @@
 // Formats API values for display.
 
-const UNITS = [
+const SECONDS_PER_UNIT = [
     ["year", 31_536_000],
     ["month", 2_592_000],
     ["day", 86_400],
     ["hour", 3_600],
     ["minute", 60],
 ];
-const NUMBERS = new Intl.NumberFormat("en");
-const RELATIVE = new Intl.RelativeTimeFormat("en");
+const NUMBER_FORMAT = new Intl.NumberFormat("en");
+const RELATIVE_TIME_FORMAT = new Intl.RelativeTimeFormat("en");
 
-export const STATES = new Map([
+export const KEY_STATE_TONES = new Map([
     ["Enabled", "good"],
     ["Disabled", "plain"],
     ["PendingDeletion", "bad"],
@@ -21,7 +21,7 @@ export const STATES = new Map([
     ["Updating", "warning"],
 ]);
 
-export const USAGES = new Map([
+export const KEY_USAGE_LABELS = new Map([
     ["ENCRYPT_DECRYPT", "Encrypt and decrypt"],
     ["SIGN_VERIFY", "Sign and verify"],
     ["GENERATE_VERIFY_MAC", "Generate and verify MACs"],
@@ -29,29 +29,29 @@ export const USAGES = new Map([
     ["ENCAPSULATE_DECAPSULATE", "Key encapsulation"],
 ]);
 
-export function number(value) {
-    return NUMBERS.format(value);
+export function formatNumber(value) {
+    return NUMBER_FORMAT.format(value);
 }
 
 /** Format a count with its noun: "1 key", "2,000 keys". */
-export function count(value, noun) {
-    return `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+export function formatCount(value, noun) {
+    return `${formatNumber(value)} ${noun}${value === 1 ? "" : "s"}`;
 }
 
 /** Convert "PendingDeletion" or "PENDING_DELETION" to "Pending deletion". */
-export function words(name) {
+export function formatEnumName(name) {
     const lower = name
         .replace(/([a-z])([A-Z])/g, "$1 $2")
         .replaceAll("_", " ")
         .toLowerCase();
-    return capital(lower);
+    return capitalize(lower);
 }
 
-export function capital(text) {
+export function capitalize(text) {
     return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-export function specName(spec) {
+export function formatKeySpec(spec) {
     return spec === "SYMMETRIC_DEFAULT" ? "Symmetric" : spec.replaceAll("_", spec.startsWith("ML_") ? "-" : " ");
 }
 
@@ -60,23 +60,23 @@ export function isAlias(name) {
 }
 
 /** Return the part after the last slash or colon of an ARN. */
-export function lastPart(arn) {
+export function getResourceId(arn) {
     return arn.split(/[/:]/).at(-1);
 }
 
 /** Format a Unix time in seconds as "2026-12-25 18:04:09", in this computer's time zone. */
-export function moment(seconds) {
+export function formatTime(seconds) {
     const date = new Date(seconds * 1000);
     return new Date(date - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace("T", " ");
 }
 
-export function relative(seconds) {
+export function formatRelativeTime(seconds) {
     const ahead = seconds - Date.now() / 1000;
-    const unit = UNITS.find(([, length]) => Math.abs(ahead) >= length);
-    return unit ? RELATIVE.format(Math.round(ahead / unit[1]), unit[0]) : "just now";
+    const unit = SECONDS_PER_UNIT.find(([, length]) => Math.abs(ahead) >= length);
+    return unit ? RELATIVE_TIME_FORMAT.format(Math.round(ahead / unit[1]), unit[0]) : "just now";
 }
 
-export function duration(seconds) {
-    const [unit, length] = UNITS.find(([, length]) => seconds >= 2 * length) ?? ["second", 1];
-    return count(Math.round(seconds / length), unit);
+export function formatDuration(seconds) {
+    const [unit, length] = SECONDS_PER_UNIT.find(([, length]) => seconds >= 2 * length) ?? ["second", 1];
+    return formatCount(Math.round(seconds / length), unit);
 }

@@ -1,24 +1,24 @@
 // Links to keys by ARN. Each link shows the key ID until the key's alias has been loaded.
 
-import { code, fill, link } from "./elements.js";
-import { lastPart } from "./format.js";
+import { code, link, setContent } from "./elements.js";
+import { getResourceId } from "./format.js";
 import { call } from "./service.js";
 
-const names = new Map();
+const aliasCache = new Map();
 
 export function keyLink(arn) {
-    if (!names.has(arn)) names.set(arn, nameOf(arn));
-    const element = link(["keys", arn], {}, code(lastPart(arn)));
-    names.get(arn).then((name) => name && fill(element, name));
+    if (!aliasCache.has(arn)) aliasCache.set(arn, fetchAlias(arn));
+    const element = link(["keys", arn], {}, code(getResourceId(arn)));
+    aliasCache.get(arn).then((name) => name && setContent(element, name));
     return element;
 }
 
-export function forgetNames() {
-    names.clear();
+export function clearAliasCache() {
+    aliasCache.clear();
 }
 
 /** Return the key's first alias; undefined if it has none or the caller may not list aliases. */
-async function nameOf(arn) {
-    const found = await call("ListAliases", { KeyId: arn, Limit: 1 }).catch(() => undefined);
-    return found?.Aliases[0]?.AliasName.replace("alias/", "");
+async function fetchAlias(arn) {
+    const response = await call("ListAliases", { KeyId: arn, Limit: 1 }).catch(() => undefined);
+    return response?.Aliases[0]?.AliasName.replace("alias/", "");
 }

@@ -1,33 +1,33 @@
 // The key list view. Searches run on the server; the page loads only the keys that it shows.
 
 import {
-    address,
+    buildViewUrl,
     button,
     chip,
     code,
-    failure,
+    errorNotice,
     field,
-    fill,
     h,
     heading,
     input,
     link,
-    quiet,
+    mutedParagraph,
+    relativeTime,
     select,
+    setContent,
     stateBadge,
     table,
-    when,
 } from "./elements.js";
-import { STATES, USAGES, count, specName, words } from "./format.js";
-import { createKey } from "./new-key.js";
-import { call, pause } from "./service.js";
+import { KEY_STATE_TONES, KEY_USAGE_LABELS, formatCount, formatEnumName, formatKeySpec } from "./format.js";
+import { showCreateKeyDialog } from "./new-key.js";
+import { call, sleep } from "./service.js";
 
-const PAGE = 50;
-const TYPING = 200; // the search starts after this long without a keystroke
-const MOST_TAGS = 3;
+const PAGE_SIZE = 50;
+const SEARCH_DEBOUNCE_MS = 200; // the search starts after this long without a keystroke
+const MAX_VISIBLE_TAGS = 3;
 const COLUMNS = ["Key", "State", "Type", "Tags", "Created", "Last used"];
 
-export function keysView({ query, signal, me }) {
+export function renderKeysView({ query, signal, caller }) {
     const text = input("text", {
         type: "search",
         maxlength: 256,
@@ -36,40 +36,41 @@ export function keysView({ query, signal, me }) {
     });
     const state = select(
         "state",
-        [["", "Any"], ...[...STATES.keys()].map((one) => [one, words(one)])],
+        [["", "Any"], ...[...KEY_STATE_TONES.keys()].map((keyState) => [keyState, formatEnumName(keyState)])],
         query.get("state"),
     );
     const [results, status, next] = [h("div", {}), h("span", { role: "status" }), h("span", {})];
-    let searching = new AbortController();
+    let searchController = new AbortController();
 
-    async function search(delay, before = { keys: [] }) {
-        searching.abort();
-        searching = new AbortController();
-        const ended = AbortSignal.any([signal, searching.signal]);
+    async function search(delay, previous = { keys: [] }) {
+        searchController.abort();
+        searchController = new AbortController();
+        const searchSignal = AbortSignal.any([signal, searchController.signal]);
         results.setAttribute("aria-busy", "true");
-        fill(status, "Searching…");
+        setContent(status, "Searching…");
         try {
-            await pause(delay, ended);
-            history.replaceState(null, "", address(["keys"], { text: text.value, state: state.value }));
-            const wanted = { Text: text.value || undefined, KeyState: state.value || undefined };
-            show(await nextPage(wanted, before, list, ended));
+            await sleep(delay, searchSignal);
+            history.replaceState(null, "", buildViewUrl(["keys"], { text: text.value, state: state.value }));
+            const criteria = { Text: text.value || undefined, KeyState: state.value || undefined };
+            showResult(await fetchNextPage(criteria, previous, showKeys, searchSignal));
         } catch (error) {
-            if (ended.aborted) return;
-            [status, next].forEach((element) => fill(element));
-            fill(results, failure(error));
+            if (searchSignal.aborted) return;
+            [status, next].forEach((element) => setContent(element));
+            setContent(results, errorNotice(error));
         }
         results.removeAttribute("aria-busy");
     }
 
-    function list(keys) {
-        const nothing = text.value || state.value ? "No matching keys." : "This account has no keys in this region yet.";
-        fill(results, keys.length ? table("Keys", COLUMNS, keys.map(row)) : quiet(nothing));
+    function showKeys(keys) {
+        const emptyText =
+            text.value || state.value ? "No matching keys." : "This account has no keys in this region yet.";
+        setContent(results, keys.length ? table("Keys", COLUMNS, keys.map(renderRow)) : mutedParagraph(emptyText));
     }
 
-    function show(found) {
-        list(found.keys);
-        fill(status, `${found.marker ? "The first " : ""}${count(found.keys.length, "key")}`);
-        fill(next, found.marker && button("Show more", () => search(0, found)));
+    function showResult(result) {
+        showKeys(result.keys);
+        setContent(status, `${result.marker ? "The first " : ""}${formatCount(result.keys.length, "key")}`);
+        setContent(next, result.marker && button("Show more", () => search(0, result)));
     }
 
     const submit = (event) => {
@@ -78,7 +79,7 @@ export function keysView({ query, signal, me }) {
     };
     const form = h(
         "form",
-        { class: "filters", role: "search", input: () => search(TYPING), submit },
+        { class: "filters", role: "search", input: () => search(SEARCH_DEBOUNCE_MS), submit },
         field("Search", text),
         field("State", state),
     );
@@ -86,33 +87,33 @@ export function keysView({ query, signal, me }) {
     return [
         heading(
             "Keys",
-            `Account ${me.Account} in ${me.Region}`,
-            button("Create key", () => createKey(me), { class: "primary" }),
+            `Account ${caller.Account} in ${caller.Region}`,
+            button("Create key", () => showCreateKeyDialog(caller), { class: "primary" }),
         ),
         h("div", { class: "card" }, form, results, h("div", { class: "card-foot" }, status, next)),
     ];
 }
 
-/** Each request scans a limited number of keys, so a page can take several. `found` gets the keys so far. */
-async function nextPage(wanted, before, found, signal) {
+/** Each request scans a limited number of keys, so a page can take several. `onProgress` gets the keys so far. */
+async function fetchNextPage(criteria, previous, onProgress, signal) {
     const keys = [];
-    let { marker } = before;
+    let { marker } = previous;
     do {
         const page = await call(
             "Keystead.SearchKeys",
-            { ...wanted, Limit: PAGE - keys.length, Marker: marker },
+            { ...criteria, Limit: PAGE_SIZE - keys.length, Marker: marker },
             signal,
         );
         keys.push(...page.Keys);
         marker = page.NextMarker;
-        if (page.Keys.length) found([...before.keys, ...keys]);
-    } while (marker && keys.length < PAGE);
-    return { keys: [...before.keys, ...keys], marker };
+        if (page.Keys.length) onProgress([...previous.keys, ...keys]);
+    } while (marker && keys.length < PAGE_SIZE);
+    return { keys: [...previous.keys, ...keys], marker };
 }
 
-function row({ KeyMetadata: key, Aliases, Tags, LastUsedDate }) {
+function renderRow({ KeyMetadata: key, Aliases, Tags, LastUsedDate }) {
     const name = Aliases[0]?.replace("alias/", "");
-    const further = Tags.length - MOST_TAGS;
+    const hiddenTags = Tags.length - MAX_VISIBLE_TAGS;
     return [
         h(
             "div",
@@ -121,14 +122,14 @@ function row({ KeyMetadata: key, Aliases, Tags, LastUsedDate }) {
             h("small", {}, key.Description || (name && code(key.KeyId))),
         ),
         stateBadge(key.KeyState),
-        h("div", { class: "nowrap" }, specName(key.KeySpec), h("small", {}, USAGES.get(key.KeyUsage))),
+        h("div", { class: "nowrap" }, formatKeySpec(key.KeySpec), h("small", {}, KEY_USAGE_LABELS.get(key.KeyUsage))),
         h(
             "div",
             { class: "row chips" },
-            Tags.slice(0, MOST_TAGS).map((tag) => chip(`${tag.TagKey}=${tag.TagValue}`)),
-            further > 0 && chip(`${further} more`),
+            Tags.slice(0, MAX_VISIBLE_TAGS).map((tag) => chip(`${tag.TagKey}=${tag.TagValue}`)),
+            hiddenTags > 0 && chip(`${hiddenTags} more`),
         ),
-        when(key.CreationDate),
-        LastUsedDate ? when(LastUsedDate) : h("span", { class: "muted" }, "never"),
+        relativeTime(key.CreationDate),
+        LastUsedDate ? relativeTime(LastUsedDate) : h("span", { class: "muted" }, "never"),
     ];
 }

@@ -1,72 +1,72 @@
 // Opens the session, and shows the view that the URL fragment selects. Opening a URL never changes anything.
 
 import { closeDialogs } from "./dialog.js";
-import { domainView } from "./domain.js";
-import { code, failure, fill, h, heading, link, quiet } from "./elements.js";
-import { eventsView } from "./events.js";
-import { keyView } from "./key.js";
-import { keysView } from "./keys.js";
-import { caller, openSession } from "./service.js";
+import { renderDomainView } from "./domain.js";
+import { code, errorNotice, h, heading, link, mutedParagraph, setContent } from "./elements.js";
+import { renderEventsView } from "./events.js";
+import { renderKeyView } from "./key.js";
+import { renderKeysView } from "./keys.js";
+import { fetchCallerIdentity, openSession } from "./service.js";
 
-const LINK = "#link=";
+const LOGIN_LINK_PREFIX = "#link=";
 const VIEWS = new Map([
-    ["keys", keysView],
-    ["events", eventsView],
-    ["domain", domainView],
+    ["keys", renderKeysView],
+    ["events", renderEventsView],
+    ["domain", renderDomainView],
 ]);
 const main = document.querySelector("main");
-let shown = new AbortController();
-let me;
+let viewController = new AbortController();
+let currentCaller;
 
-async function start() {
-    if (location.hash.startsWith(LINK)) {
-        const secret = location.hash.slice(LINK.length);
+async function ensureSession() {
+    if (location.hash.startsWith(LOGIN_LINK_PREFIX)) {
+        const secret = location.hash.slice(LOGIN_LINK_PREFIX.length);
         history.replaceState(null, "", "#/keys");
         await openSession(secret);
-        me = undefined;
+        currentCaller = undefined;
     }
-    if (!me) showCaller((me = await caller()));
+    if (!currentCaller) showCaller((currentCaller = await fetchCallerIdentity()));
 }
 
 function showCaller({ Arn, Account, Region, Endpoint }) {
-    const known = [
+    const details = [
         ["Signed in as", Arn.split(":").at(-1)],
         ["Account", Account],
         ["Region", Region],
         ["Endpoint", Endpoint],
     ];
-    const pairs = known.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)));
-    fill(document.getElementById("caller"), h("dl", {}, pairs));
+    const pairs = details.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)));
+    setContent(document.getElementById("caller"), h("dl", {}, pairs));
     document.querySelector("nav").hidden = false;
 }
 
 async function route(event) {
-    shown.abort();
-    const { signal } = (shown = new AbortController());
+    viewController.abort();
+    const { signal } = (viewController = new AbortController());
     closeDialogs();
     main.setAttribute("aria-busy", "true");
-    const content = await start()
-        .then(() => view(signal))
-        .catch(unavailable);
+    const content = await ensureSession()
+        .then(() => renderView(signal))
+        .catch(renderUnavailable);
     if (signal.aborted) return;
-    fill(main, content);
+    setContent(main, content);
     main.removeAttribute("aria-busy");
     if (event) focusContent();
 }
 
-function view(signal) {
+function renderView(signal) {
     const [path, query] = location.hash.split("?");
     const [, name = "keys", id] = path.split("/").map(decodeURIComponent);
     for (const entry of document.querySelectorAll("nav a"))
         entry.ariaCurrent = entry.hash === `#/${name}` ? "page" : null;
-    const make = name === "keys" && id ? keyView : VIEWS.get(name);
-    if (!make) return [heading("Page not found"), link(["keys"], {}, "Show the keys")];
-    return make({ id, query: new URLSearchParams(query), signal, me });
+    const render = name === "keys" && id ? renderKeyView : VIEWS.get(name);
+    if (!render) return [heading("Page not found"), link(["keys"], {}, "Show the keys")];
+    return render({ id, query: new URLSearchParams(query), signal, caller: currentCaller });
 }
 
-function unavailable(error) {
-    if (error.code !== "NoSession") return [heading("This page cannot be shown"), failure(error)];
-    const advice = quiet(
+function renderUnavailable(error) {
+    if (error.code !== "NoSession") return [heading("This page cannot be shown"), errorNotice(error)];
+    const advice = mutedParagraph(
         "Each link works once. ",
         code("keystead console"),
         " has printed a new one in its terminal.",

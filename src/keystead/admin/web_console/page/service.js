@@ -1,8 +1,8 @@
 // Sends requests to the `keystead console` process, which signs them. The page has a session token, not credentials.
 
-const TOKEN = "token";
-const ATTEMPTS = 6;
-const PAUSE = 500; // the lowest quota is two requests per second
+const TOKEN_STORAGE_KEY = "token";
+const MAX_ATTEMPTS = 6;
+const RETRY_DELAY_MS = 500; // the lowest quota is two requests per second
 
 /** An error response from Keystead or from the console process, with its protocol error code. */
 export class ServiceError extends Error {
@@ -14,59 +14,66 @@ export class ServiceError extends Error {
 
 /** Exchange the secret of a link for a session. */
 export async function openSession(secret) {
-    sessionStorage.setItem(TOKEN, (await post("/session", secret)).Token);
+    sessionStorage.setItem(TOKEN_STORAGE_KEY, (await post("/session", secret)).Token);
 }
 
 /** Return the principal that signs the requests, and their region and endpoint. */
-export function caller() {
-    return post("/caller", sessionStorage.getItem(TOKEN));
+export function fetchCallerIdentity() {
+    return post("/caller", sessionStorage.getItem(TOKEN_STORAGE_KEY));
 }
 
 /** Call an operation and return its response. Only throttled requests are retried, since they changed nothing. */
-export async function call(operation, members = {}, signal = undefined) {
+export async function call(operation, parameters = {}, signal = undefined) {
     for (let attempt = 1; ; attempt++) {
         try {
-            return await post(`/operations/${operation}`, sessionStorage.getItem(TOKEN), members, signal);
+            return await post(
+                `/operations/${operation}`,
+                sessionStorage.getItem(TOKEN_STORAGE_KEY),
+                parameters,
+                signal,
+            );
         } catch (error) {
-            if (error.code !== "ThrottlingException" || attempt === ATTEMPTS) throw error;
-            await pause(PAUSE * attempt, signal);
+            if (error.code !== "ThrottlingException" || attempt === MAX_ATTEMPTS) throw error;
+            await sleep(RETRY_DELAY_MS * attempt, signal);
         }
     }
 }
 
 /** Return the entries of all pages of a listing. */
-export async function everything(operation, members, entries, signal) {
-    const found = [];
+export async function listAllPages(operation, parameters, resultKey, signal) {
+    const items = [];
     let marker;
     do {
-        const page = await call(operation, { ...members, Marker: marker }, signal);
-        found.push(...page[entries]);
+        const page = await call(operation, { ...parameters, Marker: marker }, signal);
+        items.push(...page[resultKey]);
         marker = page.NextMarker;
     } while (marker);
-    return found;
+    return items;
 }
 
 /** Wait for a number of milliseconds; throws if the signal has been aborted by then. */
-export async function pause(milliseconds, signal) {
+export async function sleep(milliseconds, signal) {
     await new Promise((resolve) => setTimeout(resolve, milliseconds));
     signal?.throwIfAborted();
 }
 
-async function post(path, secret, members = {}, signal = undefined) {
+async function post(path, secret, parameters = {}, signal = undefined) {
     const headers = { Authorization: `Bearer ${encodeURIComponent(secret)}` };
-    const response = await fetch(path, { method: "POST", headers, body: JSON.stringify(members), signal }).catch(() => {
-        signal?.throwIfAborted();
-        throw new ServiceError("ConsoleStopped", "keystead console is no longer running. Start it again.");
-    });
+    const response = await fetch(path, { method: "POST", headers, body: JSON.stringify(parameters), signal }).catch(
+        () => {
+            signal?.throwIfAborted();
+            throw new ServiceError("ConsoleStopped", "keystead console is no longer running. Start it again.");
+        },
+    );
     const body = await response.text();
     signal?.throwIfAborted();
-    const answer = parsed(body || "{}");
+    const result = parseResponse(body || "{}");
     if (!response.ok)
-        throw new ServiceError(answer.__type ?? `HTTP ${response.status}`, answer.message ?? answer.Message);
-    return answer;
+        throw new ServiceError(result.__type ?? `HTTP ${response.status}`, result.message ?? result.Message);
+    return result;
 }
 
-function parsed(body) {
+function parseResponse(body) {
     try {
         return JSON.parse(body);
     } catch {
