@@ -38,7 +38,7 @@ def service(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def kms(service):
-    return service.client()
+    return service.create_client()
 
 
 @pytest.fixture(scope="module")

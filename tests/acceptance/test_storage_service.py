@@ -406,9 +406,9 @@ def test_the_object_store_cannot_pass_off_anything_else(storage, bucket):
 
 def test_nobody_can_plant_an_object(storage, bucket):
     """A data key that somebody made himself is none of the service's, even with the same encryption context."""
-    arn = storage.client().create_key()["KeyMetadata"]["Arn"]
+    arn = storage.create_client().create_key()["KeyMetadata"]["Arn"]
     context = {"aws:s3:arn": f"arn:aws:s3:::{bucket}/planted"}
-    made = storage.client().generate_data_key(KeyId=arn, KeySpec="AES_256", EncryptionContext=context)
+    made = storage.create_client().generate_data_key(KeyId=arn, KeySpec="AES_256", EncryptionContext=context)
     header = new_header(SystemRandomness())
     cipher = SegmentCipher(made["Plaintext"], header, Label.OBJECT + bytes(2))
     stream = header + cipher.encrypt(0, b"planted", last=True)
@@ -436,7 +436,7 @@ def test_the_object_store_has_neither_plaintext_nor_keys(storage, bucket):
 
 def test_a_shredded_key_takes_its_objects_along(storage, bucket):
     """Copies and old versions included, whatever the object store still has."""
-    client, kms, store = storage.s3(), storage.client(), object_store(storage)
+    client, kms, store = storage.s3(), storage.create_client(), object_store(storage)
     arn = kms.create_key(Policy=SHREDDABLE_POLICY)["KeyMetadata"]["Arn"]
     client.put_object(Bucket=bucket, Key="key", Body=SECRET, ServerSideEncryption="aws:kms", SSEKMSKeyId=arn)
     client.copy_object(
@@ -452,7 +452,7 @@ def test_a_shredded_key_takes_its_objects_along(storage, bucket):
 
 def test_data_keys_are_encrypted_again_for_another_key(storage, bucket, tmp_path, monkeypatch):
     """All versions, without touching the objects; the former key is then needed no more."""
-    client, kms = storage.s3(), storage.client()
+    client, kms = storage.s3(), storage.create_client()
     before, after = (kms.create_key()["KeyMetadata"]["Arn"] for _ in range(2))
     client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     for body in (b"one", b"two"):
@@ -516,7 +516,7 @@ def test_a_key_policy_can_let_a_service_store_and_not_read(storage, bucket, tmp_
         {"Effect": "Deny", "Principal": {"AWS": arn}, "Action": "kms:Decrypt", "Resource": "*", "Condition": via},
     ]
     policy = json.dumps({"Version": "2012-10-17", "Statement": statements})
-    key = storage.client().create_key(Policy=policy)["KeyMetadata"]["Arn"]
+    key = storage.create_client().create_key(Policy=policy)["KeyMetadata"]["Arn"]
     collector = boto3.client(
         "s3",
         endpoint_url=storage.environment["AWS_ENDPOINT_URL_S3"],
@@ -532,14 +532,14 @@ def test_a_key_policy_can_let_a_service_store_and_not_read(storage, bucket, tmp_
 def test_uses_through_the_service_are_counted_apart(storage, bucket):
     """By the customer's account, with the service that acted for him."""
     client = storage.s3()
-    arn = storage.client().create_key()["KeyMetadata"]["Arn"]
+    arn = storage.create_client().create_key()["KeyMetadata"]["Arn"]
     client.put_object(Bucket=bucket, Key="key", Body=b"x", ServerSideEncryption="aws:kms", SSEKMSKeyId=arn)
     client.get_object(Bucket=bucket, Key="key")
     counted = keystead("usage", "--key", arn, "--json", "--data", str(storage.data))
     found = {(one["operation"], one["service"]): one["uses"] for one in json.loads(counted.stdout)}
     via = "s3.us-east-1.amazonaws.com"
     assert found == {("CreateKey", ""): 1, ("GenerateDataKey", via): 1, ("Decrypt", via): 1}
-    while not (used := storage.client().get_key_last_usage(KeyId=arn)["KeyLastUsage"]):
+    while not (used := storage.create_client().get_key_last_usage(KeyId=arn)["KeyLastUsage"]):
         threading.Event().wait(0.1)  # the coordinator writes it: the storage service cannot
     assert used["Operation"] == "GenerateDataKey"
 

@@ -125,8 +125,8 @@ def authentication_connection(*, introduced: bool) -> tuple[ClientConnection, Re
     credentials: Any = SimpleNamespace(find=lambda *_: None)
     authenticator = Authenticator(credentials, frozenset({Region("us-east-1")}), dice)
     voucher = Voucher(Prover(bytes(32)), b"token", 0)
-    vouching = SimpleNamespace(vouchers=lambda: {"us-east-1": voucher}, tokens=lambda: (b"token",))
-    state: Any = SimpleNamespace(operator=OPERATORS.get)
+    vouching = SimpleNamespace(get_vouchers=lambda: {"us-east-1": voucher}, get_tokens=lambda: (b"token",))
+    state: Any = SimpleNamespace(find_operator=OPERATORS.get)
     clock: Any = SimpleNamespace(now=lambda: 1_767_225_600_000)
     keys = (SealingKey(1, bytes(32)),)
     storage = StorageAuthorizer(credentials, authenticator.signature_verifier, lambda: keys, ["us-east-1"], dice)
@@ -255,7 +255,7 @@ def test_the_coordinator_survives_any_message(sent: list[bytes]) -> None:
     """It answers requests, and closes the channel after anything else."""
 
     def story() -> None:
-        handler: Any = SimpleNamespace(answer=None)
+        handler: Any = SimpleNamespace(handle=None)
         connection, channel = OperatorConnection(handler), RecordingChannel()
         connection.opened(channel)
         for message in sent:
