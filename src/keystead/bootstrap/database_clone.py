@@ -39,7 +39,9 @@ def clone(data: Path, programs: Path, connection: str) -> int:
     if (free := shutil.disk_usage(data.parent).free) < needed:
         log.log_throttled("error", "no_space_to_copy_database", free_bytes=free, needed_bytes=needed)
         return 1
-    options = ["--wal-method=stream", "--checkpoint=fast", "--no-password"]  # a spread checkpoint takes minutes
+    # With a replication slot, pg_basebackup would confirm commits as a standby, from a copy that may never be complete.
+    options = ["--wal-method=stream", "--no-slot", "--no-password"]
+    options.append("--checkpoint=fast")  # a spread checkpoint takes minutes
     command = [str(programs / "pg_basebackup"), f"--pgdata={incoming}", f"--dbname={connection}", *options]
     if code := subprocess.call(command):  # noqa: S603 - no shell
         shutil.rmtree(incoming, ignore_errors=True)

@@ -28,6 +28,8 @@ class ClusterState(msgspec.Struct, frozen=True):
 
     lock_holder: str | None
     """The host that has Patroni's leader key."""
+    is_changing_primary: bool
+    """Whether a failover request is pending, or the holder of the leader key does not report itself as the primary."""
     last_primary: str | None
     """The host that has written Patroni's ``sync`` key. It does so before it is promoted."""
     synchronous_standby: str | None
@@ -43,6 +45,8 @@ class ClusterState(msgspec.Struct, frozen=True):
 def list_voters(state: ClusterState, hosts: Collection[str], statuses: Mapping[str, ServerStatus]) -> list[str]:
     """Return the standbys that together have every acknowledged commit, if none of them streams; otherwise none."""
     if len(hosts) < MIN_HOSTS or not state.is_strict or state.is_paused or state.last_primary is None:
+        return []
+    if state.is_changing_primary:
         return []
     if state.synchronous_standby is None:
         voters = sorted(host for host in hosts if host != state.last_primary)
@@ -64,14 +68,14 @@ def is_disconnected_standby(status: ServerStatus | None) -> bool:
     )
 
 
-def choose_successor(state: ClusterState, voters: Collection[str]) -> str | None:
-    """Return the voter that is furthest ahead, by timeline and then position; None until all have voted."""
+def choose_successor(state: ClusterState, voters: Collection[str], statuses: Mapping[str, ServerStatus]) -> str | None:
+    """Return the voter that is furthest ahead, by timeline and then position; None until all are fenced and voted."""
     positions = {
         voter: (vote.timeline, vote.position)
         for voter, vote in state.votes.items()
         if voter in voters and vote.sync_revision == state.sync_revision
     }
-    if not voters or len(positions) < len(voters):
+    if not voters or len(positions) < len(voters) or not all(statuses[voter].tags.nostream for voter in voters):
         return None
     return max(sorted(positions), key=positions.__getitem__)
 

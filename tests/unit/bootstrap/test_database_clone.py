@@ -54,3 +54,11 @@ def test_it_does_not_fail_while_the_data_cannot_be_moved(data: Path, monkeypatch
     monkeypatch.setattr(database_clone.time, "sleep", lambda _: obstacle.unlink())
     clone_from_nowhere(data)
     assert read_copies(data) == ["last copy"]
+
+
+def test_the_copy_uses_no_replication_slot(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With a slot, the primary would count the unfinished copy as its synchronous standby."""
+    commands: list[list[str]] = []
+    monkeypatch.setattr(database_clone.subprocess, "call", lambda command: commands.append(command) or 1)
+    assert clone_from_nowhere(data)
+    assert "--no-slot" in commands[-1]

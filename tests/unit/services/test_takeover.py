@@ -1,6 +1,8 @@
 """A standby replaces a primary that confirms no commit, but only one that has every acknowledged change."""
 
 import asyncio
+import shlex
+import subprocess
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
@@ -10,14 +12,14 @@ import msgspec
 import pytest
 
 from keystead.core.database_health import ServerStatus
-from keystead.core.database_takeover import UNKNOWN_TIMELINE_MARGIN, find_last_used_timeline
+from keystead.core.database_takeover import UNKNOWN_TIMELINE_MARGIN, Vote, find_last_used_timeline
 from keystead.errors import PeerUnavailable
-from keystead.services.database import skipped_timelines
 from keystead.services.database.cluster_records import ClusterRecords
 from keystead.services.database.etcd import Entry
+from keystead.services.database.skipped_timelines import SkippedTimelines
 from keystead.services.database.takeover import MAX_FENCED_POLLS, POLLS_BEFORE_FENCING, Takeover
 
-LEADER, SYNC, CONFIG = (f"/service/keystead/{name}" for name in ("leader", "sync", "config"))
+LEADER, SYNC, CONFIG, FAILOVER = (f"/service/keystead/{name}" for name in ("leader", "sync", "config", "failover"))
 STRICT = {"synchronous_mode": True, "synchronous_mode_strict": True}
 POLLS_FOR_TAKEOVER = POLLS_BEFORE_FENCING + 5
 LEASES = {"a": 1, "b": 2, "c": 3}
@@ -29,7 +31,7 @@ class MemoryEtcd:
     def __init__(self) -> None:
         self.revisions: list[dict[str, Entry]] = [{}]
         self.before_transaction = lambda: None
-        self.can_delete = True
+        self.can_put = True
 
     def write(self, key: str, value: object, lease: int = 0) -> None:
         encoded = value if isinstance(value, bytes) else msgspec.json.encode(value)
@@ -49,10 +51,10 @@ class MemoryEtcd:
             self.write(entry.key.decode(), entry.value, entry.lease)
         return True
 
-    async def delete(self, key: str) -> None:
-        if not self.can_delete:
+    async def put(self, key: str, value: bytes) -> None:
+        if not self.can_put:
             raise PeerUnavailable("no majority")
-        self.remove(key)
+        self.write(key, value)
 
 
 class Standby:
@@ -61,13 +63,21 @@ class Standby:
     def __init__(self, name: str, position: int, etcd: MemoryEtcd, directory: Path) -> None:
         self.position: int | None = position
         self.fields: dict[str, Any] = {}
-        self.wal_directory = directory / name
-        self.wal_directory.mkdir()
-        self._arguments = (name, ClusterRecords(name, etcd), self, self.wal_directory, Mock())
+        self.wal_directory = directory / name / "postgresql" / "pg_wal"
+        self.wal_directory.mkdir(parents=True)
+        self.timelines = SkippedTimelines(directory / name)
+        self.can_store_fence = True
+        self._arguments = (name, ClusterRecords(name, etcd), self, self.timelines, Mock())
         self.start_agent(is_fenced=False)
 
     def start_agent(self, *, is_fenced: bool) -> None:
-        self.agent = Takeover(*self._arguments, is_fenced=is_fenced)
+        self.agent = Mock(is_fenced=is_fenced)
+        self.agent = Takeover(*self._arguments, is_fence_stored=lambda: self.agent.is_fenced and self.can_store_fence)
+
+    def run_pre_promote(self) -> list[str]:
+        """Run Patroni's script before a promotion, and return the history files."""
+        subprocess.run(shlex.split(self.timelines.build_pre_promote_command()), check=True)
+        return sorted(path.name for path in self.wal_directory.iterdir())
 
     @property
     def status(self) -> ServerStatus:
@@ -97,6 +107,7 @@ class Cluster:
     def write_sync_key(self, standby: str | None, role: str = "primary") -> None:
         self.etcd.write("/service/keystead/members/a", {"role": role, "timeline": 2}, LEASES["a"])
         self.etcd.write(SYNC, {"leader": "a", "sync_standby": standby})
+        self.etcd.write("/service/keystead/members/a", {"role": "primary", "timeline": 2}, LEASES["a"])
 
     def poll(self, count: int = POLLS_FOR_TAKEOVER, standbys: Iterable[Standby] = ()) -> str | None:
         """Let the agents of some standbys or of both poll, and return the holder of the leader key."""
@@ -112,7 +123,7 @@ class Cluster:
         return leader and leader.value.decode()
 
     def list_votes(self) -> list[str]:
-        return [key[-1] for key in self.etcd.revisions[-1] if "/votes/" in key]
+        return [key[-1] for key, entry in self.etcd.revisions[-1].items() if "/votes/" in key and entry.value]
 
 
 @pytest.fixture
@@ -127,7 +138,7 @@ def test_the_standby_that_is_furthest_ahead_takes_over(cluster: Cluster, *, is_l
     assert cluster.poll() == "b"
     assert msgspec.json.decode(cluster.etcd.revisions[-1][SYNC].value) == {"leader": "b", "sync_standby": None}
     assert not any([cluster.b.agent.is_fenced, cluster.c.agent.is_fenced, cluster.list_votes()])
-    assert not any(cluster.b.wal_directory.iterdir())
+    assert cluster.b.run_pre_promote() == []
 
 
 def test_a_later_timeline_counts_more_than_a_later_position(cluster: Cluster) -> None:
@@ -181,11 +192,11 @@ def test_nobody_takes_over_if_commits_need_no_standby_or_failover_is_paused(clus
     assert cluster.poll() == "a"
 
 
-@pytest.mark.parametrize("key", [LEADER, SYNC, CONFIG, "/keystead/takeover/votes/c"])
+@pytest.mark.parametrize("key", [LEADER, SYNC, CONFIG, FAILOVER, "/keystead/takeover/votes/c"])
 def test_a_takeover_fails_if_a_record_changes_at_the_last_moment(cluster: Cluster, key: str) -> None:
-    assert cluster.poll(POLLS_BEFORE_FENCING + 1) == "a"
+    assert cluster.poll(POLLS_BEFORE_FENCING + 2) == "a"
     assert cluster.list_votes() == ["b", "c"]
-    cluster.etcd.before_transaction = lambda: cluster.etcd.remove(key)
+    cluster.etcd.before_transaction = lambda: cluster.etcd.write(key, b"a", LEASES["a"])
     assert cluster.poll(1, [cluster.b]) != "b"
 
 
@@ -205,11 +216,11 @@ def test_a_standby_streams_again_if_another_one_never_votes(cluster: Cluster) ->
 def test_a_restarted_agent_keeps_the_fence_until_its_vote_is_withdrawn(cluster: Cluster) -> None:
     cluster.poll(standbys=[cluster.c])
     cluster.c.start_agent(is_fenced=True)
-    cluster.etcd.can_delete = False
+    cluster.etcd.can_put = False
     with pytest.raises(PeerUnavailable):
         cluster.poll(1, [cluster.c])
     assert cluster.c.agent.is_fenced
-    cluster.etcd.can_delete = True
+    cluster.etcd.can_put = True
     cluster.poll(1, [cluster.c])
     assert not any([cluster.c.agent.is_fenced, cluster.list_votes()])
 
@@ -217,21 +228,68 @@ def test_a_restarted_agent_keeps_the_fence_until_its_vote_is_withdrawn(cluster: 
 def test_the_successor_skips_a_timeline_that_no_standby_has_seen(cluster: Cluster) -> None:
     cluster.write_sync_key(None, role="replica")  # as just before a promotion
     assert cluster.poll() == "b"
-    assert [path.name for path in cluster.b.wal_directory.iterdir()] == ["00000003.history"]
     assert cluster.etcd.revisions[-1]["/keystead/takeover/timeline"].value == b"4"
+    assert not any(cluster.b.wal_directory.iterdir())  # PostgreSQL could not restart with a placeholder
+    assert cluster.b.run_pre_promote() == ["00000003.history"]
 
-    # With the placeholder, a server that was not promoted after all could not restart.
-    cluster.write_sync_key("c")
+    # The server loses power in the middle of its promotion. It must start again, and still skip that timeline.
+    cluster.b.fields = {"state": "start failed"}
     cluster.poll(1)
     assert not any(cluster.b.wal_directory.iterdir())
+    assert cluster.b.run_pre_promote() == ["00000003.history"]
+
+    cluster.b.fields = {"role": "primary"}
+    cluster.poll(1)
+    (cluster.b.wal_directory / "00000003.history").unlink()
+    assert cluster.b.run_pre_promote() == []
 
 
-def test_placeholders_stay_once_a_real_timeline_follows(tmp_path: Path) -> None:
-    (tmp_path / "00000002.history").write_text("real")
-    skipped_timelines.skip_timelines(tmp_path, 2, 11)
-    (tmp_path / "00000004.history").write_text("real")
-    skipped_timelines.remove_unused_placeholders(tmp_path)
-    assert {path.stem[-1]: path.read_text() == "real" for path in tmp_path.iterdir()} == {"2": 1, "3": 0, "4": 1}
+def test_placeholders_replace_no_real_timeline_and_stay_once_one_follows(cluster: Cluster) -> None:
+    standby = cluster.b
+    for timeline in (2, 4):
+        (standby.wal_directory / f"{timeline:08X}.history").write_text("real")
+    standby.timelines.stage(2, 11)
+    standby.run_pre_promote()
+    standby.timelines.remove_unused()
+    is_real = {path.stem[-1]: path.read_text() == "real" for path in standby.wal_directory.iterdir()}
+    assert is_real == {"2": True, "3": False, "4": True}
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [(FAILOVER, {"member": "c"}), ("/service/keystead/members/a", {"role": "replica"})],
+    ids=["a failover was requested", "the holder of the leader key is being promoted"],
+)
+def test_nobody_takes_over_while_patroni_changes_the_primary(cluster: Cluster, key: str, value: dict) -> None:
+    cluster.etcd.write(key, value)
+    assert cluster.poll() == "a"
+
+
+def test_a_fence_that_a_restart_would_lose_allows_no_vote(cluster: Cluster) -> None:
+    cluster.c.can_store_fence = False
+    assert cluster.poll() == "a"
+
+
+def test_a_vote_does_not_count_once_its_server_is_no_longer_fenced(cluster: Cluster) -> None:
+    """The agent of an earlier version removes the fence, and leaves the vote."""
+    cluster.poll(standbys=[cluster.c])
+    cluster.c.fields = {"tags": {}}
+    assert cluster.poll(standbys=[cluster.b]) == "a"
+
+
+def test_a_vote_that_arrives_after_its_withdrawal_is_rejected(cluster: Cluster) -> None:
+    records = ClusterRecords("c", cluster.etcd)
+    snapshot = asyncio.run(records.read())
+    asyncio.run(records.withdraw_vote())
+    asyncio.run(records.cast_vote(snapshot, Vote(snapshot.state.sync_revision, 2, 10)))
+    assert cluster.list_votes() == []
+
+
+def test_a_position_must_be_the_same_at_two_polls(cluster: Cluster) -> None:
+    for position in range(POLLS_FOR_TAKEOVER):
+        cluster.c.position = position
+        assert cluster.poll(1) == "a"
+    assert cluster.list_votes() == ["b"]
 
 
 @pytest.mark.parametrize(

@@ -24,6 +24,7 @@ from keystead.services.database.etcd import Etcd
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.grants import GrantKeeper
 from keystead.services.database.health_monitor import HealthMonitor
+from keystead.services.database.skipped_timelines import SkippedTimelines
 from keystead.services.database.takeover import Takeover
 from keystead.transport.exchange import send_one_request
 
@@ -61,9 +62,9 @@ class Agent:
             own.name,
             ClusterRecords(own.name, self._etcd),
             self._patroni,
-            folders.own / files.DATA / "pg_wal",
+            SkippedTimelines(folders.own),
             log,
-            is_fenced=patroni.is_configured_as_fenced(disk.read(files.PATRONI)),
+            is_fence_stored=lambda: patroni.is_configured_as_fenced(disk.read(files.PATRONI)),
         )
         self._member_count = 0
         self._problem = "it has just started"

@@ -15,6 +15,7 @@ T = TypeVar("T")
 _LEADER: Final = "/service/keystead/leader"
 _SYNC: Final = "/service/keystead/sync"
 _CONFIG: Final = "/service/keystead/config"
+_FAILOVER: Final = "/service/keystead/failover"
 _MEMBERS: Final = "/service/keystead/members/"
 _VOTES: Final = "/keystead/takeover/votes/"
 _RESERVED_TIMELINE: Final = "/keystead/takeover/timeline"
@@ -43,8 +44,11 @@ class Snapshot:
         self._entries = entries
         sync, config = self.decode(_SYNC, _Sync) or _Sync(), self.decode(_CONFIG, _Config) or _Config()
         votes = {key.removeprefix(_VOTES): self.decode(key, Vote) for key in entries if key.startswith(_VOTES)}
+        holder = entries[_LEADER].value.decode(errors="replace") if _LEADER in entries else None
+        is_promoting = holder is not None and (self.decode(_MEMBERS + holder, _Member) or _Member()).role != "primary"
         self.state = ClusterState(
-            lock_holder=entries[_LEADER].value.decode(errors="replace") if _LEADER in entries else None,
+            lock_holder=holder,
+            is_changing_primary=is_promoting or bool(self.decode(_FAILOVER, dict[str, object])),
             last_primary=sync.leader or None,
             synchronous_standby=sync.sync_standby or None,
             sync_revision=self.get_revisions([_SYNC])[_SYNC],
@@ -81,13 +85,13 @@ class ClusterRecords:
         return Snapshot(await self._etcd.read_all())
 
     async def cast_vote(self, snapshot: Snapshot, vote: Vote) -> None:
-        """Publish this host's vote, unless the primary has changed since the snapshot."""
+        """Publish this host's vote, unless the primary has changed or the vote was withdrawn since the snapshot."""
         entry = Entry((_VOTES + self._host).encode(), msgspec.json.encode(vote))
-        await self._etcd.put_if_unchanged(snapshot.get_revisions([_LEADER, _SYNC]), [entry])
+        await self._etcd.put_if_unchanged(snapshot.get_revisions([_LEADER, _SYNC, _VOTES + self._host]), [entry])
 
     async def withdraw_vote(self) -> None:
-        """Delete this host's vote. No takeover that counted it can succeed afterwards."""
-        await self._etcd.delete(_VOTES + self._host)
+        """Withdraw this host's vote. Neither a delayed vote nor a takeover that counted it can succeed afterwards."""
+        await self._etcd.put(_VOTES + self._host, b"")  # a deletion would return the revision to 0
 
     async def find_last_used_timeline(self, snapshot: Snapshot) -> int:
         """Return the highest timeline that any server may have begun. This host must have voted."""
@@ -101,12 +105,12 @@ class ClusterRecords:
     async def take_over(self, snapshot: Snapshot, voters: Collection[str], new_timeline: int) -> bool:
         """Give the leader key to this host's Patroni, which then promotes its server; return whether that was done.
 
-        Nothing changes unless the leader key, the ``sync`` key, the settings and all votes are as in the snapshot.
+        Nothing changes unless Patroni's keys for the primary, its settings and all votes are as in the snapshot.
         """
         lease = snapshot.get_lease(self._host)
         if not lease:  # without a lease the key would never expire
             return False
-        keys = [_LEADER, _SYNC, _CONFIG, *(_VOTES + voter for voter in voters)]
+        keys = [_LEADER, _SYNC, _FAILOVER, _CONFIG, *(_VOTES + voter for voter in voters)]
         entries = [
             Entry(_LEADER.encode(), self._host.encode(), lease=lease),
             # The former primary updates this key only by compare-and-swap, so it can no longer name a standby.

@@ -159,10 +159,6 @@ class Etcd:
         }
         return (await self._local.request_json("POST", "/v3/kv/txn", _TransactionResult, request)).succeeded
 
-    async def delete(self, key: str) -> None:
-        """Delete a key if it exists; raises PeerUnavailable."""
-        await self._local.send("POST", "/v3/kv/deleterange", {"key": key.encode()})
-
     async def _fetch_members_to_join(self, others: Iterable[Introduction]) -> Sequence[EtcdMember]:
         folders = self._folders
         for other in others:

@@ -15,6 +15,7 @@ from keystead.errors import PeerUnavailable
 from keystead.persistence import service_users
 from keystead.services.database.files import CLIENTS, DATA, Directories
 from keystead.services.database.json_client import LOOPBACK, JsonClient
+from keystead.services.database.skipped_timelines import SkippedTimelines
 
 PROGRAM: Final = "/opt/keystead-patroni/bin/patroni"
 SUPERUSER: Final = "postgres"
@@ -137,6 +138,7 @@ def _build_postgresql_section(own: Introduction, folders: Directories) -> dict[s
         "remove_data_directory_on_diverged_timelines": True,
         "create_replica_methods": ["keystead"],
         "keystead": {"command": shlex.join(_CLONE_COMMAND), "keep_data": True, "programs": str(folders.programs)},
+        "pre_promote": SkippedTimelines(folders.own).build_pre_promote_command(),
         "use_unix_socket": True,
         "use_unix_socket_repl": True,
         "authentication": {

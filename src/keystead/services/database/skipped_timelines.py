@@ -2,34 +2,47 @@
 
 A promoted server takes the first number for which it has no history file. If a former primary had begun a timeline with
 the same number, Patroni would not notice on its return that the two have diverged, and would use it as a standby.
+
+PostgreSQL cannot start while its newest history file is a placeholder. So the placeholders are only staged before a
+takeover, and Patroni copies them into place immediately before it promotes the server.
 """
 
-import os
+import shlex
 from pathlib import Path
 from typing import Final
 
+from keystead.host.system import HostDisk
+from keystead.services.database.files import DATA
+
+_STAGING_DIRECTORY: Final = "skipped-timelines"
 _PLACEHOLDER: Final = b"# Skipped: another server may have used this timeline.\n"
+_COPY_MISSING: Final = 'for f in "$0"/*.history; do [ ! -e "$f" ] || [ -e "$1/${f##*/}" ] || cp "$f" "$1" || exit; done'
 
 
-def skip_timelines(wal_directory: Path, first: int, last: int) -> None:
-    """Write a placeholder for each missing history file in an inclusive range; raises OSError.
+class SkippedTimelines:
+    """The placeholder history files of this host's server. Methods that change files raise OSError."""
 
-    PostgreSQL cannot restart while its newest history file is a placeholder, so it must be promoted next.
-    """
-    for timeline in range(first, last + 1):
-        path = wal_directory / f"{timeline:08X}.history"
-        if not path.exists():
-            path.write_bytes(_PLACEHOLDER)
-    descriptor = os.open(wal_directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    def __init__(self, server_directory: Path) -> None:
+        self._staging_directory = server_directory / _STAGING_DIRECTORY
+        self._wal_directory = server_directory / DATA / "pg_wal"
 
+    def build_pre_promote_command(self) -> str:
+        """Return the command with which Patroni copies the staged placeholders into PostgreSQL's log directory."""
+        return shlex.join(["/bin/sh", "-c", _COPY_MISSING, str(self._staging_directory), str(self._wal_directory)])
 
-def remove_unused_placeholders(wal_directory: Path) -> None:
-    """Remove the placeholders that no real timeline follows; raises OSError. Standbys fetch the others."""
-    for path in sorted(wal_directory.glob("*.history"), reverse=True):
-        if path.read_bytes() not in {_PLACEHOLDER, b""}:  # a power cut can leave one empty
-            return
-        path.unlink()
+    def stage(self, first: int, last: int) -> None:
+        """Durably make the next promotion skip an inclusive range of timelines."""
+        for timeline in range(first, last + 1):
+            HostDisk(self._staging_directory).write(f"{timeline:08X}.history", _PLACEHOLDER)
+
+    def clear_staged(self) -> None:
+        """Remove the staged placeholders, once the server has been promoted or follows another primary."""
+        for path in self._staging_directory.glob("*.history"):
+            path.unlink()
+
+    def remove_unused(self) -> None:
+        """Remove the copied placeholders that no real timeline follows. Standbys fetch the others."""
+        for path in sorted(self._wal_directory.glob("*.history"), reverse=True):
+            if path.read_bytes() not in {_PLACEHOLDER, b""}:  # a power cut can leave one empty
+                return
+            path.unlink()

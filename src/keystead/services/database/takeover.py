@@ -8,23 +8,23 @@ publish their positions, and the one that is furthest ahead takes the leader key
 import asyncio
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from keystead.core.database_health import ServerStatus
 from keystead.core.database_takeover import Vote, choose_successor, is_disconnected_standby, list_voters
 from keystead.errors import PeerUnavailable, RepositoryUnavailable
 from keystead.persistence.database import Queries
-from keystead.services.database import skipped_timelines
 from keystead.services.database.cluster_records import ClusterRecords, Snapshot
 from keystead.services.database.event_log import EventLog
 from keystead.services.database.patroni import Patroni
+from keystead.services.database.skipped_timelines import SkippedTimelines
 
 POLL_INTERVAL_SECONDS: Final = 1.0
 POLLS_BEFORE_FENCING: Final = 10
 """An ordinary failover, and a standby that has only lost its connection, need less time."""
 MAX_FENCED_POLLS: Final = 30
 """After that many, a standby tries to stream again: another voter's agent may never vote."""
+_STOPPED_STATES: Final = frozenset({"stopped", "crashed", "start failed"})
 _FINAL_POSITION: Final = """
 SELECT CAST(pg_last_wal_replay_lsn() - '0/0' AS BIGINT)
 WHERE current_setting('primary_conninfo') = ''
@@ -42,21 +42,23 @@ class Takeover:
         host: str,
         records: ClusterRecords,
         patroni: Patroni,
-        wal_directory: Path,
+        timelines: SkippedTimelines,
         log: EventLog,
         *,
-        is_fenced: bool,
+        is_fence_stored: Callable[[], bool],
     ) -> None:
-        """``is_fenced`` is the value in Patroni's stored configuration, because a vote outlasts the agent."""
+        """``is_fence_stored`` reads Patroni's stored configuration, because a vote outlasts the agent."""
         self._host = host
         self._records = records
         self._patroni = patroni
-        self._wal_directory = wal_directory
+        self._timelines = timelines
         self._log = log
-        self.is_fenced = is_fenced
+        self._is_fence_stored = is_fence_stored
+        self.is_fenced = is_fence_stored()
         """While this is set, the agent configures Patroni to stream from no server."""
         self._sync_revision = 0
         self._stalled_polls = 0
+        self._previous_vote: Vote | None = None
 
     async def run(
         self,
@@ -75,44 +77,55 @@ class Takeover:
         own = statuses.get(self._host)
         if not self.is_fenced and own is not None and (own.is_primary or own.replication_state == "streaming"):
             self._stalled_polls = 0
+            self._timelines.clear_staged()
             return
+        # The status is fetched again because a server that has started meanwhile may be about to be promoted.
+        if own is not None and not own.is_running and (await self._patroni.fetch_status()).state in _STOPPED_STATES:
+            self._timelines.remove_unused()
         snapshot = await self._records.read()
         state = snapshot.state
-        if not self.is_fenced and state.last_primary != self._host:
-            skipped_timelines.remove_unused_placeholders(self._wal_directory)
         voters = list_voters(state, hosts, statuses)
         is_stalled = self._host in voters and state.sync_revision == self._sync_revision
         self._sync_revision = state.sync_revision
         self._stalled_polls = (self._stalled_polls + 1) % (POLLS_BEFORE_FENCING + MAX_FENCED_POLLS) if is_stalled else 0
         if self._stalled_polls >= POLLS_BEFORE_FENCING:
             self.is_fenced = True
-            await self._vote_or_take_over(snapshot, voters, server)
-        elif self.is_fenced:
+            if await self._vote(snapshot, server) and choose_successor(state, voters, statuses) == self._host:
+                await self._take_over(snapshot, voters)
+        elif self.is_fenced or self._host in state.votes:
             # In this order, or this server could confirm a commit while a takeover still counts its old position.
             await self._records.withdraw_vote()
-            self.is_fenced = False
+            self.is_fenced, self._previous_vote = False, None
 
-    async def _vote_or_take_over(self, snapshot: Snapshot, voters: Collection[str], server: Queries) -> None:
-        state = snapshot.state
-        vote = await self._prepare_vote(state.sync_revision, server)
-        if vote is None:
-            return
-        if state.votes.get(self._host) != vote:
-            await self._records.cast_vote(snapshot, vote)
-        elif choose_successor(state, voters) == self._host:
-            last_used = await self._records.find_last_used_timeline(snapshot)
-            skipped_timelines.skip_timelines(self._wal_directory, vote.timeline + 1, last_used)
-            if await self._records.take_over(snapshot, voters, last_used + 1):
-                self._log.log_throttled(
-                    "warning", "standby_taking_over", former_primary=state.last_primary, voters=voters
-                )
+    async def _vote(self, snapshot: Snapshot, server: Queries) -> bool:
+        """Cast this server's vote once its position is final; return whether the snapshot already has that vote."""
+        previous, self._previous_vote = self._previous_vote, None
+        vote = self._previous_vote = await self._prepare_vote(snapshot.state.sync_revision, server)
+        # Between two polls PostgreSQL has read its log directory again, so a position that has not moved is final.
+        if vote is None or vote != previous:
+            return False
+        if snapshot.state.votes.get(self._host) == vote:
+            return True
+        await self._records.cast_vote(snapshot, vote)
+        return False
 
     async def _prepare_vote(self, sync_revision: int, server: Queries) -> Vote | None:
-        """Return this server's vote; None until the fence holds and the position is final."""
-        before = await server.fetch(_FINAL_POSITION)
+        """Return this server's position; None unless the fence is stored, loaded and in effect."""
+        rows = await server.fetch(_FINAL_POSITION)
         status = await self._patroni.fetch_status()
-        if not (before and is_disconnected_standby(status) and status.tags.nostream and status.timeline):
-            return None
-        # The same position before and after the status proves that the timeline belongs to it.
-        after = await server.fetch(_FINAL_POSITION)
-        return Vote(sync_revision, status.timeline, before[0][0]) if after and after[0][0] == before[0][0] else None
+        if (
+            rows
+            and self._is_fence_stored()
+            and status.tags.nostream
+            and is_disconnected_standby(status)
+            and status.timeline
+        ):
+            return Vote(sync_revision, status.timeline, rows[0][0])
+        return None
+
+    async def _take_over(self, snapshot: Snapshot, voters: Collection[str]) -> None:
+        state = snapshot.state
+        last_used = await self._records.find_last_used_timeline(snapshot)
+        self._timelines.stage(state.votes[self._host].timeline + 1, last_used)
+        if await self._records.take_over(snapshot, voters, last_used + 1):
+            self._log.log_throttled("warning", "standby_taking_over", former_primary=state.last_primary, voters=voters)
