@@ -7,11 +7,11 @@ PostgreSQL cannot start while its newest history file is a placeholder. So the p
 takeover, and Patroni copies them into place immediately before it promotes the server.
 """
 
+import os
 import shlex
 from pathlib import Path
 from typing import Final
 
-from keystead.host.system import HostDisk
 from keystead.services.database.files import DATA
 
 _STAGING_DIRECTORY: Final = "skipped-timelines"
@@ -32,8 +32,16 @@ class SkippedTimelines:
 
     def stage(self, first: int, last: int) -> None:
         """Durably make the next promotion skip an inclusive range of timelines."""
-        for timeline in range(first, last + 1):
-            HostDisk(self._staging_directory).write(f"{timeline:08X}.history", _PLACEHOLDER)
+        self._staging_directory.mkdir(exist_ok=True)
+        paths = [self._staging_directory / f"{timeline:08X}.history" for timeline in range(first, last + 1)]
+        for path in paths:
+            path.write_bytes(_PLACEHOLDER)
+        for path in (*paths, self._staging_directory, self._staging_directory.parent):
+            descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)
 
     def clear_staged(self) -> None:
         """Remove the staged placeholders, once the server has been promoted or follows another primary."""
