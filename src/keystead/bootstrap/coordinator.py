@@ -252,7 +252,8 @@ async def _resume_coordinator(
         await coordinator.resume()
     except Refusal as refusal:
         raise OperatorError(
-            f"the token repository does not continue the genesis: {refusal}", "restore the repository from a backup"
+            f"the stored domain tokens do not form a valid chain from the genesis: {refusal}",
+            "restore the repository from a backup",
         ) from refusal
     return coordinator
 

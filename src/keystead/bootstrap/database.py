@@ -113,7 +113,7 @@ class _DomainFiles:
         return self._directory.state
 
     def is_upgraded(self) -> bool:
-        """Return whether every agent knows the messages of this version."""
+        """Return whether every database agent supports the messages of this version."""
         try:
             return (
                 read_format_level(HostDisk(Path(self._configuration.domain_directory))) >= _AGENT_MESSAGES_FORMAT_LEVEL

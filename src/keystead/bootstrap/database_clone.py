@@ -26,7 +26,7 @@ _FIRST_NEEDED_SEGMENT: Final = re.compile(r"REDO WAL file: +([0-9A-F]{24})$", re
 
 
 def clone(data: Path, programs: Path, connection: str) -> int:
-    """Replace a data directory by a copy of the server at ``connection``, and return the exit code."""
+    """Replace a data directory with a copy of the database server at ``connection``; return the exit code."""
     clock = HostClock()
     log = ServiceLog("database", clock)
     folder, incoming = data.with_name(files.FORMER_DATA), data.with_name(f"{data.name}.new")

@@ -323,7 +323,10 @@ class _EventLookups:
 def _build_permitted_stages(
     regions: Sequence[ServedRegion], events: _EventLookups, clocks: ClockMonitor, clock: Clock
 ) -> dict[tuple[Region, str], PermittedStage]:
-    """Return the stages that run the operations which modules only authorize, by region and operation name."""
+    """Return the stages for operations that the front end executes itself, by region and operation name.
+
+    A security module only authorizes these operations.
+    """
     stages: dict[tuple[Region, str], PermittedStage] = {}
     for served_region in regions:
         progress = SqlDomainProgress(served_region.database)

@@ -205,7 +205,7 @@ def _create_hsm_backend(clusters: Mapping[str, schema.HsmCluster]) -> KeyStoreBa
         from keystead.services.key_stores.hsm import ClusterConfig, HsmBackend  # noqa: PLC0415
     except ImportError:
         raise OperatorError(
-            "clusters of HSMs need python-pkcs11",
+            "HSM clusters need python-pkcs11",
             f"run {format_install_command('hsm', 'python-pkcs11')}; {_SEE_HOW_TO}",
         ) from None
     return HsmBackend(

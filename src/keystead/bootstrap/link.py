@@ -165,7 +165,7 @@ def _check_offers(configuration: LinkConfiguration) -> None:
         path = parse_socket_path(address)
         if _KEEPER_SOCKET_NAME in {path.name, path.suffix.removeprefix(".")}:
             raise ForbiddenError(
-                f"{service} is a socket at which a module stores root secrets, which must never leave their host",
+                f"{service} is an escrow socket for root secrets, which must never leave their host",
                 "remove it from offers",
             )
 

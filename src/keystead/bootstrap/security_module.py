@@ -214,10 +214,10 @@ def _read_pinned_domain_id(path: Path) -> DomainId | None:
 async def open_root_slot(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
 ) -> AsyncIterator[RootSlot]:
-    """Open the module's root slot, and run the escrow for other modules meanwhile; raises OperatorError.
+    """Open the module's root slot, and hold other modules' root secrets in escrow while it is open.
 
     For a slot in memory, this waits until another running module returns the secret. For a slot in a device, it waits
-    until the device responds.
+    until the device responds. Raises OperatorError.
     """
     listener = None
     if configuration.keeper is not None:
@@ -240,14 +240,20 @@ async def open_root_slot(
 
 def _open_file_slot(disk: Disk, randomness: Randomness) -> RootSlot:
     if disk.read(SLOT_NAME_FILE) is not None:
-        raise OperatorError("the module's root secret is kept in memory alone", 'set root_slot = "memory" again')
+        raise OperatorError(
+            "root_slot cannot be changed: this module stores its root secret only in memory",
+            'set root_slot = "memory" again',
+        )
     return FileRootSlot(disk, randomness)
 
 
 @asynccontextmanager
 async def _open_device_slot(configuration: ModuleConfiguration, event_log: EventLog) -> AsyncIterator[RootSlot]:
     if not configuration.device:
-        raise UsageError("there is no device for the module's root secret", "name its device service in device")
+        raise UsageError(
+            "there is no device configured for the module's root secret",
+            "set device to the address of its device service",
+        )
     client = DeviceClient(configuration.device)
     device = Device(client)
     try:
@@ -283,7 +289,8 @@ async def _open_memory_slot(
         )
     if not configuration.keepers:
         raise UsageError(
-            "no other module would store the module's root secret", "name the sockets of other modules in keepers"
+            "no other module is configured to hold a copy of this module's root secret",
+            "set keepers to the escrow sockets of the other modules",
         )
     slot = memory_slot.MemoryRootSlot(
         _load_or_create_slot_name(disk, randomness),

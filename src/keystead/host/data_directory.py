@@ -98,7 +98,7 @@ class RegionDirectory(msgspec.Struct, frozen=True):
 
     @property
     def is_first(self) -> bool:
-        """Whether this is the region of the first start."""
+        """Whether this is the region with which the installation was created."""
         return self.directory == Path()
 
 

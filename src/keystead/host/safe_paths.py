@@ -43,7 +43,7 @@ class TrustedOwners(msgspec.Struct, frozen=True):
     def explain_risk(self, directory: os.stat_result) -> str:
         """Return why another user could replace files in a directory; empty if none can."""
         if directory.st_uid not in self.users:
-            return "is another user's"
+            return "belongs to another user"
         if directory.st_mode & stat.S_ISVTX:  # only the owner of a file can replace it there
             return ""
         if directory.st_mode & stat.S_IWOTH:
@@ -61,7 +61,7 @@ def require_own_directory(directory: Path) -> None:
     if directory.stat().st_uid != os.geteuid():
         how = f" ({prefix}keystead ...)" if (prefix := format_runuser_prefix(directory)) else ""
         raise ForbiddenError(
-            f"{directory} is another user's", f"run the command as that user{how}, or name another directory"
+            f"{directory} belongs to another user", f"run the command as that user{how}, or name another directory"
         )
 
 
@@ -85,7 +85,7 @@ def resolve_private_directory(directory: Path) -> Path:
     if resolved.risk:
         raise ForbiddenError(
             f"{resolved.real} {resolved.risk}: files in {directory} could be replaced there",
-            "name a folder that only you can write to, and copy the file from there",
+            "choose a directory that only you can write to, and copy the file from there",
         )
     return resolved.real
 
@@ -120,7 +120,7 @@ def resolve_safely(directory: Path) -> ResolvedPath:
             real = Path("/") if target.is_absolute() else real
             names += [part for part in reversed(target.parts) if part != "/"]
     except OSError as error:
-        raise NotFoundError(f"cannot use the folder {directory}: {error.strerror}", "check the path") from None
+        raise NotFoundError(f"cannot use the directory {directory}: {error.strerror}", "check the path") from None
     return ResolvedPath(real)
 
 
@@ -163,7 +163,7 @@ def read_shared_file(path: Path) -> bytes:
 def _read_and_close(descriptor: int, path: Path) -> bytes:
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         os.close(descriptor)
-        raise OSError(errno.EINVAL, "it is no regular file", str(path))
+        raise OSError(errno.EINVAL, "it is not a regular file", str(path))
     with os.fdopen(descriptor, "rb") as file:
         return file.read()
 

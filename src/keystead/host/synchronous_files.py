@@ -24,9 +24,9 @@ _UNSUPPORTED_ERRORS: Final = (errno.ENOTTY, errno.EOPNOTSUPP, errno.EINVAL)
 
 
 def make_synchronous(directory: Path) -> None:
-    """Set the attribute on a directory and everything in it, if the file system supports it; raises OSError.
+    """Enable synchronous writes for a directory and all its contents, if the file system supports that.
 
-    Files lack it if an older version wrote them, or if they were copied here.
+    Files lack this attribute if an older version wrote them, or if they were copied here. Raises OSError.
     """
     for parent, _, names in os.walk(directory):
         for path in (Path(parent), *(Path(parent, name) for name in names)):

@@ -291,4 +291,4 @@ def _translate_disk_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise NotWrittenDown(f"the disk does not take the audit trail: {error.strerror}") from None
+        raise NotWrittenDown(f"cannot write the audit trail to disk: {error.strerror}") from None

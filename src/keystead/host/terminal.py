@@ -86,12 +86,12 @@ def confirm(question: str) -> bool | None:
 
 
 def try_print_message(line: str, *details: str) -> None:
-    """Write a message to standard error if it accepts one; never fails or blocks."""
+    """Write a message to standard error if possible; never raises or blocks."""
     _try_to_write(_STDERR_DESCRIPTOR, _format_message(line, *details))
 
 
 def try_print_lines(*lines: str) -> None:
-    """Write lines to standard output if it accepts any; never fails or blocks."""
+    """Write lines to standard output if possible; never raises or blocks."""
     _try_to_write(_STDOUT_DESCRIPTOR, _format_lines(lines))
 
 

@@ -23,7 +23,7 @@ class SiblingProcesses(Protocol):
     """Other processes that accept connections on the same socket."""
 
     def compute_accept_delay(self) -> float | None:
-        """Return the seconds to wait so that a sibling can accept a new connection first; None to leave it to them."""
+        """Return the seconds to wait so that a sibling process can accept first; None to not accept at all."""
 
     def publish_connection_count(self) -> None:
         """Let the siblings know that this process has accepted a connection."""
@@ -127,7 +127,7 @@ class Acceptor:
             connection.close()
 
     def _serve_on_freed_descriptor(self, connection: socket.socket) -> None:
-        """Move a connection to the file descriptor that became free, so that the reserve stays free."""
+        """Move a connection to a freed file descriptor, so that it does not occupy a reserved one."""
         with connection, suppress(OSError):
             self._serve(connection.dup())
 
@@ -149,9 +149,10 @@ class Acceptor:
             )
 
     def _has_descriptor_reserve(self, connection: socket.socket) -> bool:
-        """Return whether the reserve remains free above a new connection's descriptor, which is the lowest free one.
+        """Return whether enough file descriptors remain free after accepting a connection.
 
-        This tries to duplicate the descriptor, because a sandboxed security module may not query its resource limits.
+        A new connection gets the lowest free descriptor, so the reserve lies above it. This tries to duplicate the
+        descriptor, because a sandboxed security module may not query its resource limits.
         """
         try:
             os.close(fcntl.fcntl(connection, fcntl.F_DUPFD_CLOEXEC, connection.fileno() + RESERVED_FILE_DESCRIPTORS))

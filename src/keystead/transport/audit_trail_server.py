@@ -121,7 +121,7 @@ class ArchiverConnection(ChannelHandler):
     def _remove_file(self, request: archiving.RemovePart) -> None:
         """Remove an acknowledged audit file; raises SignatureError, NotArchived, NotWrittenDown."""
         if self._policy.archiver is None:
-            raise SignatureError("the configuration names no archiver")
+            raise SignatureError("no archiver is configured")
         acknowledgement = archiving.verify_acknowledgement(request, self._policy.archiver)
         if acknowledgement.module != self._trail.author:
             raise NotArchived("the acknowledgement is for another trail")

@@ -74,4 +74,4 @@ def test_a_configuration_without_a_socket_is_told(
     (tmp_path / "role.toml").write_text('listen = "unix:a"\n')
     monkeypatch.setattr(sys, "argv", ["keystead", "health", "--config", str(tmp_path / "role.toml")])
     assert main() == ExitStatus.USAGE
-    assert "names no monitoring socket" in capsys.readouterr().err
+    assert "does not configure a monitoring socket" in capsys.readouterr().err

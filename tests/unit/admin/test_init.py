@@ -173,7 +173,7 @@ def test_an_interrupted_command_is_continued(root: Path) -> None:
     (state / "cryptography").mkdir()
     (state / "cryptography" / "operator_key").write_text("somebody else's")
     for _ in range(2):
-        with pytest.raises(ForbiddenError, match="there is already a file"):
+        with pytest.raises(ForbiddenError, match="already has a file"):
             init(root)
         assert not (state / "installation.toml").exists()
     (state / "cryptography" / "operator_key").unlink()

@@ -52,7 +52,7 @@ class FakeCoordinator(ChannelHandler):
 
     def _answer(self, *, raises: bool) -> Response:
         if raises and self.module_reads < NEWEST_LEVEL:
-            return ErrorResponse(ProcessesTooOld.number, "the format level is not read by module-1")
+            return ErrorResponse(ProcessesTooOld.number, "the format level is not supported by module-1")
         if raises:
             FakeCoordinator.level = NEWEST_LEVEL
         module = ProcessLevel("module-1", self.module_reads)
@@ -147,7 +147,7 @@ def test_processes_of_the_old_version_are_named(
     assert upgrade(data, "status") == ExitStatus.WAITING
     assert "next: start in this version: module-1\n" in capsys.readouterr().out
     assert upgrade(data, "finish", "--yes") == ExitStatus.REFUSED
-    assert "not read by module-1" in capsys.readouterr().err
+    assert "not supported by module-1" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("isolation", "noted"), [(SINGLE_USER_ISOLATION, NEWEST_LEVEL), (PER_SERVICE_ISOLATION, 0)])

@@ -292,6 +292,6 @@ def test_nobody_but_its_owner_writes_in_a_data_directory(
     """Root would follow links there, and the service could not read root's files."""
     monkeypatch.setattr("os.geteuid", lambda: 12345)
     before = sorted(region.rglob("*"))
-    with pytest.raises(ForbiddenError, match="another user's"):
+    with pytest.raises(ForbiddenError, match="belongs to another user"):
         write(region)
     assert sorted(region.rglob("*")) == before

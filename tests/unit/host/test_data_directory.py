@@ -54,7 +54,7 @@ def test_one_of_another_user_is_not_used(tmp_path: Path, monkeypatch: pytest.Mon
     directory = prepared(tmp_path)
     directory.path.chmod(0o755)
     monkeypatch.setattr("os.geteuid", lambda: 12345)
-    with pytest.raises(OperatorError, match="another user's"):
+    with pytest.raises(OperatorError, match="belongs to another user"):
         directory.prepare()
     assert directory.path.stat().st_mode & 0o777 == 0o755
 

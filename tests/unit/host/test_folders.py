@@ -42,8 +42,8 @@ def folder_of(user: int, group: int, mode: int) -> os.stat_result:
         (ROOT, ROOT, 0o755, ""),
         (BEN, BEN, 0o775, ""),  # as most systems make folders
         (ROOT, ROOT, 0o1777, ""),  # /tmp
-        (ADA, ADA, 0o700, "is another user's"),
-        (ADA, ADA, 0o1777, "is another user's"),
+        (ADA, ADA, 0o700, "belongs to another user"),
+        (ADA, ADA, 0o1777, "belongs to another user"),
         (BEN, BEN, 0o777, "can be written by every user"),
         (BEN, ADA, 0o770, "can be written by a group"),
         (BEN, ADA, 0o1770, ""),
@@ -60,7 +60,7 @@ def test_a_folder_is_as_safe_as_those_above_it(tmp_path: Path, monkeypatch: pyte
     folder.mkdir(parents=True)
     assert resolve_private_directory(folder) == folder.resolve()
     strange(folder.parent, monkeypatch)
-    with pytest.raises(ForbiddenError, match="another user's"):
+    with pytest.raises(ForbiddenError, match="belongs to another user"):
         resolve_private_directory(folder)
 
 

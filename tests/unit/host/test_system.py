@@ -233,7 +233,7 @@ def test_nobody_keeps_a_reader_waiting_with_a_pipe(tmp_path: Path) -> None:
     (tmp_path / "folder").mkdir()
     before = len(list(Path("/proc/self/fd").iterdir()))
     for name in ("pipe", "folder"):
-        with pytest.raises(OSError, match="no regular file"):
+        with pytest.raises(OSError, match="not a regular file"):
             HostDisk(tmp_path).read(name)
     assert len(list(Path("/proc/self/fd").iterdir())) == before
 

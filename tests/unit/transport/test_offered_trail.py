@@ -163,7 +163,7 @@ def test_without_an_archiver_nothing_is_removed(module: ArchivedModule) -> None:
     """This is the default."""
     module.archiver = None
     assert status(module) == (1, 3, False)
-    with pytest.raises(SignatureError, match="names no archiver"):
+    with pytest.raises(SignatureError, match="no archiver is configured"):
         Asking(module)(removal(module))
     assert len(module.host.log.files) == 4
 

@@ -236,7 +236,7 @@ def _find_identity_trails(data: Path) -> dict[str, Path]:
 
 
 def find_copied_trails(directories: Collection[Path]) -> dict[str, Path]:
-    """Return the directories by path; raises NotFoundError if one contains no audit trail."""
+    """Map each given path to its audit trail directory; raises NotFoundError if one contains no trail."""
     for path in directories:
         if not any(path.glob(f"*{_AUDIT_FILE_SUFFIX}")):
             raise NotFoundError(f"there is no audit trail in {path}", "specify a directory with files such as 1.log")
@@ -394,7 +394,7 @@ def _read_domain_states(source: DomainSource) -> list[DomainState]:
 
 
 def _read_trail_checkpoints(data: Path) -> Collection[TrailEnd]:
-    """Return where each authentication service's trail ended when the identity store was last changed."""
+    """Return the audit trail positions that the identity store recorded at its last change."""
     if not (data / service_names.AUTHENTICATION).is_dir():
         return ()
     from keystead.admin.iam.principals import read_trail_ends  # noqa: PLC0415  # most commands do not need the identity store

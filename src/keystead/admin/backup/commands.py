@@ -155,7 +155,10 @@ def restore_to_directory(
 
 
 def _start_epoch(repository: Path) -> None:
-    """Start a new epoch, so that hosts do not report the changes since the backup as lost; raises OperatorError."""
+    """Start a new epoch of the change journal; raises OperatorError.
+
+    Otherwise hosts would report the changes since the backup as lost.
+    """
 
     async def start() -> None:
         async with open_and_close(str(repository)) as database:
@@ -309,7 +312,7 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
 def restore_with_changes(
     archive: Path, data: Path, against: Path | None, source: ChangeSource, *, dry_run: bool, as_json: bool
 ) -> int:
-    """Restore a backup plus the later changes from a continuous backup, or only show how far they reach."""
+    """Restore a full backup and replay a continuous backup onto it, or only preview the result."""
     # No preview before a real restore: the target would be read twice, and might differ the second time.
     run = preview_restore if dry_run else restore_to_directory
     summary = run(archive, data.absolute(), None if against is None else against.resolve(), source)

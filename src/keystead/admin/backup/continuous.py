@@ -97,7 +97,8 @@ def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, 
     has_units = continuous_units.require_supported_layout(data)
     if read_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < journal.MIN_FORMAT_LEVEL:
         raise ForbiddenError(
-            "continuous backup needs a finished upgrade", format_command("upgrade", "finish", data=data)
+            "continuous backup is unavailable until the upgrade is finished",
+            format_command("upgrade", "finish", data=data),
         )
     is_directory = "://" not in target
     has_copies = has_units and not is_url(locate_repository(data))

@@ -113,7 +113,10 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
 
 
 def _choose_work_parent(directory: Path) -> Path:
-    """Return where to assemble a backup: its target directory, or the temporary one if others can write there."""
+    """Return the directory in which to assemble a backup.
+
+    This is the target directory, or the system's temporary directory if other users can write to the target.
+    """
     return resolve_private_directory(Path(gettempdir()) if resolve_safely(directory).risk else directory)
 
 

@@ -146,7 +146,7 @@ async def _replay_chains(
 
 
 def _list_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_ChainSegments]:
-    """Yield the chains that have an authentic segment among these numbers, newest first."""
+    """Yield the segment chains that have an authentic segment with one of these numbers, newest first."""
     is_newest = True
     while (newest := store.read_newest(numbers)) is not None:
         first = bisect_left(numbers, newest.segment.chain.first_number)
@@ -305,7 +305,7 @@ def _is_same_entry(first: Checkpoint, second: Checkpoint) -> bool:
 
 
 def _list_domain_keys(entry: JournalEntry) -> set[bytes]:
-    """Return the domain keys under which an entry stores records."""
+    """Return the domain keys that encrypt the records in a journal entry."""
     domain_keys: set[bytes] = set()
     for content in entry.changes:
         with suppress(FormatError):  # which the replay reports

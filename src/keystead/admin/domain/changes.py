@@ -129,7 +129,7 @@ def _find_party_id(state: DomainState, name: str) -> bytes:
         return named[0]
     if _FULL_ID_PATTERN.fullmatch(name) is None:
         what = "several modules and operators have" if named else "no module or operator has"
-        raise FormatError(f"{what} the name {name!r}; use the full ID, which also works before it is added")
+        raise FormatError(f"{what} the name {name!r}; specify the full ID, which need not be in the domain yet")
     return bytes.fromhex(name)
 
 

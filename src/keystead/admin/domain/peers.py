@@ -53,7 +53,7 @@ class HostPeers:
         return [*map(format_socket_address, read_roster(self._data)), *(others.modules if others else ())]
 
     def collect_offers(self, dropping: bytes) -> dict[bytes, bytes]:
-        """Return the offers for dropping a domain key from all modules that respond, by member ID."""
+        """Collect the new sealing key that each responding module offers for a domain key drop, by member ID."""
         offers_by_member: dict[bytes, bytes] = {}
         for address in self.list_module_addresses():
             try:
@@ -64,7 +64,7 @@ class HostPeers:
         return offers_by_member
 
     def fetch_offer(self, address: str, dropping: bytes = b"") -> bytes:
-        """Return the offer of the member at an address, for dropping a domain key or for a renewal."""
+        """Fetch the new sealing key that the member at an address offers for a domain key drop or a renewal."""
         return self._call(address, messages.MakeOffer(dropping), messages.OfferResponse).offer
 
     def request_destruction(self, address: str) -> bytes:

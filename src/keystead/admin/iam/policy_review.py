@@ -148,7 +148,10 @@ def _describe_ineffective_denies(statement: Statement) -> Iterator[str]:
 
 
 def _find_inapplicable_kms_actions(statement: Statement) -> Iterator[str]:
-    """Yield actions that need the resource ``*`` and lack it, and actions on keys whose resources are all aliases."""
+    """Yield the KMS actions that can never match the statement's resources.
+
+    These are actions that need the resource ``*`` and lack it, and key actions whose resources are all aliases.
+    """
     actions, resources = statement.actions, statement.resources
     if actions is None or resources is None or actions.negated or resources.negated or "*" in resources.texts:
         return
@@ -160,7 +163,7 @@ def _find_inapplicable_kms_actions(statement: Statement) -> Iterator[str]:
 
 
 def _needs_missing_key(condition: Condition) -> bool:
-    """Whether the condition holds only for requests with a global condition key that no request has."""
+    """Whether the condition requires a global condition key that is never set, and so can never match."""
     key = fold_case(condition.key)
     name, slash, _ = key.partition("/")
     if not key.startswith("aws:") or name + slash in _PRESENT_KEYS or condition.if_exists:

@@ -58,4 +58,4 @@ def send_request(url: str, body: bytes | None, headers: Mapping[str, str], next_
         ) as response:
             return HttpResponse(response.status, response.read())
     except REQUEST_ERRORS as error:
-        raise UnreachableError(f"{url} does not answer: {error}", next_step) from None
+        raise UnreachableError(f"{url} does not respond: {error}", next_step) from None

@@ -42,7 +42,7 @@ class _UncachedAmendments(AmendmentStore):
     """Always checks for an amendment. For a single object that is cheaper, and needs no permission to list."""
 
     async def may_exist(self, _bucket: str, /) -> bool:
-        """Return True."""
+        """Return True, so that amendments are looked up in every bucket."""
         return True
 
 
@@ -91,7 +91,7 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
 
 
 async def _get_lowest_format_level() -> int:
-    """Return a format level at which no object may be amended."""
+    """Return a format level so low that amending objects is disabled."""
     return 0
 
 

@@ -80,7 +80,7 @@ class StorageClient:
                 self._thread_state.__dict__.clear()
                 if attempt == _MAX_REQUEST_ATTEMPTS:
                     raise UnreachableError(
-                        f"the storage service at {self._url.netloc} does not answer: {error}",
+                        f"the storage service at {self._url.netloc} does not respond: {error}",
                         "check AWS_ENDPOINT_URL_S3, and run the command again to continue",
                     ) from None
             else:

@@ -44,7 +44,7 @@ class Cluster:
         return asyncio.run(patroni.StatusProbe(self._folders).fetch_statuses(self._hosts))
 
     def request_switchover(self, successor: str) -> None:
-        """Request a switchover from this host's primary. Poll the standings to see whether it happens."""
+        """Request a switchover away from this host's primary. Poll the server statuses for the result."""
         with suppress(PeerUnavailable):  # Patroni responds when it is done, which takes longer than the timeout
             asyncio.run(patroni.Patroni(self._own, self._folders).switch_over(successor))
 
@@ -62,7 +62,7 @@ def check_server() -> None:
     unsafe = sorted(host for host, status in statuses.items() if not is_safe_patroni(status.patroni.version))
     if own is not None and own.is_primary and unsafe:
         raise ForbiddenError(
-            f"this host has the primary of the database, and the standbys on {', '.join(unsafe)} run an unsafe Patroni",
+            f"this host is the database primary, and the standbys on {', '.join(unsafe)} run an unsafe Patroni",
             f"run {format_command('upgrade', 'host')} there first, and then here",
         )
 
@@ -90,7 +90,7 @@ def upgrade_server() -> bool:
 
 
 def _hand_over(cluster: Cluster, standings: Mapping[str, Standing]) -> bool:
-    """Ask for a switchover if this host is still the primary; return whether another one is."""
+    """Request a switchover if this host is still the primary; return whether another host has taken over."""
     primary, successor = find_host(standings, "primary"), find_host(standings, "synchronous")
     if primary == cluster.own_name and successor is not None:
         cluster.request_switchover(successor)

@@ -78,7 +78,7 @@ class DeploymentTarget(ABC):
         if options.object_store is not None:
             raise UsageError("the container images have no storage service", "omit --object-store")
         if options.devices:
-            raise UsageError("the container images have no library of a hardware security module", "omit --device")
+            raise UsageError("the container images include no library for hardware security modules", "omit --device")
 
     def install_prerequisites(self, root: Path) -> None:  # noqa: B027 - most need nothing
         """Install whatever the services need on every host, if it is missing; raises OperatorError."""
@@ -169,7 +169,10 @@ class SystemdTarget(_SingleHostTarget):
         if any(
             "://" not in destination and not Path(destination).is_absolute() for destination in options.audit_archives
         ):
-            raise UsageError("the archiver runs in another directory", "give the absolute path of an archive")
+            raise UsageError(
+                "a relative archive path does not work, because the archiver runs in another directory",
+                "specify an absolute path",
+            )
         up.check_archives(options.audit_archives)
         if options.object_store is not None:
             storage_setup.check_object_store(options.object_store)
@@ -314,7 +317,7 @@ def _check_database_files(database: str, root: Path) -> None:
                     f"give an absolute path as {option}",
                 )
             if not install_files.resolve_in_root(root, path).exists():
-                raise NotFoundError(f"there is no file {path}, which the URL of the database names", "copy it there")
+                raise NotFoundError(f"there is no file {path}, but the database URL refers to it", "copy it there")
 
 
 def require_no_keys(repository: Path) -> None:

@@ -71,7 +71,10 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
 
 
 def _wait_until_published(level: int) -> None:
-    """Wait until later commands on this host can see the level. It is in force even if the wait times out."""
+    """Wait until later commands on this host can see the new format level.
+
+    The level is in force even if the wait times out.
+    """
     deadline = time.monotonic() + _PUBLICATION_TIMEOUT_SECONDS
     while read_format_level(HostDisk(DOMAIN_DIRECTORY)) < level and time.monotonic() < deadline:
         time.sleep(_POLL_INTERVAL_SECONDS)
@@ -126,7 +129,7 @@ def _query_format_levels(raise_to: int | None = None) -> FormatLevelStatus:
         return asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR), raise_to))
     except errors.PeerUnavailable as error:
         raise errors.UnreachableError(
-            f"the coordinator does not answer: {error}", "start it, in this version of keystead; it is upgraded first"
+            f"the coordinator does not respond: {error}", "start it, in this version of keystead; it is upgraded first"
         ) from None
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(

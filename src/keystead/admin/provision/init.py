@@ -109,7 +109,7 @@ def _require_existing_operators(names: Iterable[str], domain: str, incoming: Pat
         listed = {entry.name for entry in read_domain(source).state.operators}
     if unknown := [name for name in names if name not in listed]:
         raise UsageError(
-            f"this data already has a domain, which has no operator {', '.join(unknown)}",
+            f"the existing domain has no operator {', '.join(unknown)}",
             "give the keys of its operators, and see docs/how-to/operators-and-quorums.md",
         )
 

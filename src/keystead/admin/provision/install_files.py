@@ -104,7 +104,7 @@ def _move_file(source: Path, target: int) -> None:
     existing = _read_installed_file(source.name, target)
     if existing is not None and existing != source.read_bytes():  # a database that is moved is never read
         raise ForbiddenError(
-            f"there is already a file {source.parent.name}/{source.name} of this host",
+            f"this host already has a file {source.parent.name}/{source.name}",
             "move it away, and run the command again",
         )
     open_directories.move_into(target, source, source.name)

@@ -270,7 +270,7 @@ def _read_other_hosts(root: Path) -> list[OtherHost]:
 
 
 def _write_other_hosts(root: Path, hosts: list[OtherHost]) -> None:
-    """Write the file from which this host's services learn the other hosts."""
+    """Write the file that lists the other hosts for this host's services."""
     _, link = _read_link_configuration(root)
     file = resolve_in_root(root, production.HOSTS_FILE)
     system.HostDisk(file.parent, public=True).write(file.name, dump(OtherHosts(link.sockets, hosts)).encode())

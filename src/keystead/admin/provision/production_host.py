@@ -234,7 +234,10 @@ def _check_identity_certificate(options: HostOptions) -> None:
 
 def _check_certificate_files(certificate: Path, key: Path, root: Path) -> None:
     if not (certificate.is_absolute() and key.is_absolute()):
-        raise UsageError("the services run in another directory", "give absolute paths for the certificate and key")
+        raise UsageError(
+            "relative paths do not work, because the services run in another directory",
+            "give absolute paths for the certificate and key",
+        )
     listener.ReloadableCertificate(
         str(install_files.resolve_in_root(root, certificate)), str(install_files.resolve_in_root(root, key))
     )

@@ -60,7 +60,7 @@ def _restart_and_wait(service_name: str, *, must_be_ready: bool) -> None:
             break
         if time.monotonic() > deadline:
             raise UnreachableError(
-                f"{unit} does not work {RESTART_TIMEOUT_SECONDS:.0f} s after its start: {health.problem}",
+                f"{unit} is still not ready {RESTART_TIMEOUT_SECONDS:.0f} s after it was started: {health.problem}",
                 f"read journalctl -u {unit}, and repeat the command",
             )
         time.sleep(_POLL_INTERVAL_SECONDS)

@@ -49,7 +49,7 @@ def install_object_store_credentials(store: ObjectStoreAccess, incoming: Path, s
     )  # an interrupted command may have moved it
     if not any((directory / service_names.OPERATOR_KEY_FILE).exists() for directory in directories):
         raise ForbiddenError(
-            "this data directory has a domain already, which does not list the storage service",
+            "the existing domain in this data directory does not list the storage service",
             "omit --object-store, and add the service later: docs/how-to/store-objects.md",
         )
     HostDisk(directories[0]).write(production.OBJECT_STORE_CREDENTIALS_FILE, _read_credentials_file(store))

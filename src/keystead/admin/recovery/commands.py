@@ -210,7 +210,10 @@ def write_attestation(medium: RecoveryMedium, source: DomainSource, output: Path
 
 
 def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int:
-    """Create new modules, and write the next request toward a domain of only them and the recovery member."""
+    """Create new modules, and write the change request for the next recovery step.
+
+    The steps lead to a domain that consists only of the new modules and the recovery member.
+    """
     source = DomainSource(data=data)
     domain = read_domain(source)
     former = {

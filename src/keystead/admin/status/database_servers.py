@@ -56,7 +56,7 @@ def list_servers(agent: MonitoringReport | None) -> list[ServerReport]:
 
 
 def format_summary(servers: Sequence[ServerReport]) -> str:
-    """Return the standings of all servers in one line, the primary first."""
+    """Format the state of all database servers as one line, with the primary first."""
     descriptions = (
         template.format(server.host)
         for standing, template in _STANDING_TEMPLATES.items()

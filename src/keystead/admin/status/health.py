@@ -64,7 +64,7 @@ def query_health(config: Path) -> Health:
     address = read_monitoring_address(config)
     if address is None:
         raise UsageError(
-            f"{config} names no monitoring socket",
+            f"{config} does not configure a monitoring socket",
             'add a line such as monitoring = "unix:PATH", and restart the service',
         )
     return asyncio.run(_query_all_processes(address))

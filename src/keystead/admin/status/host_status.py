@@ -318,7 +318,7 @@ def _find_monitoring_address(service: str) -> str:
 
 
 def find_clock_warnings(front_end: MonitoringReport) -> list[str]:
-    """Return a warning if other clocks differ from this host's by more than proofs tolerate."""
+    """Return a warning if the clock skew to other hosts is large enough to invalidate request proofs."""
     names = {metrics.HOST_CLOCK_OFFSET.name: "that of {}", metrics.DATABASE_CLOCK_OFFSET.name: "that of the database"}
     differing = [
         f"{names[sample.metric].format(*sample.labels)} is {abs(sample.value):.0f} s "

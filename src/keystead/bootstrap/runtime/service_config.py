@@ -74,7 +74,7 @@ class ModuleAddressReceiver(Protocol):
     """A pool of connections to the modules of a domain."""
 
     def use(self, addresses: Sequence[str], remote: Sequence[str], /) -> None:
-        """Connect to the modules at these addresses on this host and on others, and to no others."""
+        """Replace the addresses of the local and remote modules to connect to."""
 
 
 async def watch_module_addresses(

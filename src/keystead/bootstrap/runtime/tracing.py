@@ -47,5 +47,5 @@ class _LogForwarder(logging.Handler):
         self._report = report
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Report the message's format string."""
+        """Report a log record's format string, without its arguments."""
         self._report(str(record.msg))

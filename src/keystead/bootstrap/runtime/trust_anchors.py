@@ -57,11 +57,11 @@ class PartnerDomains:
         self._states: Mapping[Region, DomainState] | None = None
 
     def state(self, region: Region) -> DomainState | None:
-        """Return the state of a region's domain; None if the file pins none, or has not been read yet."""
+        """Return the state of a region's domain; None if none is configured or the file is not loaded yet."""
         return None if self._states is None else self._states.get(region)
 
     def excludes(self, region: Region) -> bool:
-        """Return whether the file has been read and pins no domain for the region."""
+        """Return whether the partner file is loaded and lists no trusted domain for the region."""
         return self._states is not None and region not in self._states
 
     def refresh(self) -> None:

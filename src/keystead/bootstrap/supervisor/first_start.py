@@ -52,7 +52,7 @@ class Founder(msgspec.Struct, frozen=True):
     permissions: frozenset[Permission]
 
     def to_operator(self) -> Operator:
-        """Return the operator as the genesis lists it."""
+        """Convert this founder to its operator entry in the genesis document."""
         return Operator.from_public_key(self.name, self.key.public, self.permissions)
 
 
@@ -123,7 +123,10 @@ async def propose_first_key(
 
 
 def _build_quorum_rules(founders: tuple[Founder, ...], quorum: int | None) -> Rules:
-    """Return the rules: constitutional changes need a quorum of human operators, routine ones any one governor."""
+    """Return the initial quorum rules.
+
+    Constitutional changes need a quorum of human operators. Routine changes need any one governing operator.
+    """
     governors = {founder.to_operator().id: founder for founder in founders if Permission.GOVERN in founder.permissions}
     people = tuple(sorted(id_ for id_, founder in governors.items() if founder.permissions == _HUMAN_PERMISSIONS))
     everyone = KOfOperators(1, tuple(sorted(governors)))
@@ -306,7 +309,7 @@ def _start_modules(
 
 
 def _pin_domain(location: RegionDirectory, module: str, domain: str) -> None:
-    """Record the only domain that a module will ever join."""
+    """Record the domain ID for a module, which then never joins any other domain."""
     file = location.directory / service_names.locate_domain_pin(module)
     system.HostDisk(file.parent).write(file.name, domain.encode())
 

@@ -139,7 +139,7 @@ async def _supervise_until_stopped(
 async def _start_and_follow_roster(
     plan: StartupPlan, supervisor: Supervisor, ready: Callable[[], object], timeout_seconds: float | None
 ) -> None:
-    """Start all services, then start and stop modules to match the roster, until cancelled."""
+    """Start all services, then start and stop modules as the module list changes, until cancelled."""
     regions = await _await_startup(_start_all_services(plan, supervisor), plan, supervisor, timeout_seconds)
     ready()
     roster_errors: dict[RegionDirectory, str] = {}

@@ -96,7 +96,7 @@ def _use_remote_modules(region: schema.KeyRegionConfiguration, modules: list[str
 
 
 def _format_remote_address(service: str) -> str:
-    """Return the local address at which this pod's link leads to a service in another pod."""
+    """Return the local address that this pod's link forwards to a service in another pod."""
     link_directory = production.RUNTIME_DIRECTORY / service_names.LINK
     return f"unix:{link_directory / format_host_name(service) / get_base_service(service)}"
 
@@ -125,7 +125,7 @@ def _configure_link(
 
 
 def get_base_service(service: str) -> str:
-    """Return the name that a service's files have, and under which the link in its pod offers it."""
+    """Return the service name that a pod uses for its files, and that its link offers to other pods."""
     return service_names.AUTHENTICATION if service in AUTHENTICATION_SERVICES else service
 
 

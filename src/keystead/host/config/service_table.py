@@ -395,16 +395,16 @@ class Service(msgspec.Struct, frozen=True):
 
     @property
     def user(self) -> str:
-        """The name of its user in production."""
+        """The Unix user that runs the service in production."""
         return f"keystead-{self.name}"
 
     @property
     def group(self) -> str:
-        """The name of the group that owns its files and sockets in production."""
+        """The Unix group that owns the service's files and sockets in production."""
         return self.user if self.socket_group_id is None else f"keystead-to-{self.name}"
 
     def is_enabled(self, settings: HostSettings) -> bool:
-        """Return whether a host runs the service. A layout that lacks the enabling setting never does."""
+        """Return whether a host runs the service; always False if its layout has no setting that enables it."""
         return not self.enabled_by or bool(getattr(settings, self.enabled_by, None))
 
 

@@ -171,7 +171,7 @@ class RemovalAcknowledger:
         self._key = key
 
     async def update(self, status: archiving.TrailStatus) -> None:
-        """Read the oldest files back from every archive and acknowledge them, while any is due for removal."""
+        """Verify the oldest audit files in every archive, and let the module delete those that are due."""
         while status.due and self._copies and min(copy.last_archived_part for copy in self._copies) >= status.first:
             part = status.first
             digests = {(await asyncio.to_thread(_read_back_digest, copy, part)) for copy in self._copies}
@@ -183,7 +183,7 @@ class RemovalAcknowledger:
 
 
 def _count_missing(status: archiving.TrailStatus, last: int) -> int:
-    """Return how many finished audit files follow the last one that a destination has."""
+    """Return how many finished audit files a destination has not received yet."""
     return max(status.last - max(last, status.first - 1), 0)
 
 

@@ -214,7 +214,7 @@ def build_connection_conditions(source: str, agent: bytes | None, *, secure: boo
 
 @lru_cache(_MAX_CACHED_CLAIMS)
 def _encode_shared_claims(holder: AccessKeyHolder, proof_context: ProofContext) -> bytes:
-    """Return the encoded claims that all requests of the holder with this context share."""
+    """Encode the claims that are the same for all of a caller's requests in this context."""
     action = STS if proof_context.target is None else get_operation_name(proof_context.target.decode("latin-1"))
     if not action:
         raise ServiceError("UnknownOperationException")

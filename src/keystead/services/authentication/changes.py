@@ -93,7 +93,7 @@ def _skip_publishing(_sealed: bytes, _generation: int) -> None:
 
 
 async def _read_shared_generation(url: str, file: SealedFile) -> int:
-    """Return the generation that the database reports; 0 if it is so high that few later ones could follow."""
+    """Return the store's generation in the database, or 0 if the counter is close to its maximum."""
     async with open_and_close(url) as database:
         claimed = file.parse_generation(await fetch_sealed_store(database, IDENTITY_STORE_NAME))
     return claimed if claimed < MAX_GENERATION // 2 else 0

@@ -251,7 +251,10 @@ class CredentialStore(CredentialReader):
         return seal_session(session, self.without_identities.session_keys, self._randomness)
 
     def _check_for_change(self, searched: CredentialSnapshot) -> bool:
-        """After a failed lookup, return whether there is a newer snapshot, so that new credentials work at once."""
+        """Return whether the identity store has changed on disk.
+
+        Called after a failed lookup, so that new credentials work at once.
+        """
         if self._read_file_stamp is not None:
             self.has_missed_change |= self._read_file_stamp() != self._loaded_stamp
         elif self._extra_reads:

@@ -72,10 +72,10 @@ class StoreHandover:
     def respond_with_store(
         self, request: authentication.NewerStoreRequest, challenge: bytes
     ) -> authentication.StoreResponse:
-        """Return the store if the requester may lack its changes, and its key if the requester has a different one.
+        """Return the identity store if the requester's copy may be outdated.
 
-        This reads the whole file, so call it on a worker thread. Raises SessionError, SignatureError, or NotPermitted
-        if the requester is not a key holder.
+        The store's key is included if the requester has a different one. This reads the whole file, so call it on a
+        worker thread. Raises SessionError, SignatureError, or NotPermitted if the requester is not a key holder.
         """
         signed = request.encode_signed_content(challenge)
         self._authenticate_peer(request.operator, Label.NEWEST_REGISTER_REQUEST, signed, request.signature)

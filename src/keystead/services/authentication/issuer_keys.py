@@ -64,7 +64,7 @@ class IssuerKeyRefresher:
         if url not in self._index_fetched_keys():
             return False
         if self._waiting >= MAX_WAITING_REQUESTS:
-            raise PeerUnavailable("too many requests wait for keys")
+            raise PeerUnavailable("too many requests are waiting for an identity provider's keys")
         self._waiting += 1
         try:
             return await self._await_or_start_fetch(url)

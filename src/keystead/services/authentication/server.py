@@ -206,7 +206,7 @@ class ClientConnection(ChannelHandler):
         if operator is None:
             raise UnknownOperator("not an operator of the domain")
         if {Permission.SERVE, Permission.IDENTIFY}.isdisjoint(operator.permissions):
-            raise NotPermitted("neither a front end nor an identity service")
+            raise NotPermitted("the client is neither a front end nor an identity service")
         verify_ed25519(operator.public.ed25519, Label.AUTHENTICATION_CHALLENGE, self._nonce, introduction.signature)
         self._audience = operator.id
 
@@ -216,7 +216,7 @@ class ClientConnection(ChannelHandler):
             raise SessionError("the client must introduce itself first")
         operator = self._state().find_operator(self._audience)
         if operator is None or permission not in operator.permissions:
-            raise NotPermitted(f"the operator may not {permission.name.lower()}")
+            raise NotPermitted(f"the operator does not have the '{permission.name.lower()}' permission")
         return self._audience
 
     def _start_identity_request(self, request: authentication.IdentityRequest) -> None:

@@ -200,7 +200,7 @@ class StorageAuthorizer:
                 raise ServiceError("AccessDenied", _describe_denial(decision, evaluation))
 
     def _may_learn_of_absence(self, verified: _VerifiedRequest) -> bool:
-        """Whether the caller may learn that the object which the request needs does not exist."""
+        """Whether the caller may be told that the requested object does not exist."""
         name = missing_objects.find_required_object(verified.parsed)
         if name is None or verified.request.data_keys:  # an object with a data key exists
             return True
@@ -374,7 +374,7 @@ def _evaluate_any(
     identity: AttachedPolicies,
     budget: Budget,
 ) -> PolicyDecision:
-    """Evaluate an access, which is also allowed if any of the alternative requests is."""
+    """Evaluate an access; it is also allowed if the policies allow any of the alternative requests."""
     decision = evaluate_bucket(evaluation, policy, identity, budget)
     if isinstance(decision, Allow):
         return decision

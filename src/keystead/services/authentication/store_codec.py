@@ -54,7 +54,7 @@ class StoreCodec:
         self._policies = _EntryCodec(ManagedPolicy, _is_valid_policy)
 
     def encode(self, stored: IdentityStore) -> tuple[bytes, IdentityStore]:
-        """Return the canonical encoding, and the store that ``decode`` would return for it; raises as that does."""
+        """Return the canonical encoding, and the store as ``decode`` would return it; raises like ``decode``."""
         identities, encoded_identities = self._identities.encode_all(stored.identities)
         policies, encoded_policies = self._policies.encode_all(stored.policies)
         rest = _codec.encode(replace(stored, identities=(), policies=(*map(msgspec.Raw, encoded_policies),)))
@@ -65,7 +65,7 @@ class StoreCodec:
         return b"".join((rest[:1], header, *encoded_identities, rest[2:])), IdentityStore(**fields)
 
     def decode(self, content: bytes) -> IdentityStore:
-        """Return the store; raises FormatError unless it is canonical and a service could run on it."""
+        """Decode the identity store; raises FormatError if it is not canonically encoded or is unusable."""
         fields = _decode_fields(content)
         fields["identities"] = self._identities.decode_all(fields["identities"])
         fields["policies"] = self._policies.decode_all(fields["policies"])

@@ -18,7 +18,7 @@ from keystead.services.authentication.store_codec import StoreCodec, encode_stor
 
 
 def open_store(sealed: bytes, key: Secret, codec: StoreCodec) -> IdentityStore:
-    """Decrypt and decode a sealed store; raises FormatError or SealError unless the service could run on it."""
+    """Decrypt and decode a sealed identity store; raises FormatError or SealError if it is unusable."""
     content = unseal_file(sealed, key, Label.CREDENTIALS)
     if has_key_id(sealed):
         return codec.decode(content)

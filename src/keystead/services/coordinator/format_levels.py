@@ -124,7 +124,9 @@ class FormatLevelManager:
         status = await self.read_status()
         behind = [process.name for process in (*status.modules, *status.services) if process.newest < level]
         if behind or status.newest < level:
-            raise ProcessesTooOld(f"format level {level} is not read by {', '.join(behind or ['the coordinator'])}")
+            raise ProcessesTooOld(
+                f"format level {level} is not supported by {', '.join(behind or ['the coordinator'])}"
+            )
         await self._repository.raise_level(level)
         self._report("format_level_raised", number=level)
         return await self.read_status()
@@ -140,12 +142,12 @@ class FormatLevelManager:
             approved = APPROVED_CODEC.decode(request.approved)
         if get_required_format_level(approved) > await self._repository.level():
             raise NeedsHigherLevel(
-                "processes of an earlier version cannot read this request: it has the permission link or "
-                "identify, or a signature over SHA-256. Finish the upgrade first: keystead upgrade finish"
+                "processes of an earlier version cannot read this request: it contains the 'link' or "
+                "'identify' permission, or a SHA-256 signature. Finish the upgrade first: keystead upgrade finish"
             )
 
     def _collect_service_levels(self, state: DomainState, connected: Mapping[ModuleId, bytes]) -> dict[str, int]:
-        """Return the lowest level that the processes of each operator read, by the operator's name."""
+        """Return the highest format level that all processes of an operator support, by operator name."""
         names = {operator.id: operator.name for operator in state.operators}
         found: dict[str, int] = {}
         for module, incarnation in connected.items():
@@ -157,7 +159,7 @@ class FormatLevelManager:
         return found
 
     def _get_module_level(self, module: bytes, incarnation: bytes | None) -> int:
-        """Return the newest level that a module can read; 0 if its current incarnation has not reported one."""
+        """Return the highest format level that a module supports; 0 if it has not reported one since it started."""
         known = self._supported_levels.get(module)
         return known.newest if known is not None and known.incarnation == incarnation else 0
 

@@ -83,7 +83,7 @@ class JournalKeeper:
             await asyncio.sleep(0 if has_more else POLL_INTERVAL_SECONDS)
 
     async def update(self) -> bool:
-        """Do one round; return whether work is left for another one. Raises RepositoryError."""
+        """Run one round of journal maintenance; return whether more work remains. Raises RepositoryError."""
         async with self._lock:
             # Before the copy is touched, so that a host with a full disk still orders changes for the others.
             has_pending = await self._sequence()
@@ -92,7 +92,10 @@ class JournalKeeper:
             return await self._prune() or has_pending or is_behind
 
     async def check_domain_change(self, change: change_request.DomainChange) -> None:
-        """Raise InstallationDenied if changes are missing and this one must wait for them; RepositoryError."""
+        """Reject a domain change that is not allowed while the database has lost changes.
+
+        Raises InstallationDenied or RepositoryError.
+        """
         if isinstance(change, ALLOWED_AFTER_LOSS):
             return
         if isinstance(change, change_request.DropDomainKey):
@@ -124,7 +127,7 @@ class JournalKeeper:
         return bool(entries) and newest is not None and entries[-1].position < newest.position
 
     async def _diagnose_divergence(self, copy: SqlJournal) -> bool:
-        """Find out why the database does not continue the copy; return whether the copy can follow it again."""
+        """Find out why the database diverges from the journal copy; return whether copying can resume."""
         if not await self._is_member():
             self._report("warning", "journal_copy_ignored", reason="the domain does not list this coordinator")
             return False

@@ -90,7 +90,7 @@ class KeySweeper:
         return deleted + rotated
 
     async def _delete_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
-        """Process the deletions of a page; return their number."""
+        """Delete the due keys in one page of keys, and return how many were deleted."""
         heads = tuple(head for _, head in page)
         witness, response = await call_first_available(self._modules, messages.AttestDue(heads))
         if not isinstance(response, messages.ExpiryStatementsResponse) or len(response.statements) != len(heads):
@@ -103,7 +103,7 @@ class KeySweeper:
         return sum([await self._delete_due(witness, *key) for key in due])
 
     async def _rotate_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
-        """Process the rotations of a page; return their number."""
+        """Rotate the due keys in one page of keys, and return how many were rotated."""
         heads = tuple(head for _, head in page)
         _, response = await call_first_available(self._modules, messages.RotateDue(heads))
         if not isinstance(response, messages.ScheduledRotationResponse) or len(response.changes) != len(heads):

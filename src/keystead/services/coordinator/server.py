@@ -79,7 +79,7 @@ class RequestHandler:
         self, request: coordination.SubmitRotationOrder | coordination.ReadRotation
     ) -> coordination.RotationStatus:
         if self._rotations is None:
-            raise RotationDenied("this coordinator rotates no domain keys")
+            raise RotationDenied("domain key rotation is not enabled on this coordinator")
         if isinstance(request, coordination.SubmitRotationOrder):
             return await self._rotations.execute_order(request)
         return await self._rotations.read_status()

@@ -144,7 +144,10 @@ class TrailFollower:
         return block.accounts if isinstance(block, AccountBlock) else ()
 
     def _check_account_ends(self, module: ModuleId, listed: AccountEnds) -> None:
-        """Drop the events split here if the module's chains differ, which means that it had other version 1 files."""
+        """Drop the locally split events if their per-account hash chains differ from the module's.
+
+        A difference means that the module had a different set of version 1 audit files.
+        """
         if self._accounts.ends and self._accounts.ends != listed.ends:
             self._index.reset_module(module, self._position)
         self._accounts = AccountChains(2, {})

@@ -85,7 +85,7 @@ class EventReader:
         return new
 
     async def _poll_module(self, address: str) -> None:
-        """Follow a module until it has stopped."""
+        """Index a module's new audit records periodically, until the module has stopped."""
         while address in self._modules():
             await self.catch_up(address)
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
@@ -144,7 +144,7 @@ class EventReader:
         return TrailEvents(module, statement, min(since, self._clock.now()) if last else 0, until, uses, has_more)
 
     async def _catch_up_account(self, follower: TrailFollower, module: ModuleId, account: str) -> bytes:
-        """Return the module's statement of where the account's records end, once the index has all of them.
+        """Index all of an account's audit records, and return the module's statement of where they end.
 
         Raises the same errors as ``TrailFollower.catch_up``.
         """

@@ -134,7 +134,7 @@ class KmsApplication:
     def _get_executor(self, region: Region) -> RequestExecutor:
         executor = self._executors.get(region)
         if executor is None:
-            raise PeerUnavailable("this front end serves no domain of the region")
+            raise PeerUnavailable("this front end is not configured for the requested region")
         return executor
 
     def _get_permitted_stage(self, admitted: AdmittedRequest) -> PermittedStage:

@@ -66,7 +66,7 @@ class Replicator:
         self._has_due = asyncio.Event()
 
     def schedule(self, change: Change) -> None:
-        """Replicate the keys of a written change soon."""
+        """Schedule the replication of the keys in a stored change."""
         for key in change.keys:
             if key.key_id.startswith(MULTI_REGION_PREFIX):
                 self._mark_due(key.key_id)
@@ -109,7 +109,7 @@ class Replicator:
         return None not in [await self._try_step(self._find_in_region(access)) for access in self._regions.values()]
 
     async def _find_in_region(self, access: RegionAccess) -> bool:
-        """Mark a region's pending keys as due if a module finds that they have something to replicate."""
+        """Schedule replication for those of a region's pending keys that a module confirms need it."""
         after = KeyId("")
         while page := await access.reader.list_heads_pending_replication(after, PAGE_SIZE):
             after = page[-1][0]
@@ -194,7 +194,7 @@ class Replicator:
         for _ in range(MAX_ROUNDS):
             access = self._regions.get(recipient)
             if access is None:
-                raise PeerUnavailable(f"no modules of {recipient} are known here")
+                raise PeerUnavailable(f"no modules are configured for region {recipient}")
             record = await access.reader.get_record(key_id)
             if record is None:
                 return changed

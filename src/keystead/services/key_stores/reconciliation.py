@@ -94,7 +94,7 @@ class Reconciler:
                 self._report(destroyed[0], str(error))
 
     def _start_round(self) -> tuple[KeyBinding, ...]:
-        """Start the next round, and return its first page."""
+        """Start the next round of reconciliation, and return its first page of keys."""
         self._remaining_bindings = iter(
             [binding for store in self._registry.stores.values() for binding in iter_live_bindings(store)]
         )

@@ -119,7 +119,7 @@ class DocumentSynchronizer:
             self._exchanges.remove(exchange)
 
     def compare_versions(self, exchange: "DocumentExchange", theirs: links.NewestVersion) -> None:
-        """Fetch the next version if the other link has it; report a fork if its token for a version differs."""
+        """Fetch the next domain version if the peer has it; report a fork if the hosts' tokens differ."""
         if theirs.version > self.newest.version:
             members = tuple(member.id for member in self._state.members)
             exchange.send(links.FetchVersion(self.newest.version + 1, members))

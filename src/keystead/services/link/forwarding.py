@@ -94,7 +94,7 @@ class ForwardingEnd(asyncio.Protocol):
             self._on_connected(self)
 
     def data_received(self, data: bytes) -> None:
-        """Forward the data, or buffer it if there is no other end yet."""
+        """Forward the data, or buffer it until this connection is paired with another."""
         if self.other is not None:
             self.other.write(data)
             return
@@ -102,7 +102,7 @@ class ForwardingEnd(asyncio.Protocol):
         self.handle_early_data()
 
     def handle_early_data(self) -> None:
-        """Pause reading until there is another end."""
+        """Pause reading until this connection is paired with the one that it forwards to."""
         if self.transport is not None:
             self.transport.pause_reading()
 
@@ -117,7 +117,7 @@ class ForwardingEnd(asyncio.Protocol):
             self.other.transport.resume_reading()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 -- asyncio names it
-        """Close the other end."""
+        """Close the paired connection."""
         self._transport = None
         if self._linger_timer is not None:
             self._linger_timer.cancel()

@@ -49,7 +49,10 @@ class KnownHosts:
                 self._known[name] = address
 
     def _ensure_capacity(self) -> bool:
-        """Return whether another host fits, evicting an unlisted one if needed: a compromised link can invent hosts."""
+        """Return whether there is room for another host, evicting one that the domain does not list if needed.
+
+        The number is limited because a compromised link can announce fake hosts.
+        """
         if len(self._known) >= MAX_HOSTS:
             unlisted = next((name for name in self._known if name not in self._listed | self._self_announced), None)
             if unlisted is None:

@@ -121,13 +121,13 @@ class IncomingEnd(ForwardingEnd):
         self._timeout = asyncio.get_running_loop().call_later(self._timeout_seconds, self.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Close the other end."""
+        """Close the paired connection."""
         super().connection_lost(exc)
         if self._timeout is not None:
             self._timeout.cancel()
 
     def handle_early_data(self) -> None:
-        """Handle the first message once it is complete, and buffer the rest until there is another end."""
+        """Handle the first message once it is complete, and buffer later data until forwarding starts."""
         if self._host is None:
             super().handle_early_data()
             return

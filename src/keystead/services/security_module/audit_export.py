@@ -44,7 +44,10 @@ class AuditExportConnection(ArchiverConnection):
         return archiving.LivePartContent(module.identity.id, first, newest, content)
 
     def _sign_account_statement(self, account: str) -> bytes:
-        """Sign where an account's events end, so that front ends notice if an event reader (T18) omits some (M43)."""
+        """Sign the end position of an account's audit events.
+
+        This lets front ends detect that an event reader (T18) omits events (M43).
+        """
         module = self._module
         # Find the end first: doing so can update ``accounts_since``.
         end = module.trail.get_account_end(account)

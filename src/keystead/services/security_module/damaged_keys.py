@@ -55,7 +55,7 @@ def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> 
     change = verify_approved_change(current.state, current.hash, request.approved, now, DiscardDamagedKeys)
     named = next((damaged for damaged in change.keys if damaged.key == request.key), None)
     if named is None:
-        raise StateMismatch("the quorum did not name this key")
+        raise StateMismatch("the approved request does not list this key")
     examined = _examine_record(module, request.record)
     if examined is None:
         if not named.is_lost:
@@ -69,7 +69,7 @@ def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> 
     module.executor.require_newest(key.metadata, now)
     # Stops the caller from corrupting more versions after the quorum has signed, to get them discarded too.
     if not set(damaged) <= set(named.versions):
-        raise StateMismatch("the quorum did not name all damaged versions of the key: make a new request")
+        raise StateMismatch("the approved request does not list all damaged versions of the key: make a new request")
     if not damaged:
         return DiscardDamageResponse(None)
     remaining = msgspec.structs.replace(

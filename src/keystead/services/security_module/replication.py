@@ -34,14 +34,14 @@ class PartnerDomainSource(Protocol):
         """Return the newest state of the region's domain that this module has seen; None if there is none."""
 
     def excludes(self, region: Region) -> bool:
-        """Whether the configuration is loaded and pins no domain for the region."""
+        """Whether the configuration is loaded and lists no trusted domain for the region."""
 
 
 class NoPartners:
     """The ``PartnerDomainSource`` of a module that has no other regions."""
 
     def state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol
-        """Return None."""
+        """Return None, because no partner domains are configured."""
         return None
 
     def excludes(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
@@ -62,15 +62,15 @@ class ReplicationMessages:
         self._domain: DomainState | None = None
 
     def use_domain(self, domain: DomainState) -> None:
-        """Write as a member of this domain from now on."""
+        """Set the domain in whose name later replication messages are signed."""
         self._domain = domain
 
     def knows(self, region: Region) -> bool:
-        """Whether the configuration pins a domain for the region."""
+        """Whether a trusted domain is configured for the region."""
         return self._partners.state(region) is not None
 
     def excludes(self, region: Region) -> bool:
-        """Whether the configuration pins no domain for the region."""
+        """Whether the configuration lists no trusted domain for the region."""
         return self._partners.excludes(region)
 
     def write_message(self, key: OpenedKey, to: Region, about: AuthorizedRequest | None = None) -> bytes:
@@ -140,7 +140,7 @@ class ReplicationMessages:
         secrets = replication_messages.decrypt_material(message, identity.id, identity.sealing)
         numbers = _list_version_numbers(state) if secrets else ()
         if len(numbers) != len(secrets):
-            raise FormatError("the replication message lacks the material of a version")
+            raise FormatError("the replication message is missing the key material of a key version")
         return {
             number: self._vault.received(state.spec, contents.key_id, secret)
             for number, secret in zip(numbers, secrets, strict=True)
@@ -150,7 +150,7 @@ class ReplicationMessages:
         partner = self._partners.state(region)
         # Stops a front end or the coordinator from having key material sealed to a domain of their own.
         if partner is None:
-            raise NotPinned("the module's configuration pins no domain for that region")
+            raise NotPinned("the module has no trusted domain configured for that region")
         return partner
 
     def _require_attributes(self, partner: DomainState, region: Region) -> None:

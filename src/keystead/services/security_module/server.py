@@ -80,13 +80,13 @@ class ModuleHandler(ChannelHandler):
         if kind == WORK_KIND:
             # Stops any other operator with a session, such as the coordinator or a link, from submitting requests.
             if operator not in module.serve_operators:
-                raise NotPermitted("the operator lacks the permission to serve")
+                raise NotPermitted("the operator lacks the 'serve' permission")
             return module.executor.execute_frame(content, operator, now)
         if kind not in {REWRAP_KIND, USAGE_KIND}:
-            raise FormatError("content of an unknown kind")
+            raise FormatError("the frame contains an unknown kind of content")
         # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).
         if operator not in module.carry_operators:
-            raise MayNotRewrap("the operator lacks the permission to carry")
+            raise MayNotRewrap("the operator lacks the 'carry' permission")
         return (
             module.rewrapping.rewrap_frame(content, module.executor.request_count)
             if kind == REWRAP_KIND

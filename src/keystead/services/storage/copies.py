@@ -72,7 +72,7 @@ class CopyHandler(ObjectHandlerBase):
         return await retry_on_conflict(lambda: self._copy_content(received, http, replaces_source=replaces_source))
 
     async def _replaces_current_version(self, request: ObjectRequest) -> bool:
-        """Whether a copy reads the current version of its own key, in a bucket that adds no version for it."""
+        """Whether the copy would overwrite its own source instead of adding a new version."""
         source, target = request.source, request.target
         if source not in (target, replace(target, version=NULL_VERSION)):
             return False
@@ -83,7 +83,7 @@ class CopyHandler(ObjectHandlerBase):
         return current.status == HTTPStatus.OK and _is_null_version(current)
 
     async def _copy_in_place(self, received: ReceivedRequest) -> Response:
-        """Give the source the metadata, tags and KMS key that its copy would have."""
+        """Apply the copy's metadata, tags and KMS key to the source object, without copying its content."""
         parsed = received.parsed
         latest_source: list[StoredObject] = []
 

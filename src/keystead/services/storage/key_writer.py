@@ -34,6 +34,6 @@ class WaitingKeyWriter(KeyWriter):
                 return
             for alias in change.aliases:
                 if await self._reader.resolve_alias(alias.account, alias.region, alias.name) is not None:
-                    raise DuplicateError("another key has the alias")
+                    raise DuplicateError("the alias already points to another key")
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         raise PeerUnavailable("timed out waiting for a coordinator to store the new key")

@@ -42,7 +42,7 @@ class LifecycleConflict(ServiceError):
 
 
 async def check_tag_change(store: ObjectStore, stored_object: StoredObject, tags: Mapping[str, str]) -> None:
-    """Raise LifecycleConflict if a rule of the bucket would treat the object wrongly with these tags."""
+    """Raise LifecycleConflict if these tags would make a lifecycle rule apply incorrectly to the object."""
     if tags != stored_object.state.tags:
         await _check_version(
             store, find_tag_filters(await _read_rules(store, stored_object.name.bucket)), stored_object, tags
@@ -50,7 +50,7 @@ async def check_tag_change(store: ObjectStore, stored_object: StoredObject, tags
 
 
 async def put_lifecycle_rules(store: ObjectStore, amendments: AmendmentStore, bucket: str, rules: bytes) -> None:
-    """Replace the rules of a bucket; raises LifecycleConflict if a new one would treat an object wrongly."""
+    """Replace a bucket's lifecycle rules; raises LifecycleConflict if a new one would apply incorrectly."""
     former_rules = await _read_rules(store, bucket)
     known = {(former.prefix, former.tags) for former in find_tag_filters(former_rules)}
     filters = [new for new in find_tag_filters(rules) if (new.prefix, new.tags) not in known]

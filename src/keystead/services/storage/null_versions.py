@@ -93,7 +93,10 @@ def _unsupported_error(action: str, remedy: str) -> ServiceError:
 
 
 def _sorts_oldest_first(version_id: str) -> bool:
-    """Whether an ID begins with its timestamp instead of the inverse, as IDs after a delete marker ``null`` do."""
+    """Whether a SeaweedFS version ID sorts oldest first, as those created after a ``null`` delete marker do.
+
+    Such an ID begins with its timestamp instead of the inverted timestamp.
+    """
     return version_id < "4"
 
 
@@ -116,7 +119,7 @@ async def finish_null_deletion(store: ObjectStore, name: ObjectName, stack: Vers
 
 
 async def can_evaluate_conditions(store: ObjectStore, name: ObjectName) -> bool:
-    """Whether SeaweedFS would compare the condition of a PutObject with the current version alone."""
+    """Whether SeaweedFS would evaluate a conditional PutObject against the current version only."""
     if await read_versioning(store, name.bucket) != "Suspended":
         return True
     stack = await read_version_stack(store, name)

@@ -53,7 +53,7 @@ async def find_orphans(store: ObjectStore, scope: ObjectName, amendments: Collec
 
 
 async def _find_owned(store: ObjectStore, scope: ObjectName, kind: ListingKind, amendments: set[str]) -> set[str]:
-    """Return the amendments that an object in one listing owns, or might own."""
+    """Return the amendments that belong, or might belong, to an object in one listing."""
     by_key_prefix: defaultdict[str, set[str]] = defaultdict(set)
     for name in amendments:
         by_key_prefix[name[: name.rfind("-") + 1]].add(name)

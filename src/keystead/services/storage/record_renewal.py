@@ -49,7 +49,10 @@ class RecordRenewal:
             await self._renew(newest, ())
 
     async def _renew_all(self) -> bool:
-        """Reseal all records; return True if none needed it, which shows that no older one was stored concurrently."""
+        """Reseal all bucket records under the newest key; return True if all were already current.
+
+        That shows that no record was stored under an older key concurrently.
+        """
         await self._records.ensure_system_bucket()
         are_renewed = True
         async for page in list_pages(self._store, SYSTEM_BUCKET, f"list-type=2&prefix={BUCKET_RECORDS_PREFIX}"):

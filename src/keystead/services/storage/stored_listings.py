@@ -193,7 +193,10 @@ def _decode_listed_name(entry: Element) -> str:
 
 
 def _find_deferred_names(name: str) -> Iterator[str]:
-    """Yield the names that sort before this one although their directories sort after its own, shortest first."""
+    """Yield the names that sort before this one but that SeaweedFS would list after it, shortest first.
+
+    This happens when their directories sort after this name's directory.
+    """
     return (name[:size] for size in range(1, len(name)) if name[size:] < _VERSIONS_DIRECTORY_SUFFIX)
 
 

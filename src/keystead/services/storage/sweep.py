@@ -71,7 +71,7 @@ class Sweeper:
             await self._store.read("DELETE", f"{SYSTEM_BUCKET}/{key}")
 
     async def _is_bucket_gone(self, bucket: str) -> bool:
-        """Whether both the bucket and its record are missing, and the store refuses to list it for that reason."""
+        """Whether a bucket was deleted: its record is missing, and the object store reports no such bucket."""
         for method, name in (
             ("HEAD", bucket),
             ("HEAD", f"{SYSTEM_BUCKET}/{BUCKET_RECORDS_PREFIX}{bucket}"),

@@ -28,7 +28,7 @@ async def write_object(
                 store, "ignores conditions in a bucket with versions", "Use a bucket without versions."
             )
         raise _unsupported_error(
-            store, "misjudges conditions on this object while versioning is suspended", "Enable versioning."
+            store, "evaluates conditions on this object incorrectly while versioning is suspended", "Enable versioning."
         )
     response, body = await store.read("PUT", object_path(name), "", headers, content)
     await require_stored(store, name, headers, response, body)

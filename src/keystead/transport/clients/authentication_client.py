@@ -259,7 +259,7 @@ class AuthenticationClient:
         self._flush_soon()
 
     def _update_can_vouch(self, service: "_ServiceConnection", *, can_vouch: bool) -> bool:
-        """Record whether a service has sessions in all regions; return True if not, and another service is active."""
+        """Record whether a service has sessions in all regions; return True if it was replaced for lacking one."""
         service.can_vouch = can_vouch
         self._choose_service()
         return not can_vouch and self._channel is not service.channel
@@ -321,7 +321,10 @@ class AuthenticationClient:
             _fail_request(self._waiting.popleft())
 
     def _is_unresponsive(self, service: "_ServiceConnection") -> bool:
-        """Return whether to give up on the oldest batch. If no other service is ready, wait until it is overdue."""
+        """Return whether a service has taken too long for its oldest batch.
+
+        If no other service is ready, it gets until the batch is overdue.
+        """
         _, pending, sent_at = service.in_flight[0]
         is_overdue = bool(pending) and pending[0].deadline_tick <= self._ticks
         must_wait = bool(pending) and len(self._ready) == 1

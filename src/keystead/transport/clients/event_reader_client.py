@@ -31,7 +31,7 @@ class EventReaderClient:
         responses = await asyncio.gather(*[self._query_reader(address, permit) for address in self._addresses])
         found = [response for response in responses if response is not None]
         if not found:
-            raise PeerUnavailable("no event reader answers")
+            raise PeerUnavailable("no event reader responded")
         return [trail for response in found for trail in response]
 
     async def _query_reader(self, address: str, permit: bytes) -> tuple[TrailEvents, ...] | None:

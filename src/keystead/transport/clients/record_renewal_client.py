@@ -33,6 +33,6 @@ async def renew_records(
     except TimeoutError:
         raise PeerUnavailable("the authentication service does not answer") from None
     except Refusal as refusal:
-        raise PeerUnavailable(f"the authentication service renewed no records: {refusal}") from None
+        raise PeerUnavailable(f"the authentication service failed to renew the records: {refusal}") from None
     finally:
         connection.close()

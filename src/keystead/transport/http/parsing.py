@@ -256,7 +256,7 @@ class RequestReader:
         del self._parser  # it refers to this object: both would stay in memory until the garbage collector runs
 
     def on_message_begin(self) -> None:
-        """Begin a request, unless the last one has arrived."""
+        """Start parsing a new request, unless the connection's final request has already arrived."""
         if self.has_last_request:
             self._reject(Rejection.MALFORMED)
         self._started_count += 1

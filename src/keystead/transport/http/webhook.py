@@ -45,7 +45,7 @@ def parse_webhook_url(text: str) -> SplitResult:
 
 
 async def post(url: SplitResult, body: bytes) -> int:
-    """Post once, in a thread; HTTPS certificates are verified."""
+    """Send one POST request from a worker thread, verifying HTTPS certificates."""
     return await asyncio.to_thread(_post_blocking, url, body, asyncio.get_running_loop().time)
 
 

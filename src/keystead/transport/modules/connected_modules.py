@@ -60,7 +60,7 @@ class ConnectedModules(ClientOwner):
         self._modules.use((*addresses, *remote))
 
     def on_session_rejected(self, session: Session) -> None:
-        """Negotiate another session, unless this one is new and another module accepts it."""
+        """Negotiate a new session, unless the rejected one is recent and another module still accepts it."""
         self._session_keeper.discard(session, in_use=self.live_count > 0)
 
     def _renew_connections(self) -> None:

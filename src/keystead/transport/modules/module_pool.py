@@ -353,7 +353,10 @@ class ModulePool(ConnectedModules):
         self._tiers = tuple([tuple(tier) for tier in (*tiers, penalized) if tier])
 
     def _penalize(self, connection: ModuleConnection) -> None:
-        """Rank a slow module last for a while, unless it already is. Even if it responds soon, it may be slow again."""
+        """Lower a slow module's priority for a while, unless it is already lowered.
+
+        Even if the module responds soon, it may be slow again.
+        """
         loop = asyncio.get_running_loop()
         now = loop.time()
         for module in self._modules.current:

@@ -32,7 +32,7 @@ class DomainView(Protocol):
 
     @property
     def state(self) -> DomainState:
-        """The domain state in that token. Its members' identity keys are trusted."""
+        """The state in the newest known domain token. Its members' identity keys are trusted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

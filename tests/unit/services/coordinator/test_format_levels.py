@@ -218,7 +218,7 @@ def test_links_wait_for_the_level() -> None:
     async def scenario(upgrade: Upgrading) -> None:
         domain = upgrade.world.domain
         link = Operator.from_public_key("host-b", domain.keys["carrier"].public, frozenset({Permission.LINK}))
-        with pytest.raises(NeedsHigherLevel, match="permission link"):
+        with pytest.raises(NeedsHigherLevel, match="'link' or 'identify' permission"):
             await upgrade.levels.require_readable(AbandonInstallation(domain.approved(AddOperator(link))))
 
     upgrading(scenario)

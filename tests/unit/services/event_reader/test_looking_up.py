@@ -234,7 +234,7 @@ def test_a_module_that_is_away_is_named(lookup: EventLookupHost) -> None:
         assert answer["ModulesAway"] == [{"ModuleId": module, "CompleteUntil": now / 1000}]
         assert answer["CompleteUntil"] == lookup.domain.clock.time / 1000
     assert lookup.names() == ["Encrypt", "Encrypt", "CreateKey"]
-    with lookup.without(READER_ADDRESS), pytest.raises(Exception, match="no event reader answers"):
+    with lookup.without(READER_ADDRESS), pytest.raises(Exception, match="no event reader responded"):
         lookup.look_up()
 
 

@@ -107,7 +107,7 @@ def test_a_letter_for_a_region_that_is_not_known_here_is_complained_of() -> None
     """The key is due again, as that region may be configured later."""
     regions = captured_by(Captured(ApplyReplicationResponse(None, b""), Region("us-east-1")))
     assert not regions.settle()
-    assert regions.complaints == ["PeerUnavailable: no modules of us-east-1 are known here"]
+    assert regions.complaints == ["PeerUnavailable: no modules are configured for region us-east-1"]
 
 
 @pytest.mark.parametrize(

@@ -144,7 +144,10 @@ async def _check_races(bucket: ScratchBucket) -> None:
 
 
 async def _try_put(bucket: ScratchBucket, path: str, content: bytes, condition: Mapping[str, str]) -> bool:
-    """Return whether a write was acknowledged. Ceph gives some losers of a race a server error, which is safe."""
+    """Return whether a write was acknowledged.
+
+    Ceph fails some concurrent writes with a server error, which is safe.
+    """
     try:
         return await bucket.store.put(path, content, condition)
     except ServiceError:

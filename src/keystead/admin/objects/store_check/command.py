@@ -78,7 +78,7 @@ def _check_url(url: str) -> None:
 
 
 async def run_checks(store: ObjectStore) -> StoreReport:
-    """Run all checks on a store that has not been started; raises OperatorError if it cannot be checked."""
+    """Open a client for the object store and run all checks; raises OperatorError if it cannot be checked."""
     await store.start()
     try:
         await _require_access(store)
@@ -111,7 +111,7 @@ async def _require_access(store: ObjectStore) -> None:
 
 
 async def _check_feature(store: ObjectStore, feature: Feature, buckets_left: list[str]) -> list[CheckResult]:
-    """Run the checks of a feature in a new bucket, whose name is added to ``buckets_left`` if it stays."""
+    """Run a feature's checks in a new bucket; add the bucket to ``buckets_left`` if it is not deleted."""
     checks = [check for check in CHECKS if check.feature is feature]
     bucket = ScratchBucket(store, BUCKET_PREFIX + SystemRandomness().token(8).hex())
     has_locks = feature is Feature.LOCKS

@@ -35,7 +35,7 @@ class StoreResponse(msgspec.Struct, frozen=True):
 
     @property
     def version_query(self) -> str:
-        """The query that names the version which this response is about."""
+        """The query parameters that select the object version in this response."""
         return f"versionId={quote_name(self.headers.get(VERSION_ID_HEADER, 'null'))}"
 
 
@@ -100,7 +100,7 @@ class ScratchBucket:
         await self.configure(key, f"legal-hold&{version_query}", "LegalHold", {"Status": status})
 
     async def begin_upload(self, key: str, headers: Mapping[str, str] | None = None) -> str:
-        """Begin a multipart upload, and return the query that names it."""
+        """Start a multipart upload, and return the query parameters that identify it."""
         response = await self.request("POST", key, "uploads", headers)
         return f"uploadId={quote_name(parse_document(response.body).findtext('{*}UploadId', ''))}"
 
@@ -114,7 +114,10 @@ class ScratchBucket:
         return encode_document("CompleteMultipartUpload", listed)
 
     async def list_versions(self) -> list[tuple[str, str]]:
-        """Return the key and the query of each version and delete marker. Checks make less than one page of them."""
+        """Return the key and identifying query parameters of each version and delete marker.
+
+        Only the first page is read, because no check creates more.
+        """
         response = await self.request("GET", "", "versions")
         return [
             (entry.findtext("{*}Key", ""), f"versionId={quote_name(entry.findtext('{*}VersionId') or 'null')}")
@@ -123,7 +126,7 @@ class ScratchBucket:
         ]
 
     async def list_uploads(self) -> list[tuple[str, str]]:
-        """Return the key and the query of each unfinished upload."""
+        """Return the key and identifying query parameters of each unfinished multipart upload."""
         response = await self.request("GET", "", "uploads")
         return [
             (entry.findtext("{*}Key", ""), f"uploadId={quote_name(entry.findtext('{*}UploadId', ''))}")

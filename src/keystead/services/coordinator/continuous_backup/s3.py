@@ -41,7 +41,7 @@ class BucketTarget:
             )
 
     def list_names(self, after: str) -> list[str]:
-        """Return the names that sort after this one."""
+        """Return the object names that sort after the given name."""
         pages = self._client.get_paginator("list_objects_v2").paginate(
             Bucket=self._bucket, Prefix=self._prefix, StartAfter=self._prefix + after
         )
@@ -49,7 +49,7 @@ class BucketTarget:
             return [entry["Key"].removeprefix(self._prefix) for page in pages for entry in page.get("Contents", ())]
 
     def exists(self, name: str) -> bool:
-        """Return whether there is such an object."""
+        """Return whether an object with this name exists."""
         try:
             with _convert_errors():
                 self._client.head_object(Bucket=self._bucket, Key=self._prefix + name)

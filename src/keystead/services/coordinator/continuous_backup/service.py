@@ -46,7 +46,7 @@ class ContinuousBackup:
         yield metrics.CONTINUOUS_BACKUP_HOST_ROLLED_BACK.sample(shipper is not None and shipper.was_rolled_back)
 
     async def run(self) -> None:
-        """Follow the settings until cancelled."""
+        """Run the continuous backup according to its current settings, until cancelled."""
         while True:
             settings = self._read(state_files.SETTINGS_FILE)
             self._is_enabled, self._complete_at_start = settings is not None, self._read_complete_at()

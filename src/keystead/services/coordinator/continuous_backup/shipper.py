@@ -126,7 +126,7 @@ class Shipper:
         return is_pruned or await contains(self._context.database, record.checkpoint)
 
     async def _synchronize(self) -> None:
-        """Find out where the target ends, and whether this host continues it."""
+        """Find the last segment in the backup target, and check whether this host's data continues from it."""
         if self._has_reported_loss:
             await self._require_no_losses()
         own = self._progress.segment
@@ -159,7 +159,10 @@ class Shipper:
         return has_newer_register or segment.domain_version > self._files.read_state().version
 
     async def _check_database(self, newest: StoredSegment) -> bool:
-        """Return whether the journal continues a chain; raises ChangesStopped if it has lost changes of the chain."""
+        """Return whether the change journal continues from a chain of backup segments.
+
+        Raises ChangesStopped if the database has lost changes that the chain contains.
+        """
         checkpoint, database = newest.segment.checkpoint, self._context.database
         if checkpoint.position == 0:
             return await self._journal.read_oldest_position() <= 1
@@ -237,7 +240,7 @@ class Shipper:
         return after or Checkpoint(first.epoch, first.position - 1, first.previous), tuple(entries), reached == newest
 
     def _read_documents(self, version: int) -> tuple[int, dict[str, bytes], bool]:
-        """Return the version that a batch of documents reaches, the batch, and whether that is the newest version."""
+        """Return the last version in the next batch of domain documents, the batch, and whether it is current."""
         # Read first: a later token may replace it only after it was published as installed.
         installing = self._files.read_installing()
         newest = self._files.read_state().version

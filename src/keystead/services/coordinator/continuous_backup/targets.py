@@ -41,16 +41,16 @@ class DirectoryTarget:
         self._disk = open_disk(directory)
 
     def list_names(self, after: str) -> list[str]:
-        """See ``Target``."""
+        """Return the file names that sort after the given name, in any order."""
         return [path.name for path in self._directory.iterdir() if path.name > after]
 
     def exists(self, name: str) -> bool:
-        """See ``Target``."""
+        """Return whether a file with this name exists."""
         self._directory.stat()
         return os.path.lexists(self._directory / name)
 
     def read(self, name: str, max_bytes: int) -> bytes | None:
-        """See ``Target``. Links and named pipes that somebody has put there do not count as files."""
+        """Return at most the first ``max_bytes`` of a file; None if it is missing, a link or a named pipe."""
         if not self.exists(name) or not stat.S_ISREG((self._directory / name).lstat().st_mode):
             return None
         flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
@@ -58,7 +58,7 @@ class DirectoryTarget:
             return file.read(min(max_bytes, os.fstat(file.fileno()).st_size))
 
     def create(self, name: str, content: bytes) -> None:
-        """See ``Target``."""
+        """Store a new file durably; fails if the name is taken."""
         if self.exists(name):
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(self._directory / name))
         self._disk.write(name, content)
@@ -84,7 +84,7 @@ class SegmentStore:
         return sorted(number for match in matches if match and (number := int(match[1])) > after)
 
     def exists(self, number: int) -> bool:
-        """Return whether a number is taken."""
+        """Return whether a segment with this number exists."""
         return self._target.exists(format_segment_name(number))
 
     def read(self, number: int) -> StoredSegment | None:
@@ -102,7 +102,7 @@ class SegmentStore:
         return next(filter(None, map(self.read, reversed(numbers))), None)
 
     def write(self, number: int, segment: Segment, nonce: bytes) -> StoredSegment:
-        """Store a segment under a free number; raises FormatError if no reader would accept its size."""
+        """Store a segment under an unused number; raises FormatError if it exceeds the size limit."""
         stored = seal_segment(self._stream_key, number, segment, nonce)
         if len(stored) > MAX_SEGMENT_BYTES:
             raise FormatError(f"a segment of {len(stored)} bytes exceeds the limit of {MAX_SEGMENT_BYTES}")

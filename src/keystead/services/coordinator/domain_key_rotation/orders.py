@@ -107,7 +107,7 @@ class RotationHandler:
 
     async def _begin(self, order: coordination.RotationOrder) -> None:
         if order.orders:
-            raise RotationDenied("the order to begin a rotation must be its first one")
+            raise RotationDenied("the command that starts a rotation must have a command count of 0")
         await self._rotator.begin(order.rotation, RotationCause.ORDER, orders=1)
 
     def _describe_blocker(self, rotation: Rotation | None) -> str:

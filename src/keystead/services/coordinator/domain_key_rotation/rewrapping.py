@@ -140,7 +140,7 @@ class RewrapStorage:
         await self._queue.put(rewrapped)
 
     async def end(self) -> None:
-        """Mark the end of the pass."""
+        """Signal that this rewrapping pass has no more pages."""
         await self._queue.put(None)
 
     async def run(self) -> None:
@@ -291,7 +291,7 @@ class Rewrapper:
 
 
 def _find_first_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    """Return the first error that is not a group."""
+    """Return the first individual exception in a possibly nested exception group."""
     error: BaseException = group
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]

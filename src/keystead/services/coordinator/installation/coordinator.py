@@ -109,10 +109,10 @@ class Coordinator:
             return version
 
     async def install_promised(self, token: bytes) -> None:
-        """Install a token that a module promised and this coordinator does not know, unless another one is in flight.
+        """Install an unknown domain token that a module has promised, unless another is being installed.
 
         The submitter may never return, and no other token can be installed before this one is installed or abandoned.
-        Raises what ``verify_successor`` raises, and InstallationDenied if another coordinator was first.
+        Raises the errors of ``verify_successor``, and InstallationDenied if another coordinator was first.
         """
         await asyncio.shield(self._install_promised(token))
 
@@ -215,7 +215,7 @@ class Coordinator:
             self._notify()
 
     def save_newcomer_keys(self, position: installation.ChainPosition, statement: bytes, sealed: bytes) -> None:
-        """Save the keys that a member hands over, sealed to the newcomer that made this statement."""
+        """Save the domain keys that a member has encrypted for the new member who signed this statement."""
         entry = self.ledger.in_flight
         if entry is not None and entry.position == position and entry.newcomer_statement == statement:
             entry.newcomer_keys = sealed
@@ -229,7 +229,7 @@ class Coordinator:
             self._notify()
 
     async def record_newcomer_ready(self, member: ModuleId, position: installation.ChainPosition) -> None:
-        """Record that a new member has the domain keys of the token in flight, so that the next one can get them."""
+        """Record that a new member has received the domain keys, so that the next new member can get them."""
         async with self._lock:
             entry = self.ledger.in_flight
             if entry is not None and entry.position == position:
@@ -268,7 +268,7 @@ class Coordinator:
         self._report("installation_decided", version=version, decision=decision)
 
     async def _catch_up(self) -> None:
-        """Add stored tokens that the ledger lacks: all at the start, later those that another coordinator accepted."""
+        """Load the stored domain tokens that the ledger lacks, including those that another coordinator accepted."""
         for abandoned in await self._repository.list_abandoned():
             self.ledger.abandonment_proofs[domain_token.hash_token(abandoned.token)] = AbandonmentProof(
                 abandoned.token,
@@ -320,7 +320,10 @@ class Coordinator:
             changed()
 
     def _publish(self, entry: LedgerEntry) -> None:
-        """Publish a token before any member promises it, so that it cannot get lost, and again once it is installed."""
+        """Publish a domain token to the domain directory.
+
+        This happens before any member promises the token, so that it cannot get lost, and again once it is installed.
+        """
         if entry.stage is installation.InstallationStage.INSTALLED:
             self._documents.publish(entry.position.version, entry.successor.encoded, entry.promises)
         else:
@@ -328,7 +331,7 @@ class Coordinator:
 
 
 def build_recovered_submission(entry: LedgerEntry, decided: int) -> installation.Submission:
-    """Return the submission of a token that was not submitted here. The first signer counts as the submitter."""
+    """Build a submission record for a recovered domain token, with its first signer as the submitter."""
     body = entry.successor.body
     return installation.Submission(
         token=entry.successor.encoded,

@@ -67,7 +67,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
 
     @property
     def newcomer(self) -> ModuleId | None:
-        """The new member that gets its domain keys from another member next, if there is one."""
+        """The next new member that needs the domain keys from an existing member, if any."""
         return min(self._members_without_keys, default=None)
 
     @property
@@ -117,12 +117,12 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
 
     @property
     def promised_by_all(self) -> bool:
-        """Whether all required members promised the token. Others may have seen the promises."""
+        """Whether all required members have promised the token; their promises may already be known elsewhere."""
         return self.required_promisers <= self.promises.keys()
 
     @property
     def abandonment_proof(self) -> release.AbandonmentProof:
-        """The documents that should prove that the token is abandoned."""
+        """The documents collected so far as evidence that the domain token is abandoned."""
         return release.AbandonmentProof(
             self.successor.encoded, self.abandonment, tuple(self.releases[member] for member in sorted(self.releases))
         )
@@ -280,9 +280,10 @@ class Ledger:
         return entry is not None and entry.position == position
 
     def lacks_promised_token(self, greeting: messages.Greeting) -> bool:
-        """Whether the module promised a successor of the newest token that the ledger lacks, and none is in flight.
+        """Whether a module has promised a next domain token that the ledger does not contain.
 
-        No other token can be installed before that one is installed or abandoned.
+        False while a token is being installed. No other token can be installed before the promised one is installed or
+        abandoned.
         """
         newest = self.newest[1]
         follows = (greeting.version, greeting.token_hash) == (newest.version, newest.hash)

@@ -81,7 +81,10 @@ class _RepositoryWriter:
         await self._repository.save_submission(build_recovered_submission(entry, self._clock.now()))
 
     async def store_installed(self, entry: LedgerEntry, promises: Mapping[ModuleId, bytes], rival: bytes) -> None:
-        """Store a token as installed, in place of an accepted rival; raises PromiseMissing if promises are missing."""
+        """Store a domain token as installed, replacing any other accepted token of that version.
+
+        Raises PromiseMissing if promises are missing.
+        """
         for member, promise in promises.items():
             entry.check_promise(member, promise)
         if entry.required_promisers - promises.keys():

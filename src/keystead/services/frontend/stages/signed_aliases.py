@@ -16,7 +16,7 @@ SIGNATURE_TIME_RESOLUTION_SECONDS: Final = 1.0
 
 
 async def wait_for_next_signature_time(admitted: AdmittedRequest, executed: ExecutedRequest) -> None:
-    """Wait for a second if the request was signed with Signature Version 4A and has pointed an alias to a key."""
+    """Wait one second after a Signature Version 4A request that sets the target of an alias."""
     change = executed.outcome.change
     is_signed = admitted.authenticated.proof[0] == SIGNED_PROOF_VERSION
     if is_signed and change is not None and any(alias.target is not None for alias in change.aliases):

@@ -161,7 +161,7 @@ class Membership:
         return signed
 
     def release(self, approved: bytes, now: int) -> bytes:
-        """Return the signed release of a token that a quorum abandons.
+        """Withdraw the promise for a domain token that a quorum abandons, and return the signed release.
 
         The release is on disk before it is returned. Errors of ``make_release`` pass through.
         """

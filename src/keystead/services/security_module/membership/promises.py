@@ -71,7 +71,7 @@ def get_promised_hash(record: MembershipRecord) -> bytes | None:
 def make_release(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, approved: bytes, now: int
 ) -> tuple[MembershipRecord, bytes]:
-    """Return the updated record and the release of the token that a quorum abandons.
+    """Withdraw the promise for a token that a quorum abandons; return the updated record and the release.
 
     Errors of ``release.verify_abandonment_request`` pass through.
     """

@@ -245,7 +245,7 @@ def _seal_package(
     random_key: Secret | None,
     body_mac_key: Secret,
 ) -> bytes:
-    """Seal to a member the secrets that it needs to open the domain keys."""
+    """Encrypt, for one member, the secrets that it needs to decrypt the domain keys."""
     info = domain_token.build_package_info(state.domain_id, state.version, member.id)
     if not member.device_key:
         if random_key is None:

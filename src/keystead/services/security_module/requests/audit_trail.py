@@ -74,7 +74,7 @@ class _KeyIndex:
 def _collect_keys_and_contexts(
     opened: ItemWithKeys | Outcome, outcome: Outcome, body: bytes, index: _KeyIndex
 ) -> tuple[tuple[int, ...], tuple[Mapping[str, str], ...]]:
-    """Return the indexes of the keys that a request named or created, and the encryption contexts of the former."""
+    """Return the indexes of the keys that a request used or created, and the used keys' encryption contexts."""
     named = _get_named_keys(opened, outcome.code) if isinstance(opened, ItemWithKeys) else ()
     indexes = [index.add_key(key) for key in named]
     contexts = [_get_encryption_context(opened, number, body) for number in range(len(named))]  # type: ignore[arg-type]  # has keys

@@ -164,7 +164,7 @@ class FrameRecords:
         return keys
 
     def track_committed(self) -> None:
-        """Track the generations of all records. A front end sends them like this after it has committed them."""
+        """Track the generations of records that a front end announces after committing them."""
         for record in self._records:
             with suppress(ServiceError, RecordError):  # outdated, or does not decrypt
                 self._rollback_guard.check(self._cache.open(record).metadata, self._now, is_committed=True)

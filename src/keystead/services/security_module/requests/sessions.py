@@ -119,14 +119,14 @@ class Sessions:
         try:
             opened = self.open(token, now)
         except (FormatError, SealError):
-            raise UnknownVoucher("the voucher's operator key token does not open") from None
+            raise UnknownVoucher("the voucher's operator key token cannot be decrypted") from None
         # Limits how long a stolen session key can make proofs.
         if opened.owner.expires <= now:
             raise UnknownVoucher("the voucher's session has expired")
         # Stops a front end (T3) from using its own session as a voucher, and locks out a removed authentication
         # service.
         if opened.owner.operator not in self._vouch_operators:
-            raise UnknownVoucher("the voucher's operator is not installed with the permission to vouch")
+            raise UnknownVoucher("the voucher's operator does not have the 'vouch' permission in the domain")
         return opened.proofs
 
     def _cache_session(self, token: bytes, opened: OpenedSession, now: int) -> None:

@@ -117,7 +117,7 @@ def _select_regional_operation(operation: Operation, request: Shape, region: str
     """Return the part of a multi-Region operation that this region executes."""
     # Stops a front end from running a request in a region that the signed body does not name.
     if operation.other_region is None or operation.other_region.region(request) != region:
-        raise ProofError("the request does not concern this region")
+        raise ProofError("the request is not addressed to this region")
     return operation.other_region.operation
 
 

@@ -40,7 +40,7 @@ class RootSecretEscrow:
         before = self._secrets.get(slot)
         # Stops a client from exhausting the module's locked memory.
         if before is None and len(self._secrets) >= MAX_SLOTS:
-            raise FormatError("the escrow already holds secrets of the maximum number of slots")
+            raise FormatError("the escrow is full: it holds the maximum number of root slots")
         self._secrets[slot] = content
         if before is not None:
             before.wipe()
@@ -60,7 +60,7 @@ class EscrowConnection(ChannelHandler):
         self._key: RecipientKey | None = None
 
     def opened(self, channel: Channel) -> None:
-        """Send the public key that the client seals its first secrets to."""
+        """Send the public key with which the client encrypts its first secrets."""
         self._channel = channel
         channel.send(root_escrow.RESPONSE_CODEC.encode(self._rotate_key()))
 

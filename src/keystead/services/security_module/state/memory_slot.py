@@ -61,7 +61,7 @@ class MemoryRootSlot:
 
     @property
     def is_erasure_complete(self) -> bool:
-        """Whether every escrow has confirmed the current revision, which has no destroyed secret."""
+        """Whether every escrow has confirmed that it no longer holds a destroyed root secret."""
         return all(revision == self.revision for revision in self._escrows.values())
 
     def load_secrets(self) -> Mapping[int, Secret]:

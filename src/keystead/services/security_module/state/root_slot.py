@@ -84,7 +84,7 @@ class FileRootSlot:
         return found
 
     def create_next_secret(self, after: int) -> Secret:
-        """Write the new secret to the file that ``after`` does not use."""
+        """Write the next root secret to the slot file that does not hold generation ``after``."""
         generation = after + 1
         secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
         self._disk.write(
@@ -143,7 +143,7 @@ class PassphraseRootSlot:
         return found
 
     def create_next_secret(self, after: int) -> Secret:
-        """Write the new secret to the file that ``after`` does not use."""
+        """Write the next root secret to the slot file that does not hold generation ``after``."""
         generation = after + 1
         secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
         salt, nonce = self._randomness.token(SALT_BYTES), self._randomness.token(NONCE_BYTES)

@@ -110,7 +110,7 @@ class RsaKeyPool:
         started = monotonic()
         # Stops a client (T2) from blocking the module with a stream of imports (L12).
         if started < self._next_check:
-            raise NotReady("another RSA key was checked just now")
+            raise NotReady("RSA key validation is rate-limited: try again shortly")
         try:
             private_keys.validate_material(spec, private)
         finally:

@@ -77,7 +77,7 @@ class _CiphertextSeries:
         self._numbers = count()
 
     def encrypt(self, associated_data: bytes, plaintext: Buffer) -> bytes:
-        """Return the next ciphertext blob; raises OverflowError instead of using a number twice."""
+        """Return the next ciphertext blob; raises OverflowError rather than reuse a sequence number."""
         number = next(self._numbers)
         return b"%b%b%b" % (
             self._prefix,
@@ -161,7 +161,7 @@ class DomainVault:
 
     @property
     def handover(self) -> HandedOverTokens:
-        """Hands keys over to their owners."""
+        """The component that hands customer keys over to their owners."""
         return self._handover
 
     def clear_caches(self) -> None:
@@ -393,7 +393,10 @@ class DomainVault:
         return vault.SuspendedMaterial(owner, lock, tuple(tokens))
 
     def unlock(self, suspended: Suspension, private_key: bytes) -> Secret:
-        """Return the key that the owner's private key unwraps; raises FormatError, SealError, ServiceError."""
+        """Unwrap a suspended key's lock key with the owner's private key.
+
+        Raises FormatError, SealError, ServiceError.
+        """
         return wrapping.unwrap_for_owner(private_key, suspended.lock, suspended.holder, self._rsa_keys.validate_key)
 
     def reinstate(self, key: OpenedKey, lock_key: Secret) -> tuple[TokenChange, ...]:
