@@ -76,13 +76,13 @@ def derive_stream_id(stream_key: bytes) -> str:
 
 
 def seal_segment(stream_key: bytes, number: int, segment: Segment, nonce: bytes) -> bytes:
-    """Return a segment as it is stored under this number. ``nonce`` must be 16 fresh random bytes."""
+    """Encrypt a backup segment for storage under this number. ``nonce`` must be 16 fresh random bytes."""
     content = SEGMENT_CODEC.encode(segment)
     return _FORMAT + nonce + seal(stream_key, Label.BACKUP_SEGMENT, nonce, content, _build_associated_data(number))
 
 
 def open_segment(stream_key: bytes, number: int, stored: bytes) -> Segment:
-    """Return the segment that was stored under this number; raises FormatError, SealError."""
+    """Decrypt the backup segment that was stored under this number; raises FormatError, SealError."""
     if stored[: len(_FORMAT)] != _FORMAT or not _HEADER_BYTES + OVERHEAD_BYTES <= len(stored) <= MAX_SEGMENT_BYTES:
         raise FormatError("not a segment of a continuous backup")
     nonce, ciphertext = stored[len(_FORMAT) : _HEADER_BYTES], stored[_HEADER_BYTES:]

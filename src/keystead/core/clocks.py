@@ -33,7 +33,7 @@ class ClockOffset(msgspec.Struct, frozen=True):
 
     @property
     def nearest(self) -> int:
-        """The possible offset that is closest to zero, so that a slow response never looks like a wrong clock."""
+        """The smallest clock offset consistent with the measurement, so that latency is not mistaken for skew."""
         return max(self.least, min(self.most, 0))
 
     def agrees_with(self, other: "ClockOffset") -> bool:

@@ -55,7 +55,7 @@ class DomainProgress(Protocol):
         """Return the newest version that each module is known to have installed."""
 
     async def read_last_rotation(self) -> Rotation | None:
-        """Return the last rotation."""
+        """Return the most recent domain key rotation."""
 
     async def read_backlog(self, rotation: Rotation) -> RotationBacklog:
         """Return a rotation's backlog: the data that still depends on the old domain keys."""
@@ -65,7 +65,10 @@ class DomainProgress(Protocol):
 
 
 def describe_hosts(state: DomainState, others: Mapping[str, HostClockReport | None]) -> list[extension.HostOfDomain]:
-    """Describe the hosts from the responses of the others. If exactly one is not among them, it is this host."""
+    """Describe the domain's hosts from their status responses.
+
+    If exactly one host is missing from the responses, it is assumed to be the local host.
+    """
     names = sorted(operator.name for operator in state.get_operators_with(Permission.LINK).values())
     default_status: extension.HostStatus = "SERVING" if len(set(names) - others.keys()) == 1 else "UNKNOWN"
     return [

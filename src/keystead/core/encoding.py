@@ -76,7 +76,7 @@ def build_trimming_encoder(kind: type[msgspec.Struct], min_fields: int) -> Calla
 
 
 def _reject_tag(*_: object) -> NoReturn:
-    raise ValueError("no tags")
+    raise ValueError("CBOR tags are not allowed")
 
 
 class _NoTags(Mapping[int, Callable[..., NoReturn]]):
@@ -133,7 +133,7 @@ def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> An
         raise FormatError(f"not {description}") from None
     # Trailing bytes could smuggle data that another parser would interpret.
     if source.tell() != len(encoded):
-        raise FormatError(f"more than {description}")
+        raise FormatError(f"unexpected bytes after {description}")
     return value
 
 

@@ -19,12 +19,12 @@ _FIRST_REVISIONS: Final = {2: "0007", 3: "0009", 4: "0010"}
 
 
 def get_revision_level(revision: str) -> int:
-    """Return the format level of a database whose oldest usable revision is this one."""
+    """Return the format level of a database, given its oldest usable schema revision."""
     return max((level for level, first in _FIRST_REVISIONS.items() if first <= revision), default=OLDEST_LEVEL)
 
 
 def get_first_revision(level: int) -> str:
-    """Return the first schema revision of a format level above the oldest."""
+    """Return the first schema revision of a format level, which must not be the oldest level."""
     return _FIRST_REVISIONS[level]
 
 
@@ -49,7 +49,7 @@ def build_nonce_with_level(random_bytes: bytes) -> bytes:
 
 
 def parse_level_from_nonce(nonce: bytes) -> int:
-    """Return the newest level that the client of a connection reads."""
+    """Return the newest format level that the client supports, which it signals in its nonce."""
     return nonce[-1] if nonce[NONCE_RANDOM_BYTES:-1] == _LEVEL_MARKER else OLDEST_LEVEL
 
 
@@ -74,7 +74,7 @@ class PermittedLevel:
     def require(self, level: int) -> None:
         """Raise NeedsHigherLevel unless the level is permitted, or NotReady if no coordinator has reported one yet."""
         if self._level is None:
-            raise NotReady("no coordinator has told this module the format level yet")
+            raise NotReady("this module has not received the format level from a coordinator yet")
         if not self.allows(level):
             raise NeedsHigherLevel(
                 "This needs a data format that processes of an earlier version cannot read. "

@@ -75,7 +75,7 @@ class JournalEntry(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """The identity of this entry."""
+        """The checkpoint that uniquely identifies this journal entry."""
         return Checkpoint(self.epoch, self.position, self.hash)
 
     @property
@@ -88,13 +88,13 @@ class JournalEntry(msgspec.Struct, frozen=True, array_like=True):
 
 
 def hash_entry(entry: JournalEntry) -> bytes:
-    """Return the hash that an intact entry has."""
+    """Compute the expected hash of a journal entry."""
     fields = (entry.epoch, entry.position, entry.time, entry.previous, sha256(entry.content))
     return sha256(msgspec.msgpack.encode((_HASH_PURPOSE, _HASH_FORMAT_VERSION, *fields)))
 
 
 def build_entry(newest: Checkpoint | None, changes: Sequence[bytes], now: int) -> JournalEntry:
-    """Return the entry that follows the newest one."""
+    """Build the next journal entry, chained to the newest one."""
     newest = newest or Checkpoint(0, 0, b"")
     entry = JournalEntry(newest.epoch, newest.position + 1, now, newest.hash, _CONTENT_CODEC.encode((*changes,)), b"")
     return replace(entry, hash=hash_entry(entry))
@@ -125,7 +125,7 @@ def find_affected_keys(content: bytes) -> frozenset[KeyId]:
 
 
 def count_batch(sizes: Iterable[int]) -> int:
-    """Return how many of the first items, which have these sizes in bytes, fit into one batch."""
+    """Return how many leading items fit into one batch, given their sizes in bytes."""
     count = total = 0
     for size in sizes:
         total += size

@@ -352,7 +352,7 @@ class BatchStatistics:
         self.wait = self.duration = 0.0
 
     def count_sent(self, wait: float) -> None:
-        """Count a batch that is being sent, whose first request was queued for ``wait`` seconds."""
+        """Record that a batch was sent after its first request had been queued for ``wait`` seconds."""
         self.sent += 1
         self.wait += wait
 
@@ -381,7 +381,7 @@ class DurationHistogram:
         self.total = 0.0
 
     def add(self, seconds: float) -> None:
-        """Count a duration."""
+        """Record a duration in the histogram."""
         self.counts[bisect_left(BUCKET_BOUNDS_SECONDS, seconds)] += 1
         self.total += seconds
 

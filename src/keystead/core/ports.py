@@ -129,13 +129,13 @@ class ChannelHandler(Protocol):
     """Callbacks for one end of a connection. They run on the event loop and must not block."""
 
     def opened(self, channel: Channel) -> None:
-        """The channel is ready. Called once, first."""
+        """Handle the opening of the channel. Called once, before any other method."""
 
     def received(self, message: Buffer) -> None:
         """A message arrived. The buffer is only valid during the call."""
 
     def closed(self) -> None:
-        """The channel is closed. Called once, last."""
+        """Handle the closing of the channel. Called once, after all other methods."""
 
 
 class Listener(Protocol):

@@ -28,7 +28,7 @@ class WalPosition(msgspec.Struct, frozen=True):
     """The timeline that a primary writes or a standby streams; None if it streams none or does not report it."""
 
     def includes(self, other: "WalPosition") -> bool:
-        """Whether this position includes all changes of the other. After a failover, offsets alone prove nothing."""
+        """Whether this WAL position includes all changes up to the other. Offsets alone mislead after a failover."""
         return self.timeline is not None and self.timeline == other.timeline and self.offset >= other.offset
 
 

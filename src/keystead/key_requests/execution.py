@@ -124,7 +124,10 @@ class RequestExecutor:
         """Last-use writes that timed out and are still running. No new one starts until they finish."""
 
     def wrap_dependencies(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
-        """Return a copy with ``wrap`` applied to the locator, modules and writer. Both share the waiting counts."""
+        """Return a copy of this executor with ``wrap`` applied to its locator, modules and writer.
+
+        The copy shares the counts of waiting requests with the original.
+        """
         records, modules, writer = map(wrap, (self._records, self._modules, self._writer))
         return RequestExecutor(
             records, self._cache, modules, writer, self._admission, self._randomness, self._on_written, self._waiting

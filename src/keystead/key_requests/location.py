@@ -154,7 +154,10 @@ async def search_keys(reader: KeyReader, page: SearchPage) -> tuple[tuple[KeyRec
 
 
 def _get_owner(reference: KeyReference) -> KeyOwner | None:
-    """Return the owner named in a key identifier. To a module, another owner's record would look tampered with."""
+    """Return the account and region in a key identifier.
+
+    Lookups are limited to that owner, because a module would treat another owner's record as tampering.
+    """
     return (reference.account, reference.region) if isinstance(reference, KeyIdReference) else None
 
 

@@ -64,7 +64,7 @@ async def move_to_postgresql(source: Path, url: str) -> int:
     await postgresql.upgrade(url)
     async with _open_snapshot_transaction(url) as target:
         if await target.fetchval(SELECT_IS_IN_USE):
-            raise ForbiddenError("the database has a repository already", "name an empty database")
+            raise ForbiddenError("the database already contains a key repository", "name an empty database")
         await target.execute(_DELETE_SCHEMA_VERSION)
         with sqlite.open_read_only(source) as reader:
             for table in TABLES:

@@ -74,14 +74,14 @@ class DomainDocuments:
         self._disk.remove(INSTALLING_FILE)
 
     def publish(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
-        """Publish an installed token, after the promises by which it was installed."""
+        """Publish an installed domain token, after first writing the members' promises for it."""
         for member, promise in promises.items():
             _write_if_changed(self._disk, format_promise_name(version, member), promise)
         _write_if_changed(self._disk, format_token_name(version), token)
 
     @property
     def begun(self) -> bytes | None:
-        """The token whose installation began last, whether or not it has ended; None if there is none."""
+        """The most recent domain token whose installation was started, finished or not; None if there is none."""
         return self._disk.read(INSTALLING_FILE)
 
     @property
@@ -117,7 +117,7 @@ class DomainDirectory:
         self.genesis = encoded
         self._state = genesis.verify_genesis(encoded)
         if self._state.domain != pin:
-            raise NotPinned("the genesis in the domain directory is not that of the pinned domain")
+            raise NotPinned("the genesis in the domain directory does not belong to the pinned domain")
         self._hash: bytes = self._state.domain
         self.token: bytes | None = None
         """The newest token; None at version 0."""
@@ -135,7 +135,7 @@ class DomainDirectory:
 
     @property
     def hash(self) -> bytes:
-        """The hash of the newest version's token; the domain's id at version 0."""
+        """The hash of the newest domain token, or the domain's id at version 0."""
         return self._hash
 
     @property
@@ -152,7 +152,7 @@ class DomainDirectory:
         yield from _verify_successors(self._disk, state, state.domain)
 
     def promises(self, predecessor: DomainState, successor: Successor) -> tuple[bytes, ...]:
-        """Return the promises by which a version was installed."""
+        """Return the members' promises that authorized the installation of a domain version."""
         members = sorted(get_required_promisers(predecessor, successor))
         return tuple(DomainDocuments(self._disk).promises(successor.state.version, members).values())
 

@@ -48,7 +48,7 @@ class SqlDomainProgress(DomainProgress):
         return {ModuleId(member): version for member, version in await self._database.scan(_SELECT_INSTALLED_VERSIONS)}
 
     async def read_last_rotation(self) -> Rotation | None:
-        """Return the last rotation."""
+        """Return the most recent domain key rotation."""
         return await rotations.read_newest_rotation(self._database)
 
     async def read_backlog(self, rotation: Rotation) -> RotationBacklog:

@@ -85,12 +85,12 @@ class SqlTokenRepository(TokenRepository):
         self._database = database
 
     async def save_submission(self, submission: Submission) -> None:
-        """Store a submission with its decision. The database itself prevents a second successor of one token."""
+        """Store a submitted domain token and its decision. A constraint allows one accepted successor per token."""
         with durable(Step.DECISION):
             await self._database.write(partial(_record_submission, submission))
 
     async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
-        """Store a member's promise."""
+        """Store a member's promise to install a domain token."""
         with durable(Step.PROMISE):
             await self._database.write(
                 lambda transaction: transaction.execute(INSERT_PROMISE, (token, member, promise))
@@ -114,7 +114,7 @@ class SqlTokenRepository(TokenRepository):
             await self._database.write(partial(_save_abandonment, token, approved))
 
     async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
-        """Store a module's release from its promise."""
+        """Store a module's signed statement that it will not install a domain token."""
         with durable(Step.RELEASE):
             await self._database.write(
                 lambda transaction: transaction.execute(INSERT_RELEASE, (token, member, release))

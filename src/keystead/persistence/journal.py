@@ -58,10 +58,11 @@ class SqlJournal:
         return int(rows[0][0]) if rows else 0
 
     async def read_durable(self, after: Checkpoint | None) -> list[JournalEntry] | None:
-        """Return a batch of the entries after a checkpoint, or of the oldest; None if the checkpoint is not here.
+        """Return a batch of durable journal entries after a checkpoint, or from the start.
 
-        They are read in a write transaction. A standby refuses that. And a primary that was cut off can show rows that
-        no standby has, but it completes a commit only after its synchronous standby has everything before it.
+        Returns None if the journal does not contain the checkpoint. The read uses a write transaction, which a standby
+        rejects. An isolated primary can return rows that no standby has, but its commit completes only after its
+        synchronous standby has all earlier changes.
         """
 
         async def read(transaction: Transaction) -> list[JournalEntry] | None:
@@ -80,7 +81,7 @@ class SqlJournal:
                 yield entry
 
     async def read_changes_after(self, position: int) -> AsyncIterator[bytes]:
-        """Yield the pending changes and those of the entries after a position, some perhaps twice."""
+        """Yield the pending changes and all journaled changes after a position. Duplicates are possible."""
         # Pending ones come first, so that none is missed that a coordinator moves into the journal meanwhile.
         after = 0
         while last := await _find_last_pending(self._database, after):
@@ -112,7 +113,10 @@ class SqlJournal:
             await self._database.write(lambda transaction: transaction.execute(_DELETE_PENDING, (_MAX_POSITION,)))
 
     async def start_epoch(self, now: int) -> int:
-        """Start a new epoch, in which earlier evidence does not count, and return it."""
+        """Start and return a new journal epoch.
+
+        Copies from earlier epochs no longer count as evidence of lost changes.
+        """
 
         async def start(transaction: Transaction) -> int:
             entry = journal.build_epoch_entry(await read_newest(transaction), now)
@@ -124,15 +128,18 @@ class SqlJournal:
                 return await self._database.write(start)
 
     async def append(self, entries: Sequence[JournalEntry]) -> None:
-        """Add entries to a copy."""
+        """Append entries to a copy of the journal."""
         await self._database.write(partial(_append, entries))
 
     async def truncate(self, position: int) -> None:
-        """Delete the entries after a position from a copy."""
+        """Delete the entries after a position from a copy of the journal."""
         await self._database.write(lambda transaction: transaction.execute(_DELETE_AFTER, (position,)))
 
     async def prune(self, now: int, max_bytes: int = journal.MAX_RETAINED_BYTES) -> bool:
-        """Delete some entries that are too old or exceed the size, never the newest; return whether there were any."""
+        """Delete a batch of entries beyond the age or size limit; return whether there were any.
+
+        The newest entry is never deleted.
+        """
         last_expired = 0
         for _, newest_position, _, newest_total in await self._database.fetch(_SELECT_NEWEST):
             for position, time, total in await self._database.fetch(_SELECT_OLDEST, (_MAX_PRUNED_ENTRIES,)):
@@ -179,7 +186,7 @@ async def _sequence(last: int, now: int, transaction: Transaction) -> None:
         return
     await _append((journal.build_entry(await read_newest(transaction), changes, now),), transaction)
     if await transaction.execute(_DELETE_PENDING, (last,)) != len(changes):
-        raise ConflictError("the pending changes are not the ones that were read")
+        raise ConflictError("the journal's pending changes were modified concurrently")
 
 
 async def _append(entries: Sequence[JournalEntry], transaction: Transaction) -> None:

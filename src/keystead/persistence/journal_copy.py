@@ -17,7 +17,7 @@ _SUPERSEDED_SUFFIX: Final = ".superseded"
 
 
 def build_copy_path(operator_key: Path, domain: str) -> Path:
-    """Return the journal file of a domain. A new domain in the same directory must not inherit old evidence."""
+    """Return the path of a domain's journal copy. It is unique per domain, so a new domain starts with no entries."""
     return operator_key.with_name(JOURNAL_DIRECTORY) / f"{domain[:16]}.sqlite"
 
 
@@ -31,16 +31,17 @@ class JournalCopy:
         self._database: sqlite.SqliteDatabase | None = None
 
     async def open(self) -> SqlJournal:
-        """Return the copy, and create it if there is none; raises RepositoryUnavailable."""
+        """Open the local copy of the journal, creating it if necessary; raises RepositoryUnavailable."""
         if self._database is None:
             await asyncio.to_thread(self._create)
             self._database = sqlite.SqliteDatabase(self.path)
         return SqlJournal(self._database)
 
     async def set_aside(self) -> Path:
-        """Continue with an empty copy, and return the new name of this one; raises RepositoryUnavailable.
+        """Rename the journal copy, start an empty one, and return the old file's new name.
 
-        It may be the last copy of changes whose loss an operator accepted, so it stays until the next such loss.
+        The old file may be the last copy of changes whose loss an operator accepted, so it stays until the next such
+        loss. Raises RepositoryUnavailable.
         """
         await self.close()
         target = self.path.with_suffix(_SUPERSEDED_SUFFIX)

@@ -51,6 +51,6 @@ async def execute_recording(statements: list[Statement], transaction: Transactio
 
 
 def require_recorded(row_counts: list[int]) -> None:
-    """Raise ChangesStopped if a change was not recorded, because the database has lost others."""
+    """Raise ChangesStopped if the journal rejected a change, which it does after the database has lost changes."""
     if not all(row_counts):
         raise ChangesStopped("changes are stopped because the database has lost some: see keystead status")

@@ -33,14 +33,14 @@ async def replay_change(content: bytes, transaction: Transaction) -> None:
 
 
 async def _admit_domain_keys(keys: Sequence[KeyChange], transaction: Transaction) -> None:
-    """Add the domain keys that the database lost together with the change."""
+    """Register the domain keys that a replayed change uses, in case the database lost them too."""
     domain_keys = {key.head_domain_key for key in keys} | {token.domain_key for key in keys for token in key.tokens}
     for domain_key in sorted(domain_keys):
         await transaction.execute(ADMIT_DOMAIN_KEY, (domain_key, _UNKNOWN_TIME))
 
 
 async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:
-    """Replace a key's records unless it has changed since. Then a rotation rewraps it again, and nothing is lost."""
+    """Replay the rewrap of a key. A key that has changed since is skipped, because a rotation rewraps it again."""
     values = (key.head, sha256(key.head), key.head_domain_key, key.key_id, key.account, key.region, key.replaces)
     if await transaction.execute(build_metadata_update(1), values):
         for token in key.tokens:

@@ -58,7 +58,7 @@ class SqlKeyReader(KeyReader, HeadReader):
         return _build_key_record(rows, owner) if rows else None
 
     async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
-        """Return the key of an alias; raises RecordError too."""
+        """Return the ID of the key that an alias points to; also raises RecordError."""
         if "\0" in name:  # clients can send any name, and PostgreSQL rejects this character
             return None
         rows = await self._database.fetch(SELECT_ALIAS_TARGET, (account, region, name))
@@ -131,7 +131,7 @@ def _build_key_record(rows: Rows, owner: KeyOwner | None) -> KeyRecord | None:
         else:
             tokens[_require_int(version)] = _require_bytes(content)
     if ROLLED_BACK_ATTACHMENT in attachments:
-        raise KeyRolledBack("the database has lost changes of the key: see keystead status")
+        raise KeyRolledBack("the database has lost changes to this key: see keystead status")
     return KeyRecord(head, tokens, attachments)
 
 
@@ -148,7 +148,10 @@ def _build_record_with_attachments(head: object, attachments: Mapping[str, objec
 
 
 def _require_bytes(value: object) -> bytes:
-    """Check the type. SQLite stores any type in any column, and a wrong one would break a whole frame."""
+    """Check that a column value is bytes.
+
+    SQLite allows any type in any column, and a wrong type would fail all requests in the same frame.
+    """
     if not isinstance(value, bytes):
         raise RecordError("a stored record holds a value of the wrong type")
     return value

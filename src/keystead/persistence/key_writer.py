@@ -65,7 +65,7 @@ class SqlKeyWriter(KeyWriter):
         await self._write(partial(self._apply, change, revokes_access=revokes_access), new_key_owner)
 
     async def remove(self, key_id: KeyId, head: bytes) -> None:
-        """Remove a key whose metadata record no module can open. It still counts for its account's limit."""
+        """Remove a key whose metadata no module can decrypt. The key still counts against its account's quota."""
         await self._write(partial(self._remove, key_id, sha256(head)))
 
     async def _apply(self, change: Change, transaction: Transaction, *, revokes_access: bool) -> None:
@@ -103,7 +103,7 @@ class SqlDomainKeyFence(DomainKeyFence):
 
 
 async def write_change(change: Change, max_keys: int, recording: list[Statement], transaction: Transaction) -> None:
-    """Write the records of a change, and run the statements that record it; raises as ``KeyWriter.apply`` does."""
+    """Write a change's key records and its journal statements; raises the same errors as ``KeyWriter.apply``."""
     # Recording together with the key saves a round trip. But an alias may become free only while this transaction runs,
     # and the journal must have the change that freed it first.
     records_with_key = len(change.keys) == 1 and not change.aliases

@@ -77,29 +77,29 @@ class Lease(database.Database):
                 continue  # nobody can take over either
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
-        """See ``Database``."""
+        """Return the rows of a quick query on the underlying database."""
         return await self._shared.fetch(statement, values)
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
-        """See ``Database``."""
+        """Return the rows of a potentially slow query on the underlying database."""
         return await self._shared.scan(statement, values)
 
     def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
-        """See ``Database``. Raises LeaseLost, which undoes the work, if another process has taken over."""
+        """Run ``work`` in a transaction; roll back and raise LeaseLost if another process has taken over the lease."""
         return self._shared.write(partial(self._write, work), contended)
 
     async def replicas_behind(self) -> list[str]:
-        """See ``Database``."""
+        """Return the database replicas that are unreachable or lagging."""
         return await self._shared.replicas_behind()
 
     async def close(self) -> None:
-        """See ``Database``."""
+        """Close the database, as ``Database.close`` does."""
         await self._shared.close()
 
     async def _write(self, work: database.TransactionWork[T], transaction: database.Transaction) -> T:
         rows = await transaction.fetch_locked(SELECT_EPOCH, (self._name,))
         if not rows or rows[0][0] != self._epoch:
-            raise LeaseLost("another process has taken over")
+            raise LeaseLost("another process has taken over the lease")
         return await work(transaction)
 
     async def _read(self) -> tuple[int, str, int]:
@@ -117,7 +117,7 @@ class Lease(database.Database):
         return bool(taken)
 
     async def _renew(self) -> bool:
-        """Return whether this process still holds the lease. Only a contended lease is worth a write each second."""
+        """Return whether this process still holds the lease. Writes a renewal only if another process wants it."""
         if self._is_contended:
             return bool(await self._execute(RENEW_LEASE, self._name, self._epoch))
         return (await self._read())[0] == self._epoch

@@ -136,7 +136,10 @@ async def check_evidence(
 async def _find_earliest_missing(
     database: Queries, missing: JournalEntry, older: AsyncIterator[JournalEntry], oldest_position: int
 ) -> JournalEntry:
-    """Walk back from a missing entry until the database has one, or has pruned what it could be compared with."""
+    """Return the oldest entry in a run of journal entries that the database lacks.
+
+    The search goes backward, and stops at an entry that the database has, or at the range that it has pruned.
+    """
     async for entry in older:
         if entry.position < oldest_position or await contains(database, entry.checkpoint):
             break
@@ -145,7 +148,7 @@ async def _find_earliest_missing(
 
 
 async def _list_missing(evidence: Evidence, after: int, present: set[bytes]) -> AsyncIterator[list[LostChange]]:
-    """Yield batches of missing changes, newest first, so that a recovery cannot finish while more are to come."""
+    """Yield batches of missing changes. Newest come first, so that recovery cannot finish before all are reported."""
     batch: list[LostChange] = []
     async for entry in evidence.read_newest_first():
         if entry.position <= after:
@@ -168,7 +171,7 @@ async def _report_batch(
     newest = await read_newest(transaction)
     has_same_epoch = (0 if newest is None else newest.epoch) == (0 if compared is None else compared.epoch)
     if not has_same_epoch or await contains(transaction, missing):
-        raise ConflictError("the journal is not the one that was compared")
+        raise ConflictError("the database's journal changed after it was compared with the copy")
     outstanding = [lost for lost in batch if not await transaction.fetch(_SELECT_IS_RECOVERED, (lost.digest,))]
     for lost in outstanding:
         values = (lost.digest, lost.position, lost.ordinal, lost.time, reporter, lost.content)
@@ -206,9 +209,9 @@ async def count_changes_by_key(database: Queries) -> Counter[KeyId]:
 
 
 async def recover_changes(database: Database, report_progress: Callable[[int], None] = lambda _: None) -> int:
-    """Put back every missing change that still fits the stored records, and return how many did.
+    """Reapply every lost change that does not conflict with the stored records, and return their number.
 
-    A change does not fit if its key has changed since, or if an earlier change is missing. It then stays in
+    A change conflicts if its key has changed since, or if an earlier change is missing. It then stays in
     ``lost_changes``. Can be interrupted and repeated. Raises RepositoryUnavailable.
     """
     remaining, recovered = await count_changes_by_key(database), 0
@@ -231,7 +234,7 @@ async def _recover(
 ) -> None:
     # The row stays, so that a host that reports the same change later does not stop the domain again.
     if not await transaction.execute(_SET_RECOVERED, (b"", lost.digest)):
-        raise ConflictError("the change is already recovered")
+        raise ConflictError("the lost change has already been recovered")
     await replay_change(lost.content, transaction)
     await transaction.execute(INSERT_PENDING_CHANGE, (lost.content,))
     # A key that was just put back must not be usable before its later changes, such as a revocation, are back too.
@@ -240,7 +243,10 @@ async def _recover(
 
 
 async def accept_losses(database: Database, now: int) -> int:
-    """Give up the missing changes, and return the new epoch. Can be repeated. Raises RepositoryUnavailable."""
+    """Accept that the missing changes are lost for good, and return the new journal epoch.
+
+    Can be repeated. Raises RepositoryUnavailable.
+    """
     # The epoch comes first: otherwise hosts would report the same changes again.
     epoch = await SqlJournal(database).start_epoch(now)
     async for page in list_lost_changes(database):

@@ -25,29 +25,29 @@ class MeasuredDatabase(database.Database):
         self._failures: Counter[str] = Counter()
 
     def samples(self) -> Iterator[Sample]:
-        """Return the samples of all calls."""
+        """Return the metric samples for all database calls."""
         for call, durations in self._durations.items():
             yield from durations.samples(metrics.DATABASE_DURATION, self._region, call)
             yield metrics.DATABASE_FAILURES.sample(self._failures[call], self._region, call)
 
     async def fetch(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
-        """See ``Database``."""
+        """Run ``Database.fetch`` on the wrapped database."""
         return await self._measure_call("fetch", self._database.fetch(statement, values))
 
     async def scan(self, statement: str, values: Sequence[database.Value] = ()) -> database.Rows:
-        """See ``Database``."""
+        """Run ``Database.scan`` on the wrapped database."""
         return await self._measure_call("scan", self._database.scan(statement, values))
 
     def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
-        """See ``Database``."""
+        """Run ``Database.write`` on the wrapped database."""
         return self._measure_call("write", self._database.write(work, contended))
 
     async def replicas_behind(self) -> list[str]:
-        """See ``Database``."""
+        """Return the wrapped database's unreachable or lagging replicas."""
         return await self._database.replicas_behind()
 
     async def close(self) -> None:
-        """See ``Database``."""
+        """Close the wrapped database."""
         await self._database.close()
 
     async def _measure_call(self, call: str, awaited: Awaitable[T]) -> T:

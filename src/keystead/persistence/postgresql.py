@@ -180,7 +180,7 @@ class PostgresqlDatabase(database.Database):
 
 
 async def _skip_connection_reset(_: Connection) -> None:
-    """Replace the reset of a released connection, which costs a round trip. Nothing here changes its settings."""
+    """Skip the pool's reset of a released connection, which costs a round trip. Its settings never change."""
 
 
 _MAX_REPLICA_POLLS: Final = 10
@@ -222,7 +222,7 @@ class _Writer:
         self._in_doubt = None
 
     async def run(self, work: database.TransactionWork[T], connection: Connection) -> T:
-        """Run work in a transaction, unless the last attempt at it turns out to be durable."""
+        """Run ``work`` in a transaction, unless the previous attempt turns out to have committed."""
         if self._in_doubt is not None:
             is_durable = await connection.fetchval(_READ_LAST_COMMITTED_NUMBER, self._name) == self._number
             (result,), self._in_doubt = self._in_doubt, None
@@ -285,7 +285,7 @@ class _Transaction(database.Transaction):
         return await self.fetch(f"{statement} FOR SHARE", values)
 
     def others_wait(self) -> bool:
-        """Return False: others only wait for rows that this transaction changes."""
+        """Return False, because PostgreSQL blocks other writers only on the rows that this transaction changes."""
         return False
 
 
@@ -364,7 +364,7 @@ def has_server_list_file(url: str) -> bool:
 
 
 def list_server_urls(url: str) -> list[str]:
-    """Return one URL for each server that a URL names now: in its file of servers, in the netloc, or as ``host``.
+    """Return one URL per server in a database URL: from its server list file, its netloc or its ``host``.
 
     Raises OperatorError.
     """
@@ -390,7 +390,7 @@ def list_server_urls(url: str) -> list[str]:
 
 
 def _read_server_list(file: Path) -> list[str]:
-    """Return the addresses in a file; none while it cannot be read. Another user writes it."""
+    """Return the addresses in the server list file, which another user writes; empty if it cannot be read."""
     try:
         return re.findall(r"^[0-9A-Za-z.-]+:[0-9]+$", file.read_text(errors="replace"), re.MULTILINE)
     except OSError:
@@ -423,9 +423,9 @@ class _PrimaryConnector:
         return sorted(self._options.items(), key=lambda server: server[0] != self.preferred)
 
     async def connect(self, **settings: Any) -> Connection:  # noqa: ANN401 - those of asyncpg
-        """Connect to the server that accepts writes, first trying the one that did so last.
+        """Connect to the primary server, trying the last known primary first.
 
-        asyncpg would spend the time for all servers on one whose host vanished.
+        Left to itself, asyncpg would spend the whole timeout on a single unreachable host.
         """
         untried = self._list_candidates()
         connecting: dict[asyncio.Task[Connection], str] = {}
@@ -524,7 +524,7 @@ async def undo_upgrade(url: str) -> bool:
 
 
 async def _change_schema(url: str, scripts_after: Callable[[list[str]], list[str]]) -> bool:
-    """Run the scripts that follow from the installed revisions, atomically; return whether there were any."""
+    """Atomically run the migration scripts for the installed revisions; return whether there were any."""
     connection = await connect(url)
     try:
         async with connection.transaction():

@@ -29,5 +29,6 @@ async def require_usable_database(url: str, domain: DomainId | None) -> None:
         raise ForbiddenError("the database has the keys of another service", "name an empty database")
     if domain is not None and not is_right:
         raise ForbiddenError(
-            "the database does not have the domain of the invitation", "specify the database that the other hosts use"
+            "the database does not contain the domain that the invitation names",
+            "specify the database that the other hosts use",
         )

@@ -87,7 +87,7 @@ AND keys.head_hash = new.column7
 
 @cache
 def build_replaced_keys_query(keys: int) -> str:
-    """Return the query that selects, as one row, which of ``keys`` keys have the given metadata records."""
+    """Return a query for which keys of a batch of size ``keys`` have the given metadata records, as one row."""
     return f"""
 SELECT group_concat(keys.key_id, ' ') FROM (VALUES {_build_placeholders(keys, "TEXT", "BLOB")}) AS new
 JOIN keys ON keys.key_id = new.column1 AND keys.head_hash = new.column2
@@ -117,7 +117,7 @@ class SqlRemainingKeysReader(repository.RemainingKeysReader):
         self._database = database
 
     async def list_keys_under(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[repository.KeyToRewrap]:
-        """Return a page in order of id, as one snapshot."""
+        """Return a page of the keys sealed under a domain key, ordered by id, from a single snapshot."""
         rows = await self._database.scan(SELECT_KEYS_PAGE, _build_listing_values(domain_key, after, limit))
         return [_build_key_to_rewrap(KeyId(key_id), list(group)) for key_id, group in groupby(rows, key=itemgetter(0))]
 
@@ -155,7 +155,7 @@ class SqlRewrapWriter(repository.RewrapWriter):
     async def rewrap(
         self, rotation: int, moved: Sequence[repository.RewrapOutcome], now: int
     ) -> repository.RewrapResult:
-        """Replace the records of all keys in one transaction, if they are still as listed."""
+        """Store rewrapped records in one transaction, skipping keys that have changed since they were listed."""
         with durable(Step.RESEALING):
             return await self._database.write(partial(_rewrap, rotation, moved, now, self._recorder))
 
@@ -199,9 +199,9 @@ async def _rewrap(
 async def _replace_batch(
     changed: Sequence[tuple[repository.RewrapOutcome, KeyChange]], transaction: Transaction
 ) -> set[KeyId]:
-    """Replace metadata records that are still as listed, and their keys' tokens; return the ids of these keys.
+    """Replace the metadata and tokens of the keys that are unchanged since they were listed; return their ids.
 
-    Raises ConflictError if a token of those keys is not the one that was listed.
+    Raises ConflictError if a token of such a key has changed.
     """
     heads: list[Any] = []
     for outcome, change in changed:

@@ -48,11 +48,11 @@ class SqlRotationRepository(RotationRepository):
         self._database = database
 
     async def get_latest(self) -> Rotation | None:
-        """Return the last rotation."""
+        """Return the most recent domain key rotation."""
         return await self._database.write(read_newest_rotation)
 
     async def begin(self, rotation: Rotation) -> None:
-        """Store a new rotation. The database itself prevents a second open one."""
+        """Store a new rotation. A database constraint allows only one unfinished rotation."""
         with durable(Step.ROTATION):
             await self._database.write(partial(_insert_rotation, rotation))
 
@@ -62,17 +62,17 @@ class SqlRotationRepository(RotationRepository):
             return await self._database.write(partial(_update_rotation, rotation))
 
     async def record_usage(self, module: ModuleId, incarnation: bytes, usages: Sequence[DomainKeyUsage]) -> None:
-        """Store the usage that a module reports for one incarnation."""
+        """Store the domain key usage counts that a module reports for the time since its last start."""
         with durable(Step.USAGE):
             await self._database.write(partial(_store_usage, module, incarnation, usages))
 
     async def get_usage(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
-        """Return the usage by all modules."""
+        """Return the usage counts of each domain key, summed over all modules."""
         rows = await self._database.scan(SELECT_TOTAL_USAGE)
         return {DomainKeyId(key): TotalDomainKeyUsage(operations, refusals) for key, operations, refusals in rows}
 
     async def get_admission_time(self, domain_key: DomainKeyId) -> int:
-        """Return when a domain key was admitted."""
+        """Return when the repository started to accept records under a domain key."""
         rows = await self._database.fetch(SELECT_DOMAIN_KEY_ADDED_TIME, (domain_key,))
         return int(rows[0][0]) if rows else 0
 
@@ -177,5 +177,5 @@ async def _store_usage(
 
 
 def _encode_is_open(rotation: Rotation) -> int | None:
-    """Return the value of a unique column: 1 for an open rotation, of which there is at most one, else None."""
+    """Return 1 for an unfinished rotation, otherwise None. The column is unique, so only one can be unfinished."""
     return 1 if rotation.is_open else None

@@ -62,7 +62,7 @@ def list_upgrade_scripts(installed: Sequence[str], known: Sequence[Revision]) ->
 
 
 def list_downgrade_scripts(installed: Sequence[str], downgrades: Sequence[Revision]) -> list[str]:
-    """Return the scripts that bring the schema back to the oldest revision; none if that is the only one."""
+    """Return the scripts that downgrade the schema to the oldest revision; none if there is no newer revision."""
     later = (
         [revision.script for revision in reversed(downgrades) if revision.id > installed[0]] if installed[1:] else []
     )
@@ -80,7 +80,7 @@ class SqlLevelRepository:
         return get_revision_level((await self._database.fetch(SELECT_INSTALLED_REVISIONS))[0][0])
 
     async def raise_level(self, level: int) -> None:
-        """Raise the level durably; a lower one changes nothing. Raises RepositoryUnavailable."""
+        """Durably raise the format level. A lower level is ignored. Raises RepositoryUnavailable."""
 
         async def finish(transaction: Transaction) -> None:
             if get_revision_level((await transaction.fetch(SELECT_INSTALLED_REVISIONS))[0][0]) >= level:

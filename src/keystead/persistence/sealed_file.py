@@ -49,7 +49,7 @@ def list_key_file_names(name: str) -> tuple[str, str]:
 
 
 def derive_key_id(key: Secret) -> bytes:
-    """Return the id by which a file of format 3 names its key."""
+    """Derive the key ID that the header of a format 3 sealed file contains."""
     found = bytearray(KEY_ID_BYTES)
     derive(key.view, Label.SEALING_KEY_ID, b"", found)
     return bytes(found)
@@ -107,7 +107,7 @@ class SealedFile:
         return self._disk.read(format_sealed_file_name(self._name))
 
     def is_keyed(self, sealed: bytes | None) -> bool:
-        """Whether a file has format 3, or will have it."""
+        """Whether the file has a key ID in its header (format 3), or will have one when it is created."""
         return self._keyed if sealed is None else sealed[:1] == _KEYED_FORMAT
 
     def read(self) -> bytes | None:
@@ -164,7 +164,7 @@ class SealedFile:
         self.destroy_old_key()
 
     def seal(self, content: bytes, generation: int, new_key: Secret | None = None) -> bytes:
-        """Return the sealed file of a generation, 0 if it has none, under the present key or a new one."""
+        """Encrypt content as a sealed file with this generation number (0 for none), under the current or a new key."""
         before = self.sealed
         key = new_key or self.get_key_for(before)
         if new_key is not None or self.is_keyed(before):
@@ -180,10 +180,10 @@ class SealedFile:
         """
         self.validate(unseal_file(sealed, key or self.get_key_for(sealed), self._label))
         if self.parse_generation(sealed) >= MAX_GENERATION:
-            raise FormatError(f"the generation {self.parse_generation(sealed)} leaves no room for later changes")
+            raise FormatError(f"the sealed file's generation number {self.parse_generation(sealed)} is too high")
         if key is not None:
             if not has_key_id(sealed):
-                raise SealError("a file that does not name its key could not be opened again under another one")
+                raise SealError("cannot change the key of a sealed file that has no key ID in its header")
             self._disk.write(self._find_spare_key_file(), bytes(key.view))
         self._disk.write(format_sealed_file_name(self._name), sealed)
         self.destroy_old_key()
@@ -198,9 +198,10 @@ class SealedFile:
             self._disk.remove(spare)
 
     def _next_generation(self, present: int, *, is_keyed: bool) -> int:
-        """Return the generation after the present one.
+        """Return the file's next generation number.
 
-        A file that did not begin with format 3 has none until it is shared, so that it never replaces that of others.
+        A file that was created before format 3 stays at 0 until it is shared, so that it never replaces another host's
+        file.
         """
         return present + 1 if present or (self._keyed and is_keyed) else 0
 
@@ -216,7 +217,7 @@ class SealedFile:
         return b"".join((header, nonce, *MessageKey(key.view, self._label, nonce).seal_in_parts(content, header)))
 
     def _find_spare_key_file(self) -> str:
-        """Return the name of the key file that the present file does not need."""
+        """Return the name of the key file that is not currently in use."""
         current = self.get_key_for(self.sealed)
         first, second = list_key_file_names(self._name)
         with_current = self._read_key(first)
@@ -233,11 +234,11 @@ class SealedFile:
         return known[1]
 
     def _find_key(self, wanted_id: bytes) -> Secret:
-        """Return the key with this id, or the first one without an id."""
+        """Return the sealing key with this ID, or the store's first key if the ID is empty."""
         if not wanted_id:
             key = self._read_key(format_key_file_name(self._name))
             if key is None:
-                raise SealError(f"the {self._name} are there but the key that opens them is not")
+                raise SealError(f"the key that decrypts the stored {self._name} is missing")
             return key
         for name in list_key_file_names(self._name):
             key = self._read_key(name)
@@ -260,7 +261,10 @@ def has_key_id(sealed: bytes) -> bool:
 
 
 def compute_fingerprint(sealed: bytes) -> bytes:
-    """Return 32 bytes that tell sealed files apart, in constant time: the nonce of each file is random."""
+    """Return a 32-byte fingerprint of a sealed file.
+
+    Only the start of the file is hashed. That is enough, because it contains a random nonce.
+    """
     return sha256(sealed[:FINGERPRINT_BYTES])
 
 
@@ -269,7 +273,7 @@ def unseal_file(sealed: bytes, key: Secret, label: Label) -> bytes:
     header = _extract_header(sealed)
     # Another host gives file and key. With a wrong size or id, this one would not find the key again after a restart.
     if len(key.view) != KEY_BYTES or (has_key_id(sealed) and header[1 : 1 + KEY_ID_BYTES] != derive_key_id(key)):
-        raise SealError("the file does not name this key")
+        raise SealError("the key does not match the key ID in the sealed file")
     nonce, ciphertext = sealed[len(header) : len(header) + NONCE_BYTES], sealed[len(header) + NONCE_BYTES :]
     return unseal(key.view, label, nonce, ciphertext, header)
 
@@ -291,7 +295,7 @@ def parse_header(sealed: bytes) -> Header:
 def _extract_header(sealed: bytes) -> bytes:
     size = _HEADER_BYTES_BY_FORMAT.get(sealed[:1])
     if size is None or len(sealed) < size:
-        raise FormatError("a sealed file of an unknown format")
+        raise FormatError("the sealed file has an unknown format")
     return sealed[:size]
 
 

@@ -43,7 +43,7 @@ def format_user_name(service: str) -> str:
 
 
 def locate_credentials(public_directory: Path, service: str) -> Path:
-    """Return the file with the certificate and key of a service."""
+    """Return the path of the file with a service's database client certificate and private key."""
     return public_directory / CREDENTIALS_DIRECTORY / f"{service}.pem"
 
 

@@ -14,13 +14,16 @@ _GENERATION_MODULUS: Final = 2**62
 
 
 async def read_last_uses(database: Database) -> tuple[int, bytes | None]:
-    """Return the generation and content of the row; 0 and None if there is none. Raises RepositoryError."""
+    """Return the generation and content of the shared last-used times; 0 and None if there are none.
+
+    Raises RepositoryError.
+    """
     rows = await database.fetch(_SELECT_ROW, (ROW_NAME,))
     return (rows[0][0], rows[0][1]) if rows else (0, None)
 
 
 async def replace_last_uses(database: Database, generation: int, content: bytes) -> None:
-    """Replace the row if it still has this generation, and do nothing otherwise. Raises RepositoryError."""
+    """Replace the shared last-used times, unless their generation has changed. Raises RepositoryError."""
 
     async def write(transaction: Transaction) -> None:
         await transaction.execute(

@@ -79,7 +79,7 @@ class SharedStore:
         elif stored is not None and stored != own:
             if not adopt:
                 raise StateMismatch(
-                    "the database has another register of the same generation: it lost changes in a failover"
+                    "the database has a different store with the same generation: it lost changes in a failover"
                 )
             self._file.replace_from_peer(stored)
 
@@ -96,7 +96,7 @@ class SharedStore:
                 return
             rows = await transaction.fetch(SELECT_STORE, (self._name,))
             if rows[0][0] != sealed:  # otherwise an earlier attempt stored it, but its response was lost
-                raise ConflictError("another host has changed the register")
+                raise ConflictError("another host has changed the shared store")
 
         with durable(Step.REGISTER):
             await self._database.write(work)

@@ -34,7 +34,7 @@ class WriteQueue:
         try:
             self._directory_fd = os.open(database.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
-            raise RepositoryUnavailable(f"the database's folder cannot be opened: {error.strerror}") from None
+            raise RepositoryUnavailable(f"cannot open the database directory: {error.strerror}") from None
 
     @contextmanager
     def take_turn(self) -> Iterator[None]:
@@ -56,7 +56,7 @@ class WriteQueue:
         return False
 
     def close(self) -> None:
-        """Close the directory."""
+        """Close the directory handle that is used for locking."""
         os.close(self._directory_fd)
 
     def _unlock(self) -> None:
@@ -100,10 +100,10 @@ def connect_to_write(path: Path) -> Connection:
 
 
 def _connect_for_writer_thread(path: Path) -> Connection:
-    """Open a connection for the writer thread; raises as ``connect_to_write`` does.
+    """Open a connection for the writer thread; raises the same errors as ``connect_to_write``.
 
-    Each work has a savepoint, which copies every page that it changes. In a temporary file, these copies would be a
-    third of everything that is written.
+    Each write has a savepoint, which copies every page that it changes. If these copies went to a temporary file, they
+    would make up a third of all disk writes.
     """
     connection = connect_to_write(path)
     connection.execute("PRAGMA temp_store = MEMORY")
@@ -163,7 +163,7 @@ def undo_upgrade(path: Path) -> bool:
 
 
 def _change_schema(path: Path, mode: str, scripts_after: Callable[[list[str]], list[str]]) -> bool:
-    """Run the scripts that follow from the installed revisions, atomically; return whether there were any."""
+    """Atomically run the migration scripts for the installed revisions; return whether there were any."""
     connection = _configure_durability(_connect(path, mode, WRITE_TIMEOUT_SECONDS))
     try:
         connection.execute("BEGIN IMMEDIATE")
@@ -194,9 +194,7 @@ def require_own_schema(connection: Connection) -> None:
             own.executescript(revision.script)
             if own.execute(_SELECT_NORMALIZED_SCHEMA).fetchall() == found:
                 return
-    raise OperatorError(
-        "the database has another schema than Keystead's", "see what changed it, or use an older backup"
-    )
+    raise OperatorError("the database schema does not match Keystead's", "see what changed it, or use an older backup")
 
 
 class SqliteDatabase(database.Database):
@@ -217,12 +215,12 @@ class SqliteDatabase(database.Database):
             return await asyncio.to_thread(_fetch_rows, self._scanning, statement, values)
 
     def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> asyncio.Future[T]:  # noqa: ARG002
-        """Run work on the writer thread. All work that waits together shares one transaction."""
+        """Run ``work`` on the writer thread. Writes that are queued at the same time share one transaction."""
         thread = self.writer_thread
         return thread.submit(lambda connection: _run_synchronously(work(_Transaction(connection, thread))))
 
     async def replicas_behind(self) -> list[str]:
-        """Return nothing: a file has no replicas."""
+        """Return an empty result, because a SQLite database has no replicas."""
         return []
 
     async def close(self) -> None:
@@ -290,7 +288,7 @@ def _run_synchronously(work: Coroutine[Any, Any, T]) -> T:
         result: T = end.value
         return result
     work.close()
-    raise RuntimeError("the work awaited something other than its transaction")
+    raise RuntimeError("a database write may await only its own transaction")
 
 
 class WriterThread:

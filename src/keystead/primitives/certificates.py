@@ -49,7 +49,7 @@ def read_expiry(pem: bytes) -> float:
     try:
         return min(item.not_valid_after_utc.timestamp() for item in load_pem_x509_certificates(pem))
     except ValueError:
-        raise FormatError("not certificates in PEM") from None
+        raise FormatError("expected one or more certificates in PEM format") from None
 
 
 TrustRoots = NewType("TrustRoots", Store)
@@ -82,7 +82,7 @@ def read_subject_names(pem: bytes) -> tuple[str, ...]:
     except ExtensionNotFound:
         return ()
     except ValueError:
-        raise FormatError("not a certificate in PEM") from None
+        raise FormatError("expected a certificate in PEM format") from None
     return (*subject.get_values_for_type(DNSName), *map(str, subject.get_values_for_type(IPAddress)))
 
 
@@ -122,7 +122,7 @@ def read_roots(pem: bytes) -> TrustRoots:
     try:
         certificates = load_pem_x509_certificates(pem)
     except ValueError:
-        raise FormatError("not certificates in PEM") from None
+        raise FormatError("expected one or more certificates in PEM format") from None
     for certificate in certificates:
         _get_p384_key(certificate)
     return TrustRoots(Store(certificates))
@@ -143,7 +143,7 @@ def verify_signature_and_chain(
     leaf, *others = certificates = [_load_certificate(encoded) for encoded in (certificate, *bundle)]
     # Stops a denial of service: with repeated names, the library could try a huge number of chains.
     if len(set(map(_get_subject, certificates))) != len(certificates):
-        raise FormatError("two certificates with the same subject name")
+        raise FormatError("two certificates have the same subject name")
     key, *_ = [_get_p384_key(loaded) for loaded in certificates]  # the library's default policy would also accept P-256
     if len(signature) != ES384_SIGNATURE_BYTES:
         raise FormatError("not an ES384 signature")
@@ -165,9 +165,9 @@ def _load_certificate(der: bytes) -> Certificate:
         raise FormatError("not a certificate") from None
     # Stops a denial of service: the library may take minutes to load other types of keys.
     if algorithm != PublicKeyAlgorithmOID.EC_PUBLIC_KEY:
-        raise FormatError("a certificate whose key is not on P-384")
+        raise FormatError("a certificate's key is not a P-384 key")
     if signed_with != SignatureAlgorithmOID.ECDSA_WITH_SHA384:
-        raise FormatError("a certificate that is not signed with ECDSA and SHA-384")
+        raise FormatError("a certificate is not signed with ECDSA and SHA-384")
     return certificate
 
 
@@ -175,16 +175,16 @@ def _get_subject(certificate: Certificate) -> Name:
     try:
         return certificate.subject
     except ValueError:  # parsed lazily
-        raise FormatError("a certificate with an invalid subject name") from None
+        raise FormatError("a certificate has an invalid subject name") from None
 
 
 def _get_p384_key(certificate: Certificate) -> EllipticCurvePublicKey:
     try:
         key = certificate.public_key()
     except Exception:  # noqa: BLE001 - as above
-        raise FormatError("a certificate with an unsupported key") from None
+        raise FormatError("a certificate has an unsupported key type") from None
     if not isinstance(key, EllipticCurvePublicKey) or not isinstance(key.curve, SECP384R1):
-        raise FormatError("a certificate whose key is not on P-384")
+        raise FormatError("a certificate's key is not a P-384 key")
     return key
 
 

@@ -35,7 +35,7 @@ def verify(public: bytes, message: bytes, signature: bytes) -> None:
 @lru_cache(_MAX_CACHED_KEYS)
 def _load_public_key(public: bytes) -> ec.EllipticCurvePublicKey:
     if len(public) != PUBLIC_KEY_BYTES or not public.startswith(_SPKI_PREFIX + _UNCOMPRESSED_POINT_TAG):
-        raise FormatError("not a public key of Signature Version 4A")
+        raise FormatError("not a Signature Version 4A public key")
     try:
         return ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), public[len(_SPKI_PREFIX) :])
     except ValueError:

@@ -53,9 +53,9 @@ class RecipientKey:
 
     @classmethod
     def from_secret(cls, secret: Secret) -> "RecipientKey":
-        """Return the key of this secret, and take ownership of it; raises FormatError for a wrong size."""
+        """Build a key from its private bytes, taking ownership of them; raises FormatError for a wrong size."""
         if len(secret) != SECRET_SIZE:
-            raise FormatError("not the secret of a recipient key")
+            raise FormatError("the HPKE private key has the wrong size")
         return cls(secret)
 
     def get_secret(self) -> Secret:
@@ -70,7 +70,9 @@ class RecipientKey:
         try:
             return Secret.from_result(_suite.decrypt(sealed, self._private, info))
         except (InvalidTag, ValueError):
-            raise SealError("not sealed to this key for this purpose") from None
+            raise SealError(
+                "cannot decrypt the message: it was altered, or sealed to a different key or for a different purpose"
+            ) from None
 
 
 def seal_to(public: bytes, info: bytes, plaintext: Buffer) -> bytes:
@@ -83,4 +85,4 @@ def seal_to(public: bytes, info: bytes, plaintext: Buffer) -> bytes:
         x25519 = X25519PublicKey.from_public_bytes(public[_MLKEM_PUBLIC_BYTES:])
         return _suite.encrypt(plaintext, MLKEM768X25519PublicKey(mlkem, x25519), info)
     except ValueError:  # wrong size, ML-KEM coefficient out of range, or X25519 point of low order
-        raise FormatError("not a recipient's public key") from None
+        raise FormatError("not a valid HPKE public key") from None

@@ -33,4 +33,4 @@ def open_into(key: MessageKey, sealed: Buffer, aad: bytes, out: memoryview, numb
     except InvalidTag:
         # The cipher may have written unauthenticated plaintext before it checked the tag.
         wipe(target)
-        raise SealError("the sealed bytes do not open") from None
+        raise SealError("the sealed data failed authentication") from None

@@ -81,7 +81,7 @@ class SshReader:
     def expect_end(self) -> None:
         """Raise FormatError unless all bytes have been read."""
         if self._position != len(self._encoded):
-            raise FormatError("bytes follow the end of the SSH encoding")
+            raise FormatError("the SSH encoding has trailing bytes")
 
 
 def decode_base64(text: str) -> bytes:
@@ -238,7 +238,7 @@ def verify_sshsig(public: OperatorPublicKey, namespace: str, message: bytes, sig
 
 
 def armor(signature: bytes) -> str:
-    """Return the text of a ``.sig`` file."""
+    """Encode an SSH signature as the ASCII-armored text of a ``.sig`` file."""
     text = base64.b64encode(signature).decode()
     lines = [text[start : start + _ARMOR_WIDTH] for start in range(0, len(text), _ARMOR_WIDTH)]
     return "\n".join((_ARMOR_BEGIN, *lines, _ARMOR_END, ""))

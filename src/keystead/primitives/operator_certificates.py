@@ -47,7 +47,7 @@ def read_certificate_key(certificate: bytes) -> bytes:
                 return key.public_bytes_raw()
     except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
         raise FormatError("not a certificate") from None
-    raise FormatError("a certificate without an Ed25519 key")
+    raise FormatError("the certificate's key is not an Ed25519 key")
 
 
 def _start_certificate(subject: str, issuer: str, public: Ed25519PublicKey) -> x509.CertificateBuilder:

@@ -20,7 +20,7 @@ _NOT_A_CA: Final = x509.BasicConstraints(ca=False, path_length=None)
 
 
 def generate(organization: str, user: str, hosts: Sequence[str] = ()) -> tuple[bytes, bytes]:
-    """Return a new certificate and its private key, both in PEM. It serves a client, and a server at ``hosts``."""
+    """Return a new certificate and private key in PEM, valid for a TLS client and for a server at ``hosts``."""
     key, name = generate_private_key(SECP256R1()), _build_name(organization, user)
     builder = x509.CertificateBuilder(
         name, name, key.public_key(), x509.random_serial_number(), _NOT_BEFORE, _NOT_AFTER
@@ -47,7 +47,7 @@ def require_subject(pem: bytes, organization: str, user: str) -> None:
     except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
         raise FormatError("not a certificate") from None
     if not is_valid:
-        raise FormatError(f"not a certificate for {user} alone")
+        raise FormatError(f"expected exactly one non-CA certificate for {user}")
 
 
 def _build_name(organization: str, user: str) -> x509.Name:

@@ -108,7 +108,7 @@ _CURVES: Final[Mapping[str, _Curve]] = MappingProxyType(
 
 
 def generate(spec: str, source: RandomSource) -> Secret:
-    """Return new material for any spec except RSA."""
+    """Generate key material for any key spec except RSA."""
     if spec in _CURVES:
         return _CURVES[spec].generate_scalar(source)
     return Secret.random(_SEED_SPECS[spec][0], source)
@@ -130,7 +130,7 @@ def import_pkcs8(spec: str, encoded: Buffer) -> bytearray:
     # Check the algorithm first. The library would also accept legacy formats of RSA and elliptic-curve keys, and a DSA
     # key would block the module for seconds.
     if not has_algorithm(encoded, PKCS8_PREFIX_PATTERN, _get_algorithm_oids(spec)):
-        raise FormatError("not a private key of this spec as PKCS #8")
+        raise FormatError("not a private key of the expected key spec in PKCS #8 format")
     try:
         key = _load_untrusted_key(spec, encoded)
     except (ValueError, TypeError, UnsupportedAlgorithm):
@@ -150,7 +150,7 @@ def validate_material(spec: str, material: Buffer) -> None:
     try:
         _load_material(spec, material)
     except ValueError:
-        raise FormatError("not a private key of this spec") from None
+        raise FormatError("not a private key of the expected key spec") from None
 
 
 def derive_public_key(spec: str, material: Buffer) -> bytes:
@@ -173,7 +173,7 @@ class PrivateKey:
         try:
             self._key = _load_material(spec, material)
         except ValueError:
-            raise FormatError("not a private key of this spec") from None
+            raise FormatError("not a private key of the expected key spec") from None
 
     def sign(self, algorithm: str, message_type: str, message: Buffer) -> bytes:
         """Return a signature. ``message_type`` is RAW, DIGEST or EXTERNAL_MU, and must suit the algorithm."""
@@ -186,7 +186,7 @@ class PrivateKey:
         try:
             return move_to_buffer(self._key.decrypt(ciphertext, get_oaep_padding(algorithm)))
         except ValueError:
-            raise SealError("the ciphertext does not open") from None
+            raise SealError("cannot decrypt the RSA ciphertext") from None
 
     def agree(self, public: bytes) -> bytearray:
         """Return the shared secret (SP 800-56A, section 5.7.1.2) in a buffer that the caller wipes.
@@ -197,7 +197,7 @@ class PrivateKey:
         try:
             return move_to_buffer(self._key.exchange(ec.ECDH(), other))
         except ValueError:
-            raise FormatError("not a public key of this curve") from None
+            raise FormatError("the public key is not on the private key's curve") from None
 
     def decapsulate(self, encapsulated: bytes) -> bytearray:
         """Return the shared secret in a buffer that the caller wipes.
@@ -207,7 +207,7 @@ class PrivateKey:
         try:
             return move_to_buffer(self._key.decapsulate(encapsulated))
         except ValueError:
-            raise SealError("an encapsulation of the wrong length") from None
+            raise SealError("the ML-KEM encapsulation has the wrong length") from None
 
 
 def _load_untrusted_key(spec: str, encoded: Buffer) -> object:
@@ -219,7 +219,7 @@ def _load_untrusted_key(spec: str, encoded: Buffer) -> object:
     key = load_der_private_key(encoded, None, unsafe_skip_rsa_key_validation=True)
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size == RSA_BITS.get(spec):
         if max(map(len, _locate_primes(encoded))) > key.key_size // 16 + 1:
-            raise FormatError("a private key with primes of the wrong size")
+            raise FormatError("not a valid RSA private key: it has primes of the wrong size")
         return load_der_private_key(encoded, None)
     return key
 
@@ -254,7 +254,7 @@ def _extract_material(spec: str, key: object) -> bytearray:
         case ed25519.Ed25519PrivateKey():
             return move_to_buffer(key.private_bytes_raw())
         case _:
-            raise FormatError("a private key of another spec")
+            raise FormatError("a private key of a different key spec")
 
 
 def _get_public_exponent(key: rsa.RSAPrivateKey) -> int:

@@ -54,7 +54,7 @@ def encrypt(public: bytes, algorithm: str, plaintext: Buffer) -> bytes:
     try:
         sealed: bytes = _load_public_key(public).encrypt(plaintext_copy, get_oaep_padding(algorithm))
     except ValueError:
-        raise SealError("too long for this key and algorithm") from None
+        raise SealError("the plaintext is too long for this key and algorithm") from None
     finally:
         wipe(move_to_buffer(plaintext_copy))
     return sealed
@@ -69,7 +69,7 @@ def encapsulate(public: bytes) -> tuple[bytearray, bytes]:
 def load_untrusted(public: bytes, algorithm: bytes) -> object:
     """Return an untrusted public key as the library's object; raises FormatError if it is not of this algorithm."""
     if not has_algorithm(public, SPKI_PREFIX_PATTERN, algorithm):
-        raise FormatError("not SubjectPublicKeyInfo of the right algorithm")
+        raise FormatError("not a DER-encoded public key (SubjectPublicKeyInfo) for the expected algorithm")
     try:
         return _load_public_key(public)
     except (ValueError, TypeError, UnsupportedAlgorithm):

@@ -95,7 +95,7 @@ def derive(key: Buffer | RemoteKey, label: Label, context: bytes, out: bytearray
 
 
 def prepare_key(key: Buffer) -> PreparedKey:
-    """Return the key, prepared for many derivations."""
+    """Return the key in a precomputed form that makes repeated derivations faster."""
     return HMAC(key, _hash)
 
 
@@ -127,7 +127,7 @@ class MessageKey:
             erase(derived)
 
     def seal(self, plaintext: Buffer, aad: bytes, number: int = 0) -> bytes:
-        """Return ciphertext, tag and commitment. No number may be used twice."""
+        """Encrypt a message, and return ciphertext, tag and key commitment. Never reuse a message number."""
         return self.cipher.encrypt(encode_gcm_nonce(number), plaintext, aad) + self._commitment
 
     def seal_in_parts(self, plaintext: Buffer, aad: bytes) -> tuple[bytes, bytes]:
@@ -135,17 +135,17 @@ class MessageKey:
         return self.cipher.encrypt(encode_gcm_nonce(0), plaintext, aad), self._commitment
 
     def unseal(self, sealed: Buffer, aad: bytes, number: int = 0) -> bytes:
-        """Return the plaintext, which must not be a key; raises SealError."""
+        """Decrypt a message; raises SealError. Do not use this to decrypt keys."""
         try:
             return self.cipher.decrypt(encode_gcm_nonce(number), self.verify_commitment(sealed), aad)
         except InvalidTag:
-            raise SealError("the sealed bytes do not open") from None
+            raise SealError("the sealed data failed authentication") from None
 
     def verify_commitment(self, sealed: Buffer) -> memoryview:
         """Verify the commitment, and return the ciphertext with its tag; raises SealError."""
         # Stops ciphertexts that are crafted to decrypt under several keys, as in partitioning oracle attacks (M10).
         if not hmac.compare_digest(self._commitment, sealed[-COMMITMENT_BYTES:]):
-            raise SealError("the sealed bytes were not made with this key for this purpose")
+            raise SealError("the data was not sealed with this key for this purpose")
         return memoryview(sealed)[:-COMMITMENT_BYTES]
 
 
@@ -166,12 +166,12 @@ def unseal(key: Key, label: Label, nonce: bytes, sealed: Buffer, aad: bytes) -> 
 
 
 def encode_gcm_nonce(number: int) -> bytes:
-    """Return the GCM nonce of the message with this number in its series."""
+    """Return the AES-GCM nonce for a message, from its sequence number under the message key."""
     return number.to_bytes(12, "big")
 
 
 def derive_message_key(key: Key, label: Label, nonce: bytes) -> MessageKey:
     """Derive the key of the messages with this nonce; raises SealError if the nonce has the wrong size."""
     if len(nonce) != NONCE_BYTES:
-        raise SealError("a nonce of the wrong size")
+        raise SealError("the nonce has the wrong size")
     return MessageKey(key, label, nonce)

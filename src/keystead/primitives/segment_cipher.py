@@ -54,4 +54,4 @@ class SegmentCipher:
         try:
             return self._cipher.decrypt(_NONCE_LAYOUT.pack(self._prefix, number, last), ciphertext, None)
         except InvalidTag:
-            raise SealError("a segment does not open") from None
+            raise SealError("a segment of the encrypted stream failed authentication") from None

@@ -62,9 +62,9 @@ class IdentityKey:
 
     @classmethod
     def from_secret(cls, secret: Secret) -> "IdentityKey":
-        """Return the key of this secret, and take ownership of it; raises FormatError for a wrong size."""
+        """Build a key from its private bytes, taking ownership of them; raises FormatError for a wrong size."""
         if len(secret) != SECRET_SIZE:
-            raise FormatError("not the secret of an identity key")
+            raise FormatError("the private identity key has the wrong size")
         return cls(secret)
 
     def get_secret(self) -> Secret:
@@ -81,7 +81,7 @@ class IdentityKey:
         return self._ed25519.sign(_prefix_label(label, message))
 
     def derive_mac(self, label: Label) -> Mac:
-        """Derive a MAC that only this key's holder can verify. A tag costs a hundredth of a signature."""
+        """Derive a MAC that only this key's holder can verify. It is about 100 times faster than a signature."""
         with Secret.zeros(_MAC_KEY_BYTES) as key:
             derive(self._secret.view, label, b"", key.view)
             return Mac(key.view)

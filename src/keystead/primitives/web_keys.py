@@ -44,7 +44,7 @@ def decode_base64url(text: str) -> bytes:
     except ValueError:
         raise FormatError("not base64url") from None
     if urlsafe_b64encode(content).rstrip(b"=") != encoded:
-        raise FormatError("not base64url in its one form")
+        raise FormatError("not canonical base64url")
     return content
 
 
@@ -77,7 +77,7 @@ def load_web_key(members: Mapping[str, object]) -> tuple[str, bytes]:
             case _:
                 raise FormatError("not an RSA, EC or Ed25519 key")
     except ValueError:
-        raise FormatError("the numbers of the key make no public key") from None
+        raise FormatError("the key's parameters do not form a valid public key") from None
 
 
 def verify_web_signature(algorithm: str, public: bytes, message: bytes, signature: bytes) -> None:
@@ -85,7 +85,7 @@ def verify_web_signature(algorithm: str, public: bytes, message: bytes, signatur
     size = _ECDSA_COMPONENT_BYTES.get(algorithm)
     if size is not None:
         if len(signature) != 2 * size:
-            raise SignatureError("the signature has another size")
+            raise SignatureError("the signature has the wrong size")
         both = (int.from_bytes(part, "big") for part in (signature[:size], signature[size:]))
         signature = encode_dss_signature(*both)
     verify(public, _KMS_ALGORITHM_NAMES[algorithm], "RAW", message, signature)
@@ -95,21 +95,21 @@ def _select_algorithm(members: Mapping[str, object], default: str, *kinds: str) 
     """Return the algorithm that a key names, or the default for its type."""
     algorithm = members.get("alg", default)
     if not isinstance(algorithm, str) or not is_supported_algorithm(algorithm) or not algorithm.startswith(kinds):
-        raise FormatError("the key names an algorithm that is not for it")
+        raise FormatError("the key's alg member is unsupported or does not match its key type")
     return algorithm
 
 
 def _read_bytes(members: Mapping[str, object], name: str) -> bytes:
     text = members.get(name)
     if not isinstance(text, str):
-        raise FormatError(f"the key has no {name}")
+        raise FormatError(f"the key has no {name} member")
     return decode_base64url(text)
 
 
 def _read_integer(members: Mapping[str, object], name: str) -> int:
     octets = _read_bytes(members, name)
     if len(octets) > _MAX_MODULUS_BYTES + 1:
-        raise FormatError(f"the key has a {name} that is too long")
+        raise FormatError(f"the key's {name} member is too long")
     return int.from_bytes(octets, "big")
 
 

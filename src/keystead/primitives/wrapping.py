@@ -52,7 +52,9 @@ def validate_owner_key(public: bytes) -> bytes:
     if gcd(key.public_numbers().n, _SMALL_PRIMES_MULTIPLE) != 1:
         raise FormatError("not an RSA key: its modulus has a small factor")
     if key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo) != public:
-        raise FormatError("not SubjectPublicKeyInfo of rsaEncryption")
+        raise FormatError(
+            "not a canonically encoded RSA public key (SubjectPublicKeyInfo with the algorithm rsaEncryption)"
+        )
     return sha256(public)
 
 
@@ -74,7 +76,7 @@ def wrap_for_device(modulus: bytes, key: Buffer) -> bytes:
         numbers = RSAPublicNumbers(RSA_PUBLIC_EXPONENT, int.from_bytes(modulus, "big"))
         public = numbers.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     except ValueError:
-        raise FormatError("not the modulus of an RSA key") from None
+        raise FormatError("not a valid RSA modulus") from None
     with Secret.zeros(_DEVICE_HMAC_KEY_BYTES) as padded:
         padded.view[: len(key)] = key
         return encrypt(public, _DEVICE_WRAPPING_ALGORITHM, padded.view)
@@ -108,6 +110,6 @@ def unwrap_imported_material(spec: str, private_key: Buffer, algorithm: str, wra
             raise SealError("the wrapping key is not a 256-bit AES key")
         return move_to_buffer(aes_key_unwrap_with_padding(key, wrapped[size:]))
     except (InvalidUnwrap, ValueError):
-        raise SealError("the wrapped bytes do not open") from None
+        raise SealError("cannot unwrap the key material") from None
     finally:
         wipe(key)

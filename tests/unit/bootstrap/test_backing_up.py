@@ -423,7 +423,7 @@ def test_a_database_that_is_not_ours_is_asked_nothing(data: Path, tmp_path: Path
     with closing(sqlite3.connect(data / "repository.sqlite")) as database:
         database.execute("ALTER TABLE key_tokens RENAME TO others")
         database.execute("CREATE VIEW key_tokens AS SELECT * FROM others")
-    with pytest.raises(OperatorError, match="another schema"):
+    with pytest.raises(OperatorError, match="schema does not match"):
         take_backup(data, tmp_path / "keystead.backup", root_slots=False, as_json=False)
 
 

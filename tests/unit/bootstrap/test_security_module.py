@@ -36,5 +36,5 @@ def test_what_is_wrong_is_told(tmp_path: Path) -> None:
         load_attestation_verifier(["nowhere"], SystemRandomness())
     empty = tmp_path / "empty.pem"
     empty.write_text("nothing")
-    with pytest.raises(OperatorError, match="the roots of trust cannot be used: not certificates in PEM"):
+    with pytest.raises(OperatorError, match="the roots of trust cannot be used: expected one or more certificates"):
         load_attestation_verifier([str(empty)], SystemRandomness())

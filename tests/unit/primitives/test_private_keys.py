@@ -240,7 +240,7 @@ def test_rsa_keys_of_unsupported_sizes_are_refused_early(monkeypatch: pytest.Mon
     """Testing their primes could block a module for a minute."""
     made = private_keys.generate_rsa("RSA_2048")
     monkeypatch.setattr(private_keys, "load_der_private_key", _refuses_to_test_for_primes)
-    with pytest.raises(FormatError, match="another spec"):
+    with pytest.raises(FormatError, match="different key spec"):
         private_keys.import_pkcs8("RSA_3072", made)
 
 
@@ -261,5 +261,5 @@ def test_keys_of_other_algorithms_are_not_parsed(spec: str, monkeypatch: pytest.
     """The library takes seconds for a long DSA key."""
     monkeypatch.setattr(private_keys, "load_der_private_key", None)
     dsa = bytearray.fromhex("3082014c0201003082012c06072a8648ce380401").ljust(336, b"\x01")
-    with pytest.raises(FormatError, match="of this spec"):
+    with pytest.raises(FormatError, match="expected key spec"):
         private_keys.import_pkcs8(spec, dsa)

@@ -46,5 +46,5 @@ def test_the_algorithm_is_found_in_der(algorithm: bytes) -> None:
 def test_keys_of_other_algorithms_are_not_parsed() -> None:
     """Wherever a public key comes from outside."""
     for read in (PrivateKey("ECC_NIST_P256", bytes(31) + b"\x01").agree, load_recipient_key, validate_owner_key):
-        with pytest.raises(FormatError, match="right algorithm"):
+        with pytest.raises(FormatError, match="expected algorithm"):
             read(DIFFIE_HELLMAN)

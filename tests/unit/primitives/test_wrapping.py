@@ -53,5 +53,5 @@ def test_public_keys_need_their_canonical_form() -> None:
         )
     )
     for other in (for_signatures, load_der_public_key(public).public_bytes(Encoding.DER, PublicFormat.PKCS1)):
-        with pytest.raises(FormatError, match="not SubjectPublicKeyInfo"):
+        with pytest.raises(FormatError, match="SubjectPublicKeyInfo"):
             validate_owner_key(other)

@@ -86,9 +86,9 @@ class AccountChains:
 
 
 def compute_ends_of_first_part(first: Buffer) -> Mapping[str, AccountEnd]:
-    """Return each account's chain end after the first audit file, as if that version 1 file had version 2.
+    """Compute each account's hash chain end for the first audit file, by converting it from format 1 to 2.
 
-    New installations start with such a file: a module writes the old format until the coordinator has sent it the
+    New installations start with a format 1 file: a module writes the old format until the coordinator has sent it the
     format level.
     """
     accounts, view = AccountChains(2, {}), memoryview(first)

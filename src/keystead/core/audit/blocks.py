@@ -159,7 +159,7 @@ class AccountRecords(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def last(self) -> int:
-        """The account's sequence number of the last of these records."""
+        """The sequence number, within the account, of the last record in this group."""
         return self.before.uses + len(self.uses)
 
 

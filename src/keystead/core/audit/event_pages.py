@@ -82,7 +82,7 @@ def verify_events(
     else:
         _require_complete_chain(response, query.start, end, uses, digests)
     if response.has_more and not uses:
-        raise TrailBroken("the reader says that there are more events, and shows none")
+        raise TrailBroken("the event reader reported more events, but returned none")
     entries: list[tuple[AuditEntry, bytes]] = []
     for records, digest in zip(uses, digests, strict=True):
         if query.start <= records.time <= query.end and len(entries) <= MAX_EVENTS_PER_PAGE:
@@ -100,13 +100,13 @@ def verify_events(
 
 
 def _list_newest_entries(module: ModuleId, records: AccountRecords, last: int) -> list[AuditEntry]:
-    """Return up to one page plus one of the records up to sequence number ``last``, newest first."""
+    """Return the audit entries up to sequence number ``last``, newest first: at most a page and one extra."""
     end = min(len(records.uses), last - records.before.uses)
     start = max(end - MAX_EVENTS_PER_PAGE - 1, 0)
     before = replace(records.before, uses=records.before.uses + start)
     found = list(iter_entries(module, replace(records, uses=records.uses[start:end], before=before)))
     if any(":" in entry.standing.action for entry in found):  # as in the trail of an authentication service
-        raise FormatError("the reader shows events that no module writes")
+        raise FormatError("the event reader returned events that cannot come from a security module")
     return found[::-1]
 
 
@@ -116,7 +116,7 @@ def _verify_statement(response: TrailEvents, query: EventQuery, ed25519: bytes) 
     STATEMENT_CODEC.verify(ed25519, response.statement)
     # Stops a reader from hiding events behind a genuine statement about another module or an idle account.
     if (statement.module, statement.account) != (response.module, query.account):
-        raise TrailBroken("the reader shows a statement about something else")
+        raise TrailBroken("the event reader returned a signed statement for a different module or account")
     return statement
 
 
@@ -124,7 +124,7 @@ def _decode_account_records(encoded: bytes, query: EventQuery) -> AccountRecords
     records = ACCOUNT_RECORDS_CODEC.decode(encoded)
     # A faulty or malicious reader must not leak one account's events to another.
     if records.account != query.account:
-        raise FormatError("the reader shows events of another account")
+        raise FormatError("the event reader returned events of a different account")
     return records
 
 
@@ -132,7 +132,7 @@ def _require_descending_order(last: int, uses: Iterable[AccountRecords]) -> None
     """Raise TrailBroken unless sequence numbers descend from ``last``. Otherwise paging might never end."""
     for records in uses:
         if records.last > last or not records.uses:
-            raise TrailBroken("the reader shows events again")
+            raise TrailBroken("the event reader returned duplicate or out-of-order events")
         last = records.before.uses
 
 
@@ -150,12 +150,12 @@ def _require_complete_chain(
     for records, digest in zip(uses, digests, strict=True):
         # Stops a reader from omitting, altering or inventing events inside the chain.
         if expected_end is not None and digest != expected_end.digest:
-            raise TrailBroken("the reader left out or changed events")
+            raise TrailBroken("the event reader omitted or altered events")
         expected_end = records.before
     # Stops a reader from silently cutting off the old end of the chain.
     has_first = expected_end is None or expected_end.uses == 0 or (uses and uses[-1].time < start)
     if not (has_first or response.has_more or response.since):
-        raise TrailBroken("the reader left out the oldest events")
+        raise TrailBroken("the event reader omitted the oldest events")
 
 
 def select_best_per_module(results: Iterable[VerifiedEvents]) -> list[VerifiedEvents]:
@@ -189,7 +189,7 @@ def pop_newest_entries(trails: Iterable[VerifiedEvents], limit: int) -> list[Aud
 def find_unconfirmed_modules(
     trails: Iterable[VerifiedEvents], members: Mapping[ModuleId, bytes]
 ) -> dict[ModuleId, int]:
-    """Map each module whose events may be incomplete to the time up to which they are known, or to 0."""
+    """Return the modules whose events may be incomplete, each with the time up to which they are known (or 0)."""
     found = {trail.module: trail for trail in trails}
     return {
         module: found[module].until if module in found else 0

@@ -40,9 +40,9 @@ def list_lookup_attributes(entry: AuditEntry) -> set[tuple[str, str]]:
 
 
 def filter_by_attribute(module: ModuleId, uses: AccountRecords, query: EventQuery) -> Iterator[AccountRecords]:
-    """Yield each record that matches the query's attribute on its own, without data of the other records.
+    """Yield each audit record that matches the query's attribute, as a separate block.
 
-    Raises FormatError.
+    A block contains no data of other records. Raises FormatError.
     """
     for entry in iter_entries(module, uses):
         if (query.attribute, query.value) in list_lookup_attributes(entry):

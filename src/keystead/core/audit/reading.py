@@ -181,9 +181,9 @@ class TrailReader:
                 raise FormatError("a part of an audit trail has a block of another version")
 
     def _read_account_records(self, author: Author, encoded: bytes) -> Iterator[AuditEntry]:
-        """Yield the entries of the account's own callers.
+        """Yield the audit entries for requests by this account's own principals.
 
-        Other callers' entries are also stored under their accounts.
+        Requests by other accounts are skipped, because they are also stored under the caller's account.
         """
         records = blocks.ACCOUNT_RECORDS_CODEC.decode(encoded)
         before = self.accounts.get(

@@ -30,7 +30,7 @@ class TrailSigner(Protocol):
 
     @property
     def public(self) -> IdentityPublicKey | OperatorPublicKey:
-        """The public keys."""
+        """The public keys that verify the audit trail's signatures."""
 
     def derive_mac(self, label: Label) -> Mac:
         """Return a MAC that only this process can verify."""
@@ -48,7 +48,7 @@ class ServiceSigner(TrailSigner):
 
     @property
     def public(self) -> OperatorPublicKey:
-        """The public key."""
+        """The public key that verifies the service's audit trail."""
         return self._key.public
 
     def derive_mac(self, label: Label) -> Mac:
@@ -190,7 +190,7 @@ class AuditTrail:
         """
         # Even the archiver cannot cut a hole into the audit trail, or delete a file that a restart needs.
         if part != self.usage().oldest or self.is_needed(part):
-            raise errors.NotArchived(f"part {part} is not the oldest part of the audit trail, or is needed")
+            raise errors.NotArchived(f"cannot delete audit file {part}: it is not the oldest, or a restart needs it")
         # If the archived copy is truncated or altered, deleting the original would destroy evidence.
         if read_header(self._log.read(part + 1, 0, _HEADER_READ_BYTES)).previous != digest:
             raise errors.NotArchived(f"part {part} of the audit trail differs from the archived one")
@@ -318,7 +318,7 @@ def _read_trail_end(log: AppendOnlyLog, author: Author, mac: Mac) -> tuple[Trail
     # Continuing would put the module's signature on an attacker's edits.
     if is_changed or (reader.trailing_bytes and not reader.is_torn):
         raise errors.OperatorError(
-            f"part {part} of the audit trail was changed after use {reader.uses}",
+            f"part {part} of the audit trail was changed after record {reader.uses}",
             "keep the trail as evidence, find out who changed it, and move it elsewhere to begin a new one",
         )
     return reader, first
@@ -327,6 +327,8 @@ def _read_trail_end(log: AppendOnlyLog, author: Author, mac: Mac) -> tuple[Trail
 def _read_own_part(reader: TrailReader, part: bytes, author: Author) -> None:
     """Read the next file of this process's audit trail; raises OperatorError if another process wrote it."""
     if derive_author_id(read_header(part)) != author:
-        raise errors.OperatorError("the audit trail is another process's", "move it elsewhere to begin a new one")
+        raise errors.OperatorError(
+            "the audit trail was written by a different module or service", "move it elsewhere to begin a new one"
+        )
     for _ in reader.read(part):
         pass

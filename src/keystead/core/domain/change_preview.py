@@ -322,7 +322,7 @@ def _collect_warnings(before: DomainState, change: change_request.DomainChange) 
 def _warn_of_unassigned(
     before: DomainState, change: change_request.DomainChange, history: HostHistory
 ) -> Iterator[str]:
-    """Yield a warning if hosts are removed while a module or service that may run on one of them remains."""
+    """Yield a warning if a change removes hosts but keeps a module or service that may run on one of them."""
     if not isinstance(change, change_request.RemoveHost) or not before.get_operators_with(Permission.LINK):
         return
     leaving = {*change.members, *change.operators}

@@ -197,7 +197,9 @@ class RemoveHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKi
     def __post_init__(self) -> None:
         """Reject ids that are unsorted or duplicated, and a request that removes nothing."""
         if not self.members and (self.lost or not self.operators):
-            raise ValueError("a request that removes no module must remove an operator, and cannot declare a loss")
+            raise ValueError(
+                "a request that removes no module must remove an operator, and cannot declare members lost"
+            )
         if any(list(ids) != sorted(set(ids)) for ids in (self.members, self.operators)):
             raise ValueError("ids must be sorted, without duplicates")
 

@@ -54,7 +54,7 @@ def apply_change(before: DomainState, request: change_request.ChangeRequest, com
 
 
 def _check_domain_keys_reach_all(before: DomainState, after: DomainState) -> None:
-    """Raise StateMismatch if no member could give the domain keys to a member that has no device."""
+    """Raise StateMismatch if a member without an HSM could not get the domain keys from any other member."""
     in_memory = [member for member in after.members if not member.device_key]
     if in_memory and not any(
         member.role is MemberRole.ACTIVE and before.find_member(member.id) for member in in_memory
@@ -142,10 +142,10 @@ def _remove_host(before: DomainState, change: change_request.RemoveHost, predece
 
 
 def may_lose_hsm_keys(before: DomainState, leaving: Collection[bytes]) -> bool:
-    """Whether some customers' keys may no longer be in any device once these members have left.
+    """Whether removing these members may leave some customer keys without any HSM that holds them.
 
-    A key is in the devices that belonged to the domain when the key was last sealed. After a rotation of the domain
-    key, it is therefore in all of them.
+    A key is in the HSMs that belonged to the domain when the key was last sealed. After a rotation of the domain key,
+    it is therefore in all of them.
     """
     if not all(member.device_key for member in before.members):
         return False  # such a domain has no customers' keys in devices

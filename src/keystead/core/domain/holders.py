@@ -42,14 +42,20 @@ CODEC: Final[DocumentCodec[DestructionAttestation]] = DocumentCodec(
 
 
 def sign_attestation(domain: bytes, version: int, key: IdentityKey) -> DestructionAttestation:
-    """Sign a statement for this version. The module must have destroyed the keys before."""
+    """Sign a module's attestation that it has destroyed the sealing keys it replaced up to this domain version.
+
+    The module must already have destroyed them.
+    """
     public = key.public
     signature = key.sign(Label.DESTRUCTION, _build_signed_content(domain, version, derive_module_id(public)))
     return DestructionAttestation(domain, version, public.ed25519, public.mldsa65, signature)
 
 
 def verify_attestation(domain: bytes, encoded: bytes) -> tuple[ModuleId, int]:
-    """Return the module that made the statement, and its version; raises FormatError, SignatureError, StateMismatch."""
+    """Verify a key destruction attestation, and return the signing module and the domain version.
+
+    Raises FormatError, SignatureError, StateMismatch.
+    """
     attestation = CODEC.decode(encoded)
     if attestation.domain != domain:
         raise StateMismatch("the attestation is for another domain")
@@ -87,7 +93,7 @@ TRANSITIONS: Final[Mapping[tuple[HolderStatus, HolderEvent], HolderStatus]] = {
 
 
 def new_holder(member: Member, version: int) -> Holder:
-    """Return the entry of a member's sealing key that is in use from this version on."""
+    """Return the record of a member's sealing key, marked as in use from this domain version."""
     return Holder(member.id, sha256(member.sealing), member.slot, version)
 
 
@@ -115,10 +121,10 @@ def renew_holder(holders: tuple[Holder, ...], member: Member, version: int) -> t
 
 
 def record_departure(holders: tuple[Holder, ...], module: ModuleId, version: int) -> tuple[Holder, ...]:
-    """Record that a member has left the domain.
+    """Record that a member has left the domain, and that the destruction of its sealing key is unconfirmed.
 
-    Its sealing key becomes outstanding. So does a key that the previous version replaced, because nothing proves that
-    the member installed that version and destroyed the key.
+    The same applies to a key that the previous version replaced, because nothing proves that the member installed that
+    version and destroyed the key.
     """
     return tuple(_mark_member_left(holder, version) if holder.module == module else holder for holder in holders)
 
@@ -144,7 +150,7 @@ def mark_destroyed(holders: tuple[Holder, ...], module: ModuleId, version: int) 
         for holder in holders
     )
     if settled == holders:
-        raise StateMismatch("no sealing key of that module is outstanding")
+        raise StateMismatch("that module has no old sealing key whose destruction is unconfirmed")
     return settled
 
 

@@ -48,7 +48,7 @@ def collect_history(genesis: DomainState, changes: Iterable[DomainChange]) -> Ho
 
 
 def assign_to_hosts(state: DomainState, history: HostHistory) -> dict[str, list[HostPart]]:
-    """Return the link, active modules and services of each host, by its name. A link on its own is not a host."""
+    """Group links, active modules and services by host name. A link with no module or service is not a host."""
     links = list(state.get_operators_with(Permission.LINK).values())
     founding_link = _find_founding_link(links, history)
     hosts: dict[str, list[HostPart]] = {}

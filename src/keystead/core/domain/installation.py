@@ -144,7 +144,7 @@ class TokenRepository(Protocol):
         """
 
     async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
-        """Store a member's promise of an accepted token; idempotent."""
+        """Store a member's promise to install an accepted domain token; idempotent."""
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
         """Store the time at which a member installed an accepted token. An earlier entry is not overwritten."""
@@ -156,7 +156,7 @@ class TokenRepository(Protocol):
         """Store a request to abandon an accepted token, change its stage, and delete releases for other requests."""
 
     async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
-        """Store a module's release of a token; idempotent."""
+        """Store a module's signed statement that it will not install a domain token; idempotent."""
 
     async def mark_abandoned(self, token: bytes) -> None:
         """Mark an accepted token as abandoned, so that another one with the same predecessor can be accepted."""

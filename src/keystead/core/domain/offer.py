@@ -50,7 +50,7 @@ def sign_offer(
     member: ModuleId,
     key: IdentityKey,
 ) -> Offer:
-    """Sign an offer. The caller must have stored the private key durably."""
+    """Sign a member's offer of a new sealing key. The caller must have stored the private key durably."""
     unsigned = Offer(domain, predecessor, dropping, number, member, sealing, slot, b"")
     return msgspec.structs.replace(unsigned, signature=key.sign(Label.OFFER, _build_signed_content(unsigned)))
 

@@ -37,7 +37,7 @@ CODEC: Final[DocumentCodec[Promise]] = DocumentCodec(Promise, "keystead promise"
 def sign_promise(
     domain: bytes, predecessor: bytes, successor: bytes, member: ModuleId, identity: IdentityKey
 ) -> Promise:
-    """Sign a promise. It must be durable before it is sent."""
+    """Sign a member's promise to install a domain token. The promise must be stored durably before it is sent."""
     content = _build_signed_content(domain, predecessor, successor, member)
     return Promise(domain, predecessor, successor, member, identity.sign(Label.PROMISE, content))
 

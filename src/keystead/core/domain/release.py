@@ -79,7 +79,10 @@ def sign_release(
     *,
     had_promised: bool,
 ) -> Release:
-    """Sign a release. It must be durable before it is sent."""
+    """Sign a release: a module's statement that it will not install a domain token.
+
+    The release must be stored durably before it is sent.
+    """
     unsigned = Release(domain, predecessor, abandonment, had_promised, module, b"")
     return msgspec.structs.replace(unsigned, signature=key.sign(Label.RELEASE, _build_signed_content(unsigned)))
 
@@ -94,7 +97,7 @@ def verify_release(
     release = CODEC.decode(encoded)
     # Stops the reuse of a release for a request that declares other members lost, or for another token.
     if (release.domain, release.predecessor, release.abandonment) != (state.domain, state_hash, abandonment):
-        raise StateMismatch("the release is for another successor or another request")
+        raise StateMismatch("the module's release is for a different domain token or abandonment request")
     verify(releaser.identity, Label.RELEASE, _build_signed_content(release), release.signature)
     return release.had_promised
 
@@ -105,14 +108,15 @@ def read_releaser_id(encoded: bytes) -> ModuleId:
 
 
 def get_possible_installers(predecessor: DomainState, successor: Successor) -> dict[ModuleId, Member]:
-    """Return the modules that could install the successor: the members before and after it."""
+    """Return the modules that could install the next domain token: the members before and after the change."""
     return {**predecessor.members_by_id, **successor.state.members_by_id}
 
 
 def get_required_releasers(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
-    """Return the modules that must release a successor that all members have promised.
+    """Return the modules that must agree to abandon a domain token that all members have promised to install.
 
-    These are the active members before and after it. Recovery members act only on a further request of a quorum.
+    These are the active members before and after the change. Recovery members act only on a further request of a
+    quorum.
     """
     return predecessor.active_member_ids | successor.state.active_member_ids
 
@@ -131,7 +135,7 @@ def is_abandoned(
 
 
 def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: AbandonmentProof) -> bytes:
-    """Verify the proof, and return the hash of the successor that it shows to be abandoned.
+    """Verify the proof that a domain token was abandoned, and return that token's hash.
 
     Raises PromiseBroken if the proof is incomplete. Errors of ``succession.verify_successor``,
     ``verify_abandonment_request`` and ``verify_release`` pass through.
@@ -139,14 +143,14 @@ def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: 
     successor = verify_successor(state, state_hash, abandonment_proof.token, None)
     abandonment = verify_abandonment_request(state, state_hash, abandonment_proof.approved, None)
     if abandonment.successor != successor.hash:
-        raise StateMismatch("the request abandons another successor")
+        raise StateMismatch("the abandonment request is for a different domain token")
     if not is_abandoned(
         state,
         successor,
         abandonment,
         _verify_releases(state, state_hash, successor, abandonment, abandonment_proof.releases),
     ):
-        raise PromiseBroken("the abandoned successor may still be installed somewhere")
+        raise PromiseBroken("cannot abandon the domain token: a module may still install it")
     return successor.hash
 
 
@@ -158,7 +162,7 @@ def _verify_releases(
     for encoded in releases:
         releaser = installers.get(read_releaser_id(encoded))
         if releaser is None:
-            raise StateMismatch("the release is from a module that could not install the successor")
+            raise StateMismatch("the release is from a module that is not a member before or after the change")
         had_promised[releaser.id] = verify_release(state, state_hash, abandonment, releaser, encoded)
     return had_promised
 
@@ -217,9 +221,10 @@ def verify_installation_statement(state: DomainState, token: bytes, encoded: byt
 def require_installation_statement(
     predecessor: DomainState, successor: Successor, lost: AbstractSet[bytes], encoded: bytes
 ) -> None:
-    """Check that a module which was not declared lost states that it has installed this successor.
+    """Verify a module's signed statement that it has installed this domain token.
 
-    Raises FormatError, SignatureError, and Abandoned if the statement is for another token or from another module.
+    Raises FormatError, SignatureError, and Abandoned if the statement is for another token, or from a module that was
+    declared lost or could not install the token.
     """
     statement = INSTALLATION_STATEMENT_CODEC.decode(encoded)
     member = get_possible_installers(predecessor, successor).get(ModuleId(statement.member))

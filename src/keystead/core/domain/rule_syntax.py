@@ -97,7 +97,7 @@ class _RuleParser:
     def expect_end(self) -> None:
         """Raise FormatError if any text follows the rule."""
         if self._peek():
-            raise FormatError(f"the rule ends before {self._peek()!r}")
+            raise FormatError(f"unexpected {self._peek()!r} after the end of the rule")
 
     def _parse_group(self) -> Rule:
         if self._peek() == "(":
@@ -113,7 +113,7 @@ class _RuleParser:
         return rule
 
     def _is_group(self) -> bool:
-        """Whether a group starts here, and not an operator's name."""
+        """Whether the next token starts a group of operators rather than a single operator's name."""
         return self._tokens[self._position + 1 : self._position + 3] == ["of", "("]
 
     def _parse_rules(self, count: int) -> Rule:

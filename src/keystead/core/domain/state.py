@@ -318,7 +318,7 @@ def trim_state_fields(fields: list[Any]) -> None:
 
 
 def check_sealing_key(sealing: bytes, slot: SlotKind) -> None:
-    """Raise ValueError unless this can be the sealing key of a member with this kind of root slot."""
+    """Raise ValueError unless the sealing key is valid for a member with this kind of root slot."""
     sizes = (0, DEVICE_KEY_BYTES) if slot is SlotKind.PKCS11 else (0,)
     if len(sealing) - hpke.PUBLIC_SIZE not in sizes:
         raise ValueError("not a sealing key")

@@ -99,7 +99,10 @@ class RotationRepository(Protocol):
         """
 
     async def record_usage(self, module: ModuleId, incarnation: bytes, usages: Sequence[DomainKeyUsage]) -> None:
-        """Store a module's usage counts for one incarnation. Counts lower than the stored ones are ignored."""
+        """Store a module's domain key usage counts since its last start.
+
+        Lower counts than the stored ones are ignored.
+        """
 
     async def get_usage(self) -> Mapping[DomainKeyId, TotalDomainKeyUsage]:
         """Return the total usage of each domain key, over all modules and their restarts."""

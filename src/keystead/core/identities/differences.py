@@ -67,7 +67,7 @@ def describe_differences(before: IdentityStore, after: IdentityStore) -> Affecte
 
 
 def _describe_revocations(before: IdentityStore, after: IdentityStore) -> dict[str, str]:
-    """Return whose sessions a change revokes, each with the cutoff time."""
+    """Return the names whose sessions a change revokes, each with the cutoff time."""
     if before.ended == after.ended:
         return {}
     known = set(before.ended)
@@ -105,7 +105,7 @@ def _describe_change(before: _AuditedValue | None, after: _AuditedValue) -> dict
 
 
 def _list_changed_fields(before: Struct, after: Struct) -> str:
-    """Return the audit names of the fields that differ, separated by commas."""
+    """Return the fields that differ as a comma-separated string, named as in the audit trail."""
     old, new = asdict(before), asdict(after)
     return ", ".join([audit_name for name, audit_name in AUDITED_FIELDS[type(after)].items() if old[name] != new[name]])
 

@@ -20,7 +20,7 @@ _ISSUER_PREFIX: Final = "issuer:"
 
 
 def index_entries(stored: IdentityStore) -> dict[str, Entry]:
-    """Return all identities, managed policies and issuers by the ids that a history uses for them."""
+    """Return all identities, managed policies and issuers, keyed by their ids in the change history."""
     return {
         **{identity.unique_id: identity for identity in stored.identities},
         **{policy.unique_id: policy for policy in stored.policies},
@@ -29,7 +29,7 @@ def index_entries(stored: IdentityStore) -> dict[str, Entry]:
 
 
 def split_entry(entry: Entry) -> Fields:
-    """Return the fields of an entry."""
+    """Split an identity, managed policy or issuer into its separately merged fields."""
     plain_fields = asdict(entry)
     collections: dict[str, Mapping[str, object]] = {}
     if isinstance(entry, ManagedPolicy):

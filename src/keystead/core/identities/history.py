@@ -51,14 +51,14 @@ class ChangedFields(msgspec.Struct, frozen=True):
 
 
 def add_version(history: History, writer: OperatorId, now: int, changed: Iterable[FieldPath]) -> History:
-    """Return the history of the next version."""
+    """Return the change history with a new version by ``writer`` appended."""
     earlier = [version.time for version in history.versions if version.writer == writer]
     time = max(now, max(earlier, default=dict(history.compacted).get(writer, 0)) + 1)
     return _compact([*history.versions, Version(writer, time, tuple(sorted(changed)))], dict(history.compacted))
 
 
 def join_histories(first: History, second: History) -> History:
-    """Return the history that includes the versions of both."""
+    """Merge two change histories into one that includes every version of either."""
     compacted = dict(sorted([*first.compacted, *second.compacted]))  # the later time of a writer comes last
     listed = {*first.versions, *second.versions}
     return _compact([version for version in listed if version.time > compacted.get(version.writer, -1)], compacted)
@@ -70,7 +70,7 @@ def includes_history(history: History, other: History) -> bool:
 
 
 def find_own_changes(history: History, other: History) -> ChangedFields:
-    """Return the fields that were changed by the versions of ``history`` which ``other`` lacks."""
+    """Return the fields changed by versions that are in ``history`` but not in ``other``."""
     paths = frozenset([path for version in _find_missing_versions(history, other) for path in version.changed])
     return ChangedFields(paths, _lacks_compacted_version(history, other))
 

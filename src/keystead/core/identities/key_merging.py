@@ -20,7 +20,7 @@ def derive_merged_key(first: bytes, second: bytes) -> bytearray:
 
 
 def merge_data_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
-    """Return all keys of both sides, because buckets or key stores may be sealed under any of them."""
+    """Return the sealing keys of both identity stores, because buckets or key stores may need any of them."""
     keys = _unite_keys(first, second)
     if not first or not second or _is_ahead(first, second) or _is_ahead(second, first):
         return keys
@@ -48,7 +48,7 @@ def _collect_ids(keys: Iterable[SealingKey]) -> set[tuple[int, bytes]]:
 
 
 def _unite_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
-    """Return the keys of both sides once each, newest first. A key that either side retired stays retired."""
+    """Return the union of both key lists, newest first. A key that is retired in either list stays retired."""
     united: dict[tuple[int, bytes], SealingKey] = {}
     for key in (*first, *second):
         known = united.get((key.generation, key.secret), key)

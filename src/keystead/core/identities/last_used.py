@@ -32,17 +32,17 @@ _CODEC: Final[StrictCodec[_StoredLastUses]] = StrictCodec(_StoredLastUses, "last
 
 
 def encode_last_uses(uses: LastUses) -> bytes:
-    """Encode last uses for storage."""
+    """Encode the last-used times of access keys and roles for storage."""
     return _CODEC.encode((1, dict(sorted(uses.items()))))
 
 
 def decode_last_uses(content: bytes) -> LastUses:
-    """Decode stored last uses; raises FormatError."""
+    """Decode the stored last-used times of access keys and roles; raises FormatError."""
     return _CODEC.decode(content)[1]
 
 
 def merge_last_uses(first: LastUses, second: LastUses, existing: Container[str]) -> dict[str, LastUse]:
-    """Return the later use of each access key and role that still exists."""
+    """Merge two sets of last-used times, keeping the later one for each access key and role that still exists."""
     merged = {name: use for name, use in first.items() if name in existing}
     for name, use in second.items():
         if name in existing and (name not in merged or merged[name] < use):

@@ -15,9 +15,10 @@ _NEWER_FIELD_DEFAULTS: Final = astuple(Identity("", ""))[_LEGACY_FIELD_COUNT:]
 
 
 def encode_legacy_store(stored: IdentityStore) -> bytes:
-    """Encode the identities; raises NeedsHigherLevel if the store uses a feature that those versions would ignore.
+    """Encode the identity store in the format of earlier releases.
 
-    Only creation times are dropped silently, because they do not affect permissions.
+    Raises NeedsHigherLevel if the store uses a feature that those releases would ignore. Only creation times are
+    dropped silently, because they do not affect permissions.
     """
     if stored.policies or stored.ended or stored.issuers or not all(map(_is_legacy_compatible, stored.identities)):
         raise NeedsHigherLevel(

@@ -53,7 +53,7 @@ class ManagedPolicy(msgspec.Struct, frozen=True, array_like=True):
 
 
 def resolve_all_managed_policies(identities: Identities, policies: Iterable[ManagedPolicy]) -> Identities:
-    """Return the identities as proofs describe them, with each managed policy replaced by its document."""
+    """Return all identities with each managed policy ARN replaced by its document, as proofs need them."""
     texts = index_default_versions(policies)
     return tuple([resolve_managed_policies(identity, texts) for identity in identities])
 

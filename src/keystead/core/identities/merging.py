@@ -67,7 +67,7 @@ def choose_reconciliation(
 
 
 def merge_stores(first: IdentityStore, second: IdentityStore) -> MergeResult:
-    """Merge both sides of a fork."""
+    """Merge two copies of the identity store that have diverged."""
     first, second = sorted((first, second), key=msgspec.msgpack.encode)  # so that all hosts break ties alike
     merger = _EntryMerger(_ForkSide.compare(first, second), _ForkSide.compare(second, first))
     entries = merger.merge_entries()
@@ -119,7 +119,7 @@ class _EntryMerger:
         self.conflicts: set[str] = set()
 
     def merge_entries(self) -> list[Entry]:
-        """Return the entries that survive, in their order."""
+        """Merge the entries of both identity stores, and return the remaining ones in order."""
         merged: list[Entry | None] = []
         for entry_id, entry in {**self._first.entries, **self._second.entries}.items():
             first, second = self._first.entries.get(entry_id), self._second.entries.get(entry_id)
@@ -132,7 +132,10 @@ class _EntryMerger:
         return [entry for entry in merged if entry is not None]
 
     def merge_policies_by_arn(self, policies: Iterable[ManagedPolicy]) -> dict[str, ManagedPolicy]:
-        """Return one policy for each ARN. Both sides may have created it, and attached it with their own text."""
+        """Return one managed policy for each ARN.
+
+        Both identity stores may have created and attached a policy with the same ARN but a different document.
+        """
         by_arn: dict[str, ManagedPolicy] = {}
         for policy in policies:
             twin = by_arn.setdefault(policy.arn, policy)
@@ -178,7 +181,7 @@ class _EntryMerger:
         return replace(identity, policies=tuple(inline.values()), policy_names=tuple(inline), managed=managed)
 
     def _find_author(self, entry_id: str, field: str, item: str) -> _ForkSide | None:
-        """Return the only side that changed a field; None if that cannot be determined."""
+        """Return which of the two stores changed a field; None unless exactly one is known to have done so."""
         authors = [side for side in (self._first, self._second) if (entry_id, field, item) in side.changed]
         return authors[0] if len(authors) == 1 else None
 
@@ -228,7 +231,7 @@ class _EntryMerger:
 
 
 def _intersect_managed_policies(first: ManagedPolicy, second: ManagedPolicy) -> ManagedPolicy:
-    """Return ``first`` with a single, new version that permits nothing which either default version forbids."""
+    """Return ``first`` with a single new version that allows only what both default versions allow."""
     number = max(first.newest, second.newest) + 1
     created = max(version.created for version in (*first.versions, *second.versions))
     text = (

@@ -283,7 +283,7 @@ class PrincipalNames:
         self._accounts = everything.apply_to_totals({}, _count_for_account)
 
     def apply_change(self, changed: Splice[Identity]) -> "PrincipalNames":
-        """Return the names after a change of the identities."""
+        """Return this index of principal names, updated for a change to the identities."""
         names = PrincipalNames(())
         names._names = changed.apply_to_dict(self._names, _list_names)
         names._prefixes = changed.apply_to_dict(self._prefixes, _list_session_prefixes)

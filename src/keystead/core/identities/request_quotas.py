@@ -80,6 +80,6 @@ class QuotaCharge:
             self._counted = quota, (account, is_root)
 
     def charge_response(self, size: int) -> None:
-        """Charge additional requests for a large response."""
+        """Count a large response as several requests against the rate quota."""
         if self._counted is not None:
             self._limiter.charge(*self._counted, size // RESPONSE_BYTES_PER_REQUEST)

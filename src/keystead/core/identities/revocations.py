@@ -30,7 +30,7 @@ Revocations: TypeAlias = tuple[Revocation, ...]
 
 
 def add_revocation(revocations: Revocations, name: str, before: int, now: int) -> Revocations:
-    """Return the revocations with one added, and without those whose sessions have all expired."""
+    """Add a session revocation to the list, and drop revocations whose sessions have all expired."""
     cutoffs = {entry.name: entry.before for entry in revocations if now < entry.before + MAX_SESSION_DURATION_MS}
     cutoffs[name] = max(before, cutoffs.get(name, 0))
     return tuple([Revocation(revoked_name, cutoffs[revoked_name]) for revoked_name in sorted(cutoffs)])

@@ -88,7 +88,7 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     @property
     def max_duration_seconds(self) -> int:
-        """The longest duration that the rest of the role chain's lifetime allows."""
+        """The maximum session duration, limited by the remaining lifetime of the role chain."""
         return min(
             self.chaining_limit_seconds, (self.chain_started_at + MAX_CHAIN_SECONDS * 1000 - self.issued) // 1000
         )

@@ -58,10 +58,10 @@ def find_splice(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> Splice[E
 
 
 def find_position(entries: tuple[Entry, ...], entry: Entry) -> int:
-    """Return the index of this object among the entries; raises ValueError. The loop runs in C."""
+    """Return the index of an entry, compared by identity; raises ValueError. Avoids a Python loop for speed."""
     return indexOf(map(is_, entries, repeat(entry)), True)  # noqa: FBT003 - the value to search for
 
 
 def _count_identical(first: Sequence[object], second: Sequence[object]) -> int:
-    """Return the length of the common prefix. The loop runs in C."""
+    """Return the length of the common prefix, compared by identity. Avoids a Python loop for speed."""
     return next(compress(count(), map(is_not, first, second)), min(len(first), len(second)))

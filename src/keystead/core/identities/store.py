@@ -164,7 +164,7 @@ def maintain_session_keys(stored: IdentityStore, now: int) -> IdentityStore:
 
 
 def _drop_expired_keys(keys: SealingKeys, now: int) -> SealingKeys:
-    """Return the keys without those whose last session has expired."""
+    """Drop the session keys whose sessions have all expired."""
     replaced = [key.retired_at or successor.created_at for successor, key in pairwise(keys)]
     return (
         keys[0],
@@ -173,16 +173,16 @@ def _drop_expired_keys(keys: SealingKeys, now: int) -> SealingKeys:
 
 
 def compute_key_holders(version: int, vouching: Iterable[OperatorId], before: KeyHolders) -> KeyHolders:
-    """Return the key holders, given the operators that have the vouch permission at this domain version.
+    """Return the services that may know the store's keys: the operators with the vouch permission.
 
-    The holders stay unchanged if the version is older than theirs or has the same operators.
+    The holders stay unchanged if this domain version is older than the recorded one or has the same operators.
     """
     operators = tuple(sorted(vouching))
     return before if version < before.version or operators == before.operators else KeyHolders(version, operators)
 
 
 def has_lost_holder(before: KeyHolders, after: KeyHolders) -> bool:
-    """Whether a service that may know the keys has been removed from the holders."""
+    """Whether a service that may know the store's sealing keys has been removed from the list of key holders."""
     return not set(before.operators) <= set(after.operators)
 
 

@@ -41,7 +41,7 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         return f"StoreIndex({len(self.identities)} identities)"
 
     def apply_change(self, before: IdentityStore, after: IdentityStore) -> "StoreIndex":
-        """Return the index of ``after``. This index must be that of ``before``."""
+        """Return this index, which was built for the store ``before``, updated for the store ``after``."""
         index = self.update_tables(before, after)
         # Only a faulty host can make entries share a name. Updating one of them could then hide the other.
         if _has_duplicates(self) or _has_duplicates(index):
@@ -49,7 +49,7 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         return index
 
     def update_tables(self, before: IdentityStore, after: IdentityStore) -> "StoreIndex":
-        """Return the index with the entries replaced that differ; ``apply_change`` also handles duplicate names."""
+        """Return the index with the changed entries replaced. Unlike ``apply_change``, ignores duplicate names."""
         changed = find_splice(before.identities, after.identities)
         policies = find_splice(before.policies, after.policies)
         identities = changed.apply_to_tuple(self.stored.identities, _remove_secrets)
@@ -76,7 +76,7 @@ class StoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
         )
 
     def compute_account_bytes(self, before: IdentityStore, after: IdentityStore) -> dict[AccountId, int]:
-        """Return ``account_bytes`` of ``after``. This index must be that of ``before``."""
+        """Return each account's size in bytes in the store ``after``. This index must be built for ``before``."""
         sizes = find_splice(before.identities, after.identities).apply_to_totals(self.account_bytes, _measure_entry)
         return find_splice(before.policies, after.policies).apply_to_totals(sizes, _measure_entry)
 

@@ -107,12 +107,12 @@ def _parse_token(token: str) -> tuple[dict[str, Any], dict[str, Any], bytes, byt
         raise FormatError("it does not have three parts")
     header, claims = (parse_strict_json(decode_base64url(part)) for part in parts[:2])
     if not isinstance(header, dict) or not isinstance(claims, dict):
-        raise FormatError("header and claims are not objects")
+        raise FormatError("its header and claims must be JSON objects")
     if "crit" in header:
         raise FormatError("it requires unsupported extensions")
     kind = header.get("typ")
     if (kind.lower() if isinstance(kind, str) else kind) not in _ACCEPTED_TOKEN_TYPES:
-        raise FormatError("it is a token of another type")
+        raise FormatError("its typ header names an unsupported token type")
     return header, claims, ".".join(parts[:2]).encode(), decode_base64url(parts[2])
 
 

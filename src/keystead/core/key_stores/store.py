@@ -123,15 +123,15 @@ class KeyStoreError(KeysteadError):
         self.codes = failure.value
 
     def to_management_error(self) -> ServiceError:
-        """Return the error for operations on key stores."""
+        """Convert this failure to the API error that key store management operations return."""
         return ServiceError(self.codes.management_code, self.codes.message)
 
     def to_create_key_error(self) -> ServiceError:
-        """Return the error for CreateKey."""
+        """Convert this failure to the API error that CreateKey returns."""
         return ServiceError(self.codes.create_key_code, self.codes.message)
 
     def to_usage_error(self) -> ServiceError:
-        """Return the error for cryptographic operations."""
+        """Convert this failure to the API error that cryptographic operations return."""
         return ServiceError(self.codes.usage_code, self.codes.message)
 
 
@@ -229,7 +229,7 @@ def bind_key(store: KeyStore, key: str, resource: str, now: int) -> KeyStore:
 
 
 def get_bound_key_state(binding: KeyBinding, metadata: KeyMetadata) -> BoundKeyState | None:
-    """Return whether the KMS key in a binding is living or ended; None if the metadata does not match the binding."""
+    """Return "ended" if the bound KMS key is shredded, otherwise "living"; None if the metadata does not match."""
     store_key = metadata.store
     if store_key is None or (metadata.arn, store_key.store, store_key.key) != (
         binding.resource,
@@ -274,7 +274,7 @@ def iter_live_bindings(store: KeyStore) -> Iterator[KeyBinding]:
 
 
 def list_orphaned_keys(store: KeyStore) -> list[str]:
-    """Return the HSM keys to destroy because their KMS keys have ended."""
+    """Return the HSM keys to destroy because their KMS keys were deleted or shredded."""
     return [key for key, bound_key in store.keys.items() if bound_key.ended]
 
 

@@ -83,7 +83,7 @@ def build_expiration_members(expires: int) -> dict[str, Any]:
 
 
 def _build_key_expiration_members(metadata: KeyMetadata, now: int) -> dict[str, Any]:
-    """Return the members for the version that expires first; none if the key lacks material."""
+    """Return the expiration fields of a response, for the version that expires first; none without material."""
     return (
         build_expiration_members(get_earliest_expiry(metadata))
         if metadata.origin == EXTERNAL_ORIGIN and has_all_material(metadata, now)
@@ -92,7 +92,7 @@ def _build_key_expiration_members(metadata: KeyMetadata, now: int) -> dict[str, 
 
 
 def _build_key_store_members(metadata: KeyMetadata) -> dict[str, Any]:
-    """Return the members for the custom key store of a key, if it is in one."""
+    """Return the response fields that describe a key's custom key store, if it has one."""
     if metadata.store is None:
         return {}
     members: dict[str, Any] = {"custom_key_store_id": metadata.store.store}

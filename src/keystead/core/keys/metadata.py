@@ -88,7 +88,7 @@ class KeyVersion(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=
 
     @property
     def has_material(self) -> bool:
-        """Whether the material has not been removed."""
+        """Whether this version still has its key material."""
         return self.removed_from is None
 
     def is_usable(self, now: int) -> bool:
@@ -163,7 +163,7 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def is_handed_over(self) -> bool:
-        """Whether the owner has the sealed key instead of a private key."""
+        """Whether the key was suspended by handing its sealed material to the owner, not by a public key lock."""
         return self.lock in {HANDOVER_STARTED, HANDOVER_CONFIRMED}
 
 
@@ -240,7 +240,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     @property
     def is_in_hsms(self) -> bool:
-        """Whether only the domain's own hardware security modules have the material."""
+        """Whether the key material exists only in the domain's own hardware security modules."""
         return self.store is not None and self.store.store == DOMAIN_HSM_STORE_ID
 
     @property
@@ -260,7 +260,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     @property
     def newest_version(self) -> KeyVersion:
-        """The version that encrypts. A key that still awaits its first import has none."""
+        """The key version used for encryption. A key that still awaits its first import has none."""
         return self.versions[-1]
 
     @property

@@ -28,7 +28,7 @@ NO_ATTACHMENTS: Final[Mapping[str, bytes]] = {}
 
 
 def may_have_pending_replication(metadata: KeyMetadata) -> bool:
-    """Whether related keys may lack an update, or the key may have a step to take once they acknowledge it.
+    """Whether a multi-Region key may have unacknowledged updates, or a follow-up step that waits for them.
 
     False positives are harmless. False negatives must not occur, because maintenance scans only the keys flagged here.
     """

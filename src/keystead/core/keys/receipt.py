@@ -60,7 +60,7 @@ class ReceiptBody(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def outstanding_holders(self) -> tuple[Holder, ...]:
-        """The holders that are not known to be destroyed; shredding is complete if there are none."""
+        """The sealing keys whose destruction is unconfirmed; shredding is complete if there are none."""
         return tuple(
             holder for holder in self.holders if holder.fate not in {HolderStatus.RENEWED, HolderStatus.DESTROYED}
         )
@@ -97,7 +97,7 @@ def build_receipt_body(key: OpenedKey, state: DomainState, token: bytes) -> byte
         raise NotShredded("the key is not marked for shredding, or never had any material")
     if progress.awaited_region:
         raise NotShredded(
-            f"the primary key in {progress.awaited_region} has not acknowledged this key's end, "
+            f"the primary key in {progress.awaited_region} has not acknowledged that this key was shredded, "
             "and may still send its material"
         )
     body = ReceiptBody(

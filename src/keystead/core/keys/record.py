@@ -139,9 +139,10 @@ class OpenedKey(msgspec.Struct, frozen=True, gc=False):
             raise RecordError("the record lacks the key token of a version") from error
 
     def get_token_domain_keys(self) -> dict[int, DomainKeyId]:
-        """Return the domain key that seals each version's token; for removed material, the last that can have.
+        """Return the domain key that seals each version's key token.
 
-        Raises RecordError if a token was not supplied.
+        For removed material, this is the newest domain key that may have sealed it. Raises RecordError if a token was
+        not supplied.
         """
         return {version.number: self._get_token_domain_key(version) for version in self.metadata.all_versions}
 

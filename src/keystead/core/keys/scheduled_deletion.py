@@ -41,7 +41,7 @@ DUE_STATEMENT_CODEC: Final[DocumentCodec[DueStatement]] = DocumentCodec(DueState
 
 
 def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
-    """Return the latest end date that has passed; raises EndNotDue if none has."""
+    """Return the latest deletion or expiry date that has passed; raises EndNotDue if none has."""
     end_dates = (
         () if metadata.shredded else (get_end_date(metadata), *(version.expires for version in metadata.all_versions))
     )
@@ -52,7 +52,7 @@ def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
 
 
 def sign_due_statement(domain: bytes, key: OpenedKey, now: int, member: ModuleId, identity: IdentityKey) -> bytes:
-    """Return the member's signed statement that an end date has passed; raises EndNotDue."""
+    """Sign this module's statement that a key's deletion or expiry date has passed; raises EndNotDue."""
     due_date = get_latest_due_date(key.metadata, now)
     digest = sha256(key.sealed)
     signature = identity.sign(Label.END_DUE, _encode_signed_content(domain, digest, due_date, member))
@@ -70,7 +70,7 @@ def verify_due_statement(state: DomainState, key: OpenedKey, statement: bytes, m
     if not others:
         return due_here
     if not statement:
-        raise NotAgreed("a scheduled deletion needs a statement from a second member")
+        raise NotAgreed("a second security module must confirm that the scheduled deletion is due")
     due_statement = DUE_STATEMENT_CODEC.decode(statement)
     expected = (state.domain, sha256(key.sealed))
     # Stops a module from agreeing with itself, and stops the replay of a statement after the key has changed, for
@@ -114,7 +114,7 @@ def build_shred_mark_fields(marked: int) -> dict[str, Any]:
 
 
 def build_emptied_attachments(metadata: KeyMetadata) -> dict[str, bytes]:
-    """Return empty replacements for the aliases and grants of a key that ends."""
+    """Return empty alias and grant lists for a key that is being deleted or shredded."""
     return {kind: b"" for kind in (ALIASES_ATTACHMENT, GRANTS_ATTACHMENT) if metadata.get_attachment_digest(kind)}
 
 

@@ -128,7 +128,9 @@ def list_domain_keys_between(state: DomainState, first: DomainKeyId, *last: Doma
         key=lambda known: known.added_version,
     )
     if not found:
-        raise RecordError("a key token is sealed under an older domain key than its material was created under")
+        raise RecordError(
+            "a key token is sealed under an older domain key than the one in use when its material was created"
+        )
     return tuple(found)
 
 
@@ -139,7 +141,7 @@ def find_holders(state: DomainState, domain_keys: Iterable[KnownDomainKey]) -> t
 
 
 def are_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[Holder]) -> bool:
-    """Whether nobody can decrypt copies sealed under these domain keys any more."""
+    """Whether data sealed under these domain keys has become permanently undecryptable."""
     dropped = all(isinstance(domain_key, DroppedKey) for domain_key in domain_keys)
     return dropped and all(holder.fate in {HolderStatus.RENEWED, HolderStatus.DESTROYED} for holder in holders)
 

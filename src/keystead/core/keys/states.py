@@ -110,7 +110,7 @@ def get_effective_state(metadata: KeyMetadata, now: int, *, connected: bool = Tr
 
 
 def _is_stepping_down(metadata: KeyMetadata) -> bool:
-    """Whether the key used to be the primary, and the new primary has not acknowledged the change yet.
+    """Whether this is a former primary key whose successor has not yet acknowledged becoming the primary.
 
     This is false for a replica that is only reporting missing pending material.
     """

@@ -90,7 +90,7 @@ class Handover(Protocol):
     """Hands keys over to their owners. Every method raises RecordError if a key token does not open for the key."""
 
     def begin(self, key: OpenedKey) -> HandoverMaterial:
-        """Seal the material of every version for the owner."""
+        """Seal the material of every key version, to hand it over to the key's owner."""
 
     def reproduce_sealed_key(self, key: OpenedKey) -> bytes:
         """Return the same sealed key again. This is possible until ``discard_sealed_key`` is called."""
@@ -118,7 +118,7 @@ class Vault(Protocol):
 
     @property
     def handover(self) -> Handover:
-        """The part of the vault that hands keys over to their owners."""
+        """The interface for handing key material over to the key's owner."""
 
     def make_encryptor(self, key: OpenedKey, encryption_context: Mapping[str, str]) -> Callable[[Buffer], bytes]:
         """Return a function that encrypts a plaintext to a ciphertext blob, for all plaintexts of one request.

@@ -69,5 +69,5 @@ def amendment_path_prefix(name: ObjectName) -> str:
 
 
 def amendment_path(name: ObjectName, envelope: str) -> str:
-    """Return the path of the amendment for the stored object with this unique envelope metadata."""
+    """Return the path of an object's amendment, which is derived from the object's unique envelope metadata."""
     return amendment_path_prefix(name) + sha256(envelope.encode()).hex()

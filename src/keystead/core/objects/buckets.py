@@ -48,7 +48,7 @@ class Bucket(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     @property
     def key(self) -> str:
-        """The ARN of the key or alias for objects whose request names none."""
+        """The ARN of the bucket's default KMS key or alias, used when a request specifies no key."""
         return self.default_key or alias_arn(self.region, self.account, DEFAULT_KEY_ALIAS)
 
 
@@ -90,7 +90,7 @@ def seal_bucket(bucket: Bucket, keys: SealingKeys, randomness: Randomness, previ
 
 
 def open_bucket(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
-    """Return the record of the bucket with this name; raises SealError or FormatError for anything else."""
+    """Decrypt a bucket record; raises SealError or FormatError unless it is authentic and for this bucket."""
     for generation, copy in _parse_sealed_copies(sealed):
         # After a merge of the identity store, two keys can have one generation.
         secrets = [key.secret for key in keys if key.generation == generation]
@@ -107,11 +107,11 @@ def open_bucket(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
                 )
         if secrets:  # an older copy must not stand in for one that was damaged
             raise SealError("the bucket record failed authentication")
-    raise SealError("the record of a bucket is sealed under a key that is not in use")
+    raise SealError("the bucket record is sealed under a key that is not in use")
 
 
 def reseal_bucket(sealed: bytes, name: str, keys: SealingKeys, randomness: Randomness) -> bytes:
-    """Reseal a record under the newest key; return empty bytes if it is already current or does not open."""
+    """Reseal a bucket record under the newest key; return empty bytes if it is current or cannot be decrypted."""
     try:
         if _parse_sealed_copies(sealed)[0].generation >= keys[0].generation:
             return b""
@@ -125,7 +125,7 @@ def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedCopy, ...]:
     if sealed[:1] == _FORMAT_SINGLE_KEY:
         return (_SealedCopy(1, sealed[1:]),)
     if sealed[:1] != _FORMAT_ROTATED_KEYS:
-        raise SealError("the record of a bucket has an unknown format")
+        raise SealError("the bucket record has an unknown format")
     copies = _copies_codec.decode(sealed[1:])
     generations = [copy.generation for copy in copies]
     if not copies or generations != sorted(set(generations), reverse=True):

@@ -71,7 +71,10 @@ def parse_description(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def is_kept_by_stores(header: str) -> bool:
-    """Whether object stores return this header with the object. Sealing any other makes the object unreadable."""
+    """Whether object stores preserve this header.
+
+    Only such headers may be authenticated with the object; a lost header would make the object unreadable.
+    """
     return header in _PERSISTENT_HEADERS or header.startswith(_USER_METADATA_PREFIX)
 
 
@@ -109,7 +112,7 @@ def list_empty_metadata(headers: Mapping[str, str]) -> tuple[str, ...]:
 
 
 def merge_copy_description(source_headers: Mapping[str, str], request_headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the description of a copy that keeps its source's metadata, given the headers of its request."""
+    """Return the headers of a copied object that inherits its source's metadata, given the request's headers."""
     kept = {name: value for name, value in source_headers.items() if not name.startswith(_NOT_COPIED_PREFIXES)}
     return kept | {name: value for name, value in request_headers.items() if name.startswith(_NOT_COPIED_PREFIXES)}
 
@@ -124,7 +127,7 @@ def parse_tagging_header(header: str) -> dict[str, str]:
 
 
 def format_tagging_header(tags: Mapping[str, str]) -> str:
-    """Return the header with these tags. A space is ``%20``, because Ceph takes ``+`` literally."""
+    """Format tags as an ``x-amz-tagging`` value. Spaces become ``%20``, because Ceph takes ``+`` literally."""
     return urlencode(tags, quote_via=quote)
 
 

@@ -29,7 +29,7 @@ def encode_object_key(key: str) -> str:
 
 
 def encode_key_prefix(prefix: str) -> str:
-    """Return the prefix that the encoded names of objects with this key prefix have."""
+    """Encode an object key prefix, for listing objects in the object store."""
     return prefix.translate(_ESCAPE_TABLE)
 
 

@@ -34,7 +34,7 @@ class KeyRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 def via_service_name(region: Region) -> str:
-    """Return the value of ``kms:ViaService`` for the storage service, which is that of Amazon S3."""
+    """Return the storage service's ``kms:ViaService`` value, which is the same as Amazon S3's."""
     return f"s3.{region}.amazonaws.com"
 
 
@@ -87,7 +87,7 @@ def build_decrypt_request(name: ObjectName, data_key: StoredDataKey) -> KeyReque
 
 
 def _needs_manifest(request: ObjectRequest) -> bool:
-    """Whether a request that reads no content has to read the manifest, which needs the data key."""
+    """Whether a metadata-only request must decrypt the part manifest, and therefore needs the data key."""
     if request.operation.name == "GetObjectAttributes":
         return PARTS_ATTRIBUTE in parse_requested_attributes(request.headers)
     return "partNumber" in request.parameters

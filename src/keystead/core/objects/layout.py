@@ -40,12 +40,12 @@ _MAX_SIZE_ITERATIONS: Final = 8
 
 
 def count_segments(size: int) -> int:
-    """Return how many segments the stream of this much plaintext has."""
+    """Return the number of encrypted segments for a plaintext of this size."""
     return 1 + max(0, -((FIRST_SEGMENT_PLAINTEXT_BYTES - size) // SEGMENT_PLAINTEXT_BYTES))
 
 
 def stream_size(size: int) -> int:
-    """Return the encrypted size of a stream with this much plaintext."""
+    """Return the size of the encrypted stream for a plaintext of this size."""
     return STREAM_HEADER_BYTES + size + AUTH_TAG_BYTES * count_segments(size)
 
 
@@ -53,12 +53,12 @@ def plain_size_of_stream(stored: int) -> int:
     """Return the size of a stream's plaintext; raises FormatError if no stream has this size."""
     size = stored - STREAM_HEADER_BYTES - AUTH_TAG_BYTES * max(1, -(-stored // SEGMENT_BYTES))
     if size < 0 or stream_size(size) != stored:
-        raise FormatError("not the size of an encrypted stream")
+        raise FormatError("the size is not valid for an encrypted stream")
     return size
 
 
 def object_size(size: int) -> int:
-    """Return the size of a stored object with this much plaintext, however many parts it has."""
+    """Return the stored size of an object for a plaintext size. It does not depend on the number of parts."""
     return size + _compute_overhead(size)
 
 
@@ -96,7 +96,7 @@ class Part(msgspec.Struct, frozen=True, gc=False):
 
 
 def encode_manifest(parts: Sequence[Part]) -> bytes:
-    """Return the manifest, to be sealed."""
+    """Encode the list of an object's parts, before encryption."""
     return b"".join([_MANIFEST_ENTRY.pack(part.number, part.size) for part in parts])
 
 
@@ -109,7 +109,7 @@ def build_trailer(parts: Sequence[Part], manifest: bytes) -> bytes:
 
 
 def decode_manifest(content: bytes, size: int) -> tuple[Part, ...]:
-    """Return the parts; raises FormatError unless they make up an object of this size."""
+    """Decode the list of an object's parts; raises FormatError unless they add up to the object's size."""
     if not content or len(content) % _MANIFEST_ENTRY.size:
         raise FormatError("the manifest is empty or has a partial entry")
     parts = tuple([Part(*entry) for entry in _MANIFEST_ENTRY.iter_unpack(content)])

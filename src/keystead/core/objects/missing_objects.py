@@ -24,6 +24,6 @@ def find_required_object(request: ObjectRequest) -> ObjectName | None:
 
 
 def list_listing_accesses(request: ObjectRequest, name: ObjectName) -> list[ObjectAccess]:
-    """Return the permissions, any one of which lets the caller learn that this object is missing."""
+    """Return the permissions that let a caller learn that this object does not exist; any one is sufficient."""
     actions = ("s3:ListBucket", "s3:ListBucketVersions") if name.version else ("s3:ListBucket",)
     return [ObjectAccess(action, ObjectName(name.bucket, ""), request.source is not None) for action in actions]

@@ -66,7 +66,7 @@ def _define_operation(
 def _define_versioned_operation(
     name: str, key_use: KeyNeed = KeyNeed.NONE, extra_parameters: Collection[str] = ()
 ) -> ObjectOperation:
-    """Return an operation on an object that may name a version."""
+    """Define an S3 object operation that accepts a version ID."""
     base_name = name.removesuffix("Tagging").removesuffix("Attributes")
     versioned = f"s3:{base_name}Version{name.removeprefix(base_name)}"
     return ObjectOperation(name, f"s3:{name}", key_use, _VERSION_PARAMETERS | frozenset(extra_parameters), versioned)
@@ -166,9 +166,9 @@ _SUBRESOURCES: Final = frozenset(subresource for _, _, subresource in OPERATIONS
 
 
 def find_operation(scope: Scope, method: str, parameters: Collection[str], *, has_source: bool) -> ObjectOperation:
-    """Return the operation of a request with these names in its query.
+    """Return the S3 operation that matches a request and the names of its query parameters.
 
-    Raises ServiceError: NotImplemented for a subresource, a parameter or a combination that is not in the table.
+    Raises ServiceError NotImplemented for a subresource, a parameter or a combination that is not in the table.
     """
     subresources = _SUBRESOURCES.intersection(parameters)
     subresource = "&".join(subresources)  # the table has none with several

@@ -67,9 +67,9 @@ class AuthorizationCache:
     def allows(
         self, authorization: AuthorizationRequest, request_context: Callable[[], Sequence[RequestContext]]
     ) -> bool:
-        """Whether an equal request was allowed with equal values of the condition keys that policies read.
+        """Whether an identical request was already allowed, with the same values for all relevant condition keys.
 
-        ``request_context`` is called only if policies read any.
+        ``request_context`` is called only if policies read any condition keys.
         """
         keys_read = self._requests.get(authorization)
         if keys_read is None:

@@ -107,7 +107,7 @@ class PolicyAuthorizer:
         self._authorization_cache.add(authorization, request_context)
 
     def charge(self, context: OperationContext, steps: int) -> None:
-        """Charge steps to the caller's account; raises ThrottlingException if it is over its rate."""
+        """Charge evaluation steps to the caller's account; raises ThrottlingException if it exceeds its rate limit."""
         self._run_throttled(context, lambda budget: budget.spend(steps))
 
     def authorize_retirement(

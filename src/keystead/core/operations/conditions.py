@@ -145,7 +145,7 @@ def get_tag_key_conditions(keys: Iterable[str]) -> ConditionKeys:
 
 
 def get_no_conditions(_inputs: ConditionInputs[Any]) -> ConditionKeys:
-    """Return no condition keys."""
+    """Return an empty result, for operations that have no condition keys of their own."""
     return {}
 
 
@@ -161,7 +161,7 @@ def get_encrypt_decrypt_conditions(
 def get_data_key_conditions(
     inputs: ConditionInputs[shapes.GenerateDataKeyRequest | shapes.GenerateDataKeyWithoutPlaintextRequest],
 ) -> ConditionKeys:
-    """Return the condition keys of generating a data key."""
+    """Return the condition keys of the GenerateDataKey operations."""
     request = inputs.request
     return get_encryption_context_conditions(request.encryption_context) | get_request_alias_conditions(
         inputs.claims, request.key_id
@@ -171,7 +171,7 @@ def get_data_key_conditions(
 def get_data_key_pair_conditions(
     inputs: ConditionInputs[shapes.GenerateDataKeyPairRequest | shapes.GenerateDataKeyPairWithoutPlaintextRequest],
 ) -> ConditionKeys:
-    """Return the condition keys of generating a data key pair."""
+    """Return the condition keys of the GenerateDataKeyPair operations."""
     request = inputs.request
     values = get_encryption_context_conditions(request.encryption_context) | get_request_alias_conditions(
         inputs.claims, request.key_id

@@ -189,7 +189,7 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def region(self) -> Region:
-        """The region whose modules the proof is for."""
+        """The region that the request's proof was issued for."""
         return self.claims.target_region
 
 

@@ -52,7 +52,7 @@ class KeyStoreContext(Protocol):
 
     @property
     def claims(self) -> Claims:
-        """The claims of its proof."""
+        """The verified claims in the request's proof."""
 
     @property
     def domain(self) -> DomainState:

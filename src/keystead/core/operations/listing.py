@@ -148,7 +148,7 @@ def list_retirable_grants(
 def _load_grants_within_budget(
     context: OperationContext, keys: tuple[OpenedKey, ...]
 ) -> list[tuple[KeyMetadata, tuple[KeyGrant, ...]]]:
-    """Return the grants of as many keys as the account's budget allows; raises ThrottlingException if none."""
+    """Load grants for as many keys as the account's rate limit allows; raises ThrottlingException if that is none."""
     grants_by_key: list[tuple[KeyMetadata, tuple[KeyGrant, ...]]] = []
     for key in keys:
         try:

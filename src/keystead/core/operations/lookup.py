@@ -31,7 +31,7 @@ class KeyLookup(msgspec.Struct, frozen=True, gc=False):
     token: TokenSelector
 
     def is_satisfied_by(self, record: KeyRecord) -> bool:
-        """Whether the record has the required token. If not, a newer copy of the record might have it."""
+        """Whether the record contains the required key token. If it does not, the record may be stale."""
         return not isinstance(self.token, int) or self.token in record.tokens
 
     def trim_record(self, record: KeyRecord) -> KeyRecord:
@@ -217,14 +217,14 @@ def _verify_page(
 ) -> None:
     # Stops a front end from using a list operation to read the metadata of another account's keys.
     if any(key.metadata.account != page.account or key.metadata.region != page.region for key in keys):
-        raise RecordError("a record of the page belongs to another account or region")
+        raise RecordError("a listed key belongs to a different account or region")
     if len(order) > page.limit + 1 or any(low >= high for low, high in zip((page.after, *order), order, strict=False)):
-        raise RecordError("the records of the page are not in order")
+        raise RecordError("the listed key records are not in order")
 
 
 def _verify_retirable(page: RetirableGrantsPage, listed: list[KeyMetadata]) -> None:
     if any(metadata.region != page.region for metadata in listed):
-        raise RecordError("a record of the page belongs to another region")
+        raise RecordError("a listed key belongs to a different region")
     order = [metadata.key_id for metadata in listed]
     if len(order) > page.limit + 1 or order != sorted(set(order)) or (order and order[0] < page.start):
-        raise RecordError("the records of the page are not in order")
+        raise RecordError("the listed key records are not in order")

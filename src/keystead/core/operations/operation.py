@@ -138,12 +138,12 @@ class Operation:
 
     @property
     def target(self) -> str:
-        """The ``X-Amz-Target`` of its requests."""
+        """The ``X-Amz-Target`` header value for this operation."""
         return self.name if self.name.startswith(KEYSTEAD_TARGET_PREFIX) else f"{KMS_TARGET_PREFIX}{self.name}"
 
     @property
     def request(self) -> type[Shape]:
-        """The shape of its requests."""
+        """The request type of this operation."""
         return MODEL[self.name].input
 
     @property
@@ -181,7 +181,7 @@ class Operation:
 
     @property
     def mutates(self) -> bool:
-        """Whether it changes stored data. A use of a key does not, although the key's metadata may record it."""
+        """Whether the operation changes stored data. Updating a key's last-use time does not count."""
         return self.effect == "change"
 
 
@@ -364,7 +364,7 @@ def _authorize_all(
 def _require_accessible(
     operation: Operation, context: OperationContext, request: Shape, lookup: RequiredKeys, keys: tuple[OpenedKey, ...]
 ) -> None:
-    """Report a key as missing if it has ended, or is in another account and the operation does not allow that."""
+    """Report a key as not found if it was deleted or shredded, or if cross-account access is not supported."""
     if len(keys) > 1:
         # A front end reports a missing key before any check of the other key, so a hidden one must come first too.
         for index, key_lookup in enumerate(lookup.lookups):
@@ -379,7 +379,7 @@ def _require_accessible(
 
 
 def _is_named_by_ciphertext(lookup: Lookup, key_index: int | None) -> bool:
-    """Whether the request names the key by a ciphertext alone."""
+    """Whether the request identifies the key only through its ciphertext, without a KeyId."""
     return (
         isinstance(lookup, RequiredKeys)
         and key_index is not None

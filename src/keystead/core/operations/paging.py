@@ -67,7 +67,7 @@ def decode_marker(operation: str, marker: str | None) -> str:
 
 
 def _encode_checksum_marker(operation: str, position: str) -> str:
-    """Return the marker for a position that may be any string."""
+    """Encode an arbitrary string position as a pagination marker with a checksum."""
     text = f"{_CHECKSUM_MARKER_VERSION}/{operation}/{position}".encode()
     return _encode_base64url(sha256(text)[:_CHECKSUM_BYTES] + text)
 

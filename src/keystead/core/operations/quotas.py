@@ -85,7 +85,7 @@ def _list_algorithm_members(request: type[Struct]) -> tuple[str, ...]:
 
 
 def select_quota_by_key_pair_spec(request: Any) -> str:  # noqa: ANN401, a request for a data key pair
-    """Return the quota of generating a key pair. RSA has one for each size; the other families have one each."""
+    """Return the quota for generating a key pair. RSA has a quota per key size; other key types have one each."""
     family, _, size = request.key_pair_spec.partition("_")
     if family == "RSA":
         return f"GenerateDataKeyPairRsa{size}"

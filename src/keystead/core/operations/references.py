@@ -45,7 +45,7 @@ class KeyIdReference(msgspec.Struct, frozen=True, gc=False):
         )
 
     def refers_to(self, key: OpenedKey) -> bool:
-        """Whether this refers to the key."""
+        """Whether this key ID or ARN identifies the given key."""
         metadata = key.metadata
         return metadata.key_id == self.key_id and metadata.account == self.account and metadata.region == self.region
 
@@ -67,7 +67,7 @@ class AliasReference(msgspec.Struct, frozen=True, gc=False):
         return ServiceError("NotFoundException", f"Alias {self.arn} is not found.")
 
     def build_missing_key_error(self, caller: SharedClaims, action: str) -> ServiceError:
-        """Return the error for a missing alias. For another account's it looks like a denial, to prevent probing."""
+        """Return the error for a missing alias. For another account's alias this is a denial, to prevent probing."""
         return (
             self.build_not_found_error()
             if self.account == caller.account
@@ -75,7 +75,7 @@ class AliasReference(msgspec.Struct, frozen=True, gc=False):
         )
 
     def refers_to(self, key: OpenedKey) -> bool:
-        """Whether this refers to the key. The key's authenticated aliases decide, not the repository's index."""
+        """Whether this alias points to the key, according to the key's authenticated record, not the index."""
         metadata = key.metadata
         return (
             metadata.account == self.account
@@ -93,11 +93,11 @@ class CiphertextReference(msgspec.Struct, frozen=True, gc=False):
     """The reference in the request's key id, if it has one too."""
 
     def build_missing_key_error(self, caller: SharedClaims, action: str) -> ServiceError:
-        """Return the error for a missing key. It looks like a denial by another account's key, to prevent probing."""
+        """Return an access denied error for a missing key, so that callers cannot probe which keys exist."""
         return build_unknown_resource_error(caller.principal, action, ON_CIPHERTEXT_RESOURCE)
 
     def refers_to(self, key: OpenedKey) -> bool:
-        """Whether this refers to the key."""
+        """Whether the key ID in the ciphertext identifies the given key."""
         return key.metadata.key_id == self.key_id and key.metadata.region == self.region
 
 
@@ -105,7 +105,7 @@ KeyReference: TypeAlias = KeyIdReference | AliasReference | CiphertextReference
 
 
 def is_in_account(reference: KeyReference, account: str) -> bool:
-    """Whether the reference can only name a key of this account. The id in a ciphertext can name any account's."""
+    """Whether the reference is limited to keys of this account. A ciphertext can refer to a key in any account."""
     return not isinstance(reference, CiphertextReference) and reference.account == account
 
 
@@ -153,7 +153,7 @@ def expand_key_name(text: str) -> str:
 
 @lru_cache(REFERENCE_CACHE_ENTRIES)
 def parse_key_reference(text: str, account: AccountId, region: Region) -> KeyIdReference | AliasReference:
-    """Parse a reference in any of the four forms.
+    """Parse a key ID, key ARN, alias name or alias ARN.
 
     Raises:
         ServiceError: NotFoundException if it names no key of this region.

@@ -34,10 +34,11 @@ def require_signature(context: OperationContext, keys: Iterable[OpenedKey]) -> N
 
 
 def require_signed_after_alias(context: OperationContext, lookup: Lookup, keys: Iterable[OpenedKey]) -> None:
-    """Raise ThrottlingException if a change names a key with signers by an alias that is newer than the signature.
+    """Raise ThrottlingException if a signed change request uses an alias that was updated after it was signed.
 
-    Only the key that the alias pointed to before has recorded the request. Without this check, an attacker could replay
-    the same signed request on every key that gets the alias within the next five minutes.
+    This applies only to keys with signers. Only the key that the alias pointed to before has recorded the request.
+    Without this check, an attacker could replay the same signed request on every key that gets the alias within the
+    next five minutes.
     """
     signed = context.claims.signed
     if signed is None or not isinstance(lookup, RequiredKeys):

@@ -64,7 +64,7 @@ def _define_crypto_operation(
     needs: TokenSelector = "newest",
     repeated: BatchHandlerFactory | None = None,
 ) -> Operation:
-    """Return the row of a cryptographic operation. ``needs`` selects the key tokens to load."""
+    """Define a cryptographic operation for the operation table. ``needs`` selects the key tokens to load."""
     return Operation(
         name=name,
         lookup=_look_up_by_id_or_alias(needs),
@@ -86,7 +86,7 @@ def _define_management_operation(
     refusals: states.RejectingStates,
     **overrides: Any,  # noqa: ANN401, fields of Operation
 ) -> Operation:
-    """Return the row of an operation on one key of the caller's account, named by key id or ARN."""
+    """Define an operation on one key of the caller's account, identified by key ID or ARN."""
     fields = {"lookup": _look_up_by_id("none")} | overrides
     return Operation(
         name=name, permissions=require_on_key(name), handler=handler, effect=effect, states=refusals, **fields
@@ -94,7 +94,7 @@ def _define_management_operation(
 
 
 def _define_key_store_operation(name: str, effect: OperationEffect) -> Operation:
-    """Return the row of an operation on custom key stores."""
+    """Define an operation that manages custom key stores."""
     return Operation(
         name=name,
         lookup=_look_up_no_key,
@@ -112,7 +112,7 @@ def _define_batch_operation(
     requests_of: batches.ItemRequestBuilder,
     **overrides: Any,  # noqa: ANN401, fields of Operation
 ) -> Operation:
-    """Return the row of a batch operation, which runs ``operation`` for each of its items."""
+    """Define a batch operation, which runs ``operation`` for each of its items."""
     return Operation(
         name=name,
         lookup=batches.make_batch_lookup_planner(operation, requests_of),
@@ -792,7 +792,7 @@ REQUEST_QUOTAS: Final[Mapping[str, float]] = MappingProxyType(
 
 
 def find_operation(name: str) -> Operation:
-    """Return the row of an operation; raises ServiceError with UnknownOperationException if there is none."""
+    """Look up an operation by name; raises ServiceError with UnknownOperationException if there is none."""
     operation = OPERATIONS.get(name)
     if operation is None:
         raise ServiceError("UnknownOperationException")

@@ -99,7 +99,7 @@ class StatementSet:
         return best
 
     def _may_match_better(self, caller: Principal, above: PrincipalMatch) -> bool:
-        """Whether an indexed statement names the caller more directly than ``above``.
+        """Whether an indexed statement's Principal matches the caller more specifically than ``above``.
 
         If none does, no condition key is read, so the cached decision does not depend on one.
         """

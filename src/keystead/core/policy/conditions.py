@@ -140,7 +140,7 @@ class RequiredValue(msgspec.Struct, frozen=True, gc=False):
 
 
 def find_required_value(conditions: Iterable[Condition]) -> RequiredValue | None:
-    """Return the values that a request needs, if a StringEquals condition requires one of a few fixed values."""
+    """Return the values that a StringEquals condition accepts, if it requires one of a few fixed values."""
     for condition in conditions:
         by_value = (
             condition.operator == "StringEquals" and condition.qualifier != "ForAllValues" and not condition.if_exists

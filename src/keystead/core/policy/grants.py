@@ -69,7 +69,7 @@ class Grant(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
 
 def match_grantee(grant: Grant, caller: Principal) -> PrincipalMatch:
-    """Return how directly the grant names the caller as its grantee."""
+    """Return how specifically the grant's grantee principal matches the caller."""
     return parse_grant_principal(grant.grantee).match_caller(caller)
 
 

@@ -128,7 +128,7 @@ class PrincipalSet(msgspec.Struct, frozen=True, gc=False):
         return self.accounts | {name for name in self.names if " " not in name}
 
     def match_caller(self, caller: Principal) -> PrincipalMatch:
-        """Return how directly these principals name the caller."""
+        """Return how specifically these principals match the caller, such as by account or by exact ARN."""
         if self.names:
             if not self.names.isdisjoint(caller.direct):
                 return _DIRECT

@@ -157,7 +157,7 @@ def _require_variable_values(needed: tuple[Variable, ...], holds: ConditionTest)
 def _test_each_value(
     keys: tuple[str, ...], single_valued_keys: tuple[str, ...], holds: ConditionTest, *, allow: bool
 ) -> ConditionTest:
-    """Wrap a test so that it runs once for each combination of values if a single-valued key has several."""
+    """Wrap a condition test to try every combination of values when a normally single-valued key has several."""
     combine = all if allow else any
 
     def test(context: ConditionValues, budget: Budget) -> bool:

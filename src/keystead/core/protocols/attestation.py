@@ -72,7 +72,7 @@ def parse_attestation_document(document: bytes) -> AttestationDocument:
         raise FormatError(f"longer than {_DESCRIPTION}")
     parts = load_cbor(document, _DESCRIPTION)
     if not isinstance(parts, list) or len(parts) != _COSE_SIGN1_ITEM_COUNT:
-        raise FormatError("not a COSE_Sign1")
+        raise FormatError("the attestation document is not a COSE_Sign1 structure")
     protected, unprotected, payload, signature = parts
     # Pinning the header stops algorithm substitution, and parameters that the signature does not cover.
     if (
@@ -81,7 +81,9 @@ def parse_attestation_document(document: bytes) -> AttestationDocument:
         or type(payload) is not bytes
         or type(signature) is not bytes
     ):
-        raise FormatError("not a COSE_Sign1 with ES384 and nothing else")
+        raise FormatError(
+            "the attestation document must be a COSE_Sign1 structure whose only header is the ES384 algorithm"
+        )
     try:
         content = msgspec.convert(
             load_cbor(payload, _DESCRIPTION, any_keys=True), type=_Payload, builtin_types=(bytes,)
@@ -89,13 +91,13 @@ def parse_attestation_document(document: bytes) -> AttestationDocument:
     except msgspec.ValidationError:
         raise FormatError(f"not {_DESCRIPTION}") from None
     if content.public_key is None:
-        raise FormatError("an attestation document without a public key")
+        raise FormatError("the attestation document has no public key")
     registers = (content.pcrs or {}), (content.nitrotpm_pcrs or {})
     # Key policies test the measurements, so a document must not pass with missing or truncated ones.
     if not any(registers) or not all(
         len(value) in _VALID_PCR_BYTES for register in registers for value in register.values()
     ):
-        raise FormatError("an attestation document without measurements, or with one of the wrong size")
+        raise FormatError("the attestation document has no PCRs, or a PCR of the wrong size")
     return AttestationDocument(
         # Sig_structure (RFC 9052, section 4.4)
         signed=cbor2.dumps(["Signature1", protected, b"", payload]),

@@ -107,7 +107,7 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
     @property
     def seconds_left(self) -> int | None:
-        """Seconds until all keys are rewrapped at the current rate; None if that is 0."""
+        """Estimated seconds until all keys are rewrapped; None if the current rate is 0."""
         return None if not self.rate else -(-self.left // self.rate)
 
 
@@ -117,14 +117,14 @@ ORDER_CODEC: Final[encoding.StrictCodec[RotationOrder]] = encoding.StrictCodec(R
 def sign_order(
     status: RotationStatus, action: RotationAction, operator: OperatorId, key: OperatorKey, limit: int = 0
 ) -> SubmitRotationOrder:
-    """Return a signed order for the rotation in ``status``, or to begin the next one."""
+    """Sign a command that controls the domain key rotation in ``status``, or begins the next one."""
     number, orders = (status.number + 1, 0) if action is RotationAction.BEGIN else (status.number, status.orders)
     written = ORDER_CODEC.encode(RotationOrder(1, status.domain, number, orders, action, limit))
     return SubmitRotationOrder(written, operator, key.sign(ROTATION_NAMESPACE, written))
 
 
 def verify_order(request: SubmitRotationOrder, public: OperatorPublicKey) -> RotationOrder:
-    """Verify and decode an order; raises SignatureError, FormatError."""
+    """Verify and decode a signed rotation command; raises SignatureError, FormatError."""
     verify_sshsig(public, ROTATION_NAMESPACE, request.order, request.signature)
     return ORDER_CODEC.decode(request.order)
 

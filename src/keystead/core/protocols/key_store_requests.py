@@ -140,7 +140,10 @@ def verify_response(
 
 
 def is_idempotent(encoded: bytes) -> bool:
-    """Return whether it is known to be harmless to execute a request twice. For the front end; not verified."""
+    """Return whether a key store request is known to be safe to retry.
+
+    Does not verify the request's signature; the front end uses this.
+    """
     try:
         request = _request_codec.decode(encoded)
     except FormatError:  # from a module of a newer version
@@ -149,8 +152,8 @@ def is_idempotent(encoded: bytes) -> bool:
 
 
 def parse_next_bindings(encoded: bytes) -> tuple[KeyBinding, ...]:
-    """Return the bindings that the key store service wants reported next, from its response to ``reconcile``.
+    """Return the key bindings to report on next, from the key store service's response to ``reconcile``.
 
-    For the front end, which looks up the records of these keys. Not verified. Raises FormatError.
+    Does not verify the response's signature. The front end uses this to look up the records of these keys.
     """
     return BINDINGS_CODEC.decode(_response_codec.decode(encoded).content)

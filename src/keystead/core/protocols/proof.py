@@ -126,7 +126,7 @@ class SharedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def is_forwarded(self) -> bool:
-        """Whether a service acts for the customer."""
+        """Whether a service, such as the storage service, makes the request on the caller's behalf."""
         return bool(self.chain)
 
     @property
@@ -269,7 +269,7 @@ def _verify_client_signature(proof: bytes, claims: Claims, now: int) -> Claims:
 def read_unverified_claims(proof: bytes) -> Claims:
     """Return the claims of a proof without verifying it, for processes that relay it; raises FormatError."""
     if len(proof) < _HEADER_BYTES + _TAG_BYTES or proof[0] not in (PROOF_VERSION, SIGNED_PROOF_VERSION):
-        raise errors.FormatError("not a proof of this version")
+        raise errors.FormatError("the proof is malformed or has an unsupported version")
     _, proof_id, body, issued, expires = _HEADER.unpack_from(proof)
     shared_claims = get_encoded_shared_claims(proof)
     fields = (

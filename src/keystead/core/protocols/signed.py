@@ -21,11 +21,11 @@ class ModuleMessage(Protocol):
 
     @property
     def module(self) -> ModuleId:
-        """The module that signed it."""
+        """The module that signed the message."""
 
     @property
     def expires(self) -> int:
-        """When the proof of the request and this message expire, in milliseconds since the Unix epoch."""
+        """When this message expires, along with the request's proof, in milliseconds since the Unix epoch."""
 
 
 M = TypeVar("M", bound=ModuleMessage)
@@ -62,7 +62,7 @@ class SignedCodec(Generic[T]):
 
 
 def get_active_member_keys(state: DomainState) -> dict[ModuleId, bytes]:
-    """Return the Ed25519 public keys of the modules that may sign such messages."""
+    """Return the Ed25519 public keys of the domain's active modules, which may sign module messages."""
     return {member.id: member.ed25519 for member in state.members if member.id in state.active_member_ids}
 
 

@@ -212,7 +212,7 @@ def check_health(health: XksHealthResponse) -> None:
 
 
 def check_key(key: XksKeyResponse) -> None:
-    """Raise KeyStoreError unless the external key is suitable."""
+    """Raise KeyStoreError unless the external key's metadata shows that it can back a KMS key."""
     if key.key_spec != "AES_256" or not {"ENCRYPT", "DECRYPT"} <= set(key.key_usage):
         raise KeyStoreError(KeyStoreFailure.KEY_UNSUITED)
     if key.key_status != "ENABLED":

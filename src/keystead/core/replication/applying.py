@@ -141,7 +141,10 @@ def build_follow_up_change(vault: Vault, key: OpenedKey, now: int) -> Change | N
 
 
 def stop_awaiting_primary(vault: Vault, key: OpenedKey, is_excluded: Callable[[Region], bool]) -> Change | None:
-    """Return the change that stops an ended replica from waiting for a primary in an excluded domain, or None."""
+    """Return the change that stops a deleted replica waiting for its primary's acknowledgement, or None.
+
+    This applies when the primary is in an excluded domain.
+    """
     related, primary_region = key.metadata.multi_region, shared.get_primary_unaware_of_end(key.metadata)
     if related is None or related.sent_until or primary_region is None or not is_excluded(primary_region):
         return None
@@ -188,7 +191,7 @@ def has_primary_conflict(metadata: KeyMetadata, message: MessageContents) -> boo
 
 
 def is_up_to_date(metadata: KeyMetadata) -> bool:
-    """Whether the key may acknowledge its primary's edition; not while it lacks material to be imported here."""
+    """Whether a key may acknowledge its primary's update; false for a replica that awaits an import of material."""
     return not (metadata.is_replica and shared.lacks_pending_material(metadata))
 
 
@@ -248,9 +251,10 @@ def _apply_acknowledgement(metadata: KeyMetadata, related: MultiRegion, message:
 
 
 def _is_replica_ahead(related: MultiRegion, message: MessageContents) -> bool:
-    """Whether an ended replica has a newer edition than its primary, or the same one without being listed in it.
+    """Whether a deleted replica's shared state is ahead of its primary's.
 
-    This means that the primary was rolled back, or that the replica lost the acknowledgement.
+    The replica has a newer edition, or the same edition without being listed in it. This means that the primary was
+    rolled back, or that the replica lost the acknowledgement.
     """
     edition, sender = message.shared.edition, message.sender.region
     is_listed = sender in {*related.replicas, *related.offered, *message.shared.former}
@@ -263,7 +267,7 @@ def _reports_missing_material(metadata: KeyMetadata, message: MessageContents) -
 
 
 def _remove_ended_sender(metadata: KeyMetadata, related: MultiRegion, message: MessageContents) -> MultiRegion:
-    """Return ``related`` updated for the end of the sender's key.
+    """Return ``related`` updated for the deletion of the sender's key.
 
     If the sender was about to become the primary and had not acknowledged that, this key remains the primary.
     """
@@ -304,9 +308,9 @@ def _adopt_primary_edition(
     message: MessageContents,
     material: Mapping[int, PlaintextMaterial],
 ) -> Change | None:
-    """Return the change by which a replica adopts its primary's edition, or None if nothing changes.
+    """Return the change that updates a replica to its primary's shared state, or None if nothing changes.
 
-    From a former or ended primary, the replica accepts only the identity of the new primary. It stays one edition
+    From a former or deleted primary, the replica accepts only the identity of the new primary. It stays one edition
     behind, so that the new primary sends the rest together with the material.
     """
     metadata, remote, sender = key.metadata, message.shared, message.sender.region

@@ -94,7 +94,7 @@ MESSAGE_CODEC: Final[DocumentCodec[ReplicationMessage]] = DocumentCodec(Replicat
 
 
 def compute_request_digest(body: bytes, principal: str) -> bytes:
-    """Return the digest that binds a message to a customer's request: of its body's SHA-256 and its principal."""
+    """Hash a request's body digest and principal, to bind a replication message to that request."""
     return hash_with_label(Label.REPLICATION_MESSAGE, body, principal.encode())
 
 

@@ -103,7 +103,7 @@ def is_pending_material_missing(metadata: KeyMetadata) -> bool:
 
 
 def get_primary_unaware_of_end(metadata: KeyMetadata) -> Region | None:
-    """Return the primary's region if it has not yet acknowledged the end of this replica; otherwise None.
+    """Return the primary's region if it has not yet acknowledged this replica's deletion; otherwise None.
 
     Until it does, the primary may still send the key's material to this region.
     """
@@ -130,12 +130,12 @@ def have_same_versions(ours: Versions, theirs: Versions) -> bool:
 
 
 def lacks_pending_material(metadata: KeyMetadata) -> bool:
-    """Whether pending material must still be imported in this region; never for an ended key."""
+    """Whether pending material must still be imported in this region; false for a deleted or shredded key."""
     return metadata.pending is not None and not metadata.pending.has_material and not metadata.shredded
 
 
 def _has_lost_pending(before: KeyMetadata, after: KeyMetadata) -> bool:
-    """Whether the change removes the pending material, which stays pending."""
+    """Whether the change deletes the material of the pending version but keeps the version itself."""
     if before.pending is None or after.pending is None or before.pending.material_id != after.pending.material_id:
         return False
     return before.pending.has_material and not after.pending.has_material

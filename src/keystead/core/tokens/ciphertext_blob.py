@@ -82,7 +82,7 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
             raise FormatError("unknown ciphertext format")
         version = int.from_bytes(encoded[_KEY_ID_END:_NONCE_START], "big")
         if version == 0:
-            raise FormatError("a ciphertext with key version 0")
+            raise FormatError("the ciphertext has the invalid key version 0")
         key_id, nonce = _decode_key_id(encoded[1], encoded[2:_KEY_ID_END]), encoded[_NONCE_START:_NONCE_END]
         if encoded[0] == SINGLE_FORMAT:
             return cls(key_id, version, nonce, encoded[_NONCE_END:])
@@ -137,7 +137,7 @@ def is_too_short(encoded: bytes) -> bool:
 
 
 def encode_series_number(number: int) -> bytes:
-    """Return the encoding of a number in a series."""
+    """Encode a ciphertext's sequence number among those that share a message key, in big-endian order."""
     return number.to_bytes(_SERIES_NUMBER_BYTES, "big")
 
 
@@ -184,7 +184,7 @@ class OuterLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
             or len(self.tag) != OUTER_TAG_BYTES
             or len(self.metadata) > MAX_OUTER_METADATA_BYTES
         ):
-            raise FormatError("a part of the outer layer has a wrong size")
+            raise FormatError("a field of the ciphertext's key store encryption layer has the wrong size")
         vector, metadata = (bytes((len(part),)) + part for part in (self.vector, self.metadata))
         return vector + metadata + self.tag + self.ciphertext
 
@@ -195,12 +195,12 @@ class OuterLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         metadata, rest = _split_length_prefixed(rest)
         layer = cls(vector=vector, metadata=metadata, tag=rest[:OUTER_TAG_BYTES], ciphertext=rest[OUTER_TAG_BYTES:])
         if layer.encode() != encoded:
-            raise FormatError("not an outer layer")
+            raise FormatError("the ciphertext's key store encryption layer is malformed")
         return layer
 
 
 def _split_length_prefixed(encoded: bytes) -> tuple[bytes, bytes]:
     if not encoded:
-        raise FormatError("not an outer layer")
+        raise FormatError("the ciphertext's key store encryption layer is malformed")
     end = 1 + encoded[0]
     return encoded[1:end], encoded[end:]

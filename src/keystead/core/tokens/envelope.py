@@ -71,9 +71,9 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
     def decode(cls, encoded: bytes, expected: SealedClass) -> "Envelope":
         """Parse an envelope; raises FormatError for another class or version."""
         if len(encoded) < _NONCE_END + OVERHEAD_BYTES:
-            raise FormatError("too short to be sealed under a domain key")
+            raise FormatError("the sealed envelope is too short")
         if encoded[0] != ENVELOPE_VERSION:
-            raise FormatError("sealed in another version of the format")
+            raise FormatError("the sealed envelope has an unsupported format version")
         if encoded[1] != expected:
             raise FormatError("the envelope contains a different class of object")
         return cls(

@@ -53,5 +53,5 @@ def parse_content(packed: memoryview) -> tuple[ImportClaims, memoryview]:
     """Return the claims, and a view of the private key within ``packed``; raises FormatError."""
     start = _CLAIMS_LENGTH_BYTES + int.from_bytes(packed[:_CLAIMS_LENGTH_BYTES], "big")
     if len(packed) <= start:
-        raise FormatError("too short to be the content of an import token")
+        raise FormatError("the decrypted import token is too short")
     return _claims_codec.decode(bytes(packed[_CLAIMS_LENGTH_BYTES:start])), packed[start:]

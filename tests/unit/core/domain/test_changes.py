@@ -217,7 +217,7 @@ def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
     change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
     change(parties, RemoveMember(module("module-2").id))
     assert fates(parties, "module-2") == [HolderStatus.DESTROYED, HolderStatus.OUTSTANDING]
-    with pytest.raises(StateMismatch, match="outstanding"):
+    with pytest.raises(StateMismatch, match="destruction is unconfirmed"):
         change(parties, word)
 
 

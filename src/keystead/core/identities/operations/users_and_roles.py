@@ -162,7 +162,7 @@ def build_no_such_entity_error(kind: IdentityKind, name: str) -> ServiceError:
 
 
 def _find_in_store(context: IamRequestContext, indexed: Identity | None) -> Identity | None:
-    """Return the store's own entry for an identity from the index, which lacks the secret access keys."""
+    """Look up an identity in the store itself, because the index's copy lacks the secret access keys."""
     return (
         None if indexed is None else context.store.identities[find_position(context.index.stored.identities, indexed)]
     )

@@ -16,5 +16,5 @@ class DescriptionPermitted(Shape, frozen=True, kw_only=True):
 def permit_description(
     _context: OperationContext, _request: DescribeDomainRequest, _keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Let the front end describe the domain. No signed permit is needed, because it queries no other service."""
+    """Authorize the front end to describe the domain. It queries no other service, so it needs no signed permit."""
     return OperationResult(DescriptionPermitted())

@@ -26,7 +26,7 @@ def normalize_grant_principal(principal: str) -> str:
 
 
 def load_grants(context: OperationContext, key: OpenedKey) -> tuple[KeyGrant, ...]:
-    """Decode a key's grants at the cost of the caller's account; raises ThrottlingException if it is over its rate."""
+    """Decode a key's grants, and charge the work to the caller's account; raises ThrottlingException."""
     encoded = key.get_attachment(GRANTS_ATTACHMENT)
     context.authorizer.charge(context, len(encoded) // GRANT_BYTES_PER_STEP)
     return decode_grants(encoded)

@@ -142,7 +142,10 @@ def rename_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dic
 def revoke_grant(
     context: OperationContext, request: shapes.RevokeGrantRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Delete a grant, as the key policy allows. Reading the grants is not throttled, so nobody can block this."""
+    """Delete a grant, authorized by the key policy.
+
+    Loading the grants is not throttled here, so an exhausted rate limit cannot block a revocation.
+    """
     (key,) = keys
     grants = decode_grants(key.get_attachment(GRANTS_ATTACHMENT))
     grant = _find_grant(grants, request.grant_id)

@@ -25,7 +25,7 @@ RAM_POLICY_NAME: Final = "AWS_RAM"
 def find_named_principals(
     request: shapes.CreateKeyRequest | shapes.PutKeyPolicyRequest | shapes.ReplicateKeyRequest,
 ) -> frozenset[str]:
-    """Return the principals in a request's policy that must exist."""
+    """Return the principals in the request's policy, so that their existence can be checked."""
     return find_policy_principals(request.policy or "")
 
 

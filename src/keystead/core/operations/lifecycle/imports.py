@@ -81,7 +81,7 @@ def import_key_material(
 def delete_imported_key_material(
     context: OperationContext, request: shapes.DeleteImportedKeyMaterialRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Delete imported material, by default the current one. The key is unusable until that is imported again."""
+    """Delete imported key material, by default the current version. The key is unusable until it is reimported."""
     (key,) = keys
     require_imported_origin(key.metadata)
     version = _find_material_to_delete(key.metadata, request)
@@ -165,7 +165,7 @@ def _unwrap_material(
 def _choose_import_target(
     metadata: KeyMetadata, request: shapes.ImportKeyMaterialRequest, material: bytes
 ) -> ImportTarget:
-    """Return the version to import the material as; raises IncorrectKeyMaterialException if it does not fit."""
+    """Return the key version that receives the material; raises IncorrectKeyMaterialException on a mismatch."""
     before = next((version for version in metadata.all_versions if version.material_id == material), None)
     if request.import_type == "NEW_KEY_MATERIAL" and request.key_material_id:
         raise _build_validation_error("A key material id must not be set if the ImportType is NEW_KEY_MATERIAL")

@@ -84,7 +84,10 @@ def _build_old_use_fields(
 
 
 def _may_record_old_uses(context: OperationContext, metadata: KeyMetadata) -> bool:
-    """Whether the format level allows recording uses of older versions. If not, the use itself must still succeed."""
+    """Whether the format level supports last-use times for older key versions.
+
+    If it does not, the request must still succeed.
+    """
     if get_required_format_level(metadata) >= _OLD_USES_FORMAT_LEVEL:
         return True
     with suppress(NeedsHigherLevel, NotReady):

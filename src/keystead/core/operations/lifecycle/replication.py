@@ -38,7 +38,7 @@ from keystead.identifiers import AccountId, Region, parse_arn
 
 
 def build_replica_exists_error() -> ServiceError:
-    """Return the error for a region that has a replica, or had one whose end is not fully acknowledged yet."""
+    """Return the error for a region that already has a replica, or whose replica's deletion is unacknowledged."""
     return ServiceError(
         "AlreadyExistsException", "You can create only one replica of each primary key in each AWS Region."
     )
@@ -47,9 +47,10 @@ def build_replica_exists_error() -> ServiceError:
 def offer_replica(
     context: OperationContext, request: shapes.ReplicateKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Record that the key's material goes to the replica's region, and return the message that carries it.
+    """Start ReplicateKey in the primary's region, and return the message that carries the key material.
 
-    A new replica may replace a shredded one, once the primary key knows that it was shredded.
+    The primary key records which region receives its material. A new replica may replace a shredded one, once the
+    primary key knows that it was shredded.
     """
     (key,) = keys
     metadata, region = key.metadata, Region(request.replica_region)
@@ -148,7 +149,7 @@ def update_primary_region(
 def agree_to_be_primary(
     context: OperationContext, request: shapes.UpdatePrimaryRegionRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Return a message that tells the primary's region that this region agrees, with this key's shared state.
+    """Agree to make this key the primary, and return a message with its shared state for the current primary.
 
     If this key is already the primary, the other key was restored from a backup. This key then starts an edition that
     is later than both, and sends it to every region.

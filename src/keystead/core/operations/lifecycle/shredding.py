@@ -87,7 +87,7 @@ def delete_shredding_rule(
 def describe_shredding(
     context: OperationContext, _request: extension.DescribeShreddingRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Report which domain keys encrypt the key's material, who holds those, and whether shredding is complete."""
+    """Report the domain keys that protect the key's material, their holders, and whether shredding is complete."""
     (key,) = keys
     metadata = key.metadata
     progress = compute_shredding_progress(metadata, key.get_token_domain_keys(), context.domain)

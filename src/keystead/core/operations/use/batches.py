@@ -90,7 +90,7 @@ def build_rekey_requests(
 
 
 def make_batch_lookup_planner(operation: Operation, build_requests: ItemRequestBuilder) -> LookupPlanner:
-    """Return a function that plans the lookup of all items' keys. An item with an invalid key id fails later, alone."""
+    """Return a function that lists the keys to load for a batch. An invalid key ID fails only its item, later."""
 
     def lookup(batch: Any, account: AccountId, region: Region) -> OptionalKeys:  # noqa: ANN401, one of the batches
         tokens: dict[KeyReference, TokenSelector] = {}

@@ -120,12 +120,12 @@ def rekey(
 def rekey_one(
     operation: Operation, context: OperationContext, request: extension.ReKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
-    """Perform a single ReKey through its table row ``operation``, and record the use of the keys."""
+    """Perform a single ReKey as defined by ``operation``, and record the last use of the keys."""
     return record_last_use(operation.name, context, keys, perform_unrecorded(operation, context, request, keys))
 
 
 def _build_successor_request(old: KeyMetadata, tags: list[shapes.Tag] | None = None) -> shapes.CreateKeyRequest:
-    """Return the CreateKey request for a successor key. The successor of a key in the domain's HSMs is there too."""
+    """Build the CreateKey request for a successor key. If the old key is in the domain's HSMs, so is the new one."""
     request = shapes.CreateKeyRequest(tags=tags or None)
     return replace(request, origin=old.origin, custom_key_store_id=DOMAIN_HSM_STORE_ID) if old.is_in_hsms else request
 

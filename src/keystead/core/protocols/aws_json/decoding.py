@@ -63,7 +63,8 @@ def _get_request_decoder(operation: str) -> _RequestDecoder:
 def _may_have_stray_bits(body: bytes) -> bool:
     """Whether the body may contain non-canonical base64. False positives are possible, false negatives are not.
 
-    Returns true for ASCII escapes, which could hide letters and padding, and for bodies with too many paddings.
+    Returns true if the body has JSON escapes of ASCII characters, which could hide letters and padding, or too many
+    padded values to check.
     """
     if _BACKSLASH in body and b"\\u00" in body:
         return True

@@ -69,7 +69,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
         return bytes((FRAME_KIND, PROTOCOL_VERSION, direction)) + self.module + self.incarnation + self.connection
 
     def derive_cipher(self, session_key: Buffer, direction: Direction) -> FrameCipher:
-        """Return the cipher of one direction, and wipe the derived key."""
+        """Derive the cipher for one direction of the connection, and wipe the derived key."""
         key = bytearray(_KEY_SIZE)
         try:
             derive(session_key, _KEY_LABELS[direction], self.module + self.incarnation + self.connection, key)
@@ -150,12 +150,12 @@ class FrameEnd(msgspec.Struct, frozen=True):
 
 
 def create_operator_end(session_key: Buffer, route: Route) -> FrameEnd:
-    """Return the end that sends requests."""
+    """Create the client side of an encrypted connection, which sends requests to a module."""
     return _create_end(session_key, route, Direction.REQUEST, Direction.RESPONSE)
 
 
 def create_module_end(session_key: Buffer, route: Route) -> FrameEnd:
-    """Return the end that sends responses."""
+    """Create the module's side of an encrypted connection, which sends responses."""
     return _create_end(session_key, route, Direction.RESPONSE, Direction.REQUEST)
 
 

@@ -107,7 +107,7 @@ class SessionOffer:
         verify_ed25519(member, Label.SESSION_ACCEPT, _hash_transcript(self.hello, payload), signature)
         granted = _ACCEPT_CODEC.decode(payload[len(_PREFIX) :])
         if granted.module != self.module:
-            raise errors.WrongModule("the accept is from another module than the greeting")
+            raise errors.WrongModule("the handshake's accept and greeting messages come from different modules")
         if granted.expires <= now:
             raise errors.SessionExpired("the session that the module granted has already expired")
         info = _build_sealing_info(self.hello, granted.operator_key_token, granted.expires)
@@ -146,7 +146,7 @@ def create_hello(
     nonce: bytes,
     now: int,
 ) -> SessionOffer:
-    """Return the hello for a greeting, with the state that is needed to open the accept.
+    """Create the hello message that replies to a module's greeting, and the state to finish the handshake.
 
     Generate ``ephemeral`` and the 16-byte ``nonce`` for each call. Raises NoDomain if the module has no domain, and
     WrongDomain if it belongs to another one.
@@ -203,7 +203,7 @@ def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId
 def create_accept(
     verified_hello: VerifiedHello, grant: GrantedSession, module: ModuleId, identity: IdentityKey
 ) -> bytes:
-    """Return the signed accept that grants a session; raises FormatError if the hello's public key is invalid."""
+    """Create the signed accept message that grants a session; raises FormatError for an invalid client key."""
     info = _build_sealing_info(verified_hello.hello, grant.operator_key_token, grant.expires)
     payload = _PREFIX + _ACCEPT_CODEC.encode(
         Accept(

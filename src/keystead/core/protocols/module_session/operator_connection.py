@@ -125,7 +125,7 @@ class OperatorEnd:
         return self.encode_call(Attach(session.operator, session.operator_key_token, client_nonce))
 
     def seal(self, content: Buffer) -> bytes:
-        """Return the frame with this content; raises NotAttached, SessionExpired."""
+        """Encrypt the content as a request frame; raises NotAttached, SessionExpired."""
         if self._frames is None or self.state is not OperatorState.ATTACHED:
             raise NotAttached("no session is attached to this connection")
         return self._frames.sender.seal(content)
@@ -157,7 +157,7 @@ class OperatorEnd:
         if isinstance(response, ErrorResponse):
             return FrameRejectionEvent(response)
         if not isinstance(response, Greeting):
-            raise FormatError("the module sent a reply without a call")
+            raise FormatError("the module sent a reply although no call was pending")
         self._transition(OperatorEvent.GREETING)
         self.greeting = response
         return GreetingEvent(response)

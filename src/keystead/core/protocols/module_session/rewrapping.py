@@ -46,7 +46,7 @@ class RewrappedKey(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The number of the Refusal; 0 if there is none."""
 
     def to_exception(self) -> Refusal:
-        """Return the module's refusal."""
+        """Return the module's reason for not rewrapping this key, as an exception."""
         return REFUSALS_BY_NUMBER.get(self.refusal_number, Refusal)("the module did not rewrap this record")
 
 
@@ -80,17 +80,17 @@ _USAGE_CODEC: Final[StrictCodec[UsageResponse]] = StrictCodec(UsageResponse, "us
 
 
 def encode_rewrap_request(records: tuple[WrappedKeyRecord, ...]) -> bytes:
-    """Return the content of a request frame."""
+    """Encode a request to rewrap key records, as the content of a frame."""
     return bytes((REWRAP_KIND,)) + _REQUEST_CODEC.encode(RewrapRequest(records))
 
 
 def decode_rewrap_request(content: Buffer) -> RewrapRequest:
-    """Return the records in a request frame; raises FormatError, also above MAX_RECORDS."""
+    """Decode the key records in a rewrap request; raises FormatError if malformed or over MAX_RECORDS."""
     return _REQUEST_CODEC.decode(strip_kind(REWRAP_KIND, content))
 
 
 def encode_rewrap_response(outcomes: tuple[RewrappedKey, ...], customer_request_count: int) -> bytes:
-    """Return the content of a response frame."""
+    """Encode the results of a rewrap request, as the content of a frame."""
     return bytes((REWRAP_KIND,)) + _RESPONSE_CODEC.encode(RewrapResponse(outcomes, customer_request_count))
 
 
@@ -111,7 +111,7 @@ def decode_usage_request(content: Buffer) -> None:
 
 
 def encode_usage_response(usages: tuple[DomainKeyUsage, ...]) -> bytes:
-    """Return the content of a response frame."""
+    """Encode a module's domain key usage counters, as the content of a frame."""
     return bytes((USAGE_KIND,)) + _USAGE_CODEC.encode(UsageResponse(usages))
 
 

@@ -117,14 +117,14 @@ _RESPONSE_CODEC: Final[StrictCodec[ResponseFrame]] = StrictCodec(ResponseFrame, 
 def get_content_kind(content: Buffer) -> int:
     """Return the kind of a frame's content; raises FormatError if it is empty."""
     if len(content) == 0:
-        raise FormatError("a frame without content")
+        raise FormatError("the frame is empty")
     return content[0]
 
 
 def strip_kind(kind: int, content: Buffer) -> memoryview:
     """Return the content without its first byte; raises FormatError if it is of another kind."""
     if get_content_kind(content) != kind:
-        raise FormatError("the content is of another kind")
+        raise FormatError("the frame contains an unexpected kind of message")
     return memoryview(content)[1:]
 
 
@@ -177,7 +177,7 @@ def read_batch_progress(key_store_responses: KeyStoreResponses, items: int) -> i
 
 
 def encode_work(work: RequestFrame) -> bytes:
-    """Return the content of a request frame."""
+    """Encode a group of KMS requests as the content of a frame."""
     return _WORK_PREFIX + _REQUEST_CODEC.encode(work)
 
 

@@ -81,7 +81,7 @@ def is_signature(text: bytes) -> bool:
 
 
 def _is_asymmetric_signature(text: bytes) -> bool:
-    """Whether the bytes have the format of a Version 4A signature, and not the length of a Version 4 one."""
+    """Whether the bytes look like a hex Signature Version 4A signature, which is longer than a Version 4 one."""
     fits = SIGNATURE_LENGTH < len(text) <= _MAX_ASYMMETRIC_SIGNATURE_LENGTH and len(text) % 2 == 0
     return fits and not text.translate(None, _HEX_DIGITS)
 

@@ -180,7 +180,7 @@ def _escape_percent(text: bytes) -> bytes:
 
 
 def _collapse_spaces(value: bytes) -> bytes:
-    """Return the value without outer spaces, and with single inner ones."""
+    """Trim a header value, and collapse each run of spaces into one."""
     return b" ".join([part for part in value.split(b" ") if part])
 
 

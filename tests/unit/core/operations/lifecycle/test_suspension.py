@@ -23,7 +23,7 @@ from keystead.primitives.private_keys import PrivateKey
 from tests.simulators.fixed_rsa_keys import private_key, public_key
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
 
-NO_PRIVATE_KEY = "not a private key of this spec as PKCS #8"
+NO_PRIVATE_KEY = "not a private key of the expected key spec in PKCS #8 format"
 
 
 @pytest.fixture
@@ -105,7 +105,7 @@ def test_enable_key_does_not_reinstate_a_key(service: SimulatedService, key_id: 
     ("private", "what"),
     [
         (private_key("bob"), "the private key does not belong to the key's owner"),
-        (private_key("alice", "RSA_4096"), "a private key of another spec"),
+        (private_key("alice", "RSA_4096"), "a private key of a different key spec"),
         (private_key()[:-1], "not a private key"),
         (b"-----BEGIN PRIVATE KEY-----", NO_PRIVATE_KEY),
         (b"\x30\x82\xff\xff" + bytes(100), NO_PRIVATE_KEY),
