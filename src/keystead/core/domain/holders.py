@@ -150,7 +150,7 @@ def mark_destroyed(holders: tuple[Holder, ...], module: ModuleId, version: int) 
         for holder in holders
     )
     if settled == holders:
-        raise StateMismatch("that module has no old sealing key whose destruction is unconfirmed")
+        raise StateMismatch("no sealing key of that module is outstanding")
     return settled
 
 

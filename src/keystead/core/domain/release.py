@@ -97,7 +97,7 @@ def verify_release(
     release = CODEC.decode(encoded)
     # Stops the reuse of a release for a request that declares other members lost, or for another token.
     if (release.domain, release.predecessor, release.abandonment) != (state.domain, state_hash, abandonment):
-        raise StateMismatch("the module's release is for a different domain token or abandonment request")
+        raise StateMismatch("the release is for another successor or another request")
     verify(releaser.identity, Label.RELEASE, _build_signed_content(release), release.signature)
     return release.had_promised
 
@@ -143,14 +143,14 @@ def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: 
     successor = verify_successor(state, state_hash, abandonment_proof.token, None)
     abandonment = verify_abandonment_request(state, state_hash, abandonment_proof.approved, None)
     if abandonment.successor != successor.hash:
-        raise StateMismatch("the abandonment request is for a different domain token")
+        raise StateMismatch("the request abandons another successor")
     if not is_abandoned(
         state,
         successor,
         abandonment,
         _verify_releases(state, state_hash, successor, abandonment, abandonment_proof.releases),
     ):
-        raise PromiseBroken("cannot abandon the domain token: a module may still install it")
+        raise PromiseBroken("the abandoned successor may still be installed somewhere")
     return successor.hash
 
 
@@ -162,7 +162,7 @@ def _verify_releases(
     for encoded in releases:
         releaser = installers.get(read_releaser_id(encoded))
         if releaser is None:
-            raise StateMismatch("the release is from a module that is not a member before or after the change")
+            raise StateMismatch("the release is from a module that could not install the successor")
         had_promised[releaser.id] = verify_release(state, state_hash, abandonment, releaser, encoded)
     return had_promised
 

@@ -107,7 +107,7 @@ class SessionOffer:
         verify_ed25519(member, Label.SESSION_ACCEPT, _hash_transcript(self.hello, payload), signature)
         granted = _ACCEPT_CODEC.decode(payload[len(_PREFIX) :])
         if granted.module != self.module:
-            raise errors.WrongModule("the handshake's accept and greeting messages come from different modules")
+            raise errors.WrongModule("the accept is from another module than the greeting")
         if granted.expires <= now:
             raise errors.SessionExpired("the session that the module granted has already expired")
         info = _build_sealing_info(self.hello, granted.operator_key_token, granted.expires)
