@@ -15,7 +15,7 @@ import uvloop
 
 from benchmarks.report import Figure, Options
 from keystead.core.keys.record import KeyRecord
-from keystead.core.protocols.module_session.connection import ModuleEnd
+from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.frame import Route, create_operator_end
 from keystead.core.protocols.module_session.handshake import Session, create_hello
 from keystead.core.protocols.module_session.messages import Attach, Greeting, Negotiate
@@ -127,7 +127,7 @@ def _measure_session_costs() -> list[Figure]:
     begun = time.process_time()
     session, *_ = [_negotiate_session(domain, module, greeting) for _ in range(NEGOTIATIONS)]
     negotiated = time.process_time()
-    connection = ModuleEnd(greeting)
+    connection = ModuleSideConnection(greeting)
     route = Route.from_greeting(greeting, bytes(16))
     sender = create_operator_end(session.key.view, route).sender
     attach = Attach(session.operator, session.operator_key_token, bytes(16))

@@ -15,7 +15,7 @@ from benchmarks.report import Figure, Options
 from benchmarks.service import find_processes, make_root_signer, run_temporary_keystead
 from benchmarks.signed import Signer
 from keystead.bootstrap.runtime.service_config import load_operator_identity
-from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_order
+from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.service import Service
@@ -133,7 +133,7 @@ class _Rotation:
         return asyncio.run(fetch_rotation_status(UnixNetwork(), self._address))
 
     def _send_command(self, action: RotationAction) -> None:
-        signed = sign_order(self._status(), action, self._operator.operator, self._operator.key)
+        signed = sign_rotation_command(self._status(), action, self._operator.operator, self._operator.key)
         asyncio.run(send_rotation_command(UnixNetwork(), self._address, signed))
 
 

@@ -20,7 +20,7 @@ from benchmarks.service import make_root_signer
 from benchmarks.signed import Signer
 from keystead.core.operations.paging import encode_marker
 from keystead.identifiers import KeyId
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.rewrapping import SqlRemainingKeysReader
 from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_LISTING
@@ -191,7 +191,7 @@ def _read_cpu_seconds(*processes: psutil.Process | None) -> float:
 
 async def _read_keys(installation: Installation) -> None:
     """Read pages as the front end does for ListKeys."""
-    async with open_and_close(installation.repository) as database:
+    async with open_database_context(installation.repository) as database:
         ((account, region, _),) = await database.fetch(_OWNER_QUERY)
         for place in map(KeyId, installation.places):
             _require_full(
@@ -201,7 +201,7 @@ async def _read_keys(installation: Installation) -> None:
 
 async def _read_keys_to_rewrap(installation: Installation) -> None:
     """Read pages as the coordinator does for a rotation."""
-    async with open_and_close(installation.repository) as database:
+    async with open_database_context(installation.repository) as database:
         ((_, _, domain_key),) = await database.fetch(_OWNER_QUERY)
         for place in map(KeyId, installation.places):
             page = await SqlRemainingKeysReader(database).list_keys_under(domain_key, place, KEYS_PER_LISTING)

@@ -42,7 +42,7 @@ from keystead.services.security_module.server import ModuleHandler
 from keystead.transport.clients.authentication_client import AuthenticationClient
 from keystead.transport.clients.key_store_client import KeyStoreClient
 from keystead.transport.http.parsing import HttpLimits
-from keystead.transport.http.server import Connection, SharedState
+from keystead.transport.http.server import Connection, SharedServerState
 from keystead.transport.modules.module_pool import ModulePool
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
@@ -171,7 +171,7 @@ class Installation:
             RequestIdGenerator(randomness),
             print,
         )
-        self._common = SharedState(application, HttpLimits(), domain.clock)
+        self._common = SharedServerState(application, HttpLimits(), domain.clock)
 
     async def start(self) -> list[asyncio.Task[None]]:
         """Return the background tasks."""

@@ -23,7 +23,7 @@ from keystead.core.protocols.coordination import (
     DomainStatus,
     RotationAction,
     RotationStatus,
-    sign_order,
+    sign_rotation_command,
     sign_submission,
 )
 from keystead.core.protocols.module_session.messages import MakeOffer, OfferResponse, Propose, TokenResponse
@@ -115,7 +115,7 @@ class DomainOperator:
     def order(self, action: RotationAction) -> RotationStatus:
         """Send a rotation command, and return the resulting status."""
         me = self.roles.operator()
-        signed = sign_order(self.status(), action, me.operator, me.key)
+        signed = sign_rotation_command(self.status(), action, me.operator, me.key)
         return asyncio.run(send_rotation_command(UnixNetwork(), self.roles.coordinator, signed))
 
     def token(self, change: DomainChange) -> bytes:

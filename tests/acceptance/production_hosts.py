@@ -14,7 +14,7 @@ from botocore.config import Config
 
 from keystead.host.config.production import (
     ARCHIVER_SOCKET_DIRECTORY,
-    CONTAINER_IDS,
+    CONTAINER_USER_AND_GROUP_IDS,
     HOSTS_FILE,
     IDENTITY_AUDIT_SOCKET_DIRECTORY,
 )
@@ -44,7 +44,7 @@ class ProductionHost:
         """By service name."""
         (root / "etc").mkdir(parents=True)
         for file, number in (("passwd", os.getuid()), ("group", os.getgid())):
-            (root / "etc" / file).write_text("".join(f"{name}:x:{number}:\n" for name in CONTAINER_IDS))
+            (root / "etc" / file).write_text("".join(f"{name}:x:{number}:\n" for name in CONTAINER_USER_AND_GROUP_IDS))
 
     @property
     def address(self) -> str:

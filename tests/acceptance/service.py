@@ -34,7 +34,7 @@ from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.host.data_directory import DEFAULT_REGION, DataDirectory, list_region_directories, locate_repository
 from keystead.host.endpoint import build_client_environment
 from keystead.persistence.database import Transaction, Value
-from keystead.persistence.engine import is_url, open_and_close
+from keystead.persistence.engine import is_url, open_database_context
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.acceptance.aws_cli import start_aws_cli
 from tests.postgresql import PostgresqlServer, running_server
@@ -88,7 +88,7 @@ def query_repository(data: Path, statement: str, *values: Value) -> list[tuple[A
     """Return the rows of a query of a service's repository."""
 
     async def fetch() -> list[tuple[Any, ...]]:
-        async with open_and_close(locate_repository(data)) as database:
+        async with open_database_context(locate_repository(data)) as database:
             return [tuple(row) for row in await database.fetch(statement, values)]
 
     return asyncio.run(fetch())
@@ -110,7 +110,7 @@ def modify_repository(data: Path, *changes: tuple[str, Sequence[Value]]) -> None
             await transaction.execute(statement, values)
 
     async def write() -> None:
-        async with open_and_close(locate_repository(data)) as database:
+        async with open_database_context(locate_repository(data)) as database:
             await database.write(change)
 
     asyncio.run(write())

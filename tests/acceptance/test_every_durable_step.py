@@ -25,8 +25,8 @@ from keystead.core.format_level import NEWEST_LEVEL
 from keystead.core.protocols.coordination import DomainStatus, RotationAction, RotationStatus
 from keystead.errors import KeysteadError
 from keystead.host.data_directory import locate_repository
-from keystead.persistence.engine import open_and_close
-from keystead.persistence.schema import SqlLevelRepository
+from keystead.persistence.engine import open_database_context
+from keystead.persistence.schema import SqlFormatLevelRepository
 from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.domain_operator import DomainOperator
@@ -322,8 +322,8 @@ def test_an_interrupted_end_of_an_upgrade_can_be_repeated(tmp_path: Path) -> Non
         roles.kill("coordinator")
 
         async def level() -> int:
-            async with open_and_close(locate_repository(roles.data)) as database:
-                return await SqlLevelRepository(database).level()
+            async with open_database_context(locate_repository(roles.data)) as database:
+                return await SqlFormatLevelRepository(database).level()
 
         modify_repository(
             roles.data, ("INSERT INTO alembic_version VALUES ('0006')", ())

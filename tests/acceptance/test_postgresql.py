@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from tests.acceptance.service import REPOSITORY, keystead, running_keystead
 from tests.postgresql import PostgresqlServer, running_server
 
@@ -59,7 +59,7 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
         assert service.create_client().describe_key(KeyId="alias/kept")["KeyMetadata"]["KeyId"] == key
 
     async def stored() -> tuple[int, bool]:
-        async with open_and_close(url) as database:
+        async with open_database_context(url) as database:
             ((backups,),) = await database.fetch("SELECT count(*) FROM backups")
             ((generation,),) = await database.fetch("SELECT generation FROM registers WHERE name = 'credentials'")
             return backups, generation > 1

@@ -13,7 +13,7 @@ from typing import Any, Self
 
 import pytest
 
-from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_order
+from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.errors import PeerUnavailable, RotationDenied
 from keystead.host.terminal import ExitStatus
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
@@ -63,7 +63,7 @@ class RotatingService:
     def order(self, action: RotationAction, limit: int = 0) -> RotationStatus:
         """Send an order of the operator, and return the status after it."""
         operator = self.roles.operator()
-        signed = sign_order(self.status(), action, operator.operator, operator.key, limit)
+        signed = sign_rotation_command(self.status(), action, operator.operator, operator.key, limit)
         return asyncio.run(send_rotation_command(UnixNetwork(), self.roles.coordinator, signed))
 
     def wait_until(self, *stages: str) -> RotationStatus:
@@ -254,7 +254,7 @@ def test_a_rotation_is_paused_throttled_resumed_and_ended_by_orders(small: Rotat
     status = small.order(RotationAction.THROTTLE, limit=2000)
     assert (status.limit, status.orders) == (2000, begun.orders + 2)
     operator = small.roles.operator()
-    resume = sign_order(status, RotationAction.RESUME, operator.operator, operator.key)
+    resume = sign_rotation_command(status, RotationAction.RESUME, operator.operator, operator.key)
     assert not asyncio.run(send_rotation_command(UnixNetwork(), small.roles.coordinator, resume)).paused
     with pytest.raises(RotationDenied):
         asyncio.run(send_rotation_command(UnixNetwork(), small.roles.coordinator, resume))

@@ -21,7 +21,7 @@ from keystead.host.config.schema import AuthenticationConfiguration
 from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
 from keystead.identifiers import KeyId
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
@@ -168,7 +168,7 @@ class Impostor:
         return outcomes
 
     async def _ask(self, action: str, key: KeyId, members: dict[str, Any]) -> Outcome:
-        async with open_and_close(locate_repository(self._data)) as database:
+        async with open_database_context(locate_repository(self._data)) as database:
             record = await SqlKeyReader(database).get_record(key)
         assert record is not None
         body, now = json.dumps(members).encode(), HostClock().now()

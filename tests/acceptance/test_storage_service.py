@@ -31,7 +31,7 @@ from keystead.host.object_store import _PORT_OPTIONS, find_weed_program
 from keystead.identifiers import AccountId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.segment_cipher import SegmentCipher, new_header
+from keystead.primitives.segment_cipher import SegmentCipher, generate_stream_header
 from tests.acceptance.service import SHREDDABLE_POLICY, call_extension_operation, keystead
 from tests.acceptance.test_principals import principal_command
 
@@ -409,7 +409,7 @@ def test_nobody_can_plant_an_object(storage, bucket):
     arn = storage.create_client().create_key()["KeyMetadata"]["Arn"]
     context = {"aws:s3:arn": f"arn:aws:s3:::{bucket}/planted"}
     made = storage.create_client().generate_data_key(KeyId=arn, KeySpec="AES_256", EncryptionContext=context)
-    header = new_header(SystemRandomness())
+    header = generate_stream_header(SystemRandomness())
     cipher = SegmentCipher(made["Plaintext"], header, Label.OBJECT + bytes(2))
     stream = header + cipher.encrypt(0, b"planted", last=True)
     account = AccountId(arn.split(":")[4])

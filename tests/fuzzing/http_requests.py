@@ -1,6 +1,6 @@
 """HTTP parsing: requests do not depend on how the network splits them, and survive a round trip."""
 
-from keystead.transport.http.parsing import BufferedBytes, HttpLimits, RequestReader, RequestRejected
+from keystead.transport.http.parsing import HttpLimits, RequestMemoryCounter, RequestReader, RequestRejected
 
 LIMITS = HttpLimits(max_head_bytes=600, max_headers=10, max_body_bytes=256, max_buffered_bytes=100_000)
 """Small enough to be reached."""
@@ -30,7 +30,7 @@ def check(data):
 
 def _read(*pieces):
     """Return the requests, and why the client is rejected."""
-    held = BufferedBytes()
+    held = RequestMemoryCounter()
     reader = RequestReader(LIMITS, held, "192.0.2.7", secure=True)
     rejection = None
     try:

@@ -11,7 +11,7 @@ from random import Random
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import Founder, create_domain
+from keystead.bootstrap.supervisor.first_start import FoundingOperator, create_domain
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
 from keystead.core.domain.domain_token import hash_token
@@ -50,8 +50,12 @@ class Host:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.dice = Random(1)
         self.randomness = SystemRandomness()
-        self.founder = Founder("ada", OperatorKey.generate(self.randomness, "ada"), frozenset({Permission.GOVERN}))
-        self.carrier = Founder("carrier", OperatorKey.generate(self.randomness, "c"), frozenset({Permission.CARRY}))
+        self.founder = FoundingOperator(
+            "ada", OperatorKey.generate(self.randomness, "ada"), frozenset({Permission.GOVERN})
+        )
+        self.carrier = FoundingOperator(
+            "carrier", OperatorKey.generate(self.randomness, "c"), frozenset({Permission.CARRY})
+        )
 
     def start(self, name: str) -> None:
         """Start a process."""

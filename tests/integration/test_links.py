@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import Founder, create_domain
+from keystead.bootstrap.supervisor.first_start import FoundingOperator, create_domain
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import (
     AddDomainKey,
@@ -47,7 +47,8 @@ PERMISSIONS = {
     "host-b": Permission.LINK,
 }
 FOUNDERS = {
-    name: Founder(name, OperatorKey.generate(RANDOMNESS, name), frozenset({one})) for name, one in PERMISSIONS.items()
+    name: FoundingOperator(name, OperatorKey.generate(RANDOMNESS, name), frozenset({one}))
+    for name, one in PERMISSIONS.items()
 }
 MODULE, COORDINATOR = "unix:b/module-1.sock", "unix:b/coordinator.sock"
 REMOTE_MODULE, REMOTE_COORDINATOR = "unix:a/host-b/module-1.sock", "unix:a/host-b/coordinator.sock"
@@ -154,7 +155,7 @@ async def heard_by_stranger(port: int, *certificate: Path) -> bytes:
         context.load_cert_chain(*certificate)
     with suppress(OSError):
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
-        opening = links.OPENING_CODEC.encode(links.OpenForwarding("module-1"))
+        opening = links.OPENING_MESSAGE_CODEC.encode(links.OpenForwarding("module-1"))
         writer.write(len(opening).to_bytes(4, "big") + opening)
         try:
             return await reader.read()

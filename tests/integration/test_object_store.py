@@ -43,7 +43,7 @@ class ObjectStore:
             patched.chdir(self.folder)
             ports = object_store.choose_ports(Path())
             role = object_store.prepare_object_store(
-                object_store.choose_build(Path(), None), ports, HostClock().now(), SystemRandomness()
+                object_store.choose_seaweedfs_build(Path(), None), ports, HostClock().now(), SystemRandomness()
             )
         self.remains = role.leftover_files
         with (self.folder / "log").open("ab") as log:

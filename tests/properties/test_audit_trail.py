@@ -8,11 +8,18 @@ from hypothesis import strategies as st
 from msgspec import msgpack
 
 from keystead.admin.audit.trails import StoredTrail
-from keystead.core.audit.blocks import FIRST_DIGEST, TAG_BYTES, AuditRecord, PartHeader, RecordBlock, encode_block
+from keystead.core.audit.blocks import (
+    INITIAL_CHAIN_DIGEST,
+    TAG_BYTES,
+    AuditRecord,
+    PartHeader,
+    RecordBlock,
+    encode_block,
+)
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.protocols.proof import AttachedClaims, SharedClaims, encode_shared_claims
+from keystead.core.protocols.proof import IdentityPolicyClaims, SharedClaims, encode_shared_claims
 from keystead.errors import Refusal
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
@@ -43,7 +50,7 @@ anything = st.recursive(
     max_leaves=20,
 )
 contexts = st.dictionaries(short | st.sampled_from(["aws:userid", "aws:tokenissuetime"]), short, max_size=3)
-attached = st.none() | st.builds(AttachedClaims, short, short, st.just(()), short, st.just(()))
+attached = st.none() | st.builds(IdentityPolicyClaims, short, short, st.just(()), short, st.just(()))
 standings = st.builds(SharedClaims, short, short, short, short, st.just(bytes(16)), contexts, attached).map(
     encode_shared_claims
 )
@@ -103,8 +110,8 @@ def test_correctly_linked_blocks_with_any_content_are_read_or_refused(contents: 
     """An error is always typed."""
     public = SIGNING.public
     part, digest = encode_block(
-        PartHeader(1, public.ed25519, public.mldsa65, 1, 0, FIRST_DIGEST),
-        FIRST_DIGEST,
+        PartHeader(1, public.ed25519, public.mldsa65, 1, 0, INITIAL_CHAIN_DIGEST),
+        INITIAL_CHAIN_DIGEST,
         SIGNING.derive_mac(Label.AUDIT_TRAIL_TAG),
     )
     for one in contents:

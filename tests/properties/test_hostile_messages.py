@@ -22,12 +22,12 @@ from keystead.core.protocols.authentication import (
     Challenge,
     Introduction,
     VerdictBatch,
-    decode_at_front_end,
-    decode_at_service,
+    decode_message_to_authentication_service,
+    decode_message_to_front_end,
     encode,
 )
 from keystead.core.protocols.coordination import REQUEST_CODEC, RESPONSE_CODEC
-from keystead.core.protocols.proof import Prover
+from keystead.core.protocols.proof import ProofIssuer
 from keystead.errors import FormatError
 from keystead.identifiers import DomainId, OperatorId, Region
 from keystead.primitives.labels import Label
@@ -124,7 +124,7 @@ def authentication_connection(*, introduced: bool) -> tuple[ClientConnection, Re
     dice = SeededRandomness(1, "service")
     credentials: Any = SimpleNamespace(find=lambda *_: None)
     authenticator = Authenticator(credentials, frozenset({Region("us-east-1")}), dice)
-    voucher = Voucher(Prover(bytes(32)), b"token", 0)
+    voucher = Voucher(ProofIssuer(bytes(32)), b"token", 0)
     vouching = SimpleNamespace(get_vouchers=lambda: {"us-east-1": voucher}, get_tokens=lambda: (b"token",))
     state: Any = SimpleNamespace(find_operator=OPERATORS.get)
     clock: Any = SimpleNamespace(now=lambda: 1_767_225_600_000)
@@ -141,7 +141,7 @@ def authentication_connection(*, introduced: bool) -> tuple[ClientConnection, Re
 
 def challenge_of(channel: RecordingChannel) -> bytes:
     """Return the challenge that the service sent."""
-    challenge = decode_at_front_end(channel.sent[0])
+    challenge = decode_message_to_front_end(channel.sent[0])
     assert isinstance(challenge, Challenge)
     return challenge.nonce
 
@@ -152,11 +152,11 @@ def introduction(operator: Operator, key: OperatorKey, nonce: bytes) -> bytes:
 
 
 DECODERS = [
-    decode_at_service,
-    decode_at_front_end,
+    decode_message_to_authentication_service,
+    decode_message_to_front_end,
     REQUEST_CODEC.decode,
     RESPONSE_CODEC.decode,
-    links.OPENING_CODEC.decode,
+    links.OPENING_MESSAGE_CODEC.decode,
     links.MESSAGE_CODEC.decode,
     archiving.REQUEST_CODEC.decode,
     archiving.RESPONSE_CODEC.decode,
@@ -186,7 +186,7 @@ def test_the_authentication_service_survives_any_message(sent: list[bytes], intr
 def test_each_request_of_a_batch_gets_its_own_verdict(asked: list[AuthenticationRequest]) -> None:
     connection, channel = authentication_connection(introduced=True)
     connection.received(encode(AuthenticationBatch(7, tuple(asked))))
-    verdicts = decode_at_front_end(channel.sent[-1])
+    verdicts = decode_message_to_front_end(channel.sent[-1])
     assert isinstance(verdicts, VerdictBatch)
     assert len(verdicts.verdicts) == len(asked)
     assert not channel.closed
@@ -346,7 +346,7 @@ def test_a_stream_is_split_into_the_same_messages_however_it_arrives(sent: list[
 
 
 @given(
-    messages | st.just(links.OPENING_CODEC.encode(links.OpenExchange(DomainId(bytes(32))))),
+    messages | st.just(links.OPENING_MESSAGE_CODEC.encode(links.OpenExchange(DomainId(bytes(32))))),
     st.binary(max_size=40),
     st.integers(1, 9),
 )
@@ -364,7 +364,7 @@ def test_a_link_takes_the_same_first_message_however_it_arrives(opening: bytes, 
         for place in range(0, len(stream), size):
             if not transport.closing:
                 end.data_received(stream[place : place + size])
-        if len(opening) > links.MAX_OPENING_BYTES:
+        if len(opening) > links.MAX_OPENING_MESSAGE_BYTES:
             assert transport.closing
             assert served == []
         else:

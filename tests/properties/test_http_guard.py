@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
 from keystead.transport.http.parsing import HttpLimits
-from keystead.transport.http.server import Connection, SharedState
+from keystead.transport.http.server import Connection, SharedServerState
 from tests.simulators.simulated_host import SettableClock
 
 LIMITS = HttpLimits(max_head_bytes=400, max_headers=8, max_body_bytes=64, max_buffered_bytes=1600)
@@ -94,7 +94,7 @@ async def served(pieces: Sequence[bytes], limits: HttpLimits = LIMITS) -> tuple[
         bodies.append(request.body)
         client.respond(HttpResponse(encode_response_head(200, {}), b""))
 
-    common = SharedState(application, limits, SettableClock())
+    common = SharedServerState(application, limits, SettableClock())
     connection = Connection(common)
     transport = FakeTransport()
     connection.connection_made(transport)
@@ -245,7 +245,7 @@ def test_a_partial_request_is_acknowledged_immediately() -> None:
     whole = request(b"ab", "a", chunked=False)
 
     async def script() -> None:
-        common = SharedState(
+        common = SharedServerState(
             lambda _, client: client.respond(HttpResponse(encode_response_head(200, {}), b"")), LIMITS, SettableClock()
         )
         connection, transport = Connection(common), FakeTransport()
@@ -264,7 +264,7 @@ def test_a_client_that_reads_no_answers_is_disconnected_even_during_a_request() 
 
     async def script() -> None:
         limits = replace(LIMITS, idle_timeout_seconds=0.01, linger_seconds=0.01)
-        common = SharedState(
+        common = SharedServerState(
             lambda _, client: client.respond(HttpResponse(encode_response_head(200, {}), b"")), limits, SettableClock()
         )
         connection, transport = Connection(common), FakeTransport()

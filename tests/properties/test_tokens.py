@@ -17,7 +17,7 @@ from keystead.core.encoding import DocumentCodec
 from keystead.core.protocols import coordination
 from keystead.core.tokens import ciphertext_blob, key_token
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.core.tokens.envelope import Envelope, SealedClass, join_length_prefixed
+from keystead.core.tokens.envelope import Envelope, SealedContentType, join_length_prefixed
 from keystead.errors import FormatError, QuorumNotMet, Refusal, UnsatisfiableRule
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, OperatorId, Region
 from keystead.services.security_module.requests import sessions as operator_key_token
@@ -156,12 +156,14 @@ def test_different_keys_have_different_bindings(keys: list[tuple[str, str, str]]
         assert key_token.build_binding(AccountId(account), Region(region), KeyId(key_id), version, usage) != bindings[0]
 
 
-@given(sealed_class=st.sampled_from(SealedClass), domain_key=Bytes16.map(DomainKeyId), nonce=Bytes16, sealed=SEALED)
+@given(
+    sealed_class=st.sampled_from(SealedContentType), domain_key=Bytes16.map(DomainKeyId), nonce=Bytes16, sealed=SEALED
+)
 def test_an_envelope_decodes_only_as_its_own_class(
-    sealed_class: SealedClass, domain_key: DomainKeyId, nonce: bytes, sealed: bytes
+    sealed_class: SealedContentType, domain_key: DomainKeyId, nonce: bytes, sealed: bytes
 ) -> None:
     envelope = Envelope(sealed_class, domain_key, nonce, sealed)
-    for expected in SealedClass:
+    for expected in SealedContentType:
         if expected is sealed_class:
             assert Envelope.decode(envelope.encode(), expected) == envelope
         else:
@@ -173,7 +175,7 @@ def test_an_envelope_decodes_only_as_its_own_class(
 def test_any_bytes_are_a_canonical_envelope_or_refused(garbage: bytes) -> None:
     for changed in (garbage, b"\x01\x02" + garbage):
         with contextlib.suppress(FormatError):
-            assert Envelope.decode(changed, SealedClass.KEY_TOKEN).encode() == changed
+            assert Envelope.decode(changed, SealedContentType.KEY_TOKEN).encode() == changed
 
 
 @given(
@@ -184,7 +186,7 @@ def test_an_operator_key_token_survives_encoding_and_decoding(
 ) -> None:
     claims = SessionClaims(OperatorId(operator), *times)
     packed = pack_token_content(session_key, claims)
-    assert (unpack_claims(packed), bytes(packed[: operator_key_token.SESSION_KEY_SIZE])) == (claims, session_key)
+    assert (unpack_claims(packed), bytes(packed[: operator_key_token.SESSION_KEY_BYTES])) == (claims, session_key)
 
 
 @given(st.binary(max_size=80))

@@ -17,7 +17,7 @@ from keystead.core.domain.change_request import (
     RetireDomainKey,
 )
 from keystead.core.domain.state import DomainState, Parameters
-from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_order
+from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.core.protocols.module_session.messages import MakeOffer, OfferResponse, Propose, TokenResponse
 from keystead.errors import KeysteadError
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
@@ -94,7 +94,7 @@ class Operators:
         async def attempt() -> None:
             found.append(await fetch_rotation_status(network, COORDINATOR))
             if action is not None and not done(found[-1]):
-                signed = sign_order(found[-1], action, alice.to_operator().id, alice.key)
+                signed = sign_rotation_command(found[-1], action, alice.to_operator().id, alice.key)
                 found.append(await send_rotation_command(network, COORDINATOR, signed))
 
         await self._until(lambda: bool(found) and done(found[-1]), attempt)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any
 
-from keystead.bootstrap.supervisor.first_start import Founder, create_domain, propose_first_key
+from keystead.bootstrap.supervisor.first_start import FoundingOperator, create_domain, propose_first_domain_key
 from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.state import Permission
 from keystead.core.format_level import NEWEST_LEVEL
@@ -19,7 +19,7 @@ from keystead.core.keys.record import KeyChange
 from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.protocols.coordination import sign_submission
 from keystead.core.request_ids import RequestIdGenerator
-from keystead.core.tokens.envelope import Envelope, SealedClass
+from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.identifiers import AccountId, DomainId, Region
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
@@ -187,7 +187,7 @@ class Installation:
         self.front_door = FrontDoor(self.network)
         self._doors = {CRYPTOGRAPHY: self.front_door, OTHER_FRONT_END: FrontDoor(self.network)}
         self.founders = tuple(
-            Founder(name, OperatorKey.generate(SeededRandomness(seed, name), name), permissions)
+            FoundingOperator(name, OperatorKey.generate(SeededRandomness(seed, name), name), permissions)
             for name, permissions in PERMISSIONS.items()
         )
         self.disks = {
@@ -231,7 +231,7 @@ class Installation:
         publish_genesis(self.disks["domain"], encoded)
         self.record_installed_states()
         await self.add_role(COORDINATOR, self._coordinator)
-        token = await propose_first_key(clients[MODULES[0]], encoded, self.founders, clock, randomness)
+        token = await propose_first_domain_key(clients[MODULES[0]], encoded, self.founders, clock, randomness)
         await self.install(token)
         for task in running:
             task.cancel()
@@ -335,7 +335,7 @@ class Installation:
         sealed = [change.head, *(token.token for token in change.tokens)]
         self.history.expose(Exposure("key repository", content) for content in sealed)
         for content, kind in zip(
-            sealed, [SealedClass.KEY_HEAD, *[SealedClass.KEY_TOKEN] * len(change.tokens)], strict=True
+            sealed, [SealedContentType.KEY_HEAD, *[SealedContentType.KEY_TOKEN] * len(change.tokens)], strict=True
         ):
             envelope = Envelope.decode(content, kind)
             self.history.sealings.append(Sealing(envelope.domain_key, envelope.nonce, content))
@@ -347,7 +347,7 @@ class Installation:
         self.history.exposures.append(Exposure("network", message))
         return f"kind-{message[0]}" if message else "empty"
 
-    def founder(self, name: str) -> Founder:
+    def founder(self, name: str) -> FoundingOperator:
         """Return a founder by name."""
         return next(founder for founder in self.founders if founder.name == name)
 

@@ -13,7 +13,7 @@ from keystead.services.coordinator.domain_key_rotation.machine_operator import M
 from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper, RewrapRateLimiter
 from keystead.services.coordinator.domain_key_rotation.rotator import RotationPolicy, RotationRepositories, Rotator
-from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
+from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
 from keystead.services.coordinator.installation.ledger import LedgerView
 from keystead.transport.modules.frame_client import FrameClient
 from keystead.transport.modules.session_keeper import OperatorIdentity
@@ -83,7 +83,7 @@ def start_rotation(
     identity: OperatorIdentity,
     clock: Clock,
     randomness: SeededRandomness,
-    report: Reporter,
+    report: EventLogger,
 ) -> RotationHandler:
     """Start the rotation beside a coordinator, in its process; return its request handler."""
     frame_client = FrameClient(network, world.modules, identity, LedgerView(coordinator.ledger), clock, randomness)

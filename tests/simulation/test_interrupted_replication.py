@@ -9,7 +9,7 @@ import pytest
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.replication.message import CONTENTS_CODEC, MESSAGE_CODEC
-from keystead.core.replication.shared import get_primary_unaware_of_end
+from keystead.core.replication.shared import get_primary_to_notify_of_deletion
 from keystead.identifiers import Region
 from tests.simulation.test_related_keys import ALL, SECRET, decrypts
 from tests.simulators.modules import SHREDDABLE_POLICY
@@ -35,7 +35,9 @@ def heads(regions: Regions, key: str) -> list[KeyMetadata]:
 
 def agree(regions: Regions, key: str) -> None:
     """Assert that all related keys have the same shared metadata and one primary, and that no message is pending."""
-    assert not any(get_primary_unaware_of_end(one.key_metadata(key)) for one in regions.of.values() if one.has(key))
+    assert not any(
+        get_primary_to_notify_of_deletion(one.key_metadata(key)) for one in regions.of.values() if one.has(key)
+    )
     there = heads(regions, key)
     if not there:
         return
@@ -167,7 +169,7 @@ def test_related_keys_agree_after_any_history(seed: int, ends: int) -> None:
 
 
 def _is_forgotten(metadata: KeyMetadata) -> bool:
-    return metadata.shredded > 0 and get_primary_unaware_of_end(metadata) is None
+    return metadata.shredded > 0 and get_primary_to_notify_of_deletion(metadata) is None
 
 
 def given_material(regions: Regions, before: Mapping[Region, int]) -> set[Region]:

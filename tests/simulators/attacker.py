@@ -21,7 +21,7 @@ from keystead.core.protocols import root_escrow as root_keeping
 from keystead.core.replication import message as replication_message
 from keystead.core.tokens import key_token
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.core.tokens.envelope import Envelope, SealedClass
+from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.errors import FormatError, Refusal, SealError
 from keystead.identifiers import DomainKeyId, KeyId, ModuleId
 from keystead.primitives import hpke, signatures, wrapping
@@ -37,8 +37,8 @@ KEY_BYTES = 32
 _HEX_KEY_PATTERN = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _ESCROW_ENTRY_BYTES = root_slot.GENERATION_BYTES + KEY_BYTES
 _SEALED_HEADER_BYTES = 1 + root_slot.GENERATION_BYTES
-_SEALING_KEY_SLICE = slice(signatures.SECRET_SIZE, signatures.SECRET_SIZE + hpke.SECRET_SIZE)
-_OFFERED_KEY_SLICE = slice(_SEALING_KEY_SLICE.stop, _SEALING_KEY_SLICE.stop + hpke.SECRET_SIZE)
+_SEALING_KEY_SLICE = slice(signatures.PRIVATE_KEY_BYTES, signatures.PRIVATE_KEY_BYTES + hpke.PRIVATE_KEY_BYTES)
+_OFFERED_KEY_SLICE = slice(_SEALING_KEY_SLICE.stop, _SEALING_KEY_SLICE.stop + hpke.PRIVATE_KEY_BYTES)
 
 
 @dataclass
@@ -114,7 +114,7 @@ class Attacker:
                 self.keys.add(found)
             elif found and len(found) % _ESCROW_ENTRY_BYTES == 0:  # root secrets that a module holds in escrow
                 self._take_secrets(found)
-            elif len(found) == hpke.SECRET_SIZE:
+            elif len(found) == hpke.PRIVATE_KEY_BYTES:
                 self._add_sealing_key(found)
 
     def attack(self) -> None:
@@ -215,7 +215,7 @@ class Attacker:
     def _open_records(self) -> None:
         for sealed_head, _ in self.records:
             if sealed_head not in self.heads:
-                for opened in self._open_with_known_keys(sealed_head, SealedClass.KEY_HEAD, b""):
+                for opened in self._open_with_known_keys(sealed_head, SealedContentType.KEY_HEAD, b""):
                     self.heads[sealed_head] = head.decode_metadata(opened)
         heads = set(self.heads.values())
         for token, metadata in product({token for _, token in self.records}, heads):
@@ -226,11 +226,11 @@ class Attacker:
                 self._open_token(token, metadata.key_id, binding)
 
     def _open_token(self, token: bytes, key_id: KeyId, binding: bytes) -> None:
-        kind = SealedClass(token[1])
+        kind = SealedContentType(token[1])
         for opened in self._open_with_known_keys(token, kind, binding):
-            if kind is SealedClass.SUSPENDED_KEY_TOKEN:
+            if kind is SealedContentType.SUSPENDED_KEY_TOKEN:
                 self.locked.add((key_id, binding, opened))
-            elif kind is SealedClass.HANDED_OVER_KEY_TOKEN:
+            elif kind is SealedContentType.HANDED_OVER_KEY_TOKEN:
                 self.keys.add(opened[:KEY_BYTES])
                 self.locked.add((key_id, binding, opened[KEY_BYTES:]))
             else:
@@ -263,7 +263,7 @@ class Attacker:
                         key_id = replication_message.CONTENTS_CODEC.decode(written.contents).key_id
                         self.materials.setdefault(key_id, set()).update(bytes(material.view) for material in found)
 
-    def _open_with_known_keys(self, sealed: bytes, kind: SealedClass, binding: bytes) -> Iterator[bytes]:
+    def _open_with_known_keys(self, sealed: bytes, kind: SealedContentType, binding: bytes) -> Iterator[bytes]:
         envelope = Envelope.decode(sealed, kind)
         for key in [candidate for candidate in self.keys if self._is_new_attempt(sealed, binding, candidate)]:
             opened = self._try_open(key, kind.label, envelope.nonce, envelope.sealed, envelope.build_aad(binding))

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.protocols.proof import AttachedClaims, SharedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims, SharedClaims
 from keystead.host.system import HostLog
 from keystead.identifiers import OperatorId, key_arn, root_arn
 from tests.simulators.parties import FIXED_NOW_MS, module
@@ -37,7 +37,7 @@ def make_audit_block(
 
 def make_user_claims(name: str) -> SharedClaims:
     """Return the claims of an IAM user."""
-    attached = AttachedClaims("AIDAEXAMPLE", "", (), "", ())
+    attached = IdentityPolicyClaims("AIDAEXAMPLE", "", (), "", ())
     return SharedClaims(
         f"arn:aws:iam::{ACCOUNT}:user/{name}", ACCOUNT, REGION, "Decrypt", ROOT_CLAIMS.audience, {}, attached
     )
@@ -45,7 +45,7 @@ def make_user_claims(name: str) -> SharedClaims:
 
 def make_session_claims(role: str, name: str) -> SharedClaims:
     """Return the claims of a role session that was authenticated with MFA."""
-    attached = AttachedClaims("AROAEXAMPLE", f"arn:aws:iam::{ACCOUNT}:role/{role}", (), "", ())
+    attached = IdentityPolicyClaims("AROAEXAMPLE", f"arn:aws:iam::{ACCOUNT}:role/{role}", (), "", ())
     context = {
         "aws:userid": f"AROAEXAMPLE:{name}",
         "aws:tokenissuetime": "2027-01-15T08:00:00Z",

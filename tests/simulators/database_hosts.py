@@ -6,7 +6,12 @@ from msgspec.structs import replace
 
 from keystead.core.domain.quorum import KOfOperators, Rules
 from keystead.core.domain.state import DomainState, Operator, Permission, derive_operator_id
-from keystead.core.protocols.introductions import CLIENT_USER, INTRODUCTION_CODEC, SERVER_USER, Introduction
+from keystead.core.protocols.introductions import (
+    CLIENT_USER,
+    INTRODUCTION_CODEC,
+    SERVER_CERTIFICATE_COMMON_NAME,
+    Introduction,
+)
 from keystead.identifiers import DomainId
 from keystead.primitives import pinned_certificates
 from keystead.primitives.openssh import OperatorKey
@@ -23,7 +28,7 @@ class SimulatedHost:
         self.coordinator = coordinator or OperatorKey.generate(SystemRandomness(), "")
         self.link = link or OperatorKey.generate(SystemRandomness(), "")
         signer = derive_operator_id(self.coordinator.public)
-        server, _ = pinned_certificates.generate(signer.hex(), SERVER_USER, ["127.0.0.1"])
+        server, _ = pinned_certificates.generate(signer.hex(), SERVER_CERTIFICATE_COMMON_NAME, ["127.0.0.1"])
         client, _ = pinned_certificates.generate(signer.hex(), CLIENT_USER)
         self.introduction = Introduction(DOMAIN, signer, name, f"{name}.example", server, client)
 

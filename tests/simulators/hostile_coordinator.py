@@ -20,7 +20,7 @@ from keystead.core.domain.change_request import (
 from keystead.core.domain.promise import get_required_promisers
 from keystead.core.domain.release import AbandonmentProof, get_possible_installers
 from keystead.core.domain.state import DomainState, HolderStatus
-from keystead.core.domain.succession import Successor
+from keystead.core.domain.succession import VerifiedSuccessorToken
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.errors import Refusal
@@ -39,7 +39,7 @@ class TokenHistory:
     """One token, with every statement that was made about it."""
 
     token: bytes
-    successor: Successor
+    successor: VerifiedSuccessorToken
     predecessor: DomainState
     predecessor_hash: bytes
     promises: dict[ModuleId, bytes] = field(default_factory=dict)

@@ -29,7 +29,7 @@ from keystead.core.protocols.key_store_requests import (
     KeyBinding,
     KeyStoreRequest,
     build_reconcile_request,
-    parse_next_bindings,
+    parse_key_bindings_to_report,
     sign_request,
     verify_request,
 )
@@ -206,7 +206,7 @@ class SimulatedKeyStores:
         request = sign_request(
             build_reconcile_request(identity.id, self.now(), findings), identity.signing.sign_ed25519
         )
-        return parse_next_bindings(self.loop.run_until_complete(self.handler.handle_request(request)))
+        return parse_key_bindings_to_report(self.loop.run_until_complete(self.handler.handle_request(request)))
 
     def settle(self) -> None:
         """Run background work to its end."""

@@ -17,7 +17,7 @@ from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
     GRANTS_ATTACHMENT,
     TAGS_ATTACHMENT,
-    UNLIMITED_KEYS,
+    UNLIMITED_KEY_QUOTA,
     AliasChange,
     Change,
     KeyChange,
@@ -25,7 +25,7 @@ from keystead.core.keys.record import (
     KeyRecord,
     apply_key_change,
 )
-from keystead.core.keys.repository import DomainKeyFence, HeadReader, KeyReader, KeyWriter
+from keystead.core.keys.repository import DomainKeyFence, KeyReader, KeyWriter, SealedMetadataReader
 from keystead.core.operations.access.grant_index import list_retiring_principals
 from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
@@ -53,10 +53,12 @@ class _State:
     replication_pending: frozenset[KeyId] = frozenset()
 
 
-class MemoryKeyRepository(KeyReader, HeadReader, KeyWriter, DomainKeyFence, RemainingKeysReader, RewrapWriter):
+class MemoryKeyRepository(
+    KeyReader, SealedMetadataReader, KeyWriter, DomainKeyFence, RemainingKeysReader, RewrapWriter
+):
     """Implements every port of the key repository. Owned by one event loop."""
 
-    def __init__(self, rotations: MemoryRotationRepository | None = None, most_keys: int = UNLIMITED_KEYS) -> None:
+    def __init__(self, rotations: MemoryRotationRepository | None = None, most_keys: int = UNLIMITED_KEY_QUOTA) -> None:
         """Start empty, with no domain key admitted. An account may have ``most_keys`` in each region."""
         self._most_keys = most_keys
         self._rotations = rotations or MemoryRotationRepository()

@@ -33,7 +33,7 @@ from keystead.core.protocols.module_session.operator_connection import (
     ConnectionEvent,
     FrameRejectionEvent,
     FrameResponseEvent,
-    OperatorEnd,
+    OperatorSideConnection,
     ReplyEvent,
 )
 from keystead.core.protocols.module_session.rewrapping import (
@@ -48,7 +48,7 @@ from keystead.core.protocols.module_session.work import (
     WorkItem,
     decode_outcomes,
     encode_work,
-    pack_work,
+    pack_requests_into_frame,
 )
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims, derive_proof_key
 from keystead.errors import Refusal
@@ -182,7 +182,7 @@ class OperatorPeer:
     """An operator's end of a connection to a module, in the same thread."""
 
     def __init__(self, handler: Handler) -> None:
-        self.connection = OperatorEnd()
+        self.connection = OperatorSideConnection()
         self.handler = handler
         self.heard: list[ConnectionEvent] = []
         self.raw: list[bytes] = []
@@ -467,7 +467,7 @@ class FrontEnd:
     def submit(self, *items: WorkItem, voucher: bytes | None = None) -> tuple[Outcome, ...]:
         """Return the outcomes of a frame of these items; changes are applied."""
         made_by = self.voucher.operator_key_token if voucher is None else voucher
-        work = pack_work([(item, made_by) for item in items])
+        work = pack_requests_into_frame([(item, made_by) for item in items])
         answer = self.peer.exchange(self.peer.connection.seal(encode_work(work)))
         assert isinstance(answer, bytes), answer
         outcomes = decode_outcomes(answer).outcomes

@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.quorum import KOfOperators, Rules
-from keystead.core.domain.state import DomainKeyEntry, DomainState, Holder, SlotKind
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyHolder, DomainState, SlotKind
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
@@ -45,14 +45,14 @@ from keystead.core.operations.lookup import (
     KeyLookup,
     KeysPage,
     Lookup,
-    OptionalKey,
-    OptionalKeys,
-    RequiredKeys,
+    OptionalKeyLookup,
+    OptionalKeysLookup,
+    RequiredKeysLookup,
     SearchPage,
 )
 from keystead.core.operations.operation import perform_operation
 from keystead.core.operations.quotas import build_throttling_error
-from keystead.core.operations.recipients import NoTrustedRoots, RecipientVerifier
+from keystead.core.operations.recipients import RecipientVerifier, UnconfiguredAttestationVerifier
 from keystead.core.operations.references import AliasReference, KeyReference
 from keystead.core.operations.table import find_operation
 from keystead.core.policy.condition_keys import ConditionValue
@@ -61,7 +61,7 @@ from keystead.core.policy.request import RequestContext
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS, Claims
-from keystead.core.replication.message import AuthorizedRequest, MessageContents, Replication, VerifiedMessage
+from keystead.core.replication.message import AuthorizedRequest, MessageContents, ReplicationMessenger, VerifiedMessage
 from keystead.errors import ConflictError, DuplicateError, KeyStoreRequired, NotPinned, ServiceError
 from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, OperatorId, Region, root_arn
 from keystead.primitives.digest import sha256
@@ -163,7 +163,7 @@ class NoReplication:
 def make_single_key_domain(domain_key: DomainKeyId) -> DomainState:
     """Return the state of a domain with one module, at its first version with this domain key."""
     entry = DomainKeyEntry(domain_key, bytes(32), 1)
-    holder = Holder(bytes(16), bytes(32), SlotKind.FILE, 0)
+    holder = DomainKeyHolder(bytes(16), bytes(32), SlotKind.FILE, 0)
     return DomainState(bytes(32), 1, (), (), Rules(KOfOperators(1, (bytes(16),))), (entry,), holders=(holder,))
 
 
@@ -178,9 +178,9 @@ class SimulatedService:
     records: dict[KeyId, KeyRecord] = field(default_factory=dict)
     aliases: dict[tuple[AccountId, Region, AliasName], KeyId] = field(default_factory=dict)
     domain: DomainState = field(default_factory=lambda: make_single_key_domain(SimulatedVault().domain_key_id))
-    replication: Replication = field(default_factory=NoReplication)
+    replication: ReplicationMessenger = field(default_factory=NoReplication)
     clock: int = START_TIME_MS
-    attestation: RecipientVerifier = field(default_factory=NoTrustedRoots)
+    attestation: RecipientVerifier = field(default_factory=UnconfiguredAttestationVerifier)
     key_stores: KeyStores = field(default_factory=NoKeyStores)
     missing: set[str] = field(default_factory=set)
     """Principals that do not exist; every other principal in a policy or grant does."""
@@ -242,15 +242,15 @@ class SimulatedService:
         self, lookup: Lookup, account: str, missing: NotFoundErrorFactory
     ) -> tuple[tuple[AliasName, ...], tuple[KeyRecord, ...]]:
         match lookup:
-            case RequiredKeys():
+            case RequiredKeysLookup():
                 records = {
                     index: self._find_record(index, want, missing) for index, want in lookup.list_own_first(account)
                 }
                 return (), tuple(records[index] for index in sorted(records))
-            case OptionalKeys(wanted):
+            case OptionalKeysLookup(wanted):
                 ids = [(want, self._resolve_key_id(want.reference)) for want in wanted]
                 return (), tuple(want.trim_record(self.records[found]) for want, found in ids if found in self.records)
-            case OptionalKey(reference):
+            case OptionalKeyLookup(reference):
                 wanted_id = self._resolve_key_id(reference)
                 return (), tuple(one for key_id, one in self.records.items() if key_id == wanted_id)
         return self._list_page(lookup)

@@ -14,7 +14,7 @@ from keystead.core.domain.change_request import ApprovedRequest, ChangeRequest, 
 from keystead.core.domain.genesis import Genesis
 from keystead.core.domain.quorum import KOfOperators, Rules
 from keystead.core.domain.state import DomainState, Member, Operator, Permission, SlotKind
-from keystead.core.domain.succession import Successor, verify_successor
+from keystead.core.domain.succession import VerifiedSuccessorToken, verify_successor
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.hpke import RecipientKey
 from keystead.primitives.openssh import OperatorKey
@@ -122,7 +122,7 @@ class Parties:
         issuer = module(by or self.modules[0])
         return issue_token(self.state, self.hash, approved, self.keys, issuer, self.randomness, now)
 
-    def verify_successor(self, token: bytes, now: int | None = FIXED_NOW_MS) -> Successor:
+    def verify_successor(self, token: bytes, now: int | None = FIXED_NOW_MS) -> VerifiedSuccessorToken:
         """Return the token, verified as a successor of the newest state."""
         return verify_successor(self.state, self.hash, token, now)
 

@@ -30,7 +30,7 @@ from keystead.key_requests.location import RecordLocator
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
-from keystead.services.frontend.replicator import RegionAccess, Replicator
+from keystead.services.frontend.replicator import RegionResources, Replicator
 from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
 from tests.simulators.front_end import NoKeyStores, call_application, join_headers, make_http_request
 from tests.simulators.memory_keys import MemoryKeyRepository
@@ -192,7 +192,7 @@ class Regions:
             for name, region in self.of.items()
         }
         self.access = {
-            name: RegionAccess(region.repository, region.repository, region, caches[name].invalidate)
+            name: RegionResources(region.repository, region.repository, region, caches[name].invalidate)
             for name, region in self.of.items()
         }
         self.replicator = Replicator(self.access, self.complaints.append)

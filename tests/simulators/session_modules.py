@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from keystead.core.domain.quorum import KOfOperators, Rules
 from keystead.core.domain.state import DomainState, Member, Operator, Permission
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Listener, Network, Randomness
-from keystead.core.protocols.module_session.connection import ModuleEnd, SessionOwner
+from keystead.core.protocols.module_session.connection import ModuleSideConnection, SessionOwner
 from keystead.core.protocols.module_session.handshake import (
     SESSION_LIFETIME_MS,
     GrantedSession,
-    create_accept,
+    create_accept_message,
     verify_hello,
 )
 from keystead.core.protocols.module_session.messages import (
-    FRAME_KIND,
+    FRAME_MESSAGE_TYPE,
     UNSOLICITED_CALL_NUMBER,
     Attach,
     Call,
@@ -31,18 +31,18 @@ from keystead.core.protocols.module_session.messages import (
     get_message_kind,
 )
 from keystead.core.protocols.module_session.work import Outcome, PackedItem, ResponseFrame, decode_work, encode_outcomes
-from keystead.core.tokens.envelope import SealedClass, encode_header
+from keystead.core.tokens.envelope import SealedContentType, encode_header
 from keystead.errors import FormatError, Refusal
 from keystead.identifiers import DomainId, DomainKeyId, OperatorId
 from keystead.primitives.digest import sha256
-from keystead.primitives.hpke import PUBLIC_SIZE
+from keystead.primitives.hpke import PUBLIC_KEY_BYTES
 from keystead.primitives.labels import Label
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import IdentityKey
 from keystead.services.security_module.requests.sessions import (
-    SESSION_KEY_SIZE,
+    SESSION_KEY_BYTES,
     SessionClaims,
     pack_token_content,
     unpack_claims,
@@ -81,7 +81,7 @@ class SessionDomain:
         self.domain = DomainId(randomness.token(32))
         self.identities = [IdentityKey.generate(randomness) for _ in range(count)]
         self.members = [
-            Member.from_public_keys(f"module-{number + 1}", identity.public, bytes(PUBLIC_SIZE))
+            Member.from_public_keys(f"module-{number + 1}", identity.public, bytes(PUBLIC_KEY_BYTES))
             for number, identity in enumerate(self.identities)
         ]
         self.state = DomainState(
@@ -141,26 +141,26 @@ class SessionModule:
         self.negotiations += 1
         now = self.domain.clock.now()
         admitted = verify_hello(request.hello, greeting, self.operators, now)
-        key = Secret.random(SESSION_KEY_SIZE, self.randomness)
+        key = Secret.random(SESSION_KEY_BYTES, self.randomness)
         expires = now + self.domain.lifetime
         nonce = self.randomness.token(NONCE_BYTES)
         packed = pack_token_content(key.view, SessionClaims(admitted.operator, now, expires))
-        named = encode_header(SealedClass.OPERATOR_KEY_TOKEN, self.domain.newest)
+        named = encode_header(SealedContentType.OPERATOR_KEY_TOKEN, self.domain.newest)
         token = (
             named
             + nonce
             + seal(self.domain.shared_key.view, Label.OPERATOR_KEY_TOKEN, nonce, packed, self.domain.domain)
         )
         grant = GrantedSession(session_key=key, operator_key_token=token, expires=expires)
-        return SessionResponse(create_accept(admitted, grant, self.member.id, self.identity))
+        return SessionResponse(create_accept_message(admitted, grant, self.member.id, self.identity))
 
     def opened(self, operator_key_token: bytes) -> tuple[SessionOwner, bytes]:
         """Open an operator key token."""
-        stated = len(encode_header(SealedClass.OPERATOR_KEY_TOKEN, self.domain.newest))
+        stated = len(encode_header(SealedContentType.OPERATOR_KEY_TOKEN, self.domain.newest))
         nonce, sealed = operator_key_token[stated : stated + NONCE_BYTES], operator_key_token[stated + NONCE_BYTES :]
         packed = unseal(self.domain.shared_key.view, Label.OPERATOR_KEY_TOKEN, nonce, sealed, self.domain.domain)
         claims = unpack_claims(packed)
-        return SessionOwner(operator=claims.operator, expires=claims.expires), packed[:SESSION_KEY_SIZE]
+        return SessionOwner(operator=claims.operator, expires=claims.expires), packed[:SESSION_KEY_BYTES]
 
 
 class ModuleHandler(ChannelHandler):
@@ -168,7 +168,7 @@ class ModuleHandler(ChannelHandler):
 
     def __init__(self, module: SessionModule) -> None:
         self.module = module
-        self.connection = ModuleEnd(module.greeting())
+        self.connection = ModuleSideConnection(module.greeting())
         self.channel: Channel | None = None
 
     def opened(self, channel: Channel) -> None:
@@ -181,7 +181,7 @@ class ModuleHandler(ChannelHandler):
         if self.channel is None:
             return
         try:
-            if get_message_kind(message) == FRAME_KIND:
+            if get_message_kind(message) == FRAME_MESSAGE_TYPE:
                 self.channel.send(self._handle_frame(message))
             else:
                 self.channel.send(self._encode_response(decode_call(message)))

@@ -15,7 +15,7 @@ from keystead.core.keys.vault import (
     ImportToken,
     NewKeyToken,
     PlaintextMaterial,
-    SealedHead,
+    SealedKeyMetadata,
     SuspendedMaterial,
     WrappingKey,
 )
@@ -23,9 +23,9 @@ from keystead.core.ports import Buffer
 from keystead.core.protocols.aws_json.shapes import DataKeyPairSpec
 from keystead.core.tokens import ciphertext_blob, import_token, key_token
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.core.tokens.envelope import Envelope, SealedClass
+from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.core.tokens.import_token import ImportClaims
-from keystead.core.tokens.key_token import SECRET_KEY_SIZES, compute_material_id
+from keystead.core.tokens.key_token import SECRET_KEY_BYTES_BY_SPEC, compute_material_id
 from keystead.errors import FormatError, RecordError, SealError
 from keystead.identifiers import DomainKeyId
 from keystead.primitives import private_keys, public_keys, wrapping
@@ -35,7 +35,7 @@ from keystead.primitives.private_keys import PrivateKey
 from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, seal, unseal
 from keystead.primitives.secret import Secret
 from keystead.primitives.wrapping import unwrap_imported_material
-from keystead.services.security_module.vault.handover import HandedOverTokens
+from keystead.services.security_module.vault.handover import HandoverTokenSealer
 from keystead.services.security_module.vault.vault import parse_imported_material
 from tests.simulators import fixed_rsa_keys
 
@@ -52,15 +52,15 @@ class SimulatedVault:
         """The material of every token that was made, in order."""
 
     @property
-    def handover(self) -> HandedOverTokens:
+    def handover(self) -> HandoverTokenSealer:
         """Hands keys over as a security module does."""
-        return HandedOverTokens(self, self, self._open_secret, self._seal_secret)
+        return HandoverTokenSealer(self, self, self._open_secret, self._seal_secret)
 
-    def seal(self, sealed_class: SealedClass, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
+    def seal(self, sealed_class: SealedContentType, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
         """Seal under the domain key."""
         return self.domain_key_id, self._seal(sealed_class, bytes(content), binding)
 
-    def open(self, sealed_class: SealedClass, encoded: bytes, binding: bytes) -> Secret:
+    def open(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
         """Open under the domain key."""
         return Secret.from_buffer(bytearray(self._open(sealed_class, encoded, binding)))
 
@@ -118,13 +118,13 @@ class SimulatedVault:
         """Seal a fixed private key for each spec."""
         private_key = fixed_rsa_keys.private_key(spec=claims.spec)
         content = bytes(import_token.encode_content(claims, private_key))
-        token = self._seal(SealedClass.IMPORT_TOKEN, content, _make_import_binding(metadata))
+        token = self._seal(SealedContentType.IMPORT_TOKEN, content, _make_import_binding(metadata))
         return WrappingKey(private_keys.derive_public_key(claims.spec, private_key), token)
 
     def open_import_token(self, metadata: KeyMetadata, token: bytes) -> ImportToken:
         """Open an import token of this key."""
         try:
-            packed = bytearray(self._open(SealedClass.IMPORT_TOKEN, token, _make_import_binding(metadata)))
+            packed = bytearray(self._open(SealedContentType.IMPORT_TOKEN, token, _make_import_binding(metadata)))
         except RecordError as error:
             raise SealError("not an import token of this key") from error
         claims, private_key = import_token.parse_content(memoryview(packed))
@@ -154,7 +154,7 @@ class SimulatedVault:
             binding = _make_binding(key.metadata, version.number)
             material = self._open_material(key, version.number)
             content = seal(under.view, Label.SUSPENDED_MATERIAL, bytes(NONCE_BYTES), material, binding)
-            token = self._seal(SealedClass.SUSPENDED_KEY_TOKEN, content, binding)
+            token = self._seal(SealedContentType.SUSPENDED_KEY_TOKEN, content, binding)
             tokens.append(TokenChange(version.number, self.domain_key_id, token))
         return SuspendedMaterial(owner, lock, tuple(tokens))
 
@@ -167,7 +167,7 @@ class SimulatedVault:
         tokens = []
         for version in [candidate for candidate in key.metadata.versions if candidate.has_material]:
             binding = _make_binding(key.metadata, version.number)
-            content = self._open(SealedClass.SUSPENDED_KEY_TOKEN, key.get_token(version.number), binding)
+            content = self._open(SealedContentType.SUSPENDED_KEY_TOKEN, key.get_token(version.number), binding)
             material = unseal(lock_key.view, Label.SUSPENDED_MATERIAL, bytes(NONCE_BYTES), content, binding)
             tokens.append(self._seal_key_token(key.metadata, version.number, material))
         return tuple(tokens)
@@ -212,8 +212,8 @@ class SimulatedVault:
     def _generate_material(self, spec: str) -> bytes:
         if spec in private_keys.RSA_BITS:
             return fixed_rsa_keys.private_key(spec=spec)
-        if spec in SECRET_KEY_SIZES:
-            return self._random.randbytes(SECRET_KEY_SIZES[spec])
+        if spec in SECRET_KEY_BYTES_BY_SPEC:
+            return self._random.randbytes(SECRET_KEY_BYTES_BY_SPEC[spec])
         with private_keys.generate(spec, self) as fresh:
             return bytes(fresh.view)
 
@@ -223,28 +223,28 @@ class SimulatedVault:
     def require_level(self, level: int) -> None:
         """Permit every format level."""
 
-    def seal_head(self, written: bytes) -> SealedHead:
+    def seal_head(self, written: bytes) -> SealedKeyMetadata:
         """Seal a head."""
-        return SealedHead(self.domain_key_id, self._seal(SealedClass.KEY_HEAD, written, b""))
+        return SealedKeyMetadata(self.domain_key_id, self._seal(SealedContentType.KEY_HEAD, written, b""))
 
     def open_head(self, sealed: bytes) -> bytes:
         """Return the metadata, or raise RecordError."""
-        return self._open(SealedClass.KEY_HEAD, sealed, b"")
+        return self._open(SealedContentType.KEY_HEAD, sealed, b"")
 
     def _open_material(self, key: OpenedKey, version: int) -> bytes:
-        return self._open(SealedClass.KEY_TOKEN, key.get_token(version), _make_binding(key.metadata, version))
+        return self._open(SealedContentType.KEY_TOKEN, key.get_token(version), _make_binding(key.metadata, version))
 
     def _seal_key_token(self, metadata: KeyMetadata, version: int, material: bytes) -> TokenChange:
-        token = self._seal(SealedClass.KEY_TOKEN, material, _make_binding(metadata, version))
+        token = self._seal(SealedContentType.KEY_TOKEN, material, _make_binding(metadata, version))
         return TokenChange(version, self.domain_key_id, token)
 
-    def _seal(self, sealed_class: SealedClass, content: bytes, binding: bytes) -> bytes:
+    def _seal(self, sealed_class: SealedContentType, content: bytes, binding: bytes) -> bytes:
         nonce = self._random.randbytes(NONCE_BYTES)
         empty = Envelope(sealed_class, self.domain_key_id, nonce, bytes(OVERHEAD_BYTES))
         sealed = seal(self._domain_key, sealed_class.label, nonce, content, empty.build_aad(binding))
         return Envelope(sealed_class, self.domain_key_id, nonce, sealed).encode()
 
-    def _open(self, sealed_class: SealedClass, encoded: bytes, binding: bytes) -> bytes:
+    def _open(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> bytes:
         self.opened += 1
         try:
             envelope = Envelope.decode(encoded, sealed_class)

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from keystead.host.config.production import (
-    CONTAINER_IDS,
+    CONTAINER_USER_AND_GROUP_IDS,
     OWNED_DOMAIN_DIRECTORY,
     IdentityServiceSettings,
     ProductionSettings,
@@ -59,7 +59,9 @@ def test_there_is_a_container_for_each_role() -> None:
 def test_a_role_has_its_user_and_groups(role: str) -> None:
     """As its unit has, without the groups of roles that are not here and of the SQLite file."""
     service, unit, folder = SERVICES[role], unit_of(role), describe_state_directory(role)
-    assert service["user"] == f"{CONTAINER_IDS[folder.user]}:{CONTAINER_IDS[folder.group]}"
+    assert (
+        service["user"] == f"{CONTAINER_USER_AND_GROUP_IDS[folder.user]}:{CONTAINER_USER_AND_GROUP_IDS[folder.group]}"
+    )
     elsewhere = {
         "keystead-to-repository",
         "keystead-to-link",
@@ -69,7 +71,9 @@ def test_a_role_has_its_user_and_groups(role: str) -> None:
         "keystead-storage",
     }
     groups = set(" ".join(unit.get("SupplementaryGroups", [])).split()) - elsewhere
-    assert {int(group) for group in service.get("group_add", [])} == {CONTAINER_IDS[group] for group in groups}
+    assert {int(group) for group in service.get("group_add", [])} == {
+        CONTAINER_USER_AND_GROUP_IDS[group] for group in groups
+    }
 
 
 @pytest.mark.parametrize("role", ROLES)

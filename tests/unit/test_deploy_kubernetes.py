@@ -24,7 +24,7 @@ from keystead.host.config.pods import (
     list_pod_services,
 )
 from keystead.host.config.production import (
-    CONTAINER_IDS,
+    CONTAINER_USER_AND_GROUP_IDS,
     METRICS_PORT,
     IdentityServiceSettings,
     ProductionSettings,
@@ -177,8 +177,11 @@ def test_pods_have_the_users_of_their_roles() -> None:
     assert set(users) == {"module", "coordinator", "authentication", "cryptography", "identity"}
     for component, numbers in users.items():
         folder = describe_state_directory("module-1" if component == "module" else component)
-        assert numbers == (str(CONTAINER_IDS[folder.user]), str(CONTAINER_IDS[folder.group]))
-    assert f"runAsUser: {CONTAINER_IDS['keystead-link']}" in TEMPLATES
+        assert numbers == (
+            str(CONTAINER_USER_AND_GROUP_IDS[folder.user]),
+            str(CONTAINER_USER_AND_GROUP_IDS[folder.group]),
+        )
+    assert f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS['keystead-link']}" in TEMPLATES
 
 
 def test_operators_commands_find_the_domain_in_the_coordinators_pod(tmp_path: Path) -> None:
@@ -278,7 +281,10 @@ def test_the_archiver_has_a_user_and_sees_one_socket() -> None:
     """Whoever controls it reaches neither the module's other sockets nor the link's."""
     (container,) = re.findall(r"- name: archiver\n.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
     folder = describe_state_directory("audit")
-    assert f"runAsUser: {CONTAINER_IDS[folder.user]}\n        runAsGroup: {CONTAINER_IDS[folder.group]}\n" in container
+    assert (
+        f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS[folder.user]}\n        runAsGroup: "
+        f"{CONTAINER_USER_AND_GROUP_IDS[folder.group]}\n" in container
+    )
     mounted = dict(re.findall(r"{name: sockets, mountPath: ([^,}]+)(?:, subPath: ([^,}]+))?}", container))
     found = build_configurations(ARCHIVED)
     module, archiver = found["module-1"], found["audit"]
@@ -291,7 +297,7 @@ def test_the_archiver_has_a_user_and_sees_one_socket() -> None:
 def test_the_fetcher_has_a_user_and_sees_one_socket() -> None:
     """Whoever controls it can tell the authentication service which keys an issuer has, and no more."""
     (container,) = re.findall(r"- name: fetcher\n.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
-    assert f"runAsUser: {CONTAINER_IDS[describe_state_directory('fetcher').user]}\n" in container
+    assert f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS[describe_state_directory('fetcher').user]}\n" in container
     mounted = re.findall(r"{name: (\w+), mountPath: ([^,}]+)", container)
     found = build_configurations(replace(CHOICES, issuer_hosts=("login.example.com",)))
     fetcher, authentication = found["fetcher"], found["authentication"]
@@ -305,7 +311,7 @@ def test_the_fetcher_has_a_user_and_sees_one_socket() -> None:
 def test_an_event_reader_runs_beside_each_module(tmp_path: Path) -> None:
     """It sees the module's trail, its own files and its own socket, which the link offers to front ends."""
     (container,) = re.findall(r"- name: events\n.*?\n    {{- end }}", TEMPLATES, re.DOTALL)
-    assert f"runAsUser: {CONTAINER_IDS[describe_state_directory('events').user]}\n" in container
+    assert f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS[describe_state_directory('events').user]}\n" in container
     found = build_configurations(CHOICES)
     module, reader, front_end = found["module-1"], found["events"], found["cryptography"]
     assert isinstance(module, ModuleConfiguration)

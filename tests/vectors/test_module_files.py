@@ -7,7 +7,7 @@ import pytest
 
 from keystead.errors import OperatorError
 from keystead.services.security_module.state.root_slot import FileRootSlot
-from keystead.services.security_module.state.store import MEMBERSHIP_RECORDS, open_state_store
+from keystead.services.security_module.state.store import MEMBERSHIP_RECORD_CODEC, open_state_store
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness
 
 FILE = Path(__file__).parents[2] / "spec" / "vectors" / "module-files.json"
@@ -36,7 +36,7 @@ def test_vector(name: str) -> None:
         "signing": state_store.identity.signing.get_secret().view.hex(),
         "sealing": state_store.identity.sealing.get_secret().view.hex(),
         "offered": state_store.offered_key.get_secret().view.hex() if state_store.offered_key else "",
-        "position": MEMBERSHIP_RECORDS.encode(state_store.record).hex() if state_store.record else "",
+        "position": MEMBERSHIP_RECORD_CODEC.encode(state_store.record).hex() if state_store.record else "",
     }
     assert found == {part: vector[part] for part in found}
     assert disk.snapshot() == {file: before[file] for file in ("root-slot-1", "module.sealed")}

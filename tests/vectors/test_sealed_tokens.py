@@ -9,7 +9,7 @@ import pytest
 
 from keystead.core.tokens import import_token, key_token
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.core.tokens.envelope import Envelope, SealedClass
+from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.core.tokens.key_token import get_material_sizes
 from keystead.errors import FormatError, Refusal
 from keystead.identifiers import AccountId, DomainId, KeyId, Region
@@ -41,7 +41,7 @@ def open_blob(vector: Vector) -> None:
 def open_key_token(vector: Vector) -> None:
     """Open a key token for the vector's key."""
     encoded = bytes.fromhex(vector["token"])
-    envelope = Envelope.decode(encoded, SealedClass.KEY_TOKEN)
+    envelope = Envelope.decode(encoded, SealedContentType.KEY_TOKEN)
     assert envelope.encode() == encoded
     bound = _binding(vector)
     domain_key = bytes.fromhex(vector["domain_key"])
@@ -54,12 +54,12 @@ def open_key_token(vector: Vector) -> None:
 
 def open_operator_key_token(vector: Vector) -> None:
     """Open an operator key token for the vector's domain."""
-    envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedClass.OPERATOR_KEY_TOKEN)
+    envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedContentType.OPERATOR_KEY_TOKEN)
     aad = envelope.build_aad(operator_key_token.build_associated_data(DomainId(bytes.fromhex(vector["domain"]))))
     domain_key = bytes.fromhex(vector["domain_key"])
     with open_key(domain_key, Label.OPERATOR_KEY_TOKEN, envelope.nonce, envelope.sealed, aad) as packed:
         claims = operator_key_token.unpack_claims(packed.view)
-        assert packed.view[: operator_key_token.SESSION_KEY_SIZE].hex() == vector["session_key"]
+        assert packed.view[: operator_key_token.SESSION_KEY_BYTES].hex() == vector["session_key"]
     assert (claims.operator.hex(), claims.issued, claims.expires) == (
         vector["operator"],
         vector["issued"],
@@ -69,7 +69,7 @@ def open_operator_key_token(vector: Vector) -> None:
 
 def open_import_token(vector: Vector) -> None:
     """Open an import token for the vector's key."""
-    envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedClass.IMPORT_TOKEN)
+    envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedContentType.IMPORT_TOKEN)
     key = AccountId(vector["account"]), Region(vector["region"]), KeyId(vector["key_id"])
     aad = envelope.build_aad(import_token.build_binding(*key))
     domain_key = bytes.fromhex(vector["domain_key"])
@@ -85,7 +85,7 @@ def open_import_token(vector: Vector) -> None:
 
 def open_suspended_key_token(vector: Vector) -> None:
     """Open a suspended key's token with the owner's lock key."""
-    envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedClass.SUSPENDED_KEY_TOKEN)
+    envelope = Envelope.decode(bytes.fromhex(vector["token"]), SealedContentType.SUSPENDED_KEY_TOKEN)
     bound = _binding(vector)
     domain_key, lock_key = (bytes.fromhex(vector[name]) for name in ("domain_key", "lock_key"))
     label, aad = Label.SUSPENDED_KEY_TOKEN, envelope.build_aad(bound)

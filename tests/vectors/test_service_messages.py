@@ -9,23 +9,23 @@ import pytest
 from keystead.core.audit import archiving
 from keystead.core.protocols import authentication, links
 from keystead.core.protocols import root_escrow as root_keeping
-from keystead.core.protocols.coordination import ORDER_CODEC, REQUEST_CODEC, RESPONSE_CODEC
+from keystead.core.protocols.coordination import REQUEST_CODEC, RESPONSE_CODEC, ROTATION_ORDER_CODEC
 from keystead.core.protocols.monitoring import REPORT_CODEC
 from keystead.errors import Refusal
 
 FOLDER = Path(__file__).parent.parent.parent / "spec" / "vectors"
 DECODERS: dict[str, Callable[[bytes], object]] = {
-    "service": authentication.decode_at_service,
-    "front end": authentication.decode_at_front_end,
-    "other service": authentication.decode_at_other_service,
-    "storage service": authentication.decode_at_storage_service,
-    "key store service": authentication.decode_at_key_store_service,
+    "service": authentication.decode_message_to_authentication_service,
+    "front end": authentication.decode_message_to_front_end,
+    "other service": authentication.decode_message_to_peer_service,
+    "storage service": authentication.decode_message_to_storage_service,
+    "key store service": authentication.decode_message_to_key_store_service,
     "coordinator": REQUEST_CODEC.decode,
     "operator": RESPONSE_CODEC.decode,
-    "signature": ORDER_CODEC.decode,
+    "signature": ROTATION_ORDER_CODEC.decode,
     "keeper": root_keeping.REQUEST_CODEC.decode,
     "kept module": root_keeping.RESPONSE_CODEC.decode,
-    "link": links.OPENING_CODEC.decode,
+    "link": links.OPENING_MESSAGE_CODEC.decode,
     "exchange": links.MESSAGE_CODEC.decode,
     "trail": archiving.REQUEST_CODEC.decode,
     "archiver": archiving.RESPONSE_CODEC.decode,

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from keystead.core.audit.accounts import AccountChains
 from keystead.core.audit.blocks import (
     DIGEST_BYTES,
-    FIRST_DIGEST,
+    INITIAL_CHAIN_DIGEST,
     TAG_BYTES,
-    AccountEnds,
+    AccountChainEndsBlock,
     Block,
     PartHeader,
     RecordBlock,
@@ -94,9 +94,9 @@ def _generate_version_2() -> dict[str, Any]:
     assert isinstance(other, RecordBlock)  # noqa: S101 - likewise
     accounts = AccountChains(2, {})
     begun = replace(begun, version=2)
-    first = (begun, accounts.build_ends_block_if_due() or AccountEnds(0, {}), accounts.build_block(used))
+    first = (begun, accounts.build_ends_block_if_due() or AccountChainEndsBlock(0, {}), accounts.build_block(used))
     accounts.commit_block(0)
-    ends, then = accounts.build_ends_block_if_due() or AccountEnds(0, {}), accounts.build_block(other)
+    ends, then = accounts.build_ends_block_if_due() or AccountChainEndsBlock(0, {}), accounts.build_block(other)
     next_part = replace(begun, part=2, uses=len(used.uses), previous=_last_digest(_write_audit_file(first)))
     parts = _write_audit_file(first), _write_audit_file((next_part, ends, then))
 
@@ -109,7 +109,7 @@ def _generate_version_2() -> dict[str, Any]:
         "vectors": [
             vector("version 2", "ok", ends, then, uses=count, signed=0),
             vector("version 2 without a list of accounts", "ok", then, uses=count, signed=0),
-            vector("a list without an account", "FormatError", AccountEnds(0, {}), then),
+            vector("a list without an account", "FormatError", AccountChainEndsBlock(0, {}), then),
             vector("uses that do not continue those before", "FormatError", ends, then, then),
             vector("a block of version 1 in version 2", "FormatError", ends, other),
             _make_vector(
@@ -125,7 +125,7 @@ def _generate_version_2() -> dict[str, Any]:
 
 def _read_blocks(part: bytes) -> list[Block]:
     blocks: list[Block] = []
-    digest, at = FIRST_DIGEST, 0
+    digest, at = INITIAL_CHAIN_DIGEST, 0
     while (found := read_block(memoryview(part), at, digest)) is not None:
         block, digest, at = found
         blocks.append(block)
@@ -138,7 +138,7 @@ def _last_digest(part: bytes) -> bytes:
 
 def _write_audit_file(blocks: Iterable[Block]) -> bytes:
     """Return an audit file with these blocks, linked in this order."""
-    part, digest = b"", FIRST_DIGEST
+    part, digest = b"", INITIAL_CHAIN_DIGEST
     for block in blocks:
         written, digest = encode_block(block, digest, _BLOCK_MAC)
         part += written

@@ -1,10 +1,10 @@
 """Generates the vectors of ``spec/continuous-backup.md``, section 2."""
 
 from keystead.core.backup_segments import (
-    JOURNAL_START,
+    JOURNAL_START_CHECKPOINT,
     SEGMENT_CODEC,
-    Chain,
     Segment,
+    SegmentChain,
     SegmentLink,
     derive_stream_id,
     seal_segment,
@@ -20,10 +20,10 @@ def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
     key, number = derive_bytes("backup stream key", 32), 2
     segment = Segment(
-        chain=Chain(1, _TIME, 0, follows_rollback=False),
+        chain=SegmentChain(1, _TIME, 0, follows_rollback=False),
         previous=SegmentLink(1, derive_bytes("backup previous segment", 32)),
         time=_TIME + 5_000,
-        after=JOURNAL_START,
+        after=JOURNAL_START_CHECKPOINT,
         entries=(build_epoch_entry(None, _TIME),),
         is_complete=True,
         domain_version=1,

@@ -5,7 +5,13 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from keystead.core.audit.accounts import AccountChains
-from keystead.core.audit.blocks import EMPTY_ACCOUNT_END, AccountBlock, AuditRecord, RecordBlock, encode_audited_claims
+from keystead.core.audit.blocks import (
+    EMPTY_ACCOUNT_CHAIN_END,
+    AccountBlock,
+    AuditRecord,
+    RecordBlock,
+    encode_audited_claims,
+)
 from keystead.core.protocols.event_lookup import (
     PERMIT_CODEC,
     RESPONSE_CODEC,
@@ -49,7 +55,7 @@ def generate() -> list[Vector]:
     answer = _make_response()
     first, *others = answer.uses
     other = STATEMENT_CODEC.encode(
-        AccountStatement(_MODULE, _NOW, "444455556666", EMPTY_ACCOUNT_END, 0), _SIGNING.sign_ed25519
+        AccountStatement(_MODULE, _NOW, "444455556666", EMPTY_ACCOUNT_CHAIN_END, 0), _SIGNING.sign_ed25519
     )
     return [
         _make_permit_vector("permit", "ok", permit),

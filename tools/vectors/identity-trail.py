@@ -4,7 +4,14 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from keystead.core.audit.blocks import FIRST_DIGEST, Block, PartHeader, ServiceHeader, SignatureBlock, encode_block
+from keystead.core.audit.blocks import (
+    INITIAL_CHAIN_DIGEST,
+    Block,
+    PartHeader,
+    ServiceHeader,
+    SignatureBlock,
+    encode_block,
+)
 from keystead.core.audit.identity_events import (
     IDENTITY_STORE_RESOURCE,
     IdentityAuditEvent,
@@ -61,12 +68,12 @@ def generate() -> dict[str, Any]:
 
 
 def _make_header() -> ServiceHeader:
-    return ServiceHeader(1, _SIGNER.public.ed25519, 1, 0, FIRST_DIGEST)
+    return ServiceHeader(1, _SIGNER.public.ed25519, 1, 0, INITIAL_CHAIN_DIGEST)
 
 
 def _write_audit_file(*blocks: Block) -> tuple[bytes, bytes]:
     """Return an audit file with these blocks, signed at its end if it has events, and its last block's digest."""
-    part, digest = b"", FIRST_DIGEST
+    part, digest = b"", INITIAL_CHAIN_DIGEST
     for block in blocks:
         written, digest = encode_block(block, digest, _BLOCK_MAC)
         part += written

@@ -1,6 +1,6 @@
 """Generates the vectors of ``spec/imported-material.md``, section 2."""
 
-from keystead.core.tokens.envelope import Envelope, SealedClass
+from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.core.tokens.import_token import ImportClaims, build_binding, encode_content
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.sealing import seal
@@ -58,8 +58,8 @@ def _make_vector(name: str, packed: bytes, outcome: str = "ok") -> Vector:
     account, region, key_id = _KEY
     nonce = derive_bytes("import token nonce", 16)
     bound = build_binding(AccountId(account), Region(region), KeyId(key_id))
-    aad = Envelope(SealedClass.IMPORT_TOKEN, _DOMAIN_KEY_ID, nonce, b"").build_aad(bound)
-    sealed = seal(_DOMAIN_KEY, SealedClass.IMPORT_TOKEN.label, nonce, packed, aad)
+    aad = Envelope(SealedContentType.IMPORT_TOKEN, _DOMAIN_KEY_ID, nonce, b"").build_aad(bound)
+    sealed = seal(_DOMAIN_KEY, SealedContentType.IMPORT_TOKEN.label, nonce, packed, aad)
     return {
         "name": name,
         "outcome": outcome,
@@ -68,7 +68,7 @@ def _make_vector(name: str, packed: bytes, outcome: str = "ok") -> Vector:
         "account": account,
         "region": region,
         "key_id": key_id,
-        "token": Envelope(SealedClass.IMPORT_TOKEN, _DOMAIN_KEY_ID, nonce, sealed).encode().hex(),
+        "token": Envelope(SealedContentType.IMPORT_TOKEN, _DOMAIN_KEY_ID, nonce, sealed).encode().hex(),
         "spec": _CLAIMS.spec,
         "algorithm": _CLAIMS.algorithm,
         "expires": _CLAIMS.expires,

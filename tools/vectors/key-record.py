@@ -19,7 +19,7 @@ from keystead.core.keys.metadata import (
     KeyMetadata,
     KeyVersion,
     MultiRegion,
-    OldVersionUse,
+    OldKeyVersionLastUse,
     RecentProof,
     encode_metadata,
 )
@@ -73,7 +73,9 @@ def generate() -> list[Vector]:
         metadata, origin="AWS_CLOUDHSM", store=BackingKey(store="cks-1", key="1", cluster="cluster-a2b3c4d5e6f")
     )
     left = changed(metadata, format=2, left_under=first.domain_key)
-    old = changed(metadata, format=3, old_uses=(OldVersionUse(1, 1_790_000_000_123, "Decrypt", used.used_by or b""),))
+    old = changed(
+        metadata, format=3, old_uses=(OldKeyVersionLastUse(1, 1_790_000_000_123, "Decrypt", used.used_by or b""),)
+    )
     other = hashlib.sha512(b"other token").digest()
     contradictions = {
         "key id in capitals": changed(metadata, key_id=KeyId(metadata.key_id.upper())),

@@ -1,6 +1,6 @@
 """Generates the vectors of ``spec/key-token.md``."""
 
-from keystead.core.tokens.envelope import Envelope, SealedClass
+from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.core.tokens.key_token import build_binding
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.sealing import seal
@@ -51,7 +51,7 @@ _MATERIAL_SIZES = {
 
 def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
-    good = _make_vector(SealedClass.KEY_TOKEN)
+    good = _make_vector(SealedContentType.KEY_TOKEN)
     token = bytes.fromhex(good["token"])
     parts = {"id of the domain key": 2, "nonce": 18, "ciphertext": 40, "tag": -33, "commitment": -1}
     return [
@@ -60,7 +60,8 @@ def generate() -> list[Vector]:
         *make_damage_vectors(good, "token", _MIN_SEALED_BYTES, parts),
         good | {"name": "other domain key", "outcome": "SealError", "domain_key": derive_bytes("other", 32).hex()},
         *(good | {"name": f"other {field}", "outcome": "SealError", field: other} for field, other in _OTHERS.items()),
-        good | {"name": "a key head", "outcome": "FormatError", "token": _make_vector(SealedClass.KEY_HEAD)["token"]},
+        good
+        | {"name": "a key head", "outcome": "FormatError", "token": _make_vector(SealedContentType.KEY_HEAD)["token"]},
         good
         | {
             "name": "relabelled as a key head",
@@ -73,18 +74,22 @@ def generate() -> list[Vector]:
         | {
             "name": "a key head relabelled as a key token",
             "outcome": "SealError",
-            "token": overwrite_bytes(bytes.fromhex(_make_vector(SealedClass.KEY_HEAD)["token"]), 1, b"\x02").hex(),
+            "token": overwrite_bytes(
+                bytes.fromhex(_make_vector(SealedContentType.KEY_HEAD)["token"]), 1, b"\x02"
+            ).hex(),
         },
     ]
 
 
 def _make_spec_vector(spec: str, size: int, outcome: str) -> Vector:
-    vector = _make_vector(SealedClass.KEY_TOKEN, spec, derive_bytes(f"key token material {spec}", size))
+    vector = _make_vector(SealedContentType.KEY_TOKEN, spec, derive_bytes(f"key token material {spec}", size))
     name = spec if outcome == "ok" else f"{spec}, {size} bytes"
     return vector | {"name": name, "outcome": outcome}
 
 
-def _make_vector(sealed_class: SealedClass, spec: str = "SYMMETRIC_DEFAULT", material: bytes = _MATERIAL) -> Vector:
+def _make_vector(
+    sealed_class: SealedContentType, spec: str = "SYMMETRIC_DEFAULT", material: bytes = _MATERIAL
+) -> Vector:
     bound = build_binding(
         AccountId(str(_BOUND["account"])),
         Region(str(_BOUND["region"])),

@@ -14,14 +14,19 @@ _HOST = links.HostAddress("host-b.example:7601", ("module-1",))
 def generate() -> list[Vector]:
     """Return a vector for each message and each invalid case."""
     forward, newest = (
-        links.OPENING_CODEC.encode(links.OpenForwarding("module-1")),
+        links.OPENING_MESSAGE_CODEC.encode(links.OpenForwarding("module-1")),
         links.MESSAGE_CODEC.encode(links.NewestVersion(7, _HASH)),
     )
     return [
         _make_vector("ok: forward", "link", "ok", forward),
-        _make_vector("ok: longest name", "link", "ok", links.OPENING_CODEC.encode(links.OpenForwarding("a" * 64))),
         _make_vector(
-            "ok: exchange documents", "link", "ok", links.OPENING_CODEC.encode(links.OpenExchange(DomainId(_HASH)))
+            "ok: longest name", "link", "ok", links.OPENING_MESSAGE_CODEC.encode(links.OpenForwarding("a" * 64))
+        ),
+        _make_vector(
+            "ok: exchange documents",
+            "link",
+            "ok",
+            links.OPENING_MESSAGE_CODEC.encode(links.OpenExchange(DomainId(_HASH))),
         ),
         _make_vector("ok: newest version", "exchange", "ok", newest),
         _make_vector("ok: fetch", "exchange", "ok", links.MESSAGE_CODEC.encode(links.FetchVersion(8, (_MEMBER,)))),

@@ -15,7 +15,7 @@ def generate() -> list[Vector]:
     durations.add(0.0625)
     samples = (
         metrics.REQUESTS.sample(3, "Encrypt", "success"),
-        Sample(metrics.QUEUE_WAIT.name, ("modules", "eu-west-1"), 0.5, (7,)),
+        Sample(metrics.QUEUE_WAIT_METRIC.name, ("modules", "eu-west-1"), 0.5, (7,)),
         *durations.samples(metrics.REQUEST_DURATION, "Encrypt"),
     )
     full = REPORT_CODEC.encode(MonitoringReport("", samples))

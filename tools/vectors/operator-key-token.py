@@ -1,6 +1,6 @@
 """Generates the vectors of ``spec/operator-key-token.md``."""
 
-from keystead.core.tokens.envelope import Envelope, SealedClass
+from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.identifiers import DomainId, DomainKeyId, OperatorId
 from keystead.primitives.sealing import seal
 from keystead.services.security_module.requests.sessions import SessionClaims, build_associated_data, pack_token_content
@@ -40,15 +40,17 @@ def generate() -> list[Vector]:
 
 def _make_vector(name: str, packed: bytes, outcome: str = "ok") -> Vector:
     nonce = derive_bytes("operator key token nonce", 16)
-    aad = Envelope(SealedClass.OPERATOR_KEY_TOKEN, _DOMAIN_KEY_ID, nonce, b"").build_aad(build_associated_data(_DOMAIN))
-    sealed = seal(_DOMAIN_KEY, SealedClass.OPERATOR_KEY_TOKEN.label, nonce, packed, aad)
+    aad = Envelope(SealedContentType.OPERATOR_KEY_TOKEN, _DOMAIN_KEY_ID, nonce, b"").build_aad(
+        build_associated_data(_DOMAIN)
+    )
+    sealed = seal(_DOMAIN_KEY, SealedContentType.OPERATOR_KEY_TOKEN.label, nonce, packed, aad)
     return {
         "name": name,
         "outcome": outcome,
         "domain_key": _DOMAIN_KEY.hex(),
         "domain_key_id": _DOMAIN_KEY_ID.hex(),
         "domain": _DOMAIN.hex(),
-        "token": Envelope(SealedClass.OPERATOR_KEY_TOKEN, _DOMAIN_KEY_ID, nonce, sealed).encode().hex(),
+        "token": Envelope(SealedContentType.OPERATOR_KEY_TOKEN, _DOMAIN_KEY_ID, nonce, sealed).encode().hex(),
         "session_key": _SESSION_KEY.hex(),
         "operator": _CLAIMS.operator.hex(),
         "issued": _CLAIMS.issued,

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from keystead.core.tokens.ciphertext_blob import OuterBlob, OuterLayer
+from keystead.core.tokens.ciphertext_blob import KeyStoreCiphertextBlob, OuterLayer
 from keystead.identifiers import KeyId
 
 Vector = dict[str, Any]
@@ -14,19 +14,25 @@ def generate() -> list[Vector]:
     """Return a vector for each valid or invalid case."""
     layer = OuterLayer(**_PARTS).encode()
     about = OuterLayer(**_PARTS, metadata=bytes(range(20))).encode()
-    blob = OuterBlob(_KEY, 1, layer).encode()
+    blob = KeyStoreCiphertextBlob(_KEY, 1, layer).encode()
     return [
         _make_vector("ok", "ok", blob),
-        _make_vector("ok: metadata of 20 bytes", "ok", OuterBlob(_KEY, 1, about).encode()),
+        _make_vector("ok: metadata of 20 bytes", "ok", KeyStoreCiphertextBlob(_KEY, 1, about).encode()),
         _make_vector("other format", "FormatError", b"\x03" + blob[1:]),
         _make_vector("unknown kind of key id", "FormatError", blob[:1] + b"\x02" + blob[2:]),
-        _make_vector("version 0", "FormatError", OuterBlob(_KEY, 0, layer).encode()),
-        _make_vector("a vector of 13 bytes", "FormatError", OuterBlob(_KEY, 1, b"\x0d" + layer[1:]).encode()),
+        _make_vector("version 0", "FormatError", KeyStoreCiphertextBlob(_KEY, 0, layer).encode()),
         _make_vector(
-            "a vector that goes beyond the end", "FormatError", OuterBlob(_KEY, 1, b"\xff" + layer[1:]).encode()
+            "a vector of 13 bytes", "FormatError", KeyStoreCiphertextBlob(_KEY, 1, b"\x0d" + layer[1:]).encode()
         ),
         _make_vector(
-            "metadata of 21 bytes", "FormatError", OuterBlob(_KEY, 1, layer[:13] + b"\x15" + layer[14:]).encode()
+            "a vector that goes beyond the end",
+            "FormatError",
+            KeyStoreCiphertextBlob(_KEY, 1, b"\xff" + layer[1:]).encode(),
+        ),
+        _make_vector(
+            "metadata of 21 bytes",
+            "FormatError",
+            KeyStoreCiphertextBlob(_KEY, 1, layer[:13] + b"\x15" + layer[14:]).encode(),
         ),
         _make_vector("empty", "FormatError", b""),
         _make_vector("nothing but a key", "FormatError", blob[:22]),

@@ -8,8 +8,8 @@ import msgspec
 from keystead.core.protocols.proof import (
     MAX_CLOCK_SKEW_MS,
     PROOF_LIFETIME_MS,
-    AttachedClaims,
-    Prover,
+    IdentityPolicyClaims,
+    ProofIssuer,
     SharedClaims,
     encode_shared_claims,
 )
@@ -40,7 +40,9 @@ _SESSION_CLAIMS = msgspec.structs.replace(
     _SHARED_CLAIMS,
     principal="arn:aws:sts::111122223333:assumed-role/payroll/nightly",
     context={"aws:userid": "AROAPAYROLLPAYROLL:nightly", "aws:principaltag/team": "red"},
-    attached=AttachedClaims("AROAPAYROLLPAYROLL", "arn:aws:iam::111122223333:role/payroll", (_POLICY,), "", (_POLICY,)),
+    attached=IdentityPolicyClaims(
+        "AROAPAYROLLPAYROLL", "arn:aws:iam::111122223333:role/payroll", (_POLICY,), "", (_POLICY,)
+    ),
 )
 _PUT_POLICY_CLAIMS = msgspec.structs.replace(
     _SHARED_CLAIMS,
@@ -155,7 +157,7 @@ def _make_proof(
     signature: bytes = b"",
 ) -> bytes:
     proof_id, digest = bytes(range(32, 48)), sha256(_BODY)
-    return Prover(key).prove(encode_shared_claims(standing), proof_id, digest, _NOW, _NOW + lifetime, signature)
+    return ProofIssuer(key).prove(encode_shared_claims(standing), proof_id, digest, _NOW, _NOW + lifetime, signature)
 
 
 def _replace_principal_names(proof: bytes, names: Iterable[str]) -> bytes:

@@ -11,11 +11,11 @@ from keystead.core.protocols.root_escrow import (
     FetchSecrets,
     StoreSecrets,
 )
-from keystead.primitives.hpke import PUBLIC_SIZE
+from keystead.primitives.hpke import PUBLIC_KEY_BYTES
 
 Vector = dict[str, str]
 _SLOT = bytes(range(16))
-_KEY = bytes(PUBLIC_SIZE)
+_KEY = bytes(PUBLIC_KEY_BYTES)
 
 
 def generate() -> list[Vector]:

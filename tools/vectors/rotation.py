@@ -3,9 +3,9 @@
 import msgspec
 
 from keystead.core.protocols.coordination import (
-    ORDER_CODEC,
     REQUEST_CODEC,
     RESPONSE_CODEC,
+    ROTATION_ORDER_CODEC,
     DomainKeyCounts,
     ReadRotation,
     RotationAction,
@@ -42,7 +42,7 @@ _STATUS = RotationStatus(
 
 def generate() -> list[Vector]:
     """Return a vector for each message and each invalid case."""
-    written = ORDER_CODEC.encode(_ORDER)
+    written = ROTATION_ORDER_CODEC.encode(_ORDER)
     request = REQUEST_CODEC.encode(SubmitRotationOrder(written, OperatorId(bytes(16)), b"signature"))
     status = RESPONSE_CODEC.encode(_STATUS)
     return [

@@ -1,6 +1,6 @@
 """Generates the vectors of ``spec/suspension.md``, section 2, for the tokens of suspended keys."""
 
-from keystead.core.tokens.envelope import Envelope, SealedClass
+from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.core.tokens.key_token import build_binding
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.primitives.labels import Label
@@ -47,7 +47,7 @@ def _make_vector(name: str = "ok", outcome: str = "ok", locked: bytes = b"") -> 
     bound = build_binding(AccountId(account), Region(region), KeyId(key_id), version, usage)
     inner, outer = (derive_bytes(f"suspended key token {which} nonce", 16) for which in ("inner", "outer"))
     content = locked or inner + seal(_LOCK_KEY, Label.SUSPENDED_MATERIAL, inner, _MATERIAL, bound)
-    aad = Envelope(SealedClass.SUSPENDED_KEY_TOKEN, _DOMAIN_KEY_ID, outer, b"").build_aad(bound)
+    aad = Envelope(SealedContentType.SUSPENDED_KEY_TOKEN, _DOMAIN_KEY_ID, outer, b"").build_aad(bound)
     sealed = seal(_DOMAIN_KEY, Label.SUSPENDED_KEY_TOKEN, outer, content, aad)
     return {
         "name": name,
@@ -59,6 +59,6 @@ def _make_vector(name: str = "ok", outcome: str = "ok", locked: bytes = b"") -> 
         "key_id": key_id,
         "version": version,
         "usage": usage,
-        "token": Envelope(SealedClass.SUSPENDED_KEY_TOKEN, _DOMAIN_KEY_ID, outer, sealed).encode().hex(),
+        "token": Envelope(SealedContentType.SUSPENDED_KEY_TOKEN, _DOMAIN_KEY_ID, outer, sealed).encode().hex(),
         "material": _MATERIAL.hex(),
     }

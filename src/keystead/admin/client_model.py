@@ -24,7 +24,7 @@ _BOTOCORE_TYPES: Final[Mapping[object, str]] = {
 }
 SERVICE_NAME: Final = "keystead"
 _API_VERSION: Final = "2026-12-20"
-_METADATA: Final = {
+_SERVICE_MODEL_METADATA: Final = {
     "apiVersion": _API_VERSION,
     "endpointPrefix": SERVICE_NAME,
     "jsonVersion": "1.1",
@@ -109,7 +109,7 @@ def build_service_model() -> dict[str, Any]:
             "errors": [{"shape": error} for error in sorted(operation.errors)],
             "documentation": f"<p>{operation.input.__doc__}</p>",
         }
-    return {"version": "2.0", "metadata": _METADATA, "operations": operations, "shapes": shapes}
+    return {"version": "2.0", "metadata": _SERVICE_MODEL_METADATA, "operations": operations, "shapes": shapes}
 
 
 def build_paginators() -> dict[str, Any]:

@@ -28,7 +28,7 @@ from keystead.transport.unix import UnixNetwork
 
 _S3_SCHEME: Final = "s3://"
 _SYSLOG_SCHEME: Final = "syslog+tls://"
-_SEE_HOW_TO: Final = "see docs/how-to/audit-trail.md"
+_DOCUMENTATION_HINT: Final = "see docs/how-to/audit-trail.md"
 MAX_DESTINATION_THREADS: Final = 64
 """Limits concurrent destinations. Each one, such as a network file system, can block a thread for a long time."""
 
@@ -74,7 +74,7 @@ async def _serve(configuration: AuditConfiguration, archiver: Archiver) -> None:
 def open_destinations(configuration: AuditConfiguration) -> tuple[Sequence[Archive], Sequence[SyslogCollector]]:
     """Return the configured archives and log collectors; raises OperatorError."""
     if not configuration.destinations:
-        raise UsageError("destinations is empty", f"specify an archive or a log collector; {_SEE_HOW_TO}")
+        raise UsageError("destinations is empty", f"specify an archive or a log collector; {_DOCUMENTATION_HINT}")
     collectors = [destination for destination in configuration.destinations if destination.startswith(_SYSLOG_SCHEME)]
     archives = [
         open_archive(destination) for destination in configuration.destinations if destination not in collectors
@@ -90,17 +90,17 @@ def open_archive(location: str) -> Archive:
     if "://" not in location:
         return DirectoryArchive(Path(location), HostDisk)
     if not location.startswith(_S3_SCHEME):
-        raise UsageError(f"{location} is neither an archive nor a log collector", _SEE_HOW_TO)
+        raise UsageError(f"{location} is neither an archive nor a log collector", _DOCUMENTATION_HINT)
     try:
         from keystead.services.archiver.s3 import BucketArchive  # noqa: PLC0415  # an optional dependency
     except ImportError:
         raise OperatorError(
-            "archives in S3 need boto3", f"run {format_install_command('s3', 'boto3')}; {_SEE_HOW_TO}"
+            "archives in S3 need boto3", f"run {format_install_command('s3', 'boto3')}; {_DOCUMENTATION_HINT}"
         ) from None
     try:
         return BucketArchive(location)
     except (FormatError, PeerUnavailable) as error:
-        raise UsageError(f"cannot use the archive {location}: {error}", _SEE_HOW_TO) from None
+        raise UsageError(f"cannot use the archive {location}: {error}", _DOCUMENTATION_HINT) from None
 
 
 def _create_collector_tls_context(configuration: AuditConfiguration) -> ssl.SSLContext:
@@ -112,7 +112,7 @@ def _create_collector_tls_context(configuration: AuditConfiguration) -> ssl.SSLC
     except (ssl.SSLError, OSError) as error:
         raise OperatorError(
             f"cannot use collector_authorities or collector_cert: {error.strerror or error}",
-            f"specify PEM files; {_SEE_HOW_TO}",
+            f"specify PEM files; {_DOCUMENTATION_HINT}",
         ) from None
     tls.minimum_version = ssl.TLSVersion.TLSv1_2
     return tls
@@ -127,6 +127,7 @@ def _parse_collector_address(location: str) -> tuple[str, int]:
         host, port = None, DEFAULT_SYSLOG_PORT
     if not host or "@" in location or location.removeprefix(_SYSLOG_SCHEME).count("/"):
         raise UsageError(
-            f"{location} is not the address of a log collector", f"write {_SYSLOG_SCHEME}HOST:PORT; {_SEE_HOW_TO}"
+            f"{location} is not the address of a log collector",
+            f"write {_SYSLOG_SCHEME}HOST:PORT; {_DOCUMENTATION_HINT}",
         )
     return host, port

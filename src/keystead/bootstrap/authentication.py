@@ -28,7 +28,7 @@ from keystead.host import cores, service_names, system
 from keystead.host.config import other_hosts, schema
 from keystead.identifiers import Region
 from keystead.persistence.domain_directory import DomainDirectory, poll_for_new_tokens
-from keystead.primitives.process_hardening import harden_process, hide_memory
+from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import joining
 from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityTrail
@@ -50,7 +50,7 @@ _THREAD_SWITCH_SECONDS: Final = 0.0001
 
 def serve(config_path: Path) -> int:
     """Run the authentication service until a signal stops it; raises OperatorError."""
-    hide_memory()  # first, so that it also applies if loading the configuration fails
+    disable_memory_dumps()  # first, so that it also applies if loading the configuration fails
     configuration = other_hosts.load_with_other_hosts(config_path, schema.AuthenticationConfiguration)
     process_count = cores.count_authentication_services(cores.resolve_setting(configuration.cores))
     process_number = prefork.start_workers(
@@ -128,7 +128,7 @@ class _AuthenticationProcess:
         self._authenticator = Authenticator(self._credentials, frozenset(domains), self._randomness)
         self._storage_authorizer = self._create_storage_authorizer()
         self._identity_requests = self._create_identity_request_handler()
-        self._handover = self._create_handover()
+        self._handover = self._create_identity_store_handover()
         self._last_use_store = identity_usage.build_last_use_store(
             configuration, self._authenticator.last_uses, self._credentials, log
         )
@@ -139,7 +139,7 @@ class _AuthenticationProcess:
         async with asyncio.TaskGroup() as tasks:
             running = [tasks.create_task(work) for work in self._create_background_work()]
             if process_number == 1:
-                running += [tasks.create_task(work) for work in self._create_first_process_work()]
+                running += [tasks.create_task(work) for work in self._create_once_per_host_tasks()]
             listener = await self._network.listen(
                 unix.make_worker_address(configuration.listen, process_number), self._accept_connection
             )
@@ -205,7 +205,7 @@ class _AuthenticationProcess:
             last_uses=self._authenticator.last_uses,
         )
 
-    def _create_handover(self) -> StoreHandover:
+    def _create_identity_store_handover(self) -> StoreHandover:
         files = self._configuration.key_stores
         key_stores = [load_trusted_key(Path(file), "key_stores").ed25519 for file in files]
         return StoreHandover(
@@ -255,7 +255,7 @@ class _AuthenticationProcess:
             log.create_reporter("configuration_not_followed"),
         )
 
-    def _create_first_process_work(self) -> Iterator[Coroutine[object, object, object]]:
+    def _create_once_per_host_tasks(self) -> Iterator[Coroutine[object, object, object]]:
         """Yield the tasks that only one process of a host runs: replacing sealing keys, and sharing the store."""
         yield keep_key_state_current(
             self._credentials,
@@ -283,7 +283,7 @@ class _AuthenticationProcess:
         samples = (
             metrics.AUDIT_TRAIL_BYTES.sample(trail_usage.size),
             metrics.AUDIT_TRAIL_FREE_BYTES.sample(trail_usage.free),
-            metrics.IDENTITY_STORE_HAS_OWN_KEYS.sample(self._credentials.has_own_keys),
+            metrics.IDENTITY_STORE_SEALING_KEYS_METRIC.sample(self._credentials.has_own_keys),
             metrics.IDENTITY_STORE_ROLLBACKS.sample(self._sharing.rollback_count),
             metrics.IDENTITY_STORE_LACKS_KEY.sample(self._sharing.lacks_key),
             *(

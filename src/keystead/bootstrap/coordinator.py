@@ -50,7 +50,7 @@ from keystead.services.coordinator.domain_key_rotation.orders import RotationHan
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper, RewrapRateLimiter
 from keystead.services.coordinator.domain_key_rotation.rotator import RotationPolicy, RotationRepositories, Rotator
 from keystead.services.coordinator.installation import installer, ledger, rebuilding
-from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
+from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
 from keystead.services.coordinator.journal_keeper import JournalKeeper
 from keystead.services.coordinator.monitoring import (
     DomainMonitor,
@@ -94,7 +94,7 @@ def build_rotation_components(
     network: Network,
     clock: Clock,
     randomness: Randomness,
-    report: Reporter,
+    report: EventLogger,
 ) -> RotationComponents:
     """Construct the components that rotate domain keys, and let the rotator veto domain changes."""
     identity = load_operator_identity(configuration.operator_key)
@@ -146,7 +146,8 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     backup_task = asyncio.create_task(backup.run())
     format_level_task = asyncio.create_task(
         format_levels.keep_level_file_updated(
-            schema.SqlLevelRepository(measured_database), HostDisk(Path(configuration.domain_directory), public=True)
+            schema.SqlFormatLevelRepository(measured_database),
+            HostDisk(Path(configuration.domain_directory), public=True),
         )
     )
     stopped = asyncio.create_task(wait_for_stop_signal())
@@ -289,7 +290,7 @@ class _LeaderComponents:
         reader, writer = key_reader.SqlKeyReader(database), key_writer.SqlKeyWriter(database)
         discarder = key_maintenance.DamageDiscarder(coordinator.ledger, reader, writer, clients, clock, log.info)
         self._levels = format_levels.FormatLevelManager(
-            schema.SqlLevelRepository(database), clients, coordinator.ledger, warn
+            schema.SqlFormatLevelRepository(database), clients, coordinator.ledger, warn
         )
         self.handler = server.RequestHandler(coordinator, self._installers, rotation.handler, discarder, self._levels)
         self.monitoring = DomainMonitor(

@@ -31,7 +31,7 @@ def clone(data: Path, programs: Path, connection: str) -> int:
     log = ServiceLog("database", clock)
     folder, incoming = data.with_name(files.FORMER_DATA), data.with_name(f"{data.name}.new")
     if data.exists():
-        _set_aside(data, folder / former_data.format_name(clock.now()), programs, log)
+        _move_data_directory_aside(data, folder / former_data.format_name(clock.now()), programs, log)
     shutil.rmtree(incoming, ignore_errors=True)
     # Otherwise each attempt would fill the disk for a moment, and stop the audit trail of this host.
     copies = former_data.list_copies(folder)
@@ -51,7 +51,7 @@ def clone(data: Path, programs: Path, connection: str) -> int:
     return 0
 
 
-def _set_aside(data: Path, target: Path, programs: Path, log: ServiceLog) -> None:
+def _move_data_directory_aside(data: Path, target: Path, programs: Path, log: ServiceLog) -> None:
     """Move a data directory to ``target`` unless it is empty.
 
     Retries forever, because Patroni would delete the directory after a failure.

@@ -17,7 +17,7 @@ from keystead.services.fetcher.server import KeySetServer
 from keystead.transport.exchange import RequestConnection
 from keystead.transport.unix import UnixNetwork
 
-_SEE_HOW_TO: Final = "see docs/how-to/web-identity.md"
+_DOCUMENTATION_HINT: Final = "see docs/how-to/web-identity.md"
 
 
 def serve(config: Path) -> int:
@@ -61,6 +61,6 @@ def _create_tls_context(authorities: str) -> ssl.SSLContext:
     except OSError as error:
         raise OperatorError(
             f"cannot use the certificates in {authorities}: {error.strerror or error}",
-            f"specify a PEM file; {_SEE_HOW_TO}",
+            f"specify a PEM file; {_DOCUMENTATION_HINT}",
         ) from None
     return context

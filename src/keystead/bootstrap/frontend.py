@@ -15,9 +15,9 @@ from keystead.bootstrap.runtime import prefork, service_config
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, serve_until_stopped
 from keystead.bootstrap.runtime.served_region import (
-    SINGLE_WORKER,
+    SINGLE_WORKER_COORDINATION,
     ServedRegion,
-    WorkerSharing,
+    WorkerCoordination,
     build_served_region,
     require_repository,
 )
@@ -33,16 +33,16 @@ from keystead.host.listener import load_certificate, open_listener, require_tls_
 from keystead.identifiers import Region
 from keystead.key_requests.admission import AdmissionController
 from keystead.persistence import domain_directory
-from keystead.persistence.domain_progress import SqlDomainProgress
+from keystead.persistence.domain_progress import SqlDomainProgressReader
 from keystead.persistence.engine import fetch_server_time, is_url
-from keystead.primitives.process_hardening import harden_process, hide_memory
+from keystead.primitives.process_hardening import disable_memory_dumps, harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.bound_keys import BoundKeyReporter
 from keystead.services.frontend.clock_comparison import ClockMonitor
 from keystead.services.frontend.health import HealthCheck
-from keystead.services.frontend.ports import PermittedStage
-from keystead.services.frontend.replicator import RegionAccess, Replicator
+from keystead.services.frontend.ports import PostAuthorizationStage
+from keystead.services.frontend.replicator import RegionResources, Replicator
 from keystead.services.frontend.request_meter import RequestMeter
 from keystead.services.frontend.stages.describe_domain import DescribeDomainStage
 from keystead.services.frontend.stages.lookup_events import LookupEventsStage
@@ -73,7 +73,7 @@ def serve(config: Path) -> int:
 
     Raises OperatorError.
     """
-    hide_memory()  # before reading anything: the workers harden themselves only after the fork
+    disable_memory_dumps()  # before reading anything: the workers harden themselves only after the fork
     configuration = other_hosts.load_with_other_hosts(config, schema.CryptographyConfiguration)
     count = cores.count_front_ends(cores.resolve_setting(configuration.cores))
     shared = None
@@ -130,7 +130,7 @@ class _FrontEnd:
         )
         self._clocks = ClockMonitor(network, clock, _find_database_clock(self._regions, configuration))
         self._clocks.use(configuration.clocks, configuration.link)
-        self._events = _EventLookups(self._regions, network, clock, self._log)
+        self._events = _LookupEventsStages(self._regions, network, clock, self._log)
         self._events.update_addresses(configuration)
         self._health = self._build_health_check()
         self._replicator = self._build_replicator()
@@ -161,7 +161,7 @@ class _FrontEnd:
         for region in regions:
             asyncio.run(require_repository(region.repository))
         # A single front end picks its module at random, since it may be one of many pods.
-        sharing = SINGLE_WORKER if shared is None else WorkerSharing(self._number - 1, shared.stamps)
+        sharing = SINGLE_WORKER_COORDINATION if shared is None else WorkerCoordination(self._number - 1, shared.stamps)
         return [
             build_served_region(region, domains, identity, network, self._clock, self._randomness, max_keys, sharing)
             for region in regions
@@ -179,7 +179,7 @@ class _FrontEnd:
 
     def _build_replicator(self) -> Replicator:
         access = {
-            region.region: RegionAccess(region.reader, region.writer, region.pool, region.cache.invalidate)
+            region.region: RegionResources(region.reader, region.writer, region.pool, region.cache.invalidate)
             for region in self._regions
         }
         return Replicator(access, self._log.create_reporter("replication_failed"))
@@ -201,7 +201,7 @@ class _FrontEnd:
                 request_ids,
                 self._log.log_internal_error,
                 self._meter,
-                _build_permitted_stages(self._regions, self._events, self._clocks, self._clock),
+                _build_post_authorization_stages(self._regions, self._events, self._clocks, self._clock),
             )
 
         application = build_traced_application(
@@ -299,7 +299,7 @@ def _find_database_clock(
     return None
 
 
-class _EventLookups:
+class _LookupEventsStages:
     """The LookupEvents stage of each region, connected to the event readers in the configuration."""
 
     def __init__(self, regions: Sequence[ServedRegion], network: Network, clock: Clock, log: ServiceLog) -> None:
@@ -320,16 +320,16 @@ class _EventLookups:
                 readers.use([address for address in (region.events, *region.remote_events) if address])
 
 
-def _build_permitted_stages(
-    regions: Sequence[ServedRegion], events: _EventLookups, clocks: ClockMonitor, clock: Clock
-) -> dict[tuple[Region, str], PermittedStage]:
+def _build_post_authorization_stages(
+    regions: Sequence[ServedRegion], events: _LookupEventsStages, clocks: ClockMonitor, clock: Clock
+) -> dict[tuple[Region, str], PostAuthorizationStage]:
     """Return the stages for operations that the front end executes itself, by region and operation name.
 
     A security module only authorizes these operations.
     """
-    stages: dict[tuple[Region, str], PermittedStage] = {}
+    stages: dict[tuple[Region, str], PostAuthorizationStage] = {}
     for served_region in regions:
-        progress = SqlDomainProgress(served_region.database)
+        progress = SqlDomainProgressReader(served_region.database)
         stages[served_region.region, DESCRIBE_DOMAIN] = DescribeDomainStage(
             served_region.domain,
             progress,

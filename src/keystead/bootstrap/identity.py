@@ -59,7 +59,7 @@ def serve(config_path: Path) -> int:
             problem = "" if health.authentication else "no authentication service answers"
             outcomes = application.outcomes.items()
             samples = [metrics.REQUESTS.sample(count, _OPERATION_LABEL, outcome) for outcome, count in outcomes]
-            samples += [*server.samples(), metrics.IDENTITY_NAMES.sample(len(configuration.names))]
+            samples += [*server.samples(), metrics.IDENTITY_HOST_NAMES_GAUGE.sample(len(configuration.names))]
             if certificate is not None:
                 samples.append(metrics.CERTIFICATE_EXPIRES.sample(certificate.read_expiry_time()))
             return MonitoringReport(

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from keystead.core.domain.state import derive_operator_id
-from keystead.core.identities.store import OWN_KEYS_FORMAT_LEVEL
+from keystead.core.identities.store import SEALING_KEYS_MIN_FORMAT_LEVEL
 from keystead.host.config.schema import IDENTITY_TRAIL_PREFIX
 from keystead.host.system import HostClock, HostDisk, HostLog
 from keystead.identifiers import OperatorId
@@ -49,5 +49,5 @@ def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory:
         lambda: HostDisk(trail_directory),
         HostLog(trail_directory),
         key,
-        lambda: read_format_level(domain_disk) >= OWN_KEYS_FORMAT_LEVEL,
+        lambda: read_format_level(domain_disk) >= SEALING_KEYS_MIN_FORMAT_LEVEL,
     )

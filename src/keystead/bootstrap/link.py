@@ -44,7 +44,7 @@ def serve(config: Path) -> int:
     """Run the link process until a signal stops it; raises OperatorError."""
     harden_process(strict=False)
     configuration = other_hosts.load_with_other_hosts(config, LinkConfiguration)
-    _check_offers(configuration)
+    _reject_exposed_escrow_sockets(configuration)
     key = load_operator_identity(configuration.operator_key).key
     domain = load_pinned_domain(configuration.domain_directory, configuration.domain)
     run_event_loop(_serve(config, configuration, key, domain))
@@ -80,7 +80,7 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
     async with asyncio.TaskGroup() as tasks:
 
         async def apply_configuration(current: LinkConfiguration) -> None:
-            _check_offers(current)
+            _reject_exposed_escrow_sockets(current)
             server.offers = current.offers
             if current.front_ends and not readiness_listeners:
                 readiness_listeners.append(await network.listen(current.front_ends, readiness.accept))
@@ -159,7 +159,7 @@ async def _watch_configuration(
             log.log_throttled("error", "configuration_not_followed", reason=reason)
 
 
-def _check_offers(configuration: LinkConfiguration) -> None:
+def _reject_exposed_escrow_sockets(configuration: LinkConfiguration) -> None:
     """Raise ForbiddenError if the link would expose an escrow socket for root secrets to other hosts."""
     for service, address in configuration.offers.items():
         path = parse_socket_path(address)

@@ -23,7 +23,7 @@ from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.socket_discovery import find_sockets
 from keystead.bootstrap.runtime.trust_anchors import PartnerDomains, load_trusted_key, watch_partner_domains
-from keystead.core.operations.recipients import NoTrustedRoots, RecipientVerifier
+from keystead.core.operations.recipients import RecipientVerifier, UnconfiguredAttestationVerifier
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.text import decode_text, to_utf8
@@ -45,7 +45,7 @@ from keystead.services.security_module.state.escrow import EscrowClients, Escrow
 from keystead.services.security_module.state.root_slot import FileRootSlot, RootSlot
 from keystead.services.security_module.vault.rsa_keys import URGENT_NICENESS, BackgroundWorker, RsaKeyPool
 from keystead.transport.clients.device_client import DeviceClient
-from keystead.transport.unix import SCHEME, UnixNetwork
+from keystead.transport.unix import UNIX_ADDRESS_SCHEME, UnixNetwork
 
 AUDIT_SIGNING_INTERVAL_SECONDS: Final = 10.0
 DEVICE_RETRY_INTERVAL_SECONDS: Final = 0.5
@@ -180,7 +180,7 @@ def _halt() -> None:
 def load_attestation_verifier(files: Sequence[str], randomness: Randomness) -> RecipientVerifier:
     """Return a verifier of attestation documents that trusts these root certificates; raises OperatorError."""
     if not files:
-        return NoTrustedRoots()
+        return UnconfiguredAttestationVerifier()
     # X.509 takes 10 ms to load.
     from keystead.primitives.certificates import read_roots  # noqa: PLC0415
     from keystead.services.security_module.attestation import AttestationVerifier  # noqa: PLC0415
@@ -298,7 +298,7 @@ async def _open_memory_slot(
         partial(module_file.can_open, disk),
         randomness,
     )
-    escrows = partial(_find_other_escrows, configuration.keepers, configuration.keeper)
+    escrows = partial(_find_peer_escrow_addresses, configuration.keepers, configuration.keeper)
     # ``own_user_only`` stops another local user (T9) from collecting root secrets by posing as an escrow.
     clients = EscrowClients(slot, UnixNetwork(own_user_only=True), escrows, randomness, event_log)
     running = asyncio.create_task(clients.run())
@@ -320,11 +320,13 @@ def _load_or_create_slot_name(disk: Disk, randomness: Randomness) -> bytes:
     return name
 
 
-def _find_other_escrows(pattern: str, own: str | None) -> frozenset[str]:
+def _find_peer_escrow_addresses(pattern: str, own: str | None) -> frozenset[str]:
     """Return the addresses of the other modules' escrows. The module's own would lose the secret when it stops."""
     found = set()
     for address in find_sockets(pattern):
         with suppress(FileNotFoundError):
-            if own is None or not Path(address.removeprefix(SCHEME)).samefile(own.removeprefix(SCHEME)):
+            if own is None or not Path(address.removeprefix(UNIX_ADDRESS_SCHEME)).samefile(
+                own.removeprefix(UNIX_ADDRESS_SCHEME)
+            ):
                 found.add(address)
     return frozenset(found)

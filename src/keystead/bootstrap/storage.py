@@ -27,12 +27,12 @@ from keystead.host.listener import load_certificate, open_listener, require_tls_
 from keystead.host.object_store import get_free_capacity, read_signer
 from keystead.key_requests.admission import AdmissionController
 from keystead.persistence.domain_directory import poll_for_new_tokens
-from keystead.persistence.schema import SqlLevelRepository
+from keystead.persistence.schema import SqlFormatLevelRepository
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.storage.application import StorageApplication
 from keystead.services.storage.bucket_records import BucketRecordStore
-from keystead.services.storage.key_writer import WaitingKeyWriter
+from keystead.services.storage.key_writer import PollingKeyWriter
 from keystead.services.storage.module_key_service import ModuleKeyService
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.record_renewal import RecordRenewal, RenewRecords
@@ -100,7 +100,7 @@ def serve(config: Path) -> int:
         clock,
         randomness,
         configuration.domain_name,
-        partial(_read_format_level, [SqlLevelRepository(region.database) for region in regions]),
+        partial(_read_format_level, [SqlFormatLevelRepository(region.database) for region in regions]),
         log.log_internal_error,
     )
     renew = partial(renew_records, network, configuration.authentication, identity)
@@ -144,13 +144,13 @@ def _create_key_service(
 ) -> ModuleKeyService:
     admission = AdmissionController(clock, request_quotas.compute_rates(configuration.request_quotas, 1))
     executions = {
-        served.region: served.build_execution(admission, randomness, writer=WaitingKeyWriter(served.reader))
+        served.region: served.build_execution(admission, randomness, writer=PollingKeyWriter(served.reader))
         for served in regions
     }
     return ModuleKeyService(admission, executions)
 
 
-async def _read_format_level(repositories: Sequence[SqlLevelRepository]) -> int:
+async def _read_format_level(repositories: Sequence[SqlFormatLevelRepository]) -> int:
     """Return the lowest format level of all regions."""
     return min([await repository.level() for repository in repositories])
 

@@ -321,9 +321,9 @@ def abandon(
     ] = None,
 ) -> None:
     """Abandon a change whose installation has started but that no module has installed yet."""
-    from keystead.admin.domain.changes import build_abandonment
+    from keystead.admin.domain.changes import build_abandon_token_change
 
-    _request_change(context, lambda state, peers: build_abandonment(state, peers, token, lost or []))
+    _request_change(context, lambda state, peers: build_abandon_token_change(state, peers, token, lost or []))
 
 
 @app.command("discard-damaged")
@@ -332,9 +332,9 @@ def discard_damaged(
     keys: Annotated[list[str], typer.Argument(help="IDs or ARNs of the customer keys with damaged records.")],
 ) -> None:
     """Discard the damaged parts of customer keys, which block rotation. The request shows what will be lost."""
-    from keystead.admin.domain.changes import build_damage_discard
+    from keystead.admin.domain.changes import build_discard_damaged_change
 
-    _request_change(context, lambda _, peers: build_damage_discard(peers, keys))
+    _request_change(context, lambda _, peers: build_discard_damaged_change(peers, keys))
 
 
 @app.command("recover")

@@ -82,10 +82,10 @@ def put(  # noqa: PLR0913, options of a command
 
     Prints the settings that will be removed and, on a terminal, asks first. To change individual settings, use update.
     """
-    from keystead.admin.iam.principals import Attachments
+    from keystead.admin.iam.principals import PrincipalAttachments
     from keystead.admin.iam.update_principal import put_principal
 
-    attachments = Attachments(
+    attachments = PrincipalAttachments(
         policies=tuple(policy or ()),
         boundary=boundary,
         tags=tuple(tag or ()),
@@ -182,13 +182,13 @@ def session(
     as_json: JsonOption = False,
 ) -> None:
     """Create a session and print its temporary credentials. Use --json for AWS credential_process."""
-    from keystead.admin.iam.principals import Attachments, SessionOptions, create_session
+    from keystead.admin.iam.principals import PrincipalAttachments, SessionOptions, create_session
 
     options = SessionOptions(
         name=session_name,
         seconds=duration,
         second_factor=second_factor,
-        attachments=Attachments(policies=tuple(policy or ()), tags=tuple(tag or ())),
+        attachments=PrincipalAttachments(policies=tuple(policy or ()), tags=tuple(tag or ())),
     )
     raise typer.Exit(create_session(data, name, options, as_json=as_json))
 

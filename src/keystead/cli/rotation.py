@@ -13,7 +13,7 @@ OperatorKeyOption = Annotated[
     Path | None,
     typer.Option(help="The operator's key file. Default: the first operator's key in the data directory."),
 ]
-SIMPLE_COMMANDS: Final = (
+COMMANDS_WITHOUT_ARGUMENTS: Final = (
     ("begin", "Add a domain key, and rewrap everything under it while keys stay in use."),
     ("pause", "Stop rewrapping until the rotation is resumed."),
     ("resume", "Continue after a pause."),
@@ -63,5 +63,5 @@ def _build_command(name: str) -> Callable[..., None]:
     return command
 
 
-for _name, _help in SIMPLE_COMMANDS:
+for _name, _help in COMMANDS_WITHOUT_ARGUMENTS:
     app.command(_name, help=_help)(_build_command(_name))

@@ -12,11 +12,11 @@ from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES, derive, sea
 
 STREAM_KEY_BYTES: Final = 32
 MAX_SEGMENT_BYTES: Final = 128 * 1024 * 1024
-JOURNAL_START: Final = Checkpoint(0, 0, b"")
+JOURNAL_START_CHECKPOINT: Final = Checkpoint(0, 0, b"")
 """The checkpoint that the first entry of a journal follows."""
 _STREAM_ID_BYTES: Final = 16
-_FORMAT: Final = b"\x01"
-_HEADER_BYTES: Final = len(_FORMAT) + NONCE_BYTES
+_SEGMENT_FORMAT_BYTE: Final = b"\x01"
+_HEADER_BYTES: Final = len(_SEGMENT_FORMAT_BYTE) + NONCE_BYTES
 
 
 class SegmentLink(msgspec.Struct, frozen=True, array_like=True):
@@ -26,10 +26,10 @@ class SegmentLink(msgspec.Struct, frozen=True, array_like=True):
     hash: bytes
 
 
-NO_SEGMENT: Final = SegmentLink(0, b"")
+EMPTY_SEGMENT_LINK: Final = SegmentLink(0, b"")
 
 
-class Chain(msgspec.Struct, frozen=True, array_like=True):
+class SegmentChain(msgspec.Struct, frozen=True, array_like=True):
     """An unbroken series of segments. A new one starts whenever the database does not continue the last one."""
 
     first_number: int
@@ -43,7 +43,7 @@ class Chain(msgspec.Struct, frozen=True, array_like=True):
 class Segment(msgspec.Struct, frozen=True, array_like=True):
     """The changes on a host since the previous segment."""
 
-    chain: Chain
+    chain: SegmentChain
     previous: SegmentLink
     time: int
     """When its content was read, in milliseconds since the Unix epoch."""
@@ -78,18 +78,25 @@ def derive_stream_id(stream_key: bytes) -> str:
 def seal_segment(stream_key: bytes, number: int, segment: Segment, nonce: bytes) -> bytes:
     """Encrypt a backup segment for storage under this number. ``nonce`` must be 16 fresh random bytes."""
     content = SEGMENT_CODEC.encode(segment)
-    return _FORMAT + nonce + seal(stream_key, Label.BACKUP_SEGMENT, nonce, content, _build_associated_data(number))
+    return (
+        _SEGMENT_FORMAT_BYTE
+        + nonce
+        + seal(stream_key, Label.BACKUP_SEGMENT, nonce, content, _build_associated_data(number))
+    )
 
 
 def open_segment(stream_key: bytes, number: int, stored: bytes) -> Segment:
     """Decrypt the backup segment that was stored under this number; raises FormatError, SealError."""
-    if stored[: len(_FORMAT)] != _FORMAT or not _HEADER_BYTES + OVERHEAD_BYTES <= len(stored) <= MAX_SEGMENT_BYTES:
+    if (
+        stored[: len(_SEGMENT_FORMAT_BYTE)] != _SEGMENT_FORMAT_BYTE
+        or not _HEADER_BYTES + OVERHEAD_BYTES <= len(stored) <= MAX_SEGMENT_BYTES
+    ):
         raise FormatError("not a segment of a continuous backup")
-    nonce, ciphertext = stored[len(_FORMAT) : _HEADER_BYTES], stored[_HEADER_BYTES:]
+    nonce, ciphertext = stored[len(_SEGMENT_FORMAT_BYTE) : _HEADER_BYTES], stored[_HEADER_BYTES:]
     content = unseal(stream_key, Label.BACKUP_SEGMENT, nonce, ciphertext, _build_associated_data(number))
     return SEGMENT_CODEC.decode(content)
 
 
 def _build_associated_data(number: int) -> bytes:
     # With the number, the target cannot pass off an old segment as the newest one.
-    return _FORMAT + number.to_bytes(8, "big")
+    return _SEGMENT_FORMAT_BYTE + number.to_bytes(8, "big")

@@ -10,9 +10,9 @@ from typing import Final
 
 import msgspec
 
-SATURATED_DEMAND: Final = 0.9
+SATURATED_CPU_FRACTION: Final = 0.9
 """A process whose CPU demand exceeds this cannot take more work."""
-SPARE_CAPACITY_DEMAND: Final = 0.6
+SPARE_CAPACITY_CPU_FRACTION: Final = 0.6
 """A process whose CPU demand is below this can take over work from a saturated one."""
 _DELAY_PER_CONNECTION_SECONDS: Final = 0.001
 """Accept delay for each connection by which a process exceeds the least busy one."""
@@ -20,7 +20,7 @@ _MAX_ACCEPT_DELAY_SECONDS: Final = 0.005
 _OVERLOADED_ACCEPT_DELAY_SECONDS: Final = 0.01
 
 
-class Load(msgspec.Struct, frozen=True):
+class ProcessLoad(msgspec.Struct, frozen=True):
     """How busy a process is."""
 
     connections: int
@@ -29,7 +29,7 @@ class Load(msgspec.Struct, frozen=True):
     can_serve: bool
 
 
-def compute_accept_delay(own: Load, others: Sequence[Load]) -> float | None:
+def compute_accept_delay(own: ProcessLoad, others: Sequence[ProcessLoad]) -> float | None:
     """Return the seconds to wait before accepting a new connection; None to leave it to other processes."""
     serving = [load for load in others if load.can_serve]
     if not serving:
@@ -39,12 +39,12 @@ def compute_accept_delay(own: Load, others: Sequence[Load]) -> float | None:
     if _is_overloaded(own, serving):
         return _OVERLOADED_ACCEPT_DELAY_SECONDS
     # A saturated process takes no more connections, unless all are saturated.
-    rivals = [load for load in serving if own.demand > SATURATED_DEMAND or load.demand <= SATURATED_DEMAND]
+    rivals = [load for load in serving if own.demand > SATURATED_CPU_FRACTION or load.demand <= SATURATED_CPU_FRACTION]
     least = min((load.connections for load in rivals), default=own.connections)
     return min(max(0, own.connections - least) * _DELAY_PER_CONNECTION_SECONDS, _MAX_ACCEPT_DELAY_SECONDS)
 
 
-def count_surplus_connections(own: Load, others: Sequence[Load]) -> int:
+def count_surplus_connections(own: ProcessLoad, others: Sequence[ProcessLoad]) -> int:
     """Return how many connections to close, so that their clients reconnect to another process."""
     serving = [load for load in others if load.can_serve]
     if serving and not own.can_serve:
@@ -56,9 +56,9 @@ def count_surplus_connections(own: Load, others: Sequence[Load]) -> int:
     return max(1, round(own.connections * (own.demand - least) / (len(others) + 1)))
 
 
-def _is_overloaded(own: Load, serving: Sequence[Load]) -> bool:
+def _is_overloaded(own: ProcessLoad, serving: Sequence[ProcessLoad]) -> bool:
     return (
         own.connections > 1
-        and own.demand > SATURATED_DEMAND
-        and any(load.demand < SPARE_CAPACITY_DEMAND for load in serving)
+        and own.demand > SATURATED_CPU_FRACTION
+        and any(load.demand < SPARE_CAPACITY_CPU_FRACTION for load in serving)
     )

@@ -45,7 +45,7 @@ class RotationBacklog(msgspec.Struct, frozen=True):
     replicas_behind: Sequence[str] = ()
 
 
-class DomainProgress(Protocol):
+class DomainProgressReader(Protocol):
     """Reads the progress that coordinators and backups store in the repository. Methods may raise RepositoryError."""
 
     async def list_versions(self, limit: int) -> Sequence[StoredVersion]:

@@ -79,7 +79,7 @@ def _reject_tag(*_: object) -> NoReturn:
     raise ValueError("CBOR tags are not allowed")
 
 
-class _NoTags(Mapping[int, Callable[..., NoReturn]]):
+class _CborTagRejecter(Mapping[int, Callable[..., NoReturn]]):
     """Rejects all CBOR tags. With shared values (tags 28 and 29), 300 bytes could expand to 2^40 rules."""
 
     def __getitem__(self, tag: int) -> Callable[..., NoReturn]:
@@ -92,7 +92,7 @@ class _NoTags(Mapping[int, Callable[..., NoReturn]]):
         return 0
 
 
-_NO_TAGS: Final = _NoTags()
+_CBOR_TAG_REJECTER: Final = _CborTagRejecter()
 
 
 class _ReadLimitedStream(BytesIO):
@@ -124,7 +124,7 @@ def load_cbor(encoded: bytes, description: str, *, any_keys: bool = False) -> An
     try:
         value = cbor2.load(
             source,
-            semantic_decoders=_NO_TAGS,
+            semantic_decoders=_CBOR_TAG_REJECTER,
             allow_indefinite=False,
             allow_duplicate_keys=False,
             strict_hashable_types=not any_keys,

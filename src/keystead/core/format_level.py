@@ -14,23 +14,25 @@ NEWEST_LEVEL: Final = 4
 """The newest level that this version reads."""
 VERSION_BY_LEVEL: Final = {1: "0.1.0", 2: "0.2.0", 3: "0.3.0", 4: "0.4.0"}
 """The Keystead version that introduced each format level."""
-_FIRST_REVISIONS: Final = {2: "0007", 3: "0009", 4: "0010"}
+_FIRST_SCHEMA_REVISION_BY_LEVEL: Final = {2: "0007", 3: "0009", 4: "0010"}
 """The first database schema revision of each format level above the oldest."""
 
 
 def get_revision_level(revision: str) -> int:
     """Return the format level of a database, given its oldest usable schema revision."""
-    return max((level for level, first in _FIRST_REVISIONS.items() if first <= revision), default=OLDEST_LEVEL)
+    return max(
+        (level for level, first in _FIRST_SCHEMA_REVISION_BY_LEVEL.items() if first <= revision), default=OLDEST_LEVEL
+    )
 
 
 def get_first_revision(level: int) -> str:
     """Return the first schema revision of a format level, which must not be the oldest level."""
-    return _FIRST_REVISIONS[level]
+    return _FIRST_SCHEMA_REVISION_BY_LEVEL[level]
 
 
 def get_last_revision(level: int) -> str | None:
     """Return the last schema revision of a format level; None for the newest level, which may get more."""
-    following = _FIRST_REVISIONS.get(level + 1)
+    following = _FIRST_SCHEMA_REVISION_BY_LEVEL.get(level + 1)
     return None if following is None else f"{int(following) - 1:04}"
 
 
@@ -53,7 +55,7 @@ def parse_level_from_nonce(nonce: bytes) -> int:
     return nonce[-1] if nonce[NONCE_RANDOM_BYTES:-1] == _LEVEL_MARKER else OLDEST_LEVEL
 
 
-class PermittedLevel:
+class PermittedFormatLevel:
     """The format level that a security module may write, as reported by coordinators.
 
     The level never decreases. A malicious coordinator can raise it early: older modules then reject some records and a

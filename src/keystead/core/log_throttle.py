@@ -7,7 +7,7 @@ import msgspec
 
 REPEAT_INTERVAL_SECONDS: Final = 600.0
 """Time until a repeated event is logged again."""
-MAX_EVENTS: Final = 256
+MAX_TRACKED_EVENTS: Final = 256
 """Maximum number of events to track. The oldest ones are evicted first."""
 
 
@@ -32,7 +32,7 @@ class LogThrottle:
             before.suppressed_before += 1
             return None
         self._events.pop(event, None)
-        if len(self._events) >= MAX_EVENTS:
+        if len(self._events) >= MAX_TRACKED_EVENTS:
             del self._events[next(iter(self._events))]
         self._events[event] = _LoggedEvent(now)
         return 0 if before is None else before.suppressed_before

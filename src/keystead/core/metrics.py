@@ -94,7 +94,7 @@ _PEER_LABELS = ("peer", "region")
 QUEUE_LENGTH: Final = _define_front_end_metric(
     "gauge", "keystead_queue_items", "Requests queued for security modules or the authentication service", *_PEER_LABELS
 )
-QUEUE_WAIT: Final = _define_front_end_metric(
+QUEUE_WAIT_METRIC: Final = _define_front_end_metric(
     "summary", "keystead_queue_wait_seconds", "Time that the first request of a batch waited to be sent", *_PEER_LABELS
 )
 BATCH_DURATION: Final = _define_front_end_metric(
@@ -164,13 +164,13 @@ INSTALLATION_VERSION: Final = _define_coordinator_metric(
 INSTALLATION_DELAYED: Final = _define_coordinator_metric(
     "gauge", "keystead_installation_delayed", "1 while an installation is delayed"
 )
-MEMBER_WAITED_FOR: Final = _define_coordinator_metric(
+MEMBER_BLOCKING_INSTALL_GAUGE: Final = _define_coordinator_metric(
     "gauge", "keystead_member_waited_for", "1 while an installation waits for this member", "member"
 )
 MEMBER_REACHABLE: Final = _define_coordinator_metric(
     "gauge", "keystead_member_reachable", "1 while the coordinator can reach this member", "member"
 )
-RECORDS_ALTERED: Final = _define_coordinator_metric(
+ALTERED_RECORDS_METRIC: Final = _define_coordinator_metric(
     "gauge",
     "keystead_records_altered",
     "Requests that this member has rejected since it started because a key record was tampered with",
@@ -214,7 +214,7 @@ CONTINUOUS_BACKUP_HOST_ROLLED_BACK: Final = _define_backup_metric(
     "keystead_continuous_backup_host_rolled_back",
     "1 if the backup target had newer users or domain documents than this host; reset by the next full backup",
 )
-ROTATION_OPEN: Final = _define_coordinator_metric(
+ROTATION_IN_PROGRESS_GAUGE: Final = _define_coordinator_metric(
     "gauge", "keystead_rotation_open", "1 while a domain key rotation is in progress"
 )
 ROTATION_STUCK: Final = _define_coordinator_metric(
@@ -222,7 +222,7 @@ ROTATION_STUCK: Final = _define_coordinator_metric(
     "keystead_rotation_stuck",
     "1 while a domain key rotation is blocked, for example because a quorum has to sign",
 )
-ROTATION_KEYS_LEFT: Final = _define_coordinator_metric(
+ROTATION_REMAINING_KEYS_GAUGE: Final = _define_coordinator_metric(
     "gauge", "keystead_rotation_remaining_keys", "Keys that a rotation still has to rewrap"
 )
 
@@ -234,7 +234,7 @@ AUTHENTICATION_VERDICTS: Final = _define_metric(
     "verdict",
 )
 
-IDENTITY_STORE_HAS_OWN_KEYS: Final = _define_metric(
+IDENTITY_STORE_SEALING_KEYS_METRIC: Final = _define_metric(
     "authentication service",
     "gauge",
     "keystead_register_has_own_keys",
@@ -252,7 +252,7 @@ IDENTITY_STORE_LACKS_KEY: Final = _define_metric(
     "keystead_register_lacks_key",
     "1 while the shared database has a newer identity store whose key no other host provides",
 )
-IDENTITY_NAMES: Final = _define_metric(
+IDENTITY_HOST_NAMES_GAUGE: Final = _define_metric(
     "identity service",
     "gauge",
     "keystead_identity_names",
@@ -281,10 +281,10 @@ MODULE_REFUSALS: Final = _define_module_metric(
     "Requests rejected as forged, tampered with or expired, by error type",
     "kind",
 )
-MODULE_CACHE: Final = _define_module_metric(
+MODULE_CACHE_METRIC: Final = _define_module_metric(
     "gauge", "keystead_module_cache_bytes", "Memory for decrypted metadata records and compiled policies", "cache"
 )
-SECRET_MEMORY: Final = _define_module_metric(
+SECRET_MEMORY_METRIC: Final = _define_module_metric(
     "gauge", "keystead_secret_memory_bytes", "Protected memory for plaintext keys"
 )
 _define_audit_trail_metric = partial(_define_metric, "security module, authentication service")
@@ -315,7 +315,7 @@ EVENT_INDEX_LAG: Final = _define_metric(
     "Time since the event index was last up to date, for the module that lags most",
 )
 
-DATABASE_SERVER: Final = _define_metric(
+DATABASE_SERVER_METRIC: Final = _define_metric(
     "database agent",
     "gauge",
     "keystead_database_server",
@@ -324,13 +324,13 @@ DATABASE_SERVER: Final = _define_metric(
     "standing",
 )
 _define_database_agent_metric = partial(_define_metric, "database agent", "gauge")
-DATABASE_PATRONI_SAFE: Final = _define_database_agent_metric(
+DATABASE_PATRONI_SAFE_METRIC: Final = _define_database_agent_metric(
     "keystead_database_patroni_safe", "0 if a host's Patroni can lose keys in a failover, else 1", "host", "version"
 )
 DATABASE_DISK_FREE: Final = _define_database_agent_metric(
     "keystead_database_disk_free_bytes", "Free disk space of each host's database server", "host"
 )
-DATABASE_FORMER_COPIES: Final = _define_database_agent_metric(
+OLD_DATA_DIRECTORIES_GAUGE: Final = _define_database_agent_metric(
     "keystead_database_former_copies", "Old data directories that each host's database server has set aside", "host"
 )
 
@@ -338,7 +338,7 @@ _define_link_metric = partial(_define_metric, "link")
 HOST_CONNECTED: Final = _define_link_metric(
     "gauge", "keystead_host_connected", "1 while this host is connected to the other host", "host"
 )
-HOST_TIME: Final = _define_link_metric("gauge", "keystead_host_time_seconds", "This host's clock, as Unix time")
+HOST_TIME_METRIC: Final = _define_link_metric("gauge", "keystead_host_time_seconds", "This host's clock, as Unix time")
 
 
 class BatchStatistics:
@@ -365,7 +365,7 @@ class BatchStatistics:
     def samples(self, waiting: int, *labels: str) -> Iterator[Sample]:
         """Return all samples; ``waiting`` is the length of the queue."""
         yield QUEUE_LENGTH.sample(waiting, *labels)
-        yield Sample(QUEUE_WAIT.name, labels, self.wait, (self.sent,))
+        yield Sample(QUEUE_WAIT_METRIC.name, labels, self.wait, (self.sent,))
         yield Sample(BATCH_DURATION.name, labels, self.duration, (self.answered,))
         yield BATCH_ITEMS.sample(self.items, *labels)
 

@@ -14,7 +14,7 @@ import msgspec
 
 SERVER_TIMEOUT_SECONDS: Final = 1.0
 """A server that has not responded for this long counts as lost."""
-_MAX_PRIMARY_MARKS: Final = 256
+_MAX_PRIMARY_POSITION_SAMPLES: Final = 256
 """Number of primary positions to store. A standby that lags behind all of them would be useless."""
 
 
@@ -32,7 +32,7 @@ class WalPosition(msgspec.Struct, frozen=True):
         return self.timeline is not None and self.timeline == other.timeline and self.offset >= other.offset
 
 
-class _PrimaryMark(msgspec.Struct, frozen=True):
+class _PrimaryPositionSample(msgspec.Struct, frozen=True):
     """A server at this position has every change that was acknowledged before this time."""
 
     time: float
@@ -42,7 +42,7 @@ class _PrimaryMark(msgspec.Struct, frozen=True):
 class _ServerState(msgspec.Struct, frozen=True):
     answered: float
     position: WalPosition
-    complete: _PrimaryMark | None
+    complete: _PrimaryPositionSample | None
     """The newest primary mark that the server is known to have reached."""
 
 
@@ -52,13 +52,13 @@ class ServerTracker:
     def __init__(self, max_lag_seconds: float) -> None:
         """A standby may be read while it has every change that is older than ``max_lag_seconds``."""
         self._max_lag_seconds = max_lag_seconds
-        self._marks: deque[_PrimaryMark] = deque(maxlen=_MAX_PRIMARY_MARKS)
+        self._marks: deque[_PrimaryPositionSample] = deque(maxlen=_MAX_PRIMARY_POSITION_SAMPLES)
         self._servers: dict[str, _ServerState] = {}
 
     def record_position(self, name: str, position: WalPosition, queried_at: float, responded_at: float) -> None:
         """Record the position that a server reported."""
         if position.is_primary:
-            self._marks.append(_PrimaryMark(queried_at, position))
+            self._marks.append(_PrimaryPositionSample(queried_at, position))
         before = self._servers[name].complete if name in self._servers else None
         reached = next((mark for mark in reversed(self._marks) if position.includes(mark.position)), before)
         if reached is not None and position.offset < reached.position.offset:  # it was rewound or recreated

@@ -39,10 +39,10 @@ def count_modules(cores: int, minimum: int = MIN_INITIAL_MODULES) -> int:
 
 def resolve_setting(cores: int) -> int:
     """Return the number of cores that a ``cores`` setting means."""
-    return count_usable() if cores == ALL_CORES else cores
+    return count_usable_cores() if cores == ALL_CORES else cores
 
 
-def count_usable(root: Path = Path("/")) -> int:
+def count_usable_cores(root: Path = Path("/")) -> int:
     """Return the number of cores that this process may use, given its affinity and its cgroup quotas."""
     return max(1, int(min([len(os.sched_getaffinity(0)), *_read_cpu_quotas(root)])))
 
@@ -53,12 +53,12 @@ def _read_cpu_quotas(root: Path) -> Iterator[float]:
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
             if controllers == "":
-                yield from _read_group_and_parents(root / "sys/fs/cgroup", path, _read_v2_quota)
+                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup", path, _read_v2_quota)
             elif "cpu" in controllers.split(","):
-                yield from _read_group_and_parents(root / "sys/fs/cgroup/cpu", path, _read_v1_quota)
+                yield from _read_cgroup_hierarchy_quotas(root / "sys/fs/cgroup/cpu", path, _read_v1_quota)
 
 
-def _read_group_and_parents(mounted: Path, path: str, read: Callable[[Path], float]) -> Iterator[float]:
+def _read_cgroup_hierarchy_quotas(mounted: Path, path: str, read: Callable[[Path], float]) -> Iterator[float]:
     """Yield the quotas of a control group and its parents, as far as this process can see them."""
     group = PurePath(path).relative_to("/")
     for ancestor in (group, *group.parents):

@@ -43,7 +43,7 @@ _LOCK_FILE: Final = "lock"
 _DIRECTORY_MODE: Final = 0o700
 _IN_PROGRESS_FILE: Final = f"{INSTALLATION_FILE}.new"
 """Exists during the first start, which finally renames it to ``INSTALLATION_FILE``."""
-_CREATED_BY_FIRST_START: Final = frozenset(
+_PATHS_CREATED_AT_FIRST_START: Final = frozenset(
     {
         str(RUN_DIRECTORY),
         str(LOG_DIRECTORY),
@@ -250,7 +250,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
 
 
 def _is_created_by_first_start(name: str) -> bool:
-    return name in _CREATED_BY_FIRST_START or _NUMBERED_SERVICE_PATTERN.fullmatch(name) is not None
+    return name in _PATHS_CREATED_AT_FIRST_START or _NUMBERED_SERVICE_PATTERN.fullmatch(name) is not None
 
 
 def _is_utf8(path: Path) -> bool:

@@ -35,7 +35,7 @@ from keystead.host.optional_packages import format_install_command
 from keystead.host.plan import ProcessSpec
 from keystead.host.synchronous_files import is_synchronous, make_synchronous
 from keystead.host.system import HostDisk
-from keystead.host.weed import WeedBuild, check_volumes, inspect_build
+from keystead.host.weed import SeaweedFsBuild, check_volumes, inspect_build
 from keystead.host.weed_volumes import trim_interrupted_writes
 from keystead.primitives.certificates import create_self_signed
 
@@ -93,7 +93,7 @@ def find_weed_program() -> Path:
     return found
 
 
-def choose_build(data: Path, supplied: Path | None) -> WeedBuild:
+def choose_seaweedfs_build(data: Path, supplied: Path | None) -> SeaweedFsBuild:
     """Return the program that the operator supplied, or else that of the storage extra.
 
     Raises OperatorError if it is missing, or cannot read the objects in this data directory.
@@ -129,10 +129,10 @@ def read_signer(file: Path, region: str) -> Signer:
 def get_free_capacity(directory: Path) -> int:
     """Return how many more bytes of objects fit on the disk of a directory."""
     disk = shutil.disk_usage(directory)
-    return disk.free - _compute_reserve(disk.total)
+    return disk.free - _compute_reserved_disk_bytes(disk.total)
 
 
-def _compute_reserve(disk_bytes: int) -> int:
+def _compute_reserved_disk_bytes(disk_bytes: int) -> int:
     """Return the bytes that must stay free on a disk of this size.
 
     To reclaim the space of deleted objects, SeaweedFS copies their volume, and needs space for all of it. It stops
@@ -144,7 +144,10 @@ def _compute_reserve(disk_bytes: int) -> int:
 
 def _compute_volume_megabytes() -> int:
     """Return the size at which SeaweedFS starts a new volume. A volume can exceed it until SeaweedFS notices."""
-    return min(_compute_reserve(shutil.disk_usage(OBJECT_STORE_DIRECTORY).total) // 4, _MAX_VOLUME_BYTES) // 1024**2
+    return (
+        min(_compute_reserved_disk_bytes(shutil.disk_usage(OBJECT_STORE_DIRECTORY).total) // 4, _MAX_VOLUME_BYTES)
+        // 1024**2
+    )
 
 
 def choose_ports(data: Path) -> tuple[int, ...]:
@@ -165,7 +168,7 @@ def choose_ports(data: Path) -> tuple[int, ...]:
             return tuple([reserve_port(0) for _ in _PORT_OPTIONS])
 
 
-def prepare_object_store(build: WeedBuild, ports: Sequence[int], now: int, randomness: Randomness) -> ProcessSpec:
+def prepare_object_store(build: SeaweedFsBuild, ports: Sequence[int], now: int, randomness: Randomness) -> ProcessSpec:
     """Write the object store's configuration into this data directory, and return its process specification.
 
     The first start creates the access keys. ``now`` is in milliseconds since the epoch. Raises OperatorError if the
@@ -202,7 +205,7 @@ def prepare_object_store(build: WeedBuild, ports: Sequence[int], now: int, rando
         stop_timeout_seconds=_STOP_TIMEOUT_SECONDS,
         leftover_files=tuple(
             [
-                _grpc_socket_path(option, port)
+                _get_grpc_socket_path(option, port)
                 for option, port in zip(_PORT_OPTIONS, ports, strict=True)
                 if "grpc" in option
             ]
@@ -251,7 +254,7 @@ async def is_s3_port_healthy(port: int) -> bool:
         return False
 
 
-def _grpc_socket_path(option: str, port: int) -> Path:
+def _get_grpc_socket_path(option: str, port: int) -> Path:
     """Return the Unix socket that SeaweedFS opens beside a gRPC port. Its location cannot be configured."""
     return Path(f"/tmp/seaweedfs-{option.partition('.')[0]}-grpc-{port}.sock")  # noqa: S108
 

@@ -59,11 +59,11 @@ def move_into(directory: int, source: Path, name: str) -> None:
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
-        _copy_into(directory, source, name)
+        _copy_into_directory(directory, source, name)
         HostDisk(source.parent).remove(source.name)
 
 
-def write_for_owner(directory: int, name: str, content: bytes) -> None:
+def write_owner_only_file(directory: int, name: str, content: bytes) -> None:
     """Replace a file in an open directory, atomically and durably. Only the directory's owner can read it."""
     temporary_name, owner = f".keystead-{name}.new", os.fstat(directory)
     with suppress(FileNotFoundError):
@@ -86,7 +86,7 @@ def remove_files(directory: int, names: Iterable[str]) -> None:
     os.fsync(directory)
 
 
-def _copy_into(directory: int, source: Path, name: str) -> None:
+def _copy_into_directory(directory: int, source: Path, name: str) -> None:
     """Copy a file with its owner and mode, completely or not at all."""
     temporary_name, status = f".keystead-{name}.new", source.stat()
     with suppress(FileNotFoundError):

@@ -9,7 +9,7 @@ from keystead.host.config.schema import HardwareSecurityModule
 from keystead.host.config.service_table import HostSettings
 from keystead.host.data_directory import RegionDirectory, list_region_directories
 from keystead.host.listener import format_url
-from keystead.host.weed import WeedBuild
+from keystead.host.weed import SeaweedFsBuild
 
 
 class ProcessSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,7 +47,7 @@ class StoragePlan(msgspec.Struct, frozen=True):
     """File descriptor of its listening socket, inherited."""
     object_store_ports: tuple[int, ...]
     """Ports that the object store opens on the loopback address; the first one is for S3."""
-    weed: WeedBuild
+    weed: SeaweedFsBuild
     """The object store's executable."""
 
 

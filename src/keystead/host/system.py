@@ -15,7 +15,7 @@ from keystead.host.safe_paths import WRITE_NEW_FLAGS, read_shared_file, require_
 
 _SCHEDSTAT_FILE: Final = Path("/proc/self/schedstat")
 _FILE_MODE: Final = 0o600
-_PUBLIC_MODE: Final = 0o644
+_PUBLIC_FILE_MODE: Final = 0o644
 _DIRECTORY_MODE: Final = 0o700
 _PREALLOCATION_BYTES: Final = 1024 * 1024
 """A log file is extended by this much ahead of its data."""
@@ -72,7 +72,7 @@ class HostDisk:
         """
         self._directory = directory
         self._temporary_suffix = f".{writer}.new" if writer else ".new"
-        self._mode = _PUBLIC_MODE if public else _FILE_MODE
+        self._mode = _PUBLIC_FILE_MODE if public else _FILE_MODE
 
     def hold(self, *, wait: bool = False) -> None:
         """Lock the directory until ``release`` or the end of this process.

@@ -12,16 +12,16 @@ from keystead.errors import ForbiddenError, NotFoundError, UsageError
 TESTED_VERSION: Final = (4, 48)
 MIN_VERSION: Final = (4, 18)
 """Older versions lack the options that restrict who can reach the object store."""
-_VERSION_LINE: Final = re.compile(r"^version (30GB|8000GB) (\d{1,4})\.(\d{1,4})\b", re.MULTILINE)
-_OPTION_LINE: Final = re.compile(r"^\s+(-[\w.]+)", re.MULTILINE)
-_RECENT_OPTIONS: Final = ("-s3.port.lance", "-s3.autoCreateBucket")
+_VERSION_LINE_PATTERN: Final = re.compile(r"^version (30GB|8000GB) (\d{1,4})\.(\d{1,4})\b", re.MULTILINE)
+_OPTION_LINE_PATTERN: Final = re.compile(r"^\s+(-[\w.]+)", re.MULTILINE)
+_VERSION_DEPENDENT_OPTIONS: Final = ("-s3.port.lance", "-s3.autoCreateBucket")
 """Options that we pass, and that the oldest accepted version does not know."""
 _LARGE_DISK_OFFSET_BYTES: Final = 5
 _DEFAULT_OFFSET_BYTES: Final = 4
 _RUN_TIMEOUT_SECONDS: Final = 60.0
 
 
-class WeedBuild(msgspec.Struct, frozen=True):
+class SeaweedFsBuild(msgspec.Struct, frozen=True):
     """A SeaweedFS executable, and the properties that differ between builds."""
 
     path: str
@@ -47,9 +47,9 @@ class _VolumeInfo(msgspec.Struct, rename="camel"):
     bytes_offset: int = 0
 
 
-def inspect_build(path: Path) -> WeedBuild:
+def inspect_build(path: Path) -> SeaweedFsBuild:
     """Query a program for its version and options; raises OperatorError unless it is a usable SeaweedFS."""
-    found = _VERSION_LINE.search(_run_weed(path, "version"))
+    found = _VERSION_LINE_PATTERN.search(_run_weed(path, "version"))
     if found is None:
         raise UsageError(f"{path} does not report a version of SeaweedFS", "give --weed the path of the program weed")
     version = (int(found[2]), int(found[3]))
@@ -58,12 +58,18 @@ def inspect_build(path: Path) -> WeedBuild:
             f"{path} is SeaweedFS {_format_version(version)}, which is too old",
             f"use version {_format_version(TESTED_VERSION)} or newer",
         )
-    known = _RECENT_OPTIONS if version >= TESTED_VERSION else _OPTION_LINE.findall(_run_weed(path, "server", "-h"))
+    known = (
+        _VERSION_DEPENDENT_OPTIONS
+        if version >= TESTED_VERSION
+        else _OPTION_LINE_PATTERN.findall(_run_weed(path, "server", "-h"))
+    )
     offset_bytes = _LARGE_DISK_OFFSET_BYTES if found[1] == "8000GB" else _DEFAULT_OFFSET_BYTES
-    return WeedBuild(str(path), version, offset_bytes, tuple([name for name in _RECENT_OPTIONS if name not in known]))
+    return SeaweedFsBuild(
+        str(path), version, offset_bytes, tuple([name for name in _VERSION_DEPENDENT_OPTIONS if name not in known])
+    )
 
 
-def check_volumes(build: WeedBuild, directory: Path) -> None:
+def check_volumes(build: SeaweedFsBuild, directory: Path) -> None:
     """Raise ForbiddenError if the volumes in a directory were written by a build with another index format."""
     for file in directory.glob("*.vif"):
         try:

@@ -12,7 +12,7 @@ from typing import IO, Final
 
 _FORMAT_VERSION: Final = b"\x03"
 """The first byte of the volumes whose layout is known here."""
-_RECORD_HEADER: Final = struct.Struct(">4xQi")
+_RECORD_HEADER_STRUCT: Final = struct.Struct(">4xQi")
 """A cookie, the record's ID, and the size of its content."""
 _TRAILER_BYTES: Final = 12
 """Checksum and timestamp."""
@@ -41,13 +41,18 @@ def _trim_volume(data: IO[bytes], index: IO[bytes], entry: struct.Struct) -> Non
     # Compaction sorts the index by id, so its last entry need not be that of the last record.
     offset, record_id, size = max(_locate_record(*fields) for fields in entry.iter_unpack(index.read()))
     end = offset + _count_record_bytes(size)
-    if end >= data_bytes or _RECORD_HEADER.unpack(os.pread(data.fileno(), _RECORD_HEADER.size, offset)) != (
+    if end >= data_bytes or _RECORD_HEADER_STRUCT.unpack(
+        os.pread(data.fileno(), _RECORD_HEADER_STRUCT.size, offset)
+    ) != (
         record_id,
         size,
     ):
         return
-    header = os.pread(data.fileno(), _RECORD_HEADER.size, end)
-    if len(header) < _RECORD_HEADER.size or end + _count_record_bytes(_RECORD_HEADER.unpack(header)[1]) >= data_bytes:
+    header = os.pread(data.fileno(), _RECORD_HEADER_STRUCT.size, end)
+    if (
+        len(header) < _RECORD_HEADER_STRUCT.size
+        or end + _count_record_bytes(_RECORD_HEADER_STRUCT.unpack(header)[1]) >= data_bytes
+    ):
         data.truncate(end)
 
 
@@ -57,5 +62,5 @@ def _locate_record(record_id: int, low_offset: int, high_offset: bytes, size: in
 
 
 def _count_record_bytes(size: int) -> int:
-    unpadded = _RECORD_HEADER.size + size + _TRAILER_BYTES
+    unpadded = _RECORD_HEADER_STRUCT.size + size + _TRAILER_BYTES
     return unpadded + _ALIGNMENT_BYTES - unpadded % _ALIGNMENT_BYTES  # an aligned record is padded too

@@ -17,7 +17,13 @@ from keystead.core.operations.quotas import build_throttling_error
 from keystead.core.ports import Randomness
 from keystead.core.protocols.aws_json.rendering import INTERNAL_ERROR_STATUS, get_error_status
 from keystead.core.protocols.module_session import work
-from keystead.core.protocols.module_session.work import NOT_READY_CODE, UNFINISHED_CODE, Outcome, WorkItem, resume_batch
+from keystead.core.protocols.module_session.work import (
+    BATCH_UNFINISHED_CODE,
+    NOT_READY_CODE,
+    Outcome,
+    WorkItem,
+    resume_batch,
+)
 from keystead.identifiers import AccountId
 from keystead.key_requests.admission import AdmissionController, AdmittedRequest
 from keystead.key_requests.location import LocatedRequest, RecordLocator
@@ -43,7 +49,7 @@ REVOKING_OPERATIONS: Final = frozenset({"DisableKey", "RetireGrant", "RevokeGran
 """Operations that only remove access, and are therefore allowed even after the database has lost changes."""
 _CONFLICT_DELAY_STEP_SECONDS: Final = 0.004
 """Each conflicting attempt adds this much to the maximum delay before the next one."""
-_BYTE_VALUE_COUNT: Final = 256
+_DISTINCT_VALUES_PER_BYTE: Final = 256
 
 
 class KeyStoreRelay:
@@ -156,7 +162,7 @@ class RequestExecutor:
             if located is None:
                 await ensure_task()
                 located = await self._records.locate(admitted)
-            item = _build_remaining_item(located, done)
+            item = _build_item_for_remaining_entries(located, done)
             outcome = await self._modules.submit(item, voucher, admitted.digest)
             if outcome.code == NOT_READY_CODE:
                 await ensure_task()
@@ -164,11 +170,11 @@ class RequestExecutor:
             if outcome.key_store_request:
                 outcome = await self._modules.complete(located.item, voucher, outcome)
             if outcome.change is None:
-                is_done = _is_final(outcome, located)
+                is_done = _is_outcome_final(outcome, located)
             else:
                 is_done = await self._write(admitted, outcome.change)
             if is_done:
-                is_first = outcome.code == UNFINISHED_CODE and not done
+                is_first = outcome.code == BATCH_UNFINISHED_CODE and not done
                 return await self._finish_batch(admitted, outcome) if is_first else ExecutedRequest(outcome)
             if outcome.change is not None:
                 await self._back_off(attempt)
@@ -181,7 +187,7 @@ class RequestExecutor:
         """Execute the remaining parts of a batch, and return the combined results or the error that ended it."""
         parts = []
         done = 0
-        while outcome.code == UNFINISHED_CODE:
+        while outcome.code == BATCH_UNFINISHED_CODE:
             parts.append(_batch_results_decoder.decode(outcome.body))
             done += len(parts[-1].items)
             outcome = (await self.execute(admitted, done)).outcome
@@ -203,7 +209,7 @@ class RequestExecutor:
                 await asyncio.sleep(delay)
                 located = await self._records.locate(admitted)
                 outcome = await self._modules.submit(
-                    _build_remaining_item(located, done), admitted.authenticated.voucher
+                    _build_item_for_remaining_entries(located, done), admitted.authenticated.voucher
                 )
                 if outcome.code != NOT_READY_CODE:
                     return located, outcome
@@ -272,20 +278,20 @@ class RequestExecutor:
     async def _back_off(self, attempt: int) -> None:
         """Wait for a random time that grows with each attempt, so that colliding requests do not collide again."""
         await asyncio.sleep(
-            _CONFLICT_DELAY_STEP_SECONDS * (attempt + 1) * self._randomness.token(1)[0] / _BYTE_VALUE_COUNT
+            _CONFLICT_DELAY_STEP_SECONDS * (attempt + 1) * self._randomness.token(1)[0] / _DISTINCT_VALUES_PER_BYTE
         )
 
 
-def _build_remaining_item(located: LocatedRequest, done: int) -> WorkItem:
+def _build_item_for_remaining_entries(located: LocatedRequest, done: int) -> WorkItem:
     """Return the request's item, without the first ``done`` entries if it is a batch."""
     return resume_batch(located.item, done) if done else located.item
 
 
-def _is_final(outcome: Outcome, located: LocatedRequest) -> bool:
+def _is_outcome_final(outcome: Outcome, located: LocatedRequest) -> bool:
     """Return whether an outcome without a change is final, rather than possibly caused by a stale record."""
-    if outcome.replication_message or outcome.code == UNFINISHED_CODE:
+    if outcome.replication_message or outcome.code == BATCH_UNFINISHED_CODE:
         return True
-    if outcome.code in work.RETRIED_CODES:
+    if outcome.code in work.RETRYABLE_ERROR_CODES:
         return False
     # A module rejects a stale cached record or alias with an internal error, but the stored ones may be valid.
     return located.is_fresh or not outcome.code or get_error_status(outcome.code) < INTERNAL_ERROR_STATUS

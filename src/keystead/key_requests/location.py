@@ -12,9 +12,9 @@ from keystead.core.operations.lookup import (
     KeyLookup,
     KeysPage,
     Lookup,
-    OptionalKey,
-    OptionalKeys,
-    RequiredKeys,
+    OptionalKeyLookup,
+    OptionalKeysLookup,
+    RequiredKeysLookup,
     SearchPage,
 )
 from keystead.core.operations.references import AliasReference, KeyIdReference, KeyReference
@@ -51,7 +51,9 @@ class RecordLocator:
     def locate_cached(self, admitted: AdmittedRequest) -> LocatedRequest | None:
         """Return the request with cached records, or None on a cache miss; raises ServiceError like ``locate``."""
         lookup = _plan_lookup(admitted)
-        if not isinstance(lookup, RequiredKeys | OptionalKeys) or getattr(admitted.request, "grant_tokens", None):
+        if not isinstance(lookup, RequiredKeysLookup | OptionalKeysLookup) or getattr(
+            admitted.request, "grant_tokens", None
+        ):
             return None  # a grant token refers to a grant that the cached record may lack
         keys = []
         for key_lookup in lookup.lookups:
@@ -74,12 +76,12 @@ class RecordLocator:
             RecordError: the stored record is damaged.
         """
         lookup = _plan_lookup(admitted)
-        if isinstance(lookup, OptionalKeys):
+        if isinstance(lookup, OptionalKeysLookup):
             found = await asyncio.gather(*[self._read_record(admitted, key_lookup) for key_lookup in lookup.lookups])
             return _build_located_request(
                 admitted, tuple([record for record in found if record is not None]), (), fresh=True
             )
-        if not isinstance(lookup, RequiredKeys):
+        if not isinstance(lookup, RequiredKeysLookup):
             return _build_located_request(
                 admitted, *await self._read_page(lookup, admitted.authenticated.proof), fresh=True
             )
@@ -110,13 +112,13 @@ class RecordLocator:
 
     async def _read_page(
         self,
-        page: OptionalKey | KeysPage | SearchPage | lookups.AliasesPage | lookups.RetirableGrantsPage,
+        page: OptionalKeyLookup | KeysPage | SearchPage | lookups.AliasesPage | lookups.RetirableGrantsPage,
         proof: bytes,
     ) -> tuple[tuple[KeyRecord, ...], tuple[str, ...]]:
         """Read a page plus one extra record, so that the module can tell whether another page follows."""
         reader = self._reader
         match page:
-            case OptionalKey(reference):
+            case OptionalKeyLookup(reference):
                 key_id = await self._resolve_key_id(reference)
                 record = None if key_id is None else await reader.get_record(key_id, _get_owner(reference))
                 return () if record is None else (KeyRecord(record.head, {}, record.attachments),), ()

@@ -24,7 +24,7 @@ class SecurityModules(Protocol):
         """Send newly written metadata records to all modules, so that they reject older versions from now on."""
 
 
-class Standbys(Protocol):
+class StandbyDatabases(Protocol):
     """The database's standby servers, which serve reads while there is no primary. They may lack recent changes."""
 
     @property

@@ -16,7 +16,7 @@ from keystead.core.operations.references import AliasReference
 from keystead.core.ports import Clock
 from keystead.errors import RepositoryUnavailable
 from keystead.identifiers import KeyId
-from keystead.key_requests.ports import Standbys
+from keystead.key_requests.ports import StandbyDatabases
 from keystead.transport.shared_memory.cache_invalidation import InvalidationStamps
 
 K = TypeVar("K")
@@ -32,7 +32,7 @@ class RecordsCache:
     """Cache in front of the repository. Owned by one event loop."""
 
     def __init__(
-        self, reader: KeyReader, clock: Clock, stamps: InvalidationStamps, standbys: Standbys | None = None
+        self, reader: KeyReader, clock: Clock, stamps: InvalidationStamps, standbys: StandbyDatabases | None = None
     ) -> None:
         """``reader`` serves cache misses. All processes on this host that cache or write records share ``stamps``."""
         self._reader = reader

@@ -10,7 +10,7 @@ import asyncpg
 
 from keystead.errors import ForbiddenError
 from keystead.persistence import postgresql, sqlite
-from keystead.persistence.domain_tokens import SELECT_IS_IN_USE
+from keystead.persistence.domain_tokens import DATABASE_HAS_DOMAIN_SQL
 
 TABLES: Final = (
     "domain_keys",
@@ -47,9 +47,9 @@ PRAGMA journal_mode = OFF;  -- an interrupted copy starts again with a new file
 PRAGMA synchronous = OFF;
 PRAGMA cache_size = -65536;  -- KiB
 """
-_OPTIMIZE_FOR_FULL_SCAN: Final = "SET LOCAL cursor_tuple_fraction = 1"
+_OPTIMIZE_FOR_FULL_SCAN_SQL: Final = "SET LOCAL cursor_tuple_fraction = 1"
 """Otherwise the server would look up every row in an index, in order to return the first ones soon."""
-_CONTINUE_PENDING_IDS: Final = """
+_ADVANCE_JOURNAL_ID_SEQUENCE_SQL: Final = """
 SELECT setval(pg_get_serial_sequence('journal_pending', 'id'), coalesce(max(id), 0) + 1, false) FROM journal_pending
 """
 _DELETE_SCHEMA_VERSION: Final = "DELETE FROM alembic_version"
@@ -63,7 +63,7 @@ async def move_to_postgresql(source: Path, url: str) -> int:
     """
     await postgresql.upgrade(url)
     async with _open_snapshot_transaction(url) as target:
-        if await target.fetchval(SELECT_IS_IN_USE):
+        if await target.fetchval(DATABASE_HAS_DOMAIN_SQL):
             raise ForbiddenError("the database already contains a key repository", "name an empty database")
         await target.execute(_DELETE_SCHEMA_VERSION)
         with sqlite.open_read_only(source) as reader:
@@ -71,7 +71,7 @@ async def move_to_postgresql(source: Path, url: str) -> int:
                 columns = _list_columns(reader, table)
                 for rows in _read_batches(reader, table, columns):
                     await target.copy_records_to_table(table, records=rows, columns=columns)
-        await target.execute(_CONTINUE_PENDING_IDS)
+        await target.execute(_ADVANCE_JOURNAL_ID_SEQUENCE_SQL)
         keys: int = await target.fetchval("SELECT count(*) FROM keys")
     return keys
 
@@ -88,7 +88,7 @@ async def copy_to_sqlite(url: str, target: Path) -> None:
         writer.executescript(_BULK_LOAD_PRAGMAS)
         writer.execute(_DELETE_SCHEMA_VERSION)
         async with _open_snapshot_transaction(url) as source:
-            await source.execute(_OPTIMIZE_FOR_FULL_SCAN)
+            await source.execute(_OPTIMIZE_FOR_FULL_SCAN_SQL)
             for table in TABLES:
                 columns = _list_columns(writer, table)
                 insertion = f"INSERT INTO {table} VALUES ({', '.join('?' * len(columns))})"  # noqa: S608 - names of ours

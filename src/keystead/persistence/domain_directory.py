@@ -13,14 +13,14 @@ from typing import Final
 from keystead.core.domain import genesis
 from keystead.core.domain.promise import get_required_promisers, require_promises
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import Successor, verify_successor
+from keystead.core.domain.succession import VerifiedSuccessorToken, verify_successor
 from keystead.core.format_level import OLDEST_LEVEL
 from keystead.core.ports import Disk
 from keystead.errors import NoDomain, NotPinned, Refusal
 from keystead.identifiers import DomainId, ModuleId
 
 GENESIS_FILE: Final = "genesis"
-INSTALLING_FILE: Final = "installing"
+INSTALLING_TOKEN_FILE: Final = "installing"  # noqa: S105
 """Name of the file with the token whose installation began last."""
 
 FORMAT_LEVEL_FILE: Final = "format-level"
@@ -67,11 +67,11 @@ class DomainDocuments:
 
     def begin(self, token: bytes) -> None:
         """Store the token that is being installed, replacing the previous one."""
-        _write_if_changed(self._disk, INSTALLING_FILE, token)
+        _write_if_changed(self._disk, INSTALLING_TOKEN_FILE, token)
 
     def withdraw(self) -> None:
         """Remove the token of an abandoned installation."""
-        self._disk.remove(INSTALLING_FILE)
+        self._disk.remove(INSTALLING_TOKEN_FILE)
 
     def publish(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
         """Publish an installed domain token, after first writing the members' promises for it."""
@@ -82,7 +82,7 @@ class DomainDocuments:
     @property
     def begun(self) -> bytes | None:
         """The most recent domain token whose installation was started, finished or not; None if there is none."""
-        return self._disk.read(INSTALLING_FILE)
+        return self._disk.read(INSTALLING_TOKEN_FILE)
 
     @property
     def format_level(self) -> int:
@@ -143,7 +143,7 @@ class DomainDirectory:
         """The Ed25519 identity keys of the members."""
         return {member.id: member.ed25519 for member in self._state.members}
 
-    def successors(self) -> Iterator[tuple[DomainState, Successor]]:
+    def successors(self) -> Iterator[tuple[DomainState, VerifiedSuccessorToken]]:
         """Verify each version after the genesis again, and return it with its predecessor's state.
 
         Raises what ``refresh`` raises.
@@ -151,7 +151,7 @@ class DomainDirectory:
         state = genesis.verify_genesis(self.genesis)
         yield from _verify_successors(self._disk, state, state.domain)
 
-    def promises(self, predecessor: DomainState, successor: Successor) -> tuple[bytes, ...]:
+    def promises(self, predecessor: DomainState, successor: VerifiedSuccessorToken) -> tuple[bytes, ...]:
         """Return the members' promises that authorized the installation of a domain version."""
         members = sorted(get_required_promisers(predecessor, successor))
         return tuple(DomainDocuments(self._disk).promises(successor.state.version, members).values())
@@ -165,7 +165,9 @@ class DomainDirectory:
             self._state, self._hash, self.token = successor.state, successor.hash, successor.encoded
 
 
-def _verify_successors(disk: Disk, state: DomainState, token: bytes) -> Iterator[tuple[DomainState, Successor]]:
+def _verify_successors(
+    disk: Disk, state: DomainState, token: bytes
+) -> Iterator[tuple[DomainState, VerifiedSuccessorToken]]:
     documents = DomainDocuments(disk)
     while (encoded := documents.token(state.version + 1)) is not None:
         successor = verify_successor(state, token, encoded, None)

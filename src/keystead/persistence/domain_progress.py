@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from keystead.core.domain.installation import InstallationStage
-from keystead.core.domain_description import DomainProgress, RotationBacklog, StoredVersion
+from keystead.core.domain_description import DomainProgressReader, RotationBacklog, StoredVersion
 from keystead.core.domain_key_rotation.rotation import Rotation
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence import domain_tokens, rotations
@@ -20,7 +20,7 @@ JOIN domain_tokens ON domain_tokens.hash = domain_installations.token GROUP BY m
 """
 
 
-class SqlDomainProgress(DomainProgress):
+class SqlDomainProgressReader(DomainProgressReader):
     """Reads the progress of domain changes from the database."""
 
     def __init__(self, database: Database) -> None:

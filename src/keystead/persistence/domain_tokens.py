@@ -27,7 +27,7 @@ INSERT INTO domain_promises (token, member, promise) VALUES (?, ?, ?) ON CONFLIC
 INSERT_INSTALLATION: Final = """
 INSERT INTO domain_installations (token, member, installed) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
-SET_STAGE: Final = "UPDATE domain_tokens SET stage = ? WHERE hash = ? AND stage <> ?"
+UPDATE_TOKEN_STAGE_SQL: Final = "UPDATE domain_tokens SET stage = ? WHERE hash = ? AND stage <> ?"  # noqa: S105
 """An installed token stays installed, even if an outdated coordinator writes another stage."""
 UPSERT_ABANDONMENT: Final = """
 INSERT INTO domain_abandonments (token, approved) VALUES (?, ?)
@@ -40,7 +40,9 @@ DELETE FROM domain_releases WHERE token = ?
 INSERT_RELEASE: Final = """
 INSERT INTO domain_releases (token, member, release) VALUES (?, ?, ?) ON CONFLICT (token, member) DO NOTHING
 """
-MARK_ABANDONED: Final = "UPDATE domain_tokens SET stage = NULL, decision = ? WHERE hash = ? AND stage IS NOT NULL"
+MARK_TOKEN_ABANDONED_SQL: Final = (
+    "UPDATE domain_tokens SET stage = NULL, decision = ? WHERE hash = ? AND stage IS NOT NULL"  # noqa: S105
+)
 SELECT_ACCEPTED_TOKENS: Final = """
 SELECT hash, token, submitter, decided, stage FROM domain_tokens WHERE stage IS NOT NULL ORDER BY version
 """
@@ -50,7 +52,7 @@ SELECT hash, token, submitter, decided, CAST(? AS BIGINT) FROM domain_tokens WHE
 SELECT_ABANDONMENT: Final = "SELECT approved FROM domain_abandonments WHERE token = ?"
 SELECT_RELEASES: Final = "SELECT member, release FROM domain_releases WHERE token = ?"
 SELECT_PROMISES: Final = "SELECT member, promise FROM domain_promises WHERE token = ?"
-SELECT_IS_IN_USE: Final = "SELECT EXISTS (SELECT 1 FROM domain_keys) OR EXISTS (SELECT 1 FROM domain_tokens)"
+DATABASE_HAS_DOMAIN_SQL: Final = "SELECT EXISTS (SELECT 1 FROM domain_keys) OR EXISTS (SELECT 1 FROM domain_tokens)"
 _SELECT_ANY_KEY: Final = "SELECT 1 FROM keys LIMIT 1"
 _DELETE_DOMAIN_STATEMENTS: Final = (
     "DELETE FROM domain_promises WHERE token IN (SELECT hash FROM domain_tokens WHERE predecessor = ?)",
@@ -61,7 +63,7 @@ _DELETE_ORPHANED_DOMAIN_KEYS: Final = "DELETE FROM domain_keys WHERE NOT EXISTS 
 SELECT_INSTALLATIONS: Final = "SELECT member, installed FROM domain_installations WHERE token = ?"
 
 
-async def is_unused(database: Database, unfinished: DomainId | None) -> bool:
+async def is_database_unused(database: Database, unfinished: DomainId | None) -> bool:
     """Whether the database is empty, so that a first start may use it.
 
     ``unfinished`` is the domain that an interrupted first start created. It is deleted first, unless there are keys.
@@ -72,7 +74,7 @@ async def is_unused(database: Database, unfinished: DomainId | None) -> bool:
             for statement in _DELETE_DOMAIN_STATEMENTS:
                 await transaction.execute(statement, (unfinished,))
             await transaction.execute(_DELETE_ORPHANED_DOMAIN_KEYS)
-        ((is_used,),) = await transaction.fetch(SELECT_IS_IN_USE)
+        ((is_used,),) = await transaction.fetch(DATABASE_HAS_DOMAIN_SQL)
         return not is_used
 
     return await database.write(work)
@@ -124,7 +126,9 @@ class SqlTokenRepository(TokenRepository):
         """Mark a token as abandoned."""
         with durable(Step.BURIAL):
             await self._database.write(
-                lambda transaction: transaction.execute(MARK_ABANDONED, (int(SubmissionDecision.ABANDONED), token))
+                lambda transaction: transaction.execute(
+                    MARK_TOKEN_ABANDONED_SQL, (int(SubmissionDecision.ABANDONED), token)
+                )
             )
 
     async def list_abandoned(self) -> list[AcceptedToken]:
@@ -156,7 +160,7 @@ async def _record_submission(submission: Submission, transaction: Transaction) -
 
 
 async def _set_stage(transaction: Transaction, token: bytes, stage: InstallationStage) -> None:
-    await transaction.execute(SET_STAGE, (int(stage), token, int(InstallationStage.INSTALLED)))
+    await transaction.execute(UPDATE_TOKEN_STAGE_SQL, (int(stage), token, int(InstallationStage.INSTALLED)))
 
 
 async def _save_abandonment(token: bytes, approved: bytes, transaction: Transaction) -> None:

@@ -57,7 +57,7 @@ def open_standbys(
 
 
 @asynccontextmanager
-async def open_and_close(repository: str) -> AsyncIterator[Database]:
+async def open_database_context(repository: str) -> AsyncIterator[Database]:
     """Open the database of a repository, and close it when the block ends."""
     database = open_database(repository)
     try:

@@ -18,13 +18,13 @@ MAX_BATCH_ROWS: Final = 1000
 _MAX_PRUNED_ENTRIES: Final = 64
 """Entries deleted in one transaction. Each may have a megabyte, and statements have a timeout."""
 
-_SELECT_NEWEST: Final = "SELECT epoch, position, hash, total_bytes FROM journal ORDER BY position DESC LIMIT 1"
-_SELECT_OLDEST: Final = "SELECT position, created, total_bytes FROM journal ORDER BY position LIMIT ?"
-_SELECT_HASH_AT: Final = "SELECT hash FROM journal WHERE position = ?"
-_SELECT_SIZES_AFTER: Final = (
+_SELECT_NEWEST_ENTRY: Final = "SELECT epoch, position, hash, total_bytes FROM journal ORDER BY position DESC LIMIT 1"
+_SELECT_OLDEST_ENTRY: Final = "SELECT position, created, total_bytes FROM journal ORDER BY position LIMIT ?"
+_SELECT_HASH_AT_POSITION: Final = "SELECT hash FROM journal WHERE position = ?"
+_SELECT_LATER_ENTRY_SIZES: Final = (
     "SELECT position, length(content) FROM journal WHERE position > ? ORDER BY position LIMIT ?"
 )
-_SELECT_SIZES_BEFORE: Final = (
+_SELECT_EARLIER_ENTRY_SIZES: Final = (
     "SELECT position, length(content) FROM journal WHERE position < ? ORDER BY position DESC LIMIT ?"
 )
 _SELECT_ENTRIES: Final = """
@@ -34,11 +34,11 @@ _INSERT_ENTRY: Final = """
 INSERT INTO journal (epoch, position, created, previous, content, hash, total_bytes) VALUES (?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (position) DO NOTHING
 """
-_DELETE_UP_TO: Final = "DELETE FROM journal WHERE position <= ?"
-_DELETE_AFTER: Final = "DELETE FROM journal WHERE position > ?"
-_SELECT_PENDING_SIZES: Final = "SELECT id, length(content) FROM journal_pending WHERE id > ? ORDER BY id LIMIT ?"
-_SELECT_PENDING: Final = "SELECT content FROM journal_pending WHERE id > ? AND id <= ? ORDER BY id"
-_DELETE_PENDING: Final = "DELETE FROM journal_pending WHERE id <= ?"
+_DELETE_ENTRIES_UP_TO_POSITION: Final = "DELETE FROM journal WHERE position <= ?"
+_DELETE_ENTRIES_AFTER_POSITION: Final = "DELETE FROM journal WHERE position > ?"
+_SELECT_PENDING_CHANGE_SIZES: Final = "SELECT id, length(content) FROM journal_pending WHERE id > ? ORDER BY id LIMIT ?"
+_SELECT_PENDING_CHANGES: Final = "SELECT content FROM journal_pending WHERE id > ? AND id <= ? ORDER BY id"
+_DELETE_PENDING_CHANGES: Final = "DELETE FROM journal_pending WHERE id <= ?"
 _MAX_POSITION: Final = 2**63 - 1
 
 
@@ -54,7 +54,7 @@ class SqlJournal:
 
     async def read_oldest_position(self) -> int:
         """Return the position of the oldest entry that is still kept; 0 if there is none."""
-        rows = await self._database.fetch(_SELECT_OLDEST, (1,))
+        rows = await self._database.fetch(_SELECT_OLDEST_ENTRY, (1,))
         return int(rows[0][0]) if rows else 0
 
     async def read_durable(self, after: Checkpoint | None) -> list[JournalEntry] | None:
@@ -68,14 +68,14 @@ class SqlJournal:
         async def read(transaction: Transaction) -> list[JournalEntry] | None:
             if after is not None and not await contains(transaction, after):
                 return None
-            return await _read_entries(transaction, _SELECT_SIZES_AFTER, 0 if after is None else after.position)
+            return await _read_entries(transaction, _SELECT_LATER_ENTRY_SIZES, 0 if after is None else after.position)
 
         return await self._database.write(read)
 
     async def read_newest_first(self) -> AsyncIterator[JournalEntry]:
         """Yield all entries, from the newest to the oldest."""
         before = _MAX_POSITION
-        while entries := await _read_entries(self._database, _SELECT_SIZES_BEFORE, before):
+        while entries := await _read_entries(self._database, _SELECT_EARLIER_ENTRY_SIZES, before):
             before = entries[0].position
             for entry in reversed(entries):
                 yield entry
@@ -85,10 +85,10 @@ class SqlJournal:
         # Pending ones come first, so that none is missed that a coordinator moves into the journal meanwhile.
         after = 0
         while last := await _find_last_pending(self._database, after):
-            for (content,) in await self._database.fetch(_SELECT_PENDING, (after, last)):
+            for (content,) in await self._database.fetch(_SELECT_PENDING_CHANGES, (after, last)):
                 yield content
             after = last
-        while entries := await _read_entries(self._database, _SELECT_SIZES_AFTER, position):
+        while entries := await _read_entries(self._database, _SELECT_LATER_ENTRY_SIZES, position):
             position = entries[-1].position
             for entry in entries:
                 for content in entry.changes:
@@ -96,13 +96,13 @@ class SqlJournal:
 
     async def sequence(self, now: int) -> bool:
         """Move a batch of pending changes into a new entry; return whether a backlog is left."""
-        sizes = await self._database.fetch(_SELECT_PENDING_SIZES, (0, MAX_BATCH_ROWS))
+        sizes = await self._database.fetch(_SELECT_PENDING_CHANGE_SIZES, (0, MAX_BATCH_ROWS))
         if not sizes:
             return False
-        count = journal.count_batch(size for _, size in sizes)
+        count = journal.count_items_fitting_batch(size for _, size in sizes)
         try:
             with durable(Step.JOURNAL):
-                await self._database.write(partial(_sequence, sizes[count - 1][0], now))
+                await self._database.write(partial(_append_pending_changes, sizes[count - 1][0], now))
         except ConflictError:
             return True  # the changes are in another coordinator's entry, or still pending
         return count < len(sizes) or count == MAX_BATCH_ROWS
@@ -110,7 +110,9 @@ class SqlJournal:
     async def discard_pending(self) -> None:
         """Delete the pending changes."""
         if await _find_last_pending(self._database, 0):
-            await self._database.write(lambda transaction: transaction.execute(_DELETE_PENDING, (_MAX_POSITION,)))
+            await self._database.write(
+                lambda transaction: transaction.execute(_DELETE_PENDING_CHANGES, (_MAX_POSITION,))
+            )
 
     async def start_epoch(self, now: int) -> int:
         """Start and return a new journal epoch.
@@ -133,7 +135,7 @@ class SqlJournal:
 
     async def truncate(self, position: int) -> None:
         """Delete the entries after a position from a copy of the journal."""
-        await self._database.write(lambda transaction: transaction.execute(_DELETE_AFTER, (position,)))
+        await self._database.write(lambda transaction: transaction.execute(_DELETE_ENTRIES_AFTER_POSITION, (position,)))
 
     async def prune(self, now: int, max_bytes: int = journal.MAX_RETAINED_BYTES) -> bool:
         """Delete a batch of entries beyond the age or size limit; return whether there were any.
@@ -141,26 +143,28 @@ class SqlJournal:
         The newest entry is never deleted.
         """
         last_expired = 0
-        for _, newest_position, _, newest_total in await self._database.fetch(_SELECT_NEWEST):
-            for position, time, total in await self._database.fetch(_SELECT_OLDEST, (_MAX_PRUNED_ENTRIES,)):
+        for _, newest_position, _, newest_total in await self._database.fetch(_SELECT_NEWEST_ENTRY):
+            for position, time, total in await self._database.fetch(_SELECT_OLDEST_ENTRY, (_MAX_PRUNED_ENTRIES,)):
                 is_kept = now - time <= journal.RETENTION_MS and newest_total - total <= max_bytes
                 if is_kept or position >= newest_position:
                     break
                 last_expired = position
         if last_expired:
-            await self._database.write(lambda transaction: transaction.execute(_DELETE_UP_TO, (last_expired,)))
+            await self._database.write(
+                lambda transaction: transaction.execute(_DELETE_ENTRIES_UP_TO_POSITION, (last_expired,))
+            )
         return bool(last_expired)
 
 
 async def read_newest(queries: Queries | Transaction) -> Checkpoint | None:
     """Return the checkpoint of the newest entry; None if there is none."""
-    rows = await queries.fetch(_SELECT_NEWEST)
+    rows = await queries.fetch(_SELECT_NEWEST_ENTRY)
     return Checkpoint(rows[0][0], rows[0][1], rows[0][2]) if rows else None
 
 
 async def contains(queries: Queries | Transaction, checkpoint: Checkpoint) -> bool:
     """Whether the journal has the entry with this checkpoint."""
-    rows = await queries.fetch(_SELECT_HASH_AT, (checkpoint.position,))
+    rows = await queries.fetch(_SELECT_HASH_AT_POSITION, (checkpoint.position,))
     return bool(rows) and rows[0][0] == checkpoint.hash
 
 
@@ -169,28 +173,28 @@ async def _read_entries(queries: Queries | Transaction, size_query: str, bound: 
     sizes = await queries.fetch(size_query, (bound, MAX_BATCH_ROWS))
     if not sizes:
         return []
-    first, last = sorted((sizes[0][0], sizes[journal.count_batch(size for _, size in sizes) - 1][0]))
+    first, last = sorted((sizes[0][0], sizes[journal.count_items_fitting_batch(size for _, size in sizes) - 1][0]))
     return [JournalEntry(*row) for row in await queries.fetch(_SELECT_ENTRIES, (first, last))]
 
 
 async def _find_last_pending(queries: Queries, after: int) -> int:
     """Return the id at which the next batch of pending changes ends; 0 if there is none."""
-    sizes = await queries.fetch(_SELECT_PENDING_SIZES, (after, MAX_BATCH_ROWS))
-    return int(sizes[journal.count_batch(size for _, size in sizes) - 1][0]) if sizes else 0
+    sizes = await queries.fetch(_SELECT_PENDING_CHANGE_SIZES, (after, MAX_BATCH_ROWS))
+    return int(sizes[journal.count_items_fitting_batch(size for _, size in sizes) - 1][0]) if sizes else 0
 
 
-async def _sequence(last: int, now: int, transaction: Transaction) -> None:
+async def _append_pending_changes(last: int, now: int, transaction: Transaction) -> None:
     # The order of ids can be replayed: a change that depends on another one drew its id after that one committed.
-    changes = [content for (content,) in await transaction.fetch(_SELECT_PENDING, (0, last))]
+    changes = [content for (content,) in await transaction.fetch(_SELECT_PENDING_CHANGES, (0, last))]
     if not changes:
         return
     await _append((journal.build_entry(await read_newest(transaction), changes, now),), transaction)
-    if await transaction.execute(_DELETE_PENDING, (last,)) != len(changes):
+    if await transaction.execute(_DELETE_PENDING_CHANGES, (last,)) != len(changes):
         raise ConflictError("the journal's pending changes were modified concurrently")
 
 
 async def _append(entries: Sequence[JournalEntry], transaction: Transaction) -> None:
-    newest = await transaction.fetch(_SELECT_NEWEST)
+    newest = await transaction.fetch(_SELECT_NEWEST_ENTRY)
     total_bytes = newest[0][3] if newest else 0
     for entry in entries:
         total_bytes += len(entry.content)

@@ -6,7 +6,7 @@ from keystead.errors import ChangesStopped
 from keystead.persistence.database import Queries, Statement, Transaction
 from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
 
-FIRST_REVISION: Final = "0011"
+FIRST_SCHEMA_REVISION_WITH_JOURNAL: Final = "0011"
 INSERT_PENDING_CHANGE: Final = "INSERT INTO journal_pending (content) VALUES (?)"
 _INSERT_PENDING_UNLESS_STOPPED: Final = """
 INSERT INTO journal_pending (content) SELECT CAST(? AS BLOB)
@@ -36,16 +36,16 @@ class ChangeRecorder:
 
     async def record(self, content: bytes, transaction: Transaction) -> None:
         """Record a change; raises ChangesStopped."""
-        await execute_recording(await self.build_statements(content, transaction), transaction)
+        await execute_journal_statements(await self.build_statements(content, transaction), transaction)
 
 
 async def has_journal(queries: Transaction | Queries) -> bool:
     """Whether the schema has the tables of the journal."""
     newest: str = (await queries.fetch(SELECT_INSTALLED_REVISIONS))[-1][0]
-    return newest >= FIRST_REVISION
+    return newest >= FIRST_SCHEMA_REVISION_WITH_JOURNAL
 
 
-async def execute_recording(statements: list[Statement], transaction: Transaction) -> None:
+async def execute_journal_statements(statements: list[Statement], transaction: Transaction) -> None:
     """Run the result of ``build_statements``; raises ChangesStopped."""
     require_recorded([await transaction.execute(*statement) for statement in statements])
 

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from keystead.core.journal import CHANGE_CODEC, KeyRemoved, KeysChanged, KeysRewrapped
-from keystead.core.keys.record import UNLIMITED_KEYS, KeyChange
+from keystead.core.keys.record import UNLIMITED_KEY_QUOTA, KeyChange
 from keystead.persistence.database import Transaction
-from keystead.persistence.key_writer import ADMIT_DOMAIN_KEY, UPSERT_KEY_TOKEN, remove_key, write_change
+from keystead.persistence.key_writer import INSERT_WRITABLE_DOMAIN_KEY_SQL, UPSERT_KEY_TOKEN, remove_key, write_change
 from keystead.persistence.rewrapping import build_metadata_update
 from keystead.primitives.digest import sha256
 
@@ -23,7 +23,7 @@ async def replay_change(content: bytes, transaction: Transaction) -> None:
     match CHANGE_CODEC.decode(content):
         case KeysChanged(change):
             await _admit_domain_keys(change.keys, transaction)
-            await write_change(change, UNLIMITED_KEYS, [], transaction)
+            await write_change(change, UNLIMITED_KEY_QUOTA, [], transaction)
         case KeysRewrapped(keys):
             await _admit_domain_keys(keys, transaction)
             for key in keys:
@@ -36,7 +36,7 @@ async def _admit_domain_keys(keys: Sequence[KeyChange], transaction: Transaction
     """Register the domain keys that a replayed change uses, in case the database lost them too."""
     domain_keys = {key.head_domain_key for key in keys} | {token.domain_key for key in keys for token in key.tokens}
     for domain_key in sorted(domain_keys):
-        await transaction.execute(ADMIT_DOMAIN_KEY, (domain_key, _UNKNOWN_TIME))
+        await transaction.execute(INSERT_WRITABLE_DOMAIN_KEY_SQL, (domain_key, _UNKNOWN_TIME))
 
 
 async def _replay_rewrap(key: KeyChange, transaction: Transaction) -> None:

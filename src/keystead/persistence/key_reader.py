@@ -4,12 +4,12 @@ from collections.abc import Mapping
 from typing import Final
 
 from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, TAGS_ATTACHMENT, KeyOwner, KeyRecord
-from keystead.core.keys.repository import HeadReader, KeyReader
+from keystead.core.keys.repository import KeyReader, SealedMetadataReader
 from keystead.errors import KeyRolledBack, RecordError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 from keystead.persistence.database import Queries, Rows
 
-ROLLED_BACK_ATTACHMENT: Final = "rolled_back"
+ROLLBACK_MARKER_ATTACHMENT_KIND: Final = "rolled_back"
 """Kind of the attachment that marks a key whose changes are missing. Reading it costs no further lookup."""
 SELECT_KEY_RECORD: Final = """
 SELECT '', NULL, head, account, region FROM keys WHERE key_id = ?
@@ -20,17 +20,17 @@ SELECT_ALIAS_TARGET: Final = "SELECT key_id FROM aliases WHERE account = ? AND r
 SELECT_KEYS_PAGE: Final = (
     "SELECT head FROM keys WHERE account = ? AND region = ? AND key_id > ? ORDER BY key_id LIMIT ?"
 )
-_HEAD_AND_ATTACHMENT: Final = """
+_METADATA_AND_ATTACHMENT_SUBQUERIES: Final = """
 (SELECT head FROM keys WHERE keys.key_id = {0}.key_id),
 (SELECT content FROM key_attachments WHERE key_attachments.key_id = {0}.key_id AND key_attachments.kind = '{1}')
 """
 """Not a join: PostgreSQL might read all keys before those of the page, in order to merge two lists."""
 SELECT_ALIASES_PAGE: Final = f"""
-SELECT name, {_HEAD_AND_ATTACHMENT.format("aliases", ALIASES_ATTACHMENT)}
+SELECT name, {_METADATA_AND_ATTACHMENT_SUBQUERIES.format("aliases", ALIASES_ATTACHMENT)}
 FROM aliases WHERE account = ? AND region = ? AND name > ? ORDER BY name LIMIT ?
 """  # noqa: S608 - constants of ours
 SELECT_RETIRABLE_GRANTS_PAGE: Final = f"""
-SELECT {_HEAD_AND_ATTACHMENT.format("grant_retirers", GRANTS_ATTACHMENT)}
+SELECT {_METADATA_AND_ATTACHMENT_SUBQUERIES.format("grant_retirers", GRANTS_ATTACHMENT)}
 FROM grant_retirers WHERE region = ? AND principal = ? AND key_id >= ? ORDER BY key_id LIMIT ?
 """  # noqa: S608 - constants of ours
 SELECT_ALIASES_AND_TAGS_PAGE: Final = f"""
@@ -43,10 +43,10 @@ SELECT_METADATA_PAGE: Final = "SELECT key_id, head FROM keys WHERE key_id > ? OR
 SELECT_PENDING_REPLICATION_PAGE: Final = (
     "SELECT key_id, head FROM keys WHERE unsettled = 1 AND key_id > ? ORDER BY key_id LIMIT ?"
 )
-COUNT_KEYS: Final = "SELECT CAST(coalesce(sum(amount), 0) AS BIGINT) FROM living_keys"
+COUNT_KEYS_SQL: Final = "SELECT CAST(coalesce(sum(amount), 0) AS BIGINT) FROM living_keys"
 
 
-class SqlKeyReader(KeyReader, HeadReader):
+class SqlKeyReader(KeyReader, SealedMetadataReader):
     """Reads the keys in a database."""
 
     def __init__(self, database: Queries) -> None:
@@ -109,7 +109,7 @@ class SqlKeyReader(KeyReader, HeadReader):
 
     async def count_keys(self) -> int:
         """Return the total number of keys in all accounts."""
-        ((count,),) = await self._database.fetch(COUNT_KEYS)
+        ((count,),) = await self._database.fetch(COUNT_KEYS_SQL)
         return int(count)
 
     async def _fetch_metadata_page(self, statement: str, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
@@ -130,7 +130,7 @@ def _build_key_record(rows: Rows, owner: KeyOwner | None) -> KeyRecord | None:
             head = _require_bytes(content)
         else:
             tokens[_require_int(version)] = _require_bytes(content)
-    if ROLLED_BACK_ATTACHMENT in attachments:
+    if ROLLBACK_MARKER_ATTACHMENT_KIND in attachments:
         raise KeyRolledBack("the database has lost changes to this key: see keystead status")
     return KeyRecord(head, tokens, attachments)
 

@@ -5,55 +5,59 @@ from typing import Final
 
 from keystead.core.failpoints import Step, durable
 from keystead.core.journal import CHANGE_CODEC, KeyRemoved, KeysChanged
-from keystead.core.keys.record import GRANTS_ATTACHMENT, UNLIMITED_KEYS, AliasChange, Change, KeyChange, KeyOwner
+from keystead.core.keys.record import GRANTS_ATTACHMENT, UNLIMITED_KEY_QUOTA, AliasChange, Change, KeyChange, KeyOwner
 from keystead.core.keys.repository import DomainKeyFence, KeyWriter
 from keystead.errors import ConflictError, DuplicateError, FencedError, QuotaExceeded
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.persistence.database import ConstraintViolation, Database, Statement, Transaction, TransactionWork
-from keystead.persistence.journal_pending import ChangeRecorder, execute_recording, require_recorded
+from keystead.persistence.journal_pending import ChangeRecorder, execute_journal_statements, require_recorded
 from keystead.primitives.digest import sha256
 
-SELECT_IS_WRITABLE: Final = "SELECT writable FROM domain_keys WHERE id = ?"
-ADD_KEY: Final = """
+SELECT_IS_DOMAIN_KEY_WRITABLE: Final = "SELECT writable FROM domain_keys WHERE id = ?"
+INSERT_KEY_SQL: Final = """
 INSERT INTO keys (key_id, account, region, head, head_hash, head_domain_key, unsettled) VALUES (?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (key_id) DO NOTHING
 """
-REPLACE_HEAD: Final = """
+UPDATE_KEY_METADATA_SQL: Final = """
 UPDATE keys SET head = ?, head_hash = ?, head_domain_key = ?, unsettled = ?
 WHERE key_id = ? AND account = ? AND region = ? AND head_hash = ?
 """
-INCREMENT_KEY_COUNT: Final = """
+INCREMENT_KEY_COUNT_SQL: Final = """
 INSERT INTO living_keys (account, region, amount) VALUES (?, ?, 1)
 ON CONFLICT (account, region) DO UPDATE SET amount = living_keys.amount + 1 WHERE living_keys.amount < ?
 """
-DECREMENT_KEY_COUNT: Final = "UPDATE living_keys SET amount = amount - 1 WHERE account = ? AND region = ?"
+DECREMENT_KEY_COUNT_SQL: Final = "UPDATE living_keys SET amount = amount - 1 WHERE account = ? AND region = ?"
 UPSERT_KEY_TOKEN: Final = """
 INSERT INTO key_tokens (key_id, version, domain_key, token) VALUES (?, ?, ?, ?)
 ON CONFLICT (key_id, version) DO UPDATE SET domain_key = excluded.domain_key, token = excluded.token
 """  # noqa: S105 - not a secret
 DELETE_KEY_TOKEN: Final = "DELETE FROM key_tokens WHERE key_id = ? AND version = ?"  # noqa: S105 - not a secret
-SET_ATTACHMENT: Final = """
+SET_ATTACHMENT_SQL: Final = """
 INSERT INTO key_attachments (key_id, kind, content) VALUES (?, ?, ?)
 ON CONFLICT (key_id, kind) DO UPDATE SET content = excluded.content
 """
-ADD_ALIAS: Final = """
+INSERT_ALIAS_SQL: Final = """
 INSERT INTO aliases (account, region, name, key_id) VALUES (?, ?, ?, ?) ON CONFLICT (account, region, name) DO NOTHING
 """
-MOVE_ALIAS: Final = "UPDATE aliases SET key_id = ? WHERE account = ? AND region = ? AND name = ? AND key_id = ?"
-REMOVE_ALIAS: Final = "DELETE FROM aliases WHERE account = ? AND region = ? AND name = ? AND key_id = ?"
+UPDATE_ALIAS_TARGET_SQL: Final = (
+    "UPDATE aliases SET key_id = ? WHERE account = ? AND region = ? AND name = ? AND key_id = ?"
+)
+DELETE_ALIAS_SQL: Final = "DELETE FROM aliases WHERE account = ? AND region = ? AND name = ? AND key_id = ?"
 SELECT_RETIRING_PRINCIPALS: Final = "SELECT principal FROM grant_retirers WHERE key_id = ?"
 DELETE_RETIRING_PRINCIPAL: Final = "DELETE FROM grant_retirers WHERE region = ? AND principal = ? AND key_id = ?"
 INSERT_RETIRING_PRINCIPAL: Final = "INSERT INTO grant_retirers (region, principal, key_id) VALUES (?, ?, ?)"
 SELECT_KEY_WITH_HEAD_HASH: Final = "SELECT 1 FROM keys WHERE key_id = ? AND head_hash = ?"
 PER_KEY_TABLES: Final = ("aliases", "grant_retirers", "key_attachments", "keys_left_behind", "key_tokens", "keys")
-ADMIT_DOMAIN_KEY: Final = "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, ?) ON CONFLICT (id) DO NOTHING"
-FENCE_DOMAIN_KEY: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
+INSERT_WRITABLE_DOMAIN_KEY_SQL: Final = (
+    "INSERT INTO domain_keys (id, writable, added) VALUES (?, 1, ?) ON CONFLICT (id) DO NOTHING"
+)
+SET_DOMAIN_KEY_WRITE_FENCE_SQL: Final = "UPDATE domain_keys SET writable = 0 WHERE id = ?"
 
 
 class SqlKeyWriter(KeyWriter):
     """Writes the keys in a database."""
 
-    def __init__(self, database: Database, max_keys: int = UNLIMITED_KEYS) -> None:
+    def __init__(self, database: Database, max_keys: int = UNLIMITED_KEY_QUOTA) -> None:
         """``max_keys`` is the quota per account. It applies only to new keys."""
         self._database = database
         self._max_keys = max_keys
@@ -94,12 +98,16 @@ class SqlDomainKeyFence(DomainKeyFence):
     async def admit(self, domain_key: DomainKeyId, now: int) -> None:
         """Allow records under a new domain key."""
         with durable(Step.ADMISSION):
-            await self._database.write(lambda transaction: transaction.execute(ADMIT_DOMAIN_KEY, (domain_key, now)))
+            await self._database.write(
+                lambda transaction: transaction.execute(INSERT_WRITABLE_DOMAIN_KEY_SQL, (domain_key, now))
+            )
 
     async def fence(self, domain_key: DomainKeyId) -> None:
         """Permanently reject new records under a domain key, after all writes that were already submitted."""
         with durable(Step.FENCE):
-            await self._database.write(lambda transaction: transaction.execute(FENCE_DOMAIN_KEY, (domain_key,)))
+            await self._database.write(
+                lambda transaction: transaction.execute(SET_DOMAIN_KEY_WRITE_FENCE_SQL, (domain_key,))
+            )
 
 
 async def write_change(change: Change, max_keys: int, recording: list[Statement], transaction: Transaction) -> None:
@@ -116,7 +124,7 @@ async def write_change(change: Change, max_keys: int, recording: list[Statement]
     for alias in change.aliases:
         await _put_alias(alias, transaction)
     if not records_with_key:
-        await execute_recording(recording, transaction)
+        await execute_journal_statements(recording, transaction)
 
 
 async def remove_key(key_id: KeyId, head_hash: bytes, transaction: Transaction) -> None:
@@ -134,7 +142,7 @@ async def _check_fence(key: KeyChange, transaction: Transaction) -> None:
 
 async def require_writable(domain_key: DomainKeyId, transaction: Transaction) -> None:
     """Raise FencedError unless records may be written under the domain key until the transaction ends."""
-    rows = await transaction.fetch_locked(SELECT_IS_WRITABLE, (domain_key,))
+    rows = await transaction.fetch_locked(SELECT_IS_DOMAIN_KEY_WRITABLE, (domain_key,))
     if not rows or rows[0][0] != 1:
         raise FencedError("the domain key takes no new records")
 
@@ -145,14 +153,14 @@ async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], tr
     state = (key.head, sha256(key.head), key.head_domain_key, int(key.replication_pending))
     is_new = not key.replaces
     statements: list[Statement] = [
-        (ADD_KEY, (key.key_id, *owner, *state))
+        (INSERT_KEY_SQL, (key.key_id, *owner, *state))
         if is_new
-        else (REPLACE_HEAD, (*state, key.key_id, *owner, key.replaces)),
+        else (UPDATE_KEY_METADATA_SQL, (*state, key.key_id, *owner, key.replaces)),
         *[(UPSERT_KEY_TOKEN, (key.key_id, token.version, token.domain_key, token.token)) for token in key.tokens],
-        *[(SET_ATTACHMENT, (key.key_id, kind, content)) for kind, content in key.attachments.items()],
+        *[(SET_ATTACHMENT_SQL, (key.key_id, kind, content)) for kind, content in key.attachments.items()],
     ]
     if is_new or key.revives:
-        statements.append((INCREMENT_KEY_COUNT, (*owner, max_keys)))
+        statements.append((INCREMENT_KEY_COUNT_SQL, (*owner, max_keys)))
     try:
         counts = await transaction.execute_all([*statements, *recording])
     except ConstraintViolation:  # the key was removed, so its tokens belong to nothing
@@ -165,7 +173,7 @@ async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], tr
     if (is_new or key.revives) and not counts[len(statements) - 1]:
         raise QuotaExceeded("the account has reached its key quota")
     if key.ends:
-        await transaction.execute(DECREMENT_KEY_COUNT, owner)
+        await transaction.execute(DECREMENT_KEY_COUNT_SQL, owner)
 
 
 async def _update_retiring_principals(key: KeyChange, transaction: Transaction) -> None:
@@ -185,13 +193,13 @@ async def _put_alias(alias: AliasChange, transaction: Transaction) -> None:
     alias_key = (alias.account, alias.region, alias.name)
     try:
         if alias.target is None:
-            found = await transaction.execute(REMOVE_ALIAS, (*alias_key, alias.replaces))
+            found = await transaction.execute(DELETE_ALIAS_SQL, (*alias_key, alias.replaces))
         elif alias.replaces is None:
-            if not await transaction.execute(ADD_ALIAS, (*alias_key, alias.target)):
+            if not await transaction.execute(INSERT_ALIAS_SQL, (*alias_key, alias.target)):
                 raise DuplicateError("the alias name is taken")
             return
         else:
-            found = await transaction.execute(MOVE_ALIAS, (alias.target, *alias_key, alias.replaces))
+            found = await transaction.execute(UPDATE_ALIAS_TARGET_SQL, (alias.target, *alias_key, alias.replaces))
     except ConstraintViolation:
         raise ConflictError("the alias's target key does not exist") from None
     if not found:

@@ -20,13 +20,13 @@ RENEWAL_INTERVAL_SECONDS: Final = 1.0
 LEASE_TIMEOUT_SECONDS: Final = 4.0
 """Another process takes over after this long without a renewal."""
 SELECT_LEASE: Final = "SELECT epoch, holder, renewals FROM leases WHERE name = ?"
-CREATE_LEASE: Final = """
+CREATE_LEASE_SQL: Final = """
 INSERT INTO leases (name, epoch, holder, renewals) VALUES (?, 0, '', 0) ON CONFLICT (name) DO NOTHING
 """
-TAKE_OVER_LEASE: Final = """
+TAKE_OVER_LEASE_SQL: Final = """
 UPDATE leases SET epoch = epoch + 1, holder = ?, renewals = 0 WHERE name = ? AND epoch = ? AND renewals = ?
 """
-RENEW_LEASE: Final = "UPDATE leases SET renewals = renewals + 1 WHERE name = ? AND epoch = ?"
+RENEW_LEASE_SQL: Final = "UPDATE leases SET renewals = renewals + 1 WHERE name = ? AND epoch = ?"
 SELECT_EPOCH: Final = "SELECT epoch FROM leases WHERE name = ?"
 
 
@@ -105,13 +105,13 @@ class Lease(database.Database):
     async def _read(self) -> tuple[int, str, int]:
         rows = await self._shared.fetch(SELECT_LEASE, (self._name,))
         if not rows:
-            await self._execute(CREATE_LEASE, self._name)
+            await self._execute(CREATE_LEASE_SQL, self._name)
             return 0, "", 0
         epoch, holder, renewals = rows[0]
         return epoch, holder, renewals
 
     async def _try_take_over(self, epoch: int, renewals: int) -> bool:
-        taken = await self._execute(TAKE_OVER_LEASE, self._holder, self._name, epoch, renewals)
+        taken = await self._execute(TAKE_OVER_LEASE_SQL, self._holder, self._name, epoch, renewals)
         if taken:
             self._epoch = epoch + 1
         return bool(taken)
@@ -119,7 +119,7 @@ class Lease(database.Database):
     async def _renew(self) -> bool:
         """Return whether this process still holds the lease. Writes a renewal only if another process wants it."""
         if self._is_contended:
-            return bool(await self._execute(RENEW_LEASE, self._name, self._epoch))
+            return bool(await self._execute(RENEW_LEASE_SQL, self._name, self._epoch))
         return (await self._read())[0] == self._epoch
 
     async def _execute(self, statement: str, *values: database.Value) -> int:

@@ -10,14 +10,20 @@ from enum import Enum, auto
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
-from keystead.core.journal import MAX_BATCH_BYTES, Checkpoint, JournalEntry, count_batch, find_affected_keys
+from keystead.core.journal import (
+    MAX_BATCH_BYTES,
+    Checkpoint,
+    JournalEntry,
+    count_items_fitting_batch,
+    find_affected_keys,
+)
 from keystead.errors import ConflictError, DuplicateError, FormatError
 from keystead.identifiers import KeyId
 from keystead.persistence.database import Database, Queries, Transaction
 from keystead.persistence.journal import SqlJournal, contains, read_newest
 from keystead.persistence.journal_pending import INSERT_PENDING_CHANGE
 from keystead.persistence.journal_replay import replay_change
-from keystead.persistence.key_reader import ROLLED_BACK_ATTACHMENT
+from keystead.persistence.key_reader import ROLLBACK_MARKER_ATTACHMENT_KIND
 from keystead.primitives.digest import sha256
 
 _MAX_BATCH_CHANGES: Final = 100
@@ -30,27 +36,29 @@ _SELECT_SUMMARY: Final = """
 SELECT reporter, count(*), min(created), max(created), min(length(content)) FROM lost_changes WHERE recovered = 0
 GROUP BY reporter ORDER BY reporter
 """
-_SELECT_SIZES: Final = """
+_SELECT_LOST_CHANGE_SIZES: Final = """
 SELECT position, ordinal, digest, length(content) FROM lost_changes
 WHERE recovered = 0 AND (position, ordinal, digest) > (?, ?, ?) ORDER BY position, ordinal, digest LIMIT ?
 """
-_SELECT_PAGE: Final = """
+_SELECT_LOST_CHANGES_PAGE: Final = """
 SELECT position, ordinal, digest, created, content FROM lost_changes
 WHERE recovered = 0 AND (position, ordinal, digest) > (?, ?, ?) ORDER BY position, ordinal, digest LIMIT ?
 """
-_SET_RECOVERED: Final = "UPDATE lost_changes SET recovered = 1, content = ? WHERE digest = ? AND recovered = 0"
+_MARK_CHANGE_RECOVERED_SQL: Final = (
+    "UPDATE lost_changes SET recovered = 1, content = ? WHERE digest = ? AND recovered = 0"
+)
 _DELETE_LOST_CHANGE: Final = "DELETE FROM lost_changes WHERE digest = ?"
-_DELETE_RECOVERED: Final = """
+_DELETE_RECOVERED_CHANGES: Final = """
 DELETE FROM lost_changes WHERE digest IN (SELECT digest FROM lost_changes WHERE recovered = 1 LIMIT 10000)
 """
-_MARK_KEY: Final = """
+_INSERT_ROLLBACK_MARKER_SQL: Final = """
 INSERT INTO key_attachments (key_id, kind, content) SELECT key_id, CAST(? AS TEXT), CAST(? AS BLOB) FROM keys
 WHERE key_id = ? ON CONFLICT (key_id, kind) DO NOTHING
 """
-_UNMARK_KEY: Final = "DELETE FROM key_attachments WHERE kind = ? AND key_id = ?"
+_DELETE_ROLLBACK_MARKER_SQL: Final = "DELETE FROM key_attachments WHERE kind = ? AND key_id = ?"
 
 
-class Evidence(Protocol):
+class ExternalJournalCopy(Protocol):
     """A copy of the journal outside the database."""
 
     def read_newest_first(self) -> AsyncIterator[JournalEntry]:
@@ -68,7 +76,7 @@ class Verdict(Enum):
     """The database lacks changes of the copy, which are now recorded in ``lost_changes``."""
 
 
-class Comparison(NamedTuple):
+class JournalComparison(NamedTuple):
     """The result of checking a copy of the journal."""
 
     verdict: Verdict
@@ -99,9 +107,9 @@ class LossSummary(NamedTuple):
     """False if earlier changes are missing too, and so further keys may be affected."""
 
 
-async def check_evidence(
-    database: Database, evidence: Evidence, reporter: str, *, any_epoch: bool = False
-) -> Comparison:
+async def compare_with_journal_copy(
+    database: Database, evidence: ExternalJournalCopy, reporter: str, *, any_epoch: bool = False
+) -> JournalComparison:
     """Compare the database with a copy of its journal, and report the changes that it lacks.
 
     With ``any_epoch``, a copy from an older epoch counts too. Raises RepositoryUnavailable, and ConflictError if the
@@ -112,25 +120,27 @@ async def check_evidence(
     entries = evidence.read_newest_first()
     latest = await anext(entries, None)
     if latest is None or await contains(database, latest.checkpoint):
-        return Comparison(Verdict.INTACT, 0 if latest is None else latest.position)
+        return JournalComparison(Verdict.INTACT, 0 if latest is None else latest.position)
     if newest is not None and latest.epoch < newest.epoch and not any_epoch:
-        return Comparison(Verdict.SUPERSEDED)
+        return JournalComparison(Verdict.SUPERSEDED)
     if latest.position < oldest_position:
-        return Comparison(Verdict.INTACT)
+        return JournalComparison(Verdict.INTACT)
     earliest = await _find_earliest_missing(database, latest, entries, oldest_position)
 
     parent = Checkpoint(earliest.epoch, earliest.position - 1, earliest.previous)
     has_parent = await contains(database, parent)
     # An entry can be lost without its changes: these are then pending again, or in another entry.
     present = {sha256(content) async for content in stored.read_changes_after(parent.position)}
-    report = partial(_report_batch, latest.checkpoint, newest, reporter)
+    report = partial(_store_lost_change_batch, latest.checkpoint, newest, reporter)
     is_rolled_back = False
     async for batch in _list_missing(evidence, parent.position, present):
         is_rolled_back |= await database.write(partial(report, batch))
     if not has_parent and parent.position >= max(oldest_position, 1):
         unknown = LostChange(parent.position, 0, parent.hash, earliest.time, b"")
         is_rolled_back |= await database.write(partial(report, [unknown]))
-    return Comparison(Verdict.ROLLED_BACK if is_rolled_back else Verdict.INTACT, parent.position if has_parent else 0)
+    return JournalComparison(
+        Verdict.ROLLED_BACK if is_rolled_back else Verdict.INTACT, parent.position if has_parent else 0
+    )
 
 
 async def _find_earliest_missing(
@@ -147,7 +157,9 @@ async def _find_earliest_missing(
     return missing
 
 
-async def _list_missing(evidence: Evidence, after: int, present: set[bytes]) -> AsyncIterator[list[LostChange]]:
+async def _list_missing(
+    evidence: ExternalJournalCopy, after: int, present: set[bytes]
+) -> AsyncIterator[list[LostChange]]:
     """Yield batches of missing changes. Newest come first, so that recovery cannot finish before all are reported."""
     batch: list[LostChange] = []
     async for entry in evidence.read_newest_first():
@@ -163,7 +175,7 @@ async def _list_missing(evidence: Evidence, after: int, present: set[bytes]) -> 
         yield batch
 
 
-async def _report_batch(
+async def _store_lost_change_batch(
     missing: Checkpoint, compared: Checkpoint | None, reporter: str, batch: list[LostChange], transaction: Transaction
 ) -> bool:
     """Store lost changes and mark their keys; return whether any of them is not recovered yet."""
@@ -176,7 +188,7 @@ async def _report_batch(
     for lost in outstanding:
         values = (lost.digest, lost.position, lost.ordinal, lost.time, reporter, lost.content)
         await transaction.execute(_INSERT_LOST_CHANGE, values)
-        await _mark_keys(find_affected_keys(lost.content), transaction)
+        await _mark_keys_rolled_back(find_affected_keys(lost.content), transaction)
     return bool(outstanding)
 
 
@@ -192,8 +204,10 @@ async def summarize_losses(database: Queries) -> LossSummary | None:
 async def list_lost_changes(database: Queries) -> AsyncIterator[Sequence[LostChange]]:
     """Yield pages of the missing changes, oldest first. Raises RepositoryUnavailable."""
     after: tuple[int, int, bytes] = (-1, 0, b"")
-    while sizes := await database.fetch(_SELECT_SIZES, (*after, _MAX_BATCH_CHANGES)):
-        rows = await database.fetch(_SELECT_PAGE, (*after, count_batch(row[3] for row in sizes)))
+    while sizes := await database.fetch(_SELECT_LOST_CHANGE_SIZES, (*after, _MAX_BATCH_CHANGES)):
+        rows = await database.fetch(
+            _SELECT_LOST_CHANGES_PAGE, (*after, count_items_fitting_batch(row[3] for row in sizes))
+        )
         if page := [LostChange(*row) for row in rows]:
             after = page[-1][:3]
             yield page
@@ -233,13 +247,13 @@ async def _recover(
     lost: LostChange, incomplete: Iterable[KeyId], complete: Iterable[KeyId], transaction: Transaction
 ) -> None:
     # The row stays, so that a host that reports the same change later does not stop the domain again.
-    if not await transaction.execute(_SET_RECOVERED, (b"", lost.digest)):
+    if not await transaction.execute(_MARK_CHANGE_RECOVERED_SQL, (b"", lost.digest)):
         raise ConflictError("the lost change has already been recovered")
     await replay_change(lost.content, transaction)
     await transaction.execute(INSERT_PENDING_CHANGE, (lost.content,))
     # A key that was just put back must not be usable before its later changes, such as a revocation, are back too.
-    await _mark_keys(incomplete, transaction)
-    await _unmark_keys(complete, transaction)
+    await _mark_keys_rolled_back(incomplete, transaction)
+    await _clear_rolled_back_marks(complete, transaction)
 
 
 async def accept_losses(database: Database, now: int) -> int:
@@ -251,22 +265,22 @@ async def accept_losses(database: Database, now: int) -> int:
     epoch = await SqlJournal(database).start_epoch(now)
     async for page in list_lost_changes(database):
         await database.write(partial(_discard, page))
-    while await database.write(lambda transaction: transaction.execute(_DELETE_RECOVERED)):
+    while await database.write(lambda transaction: transaction.execute(_DELETE_RECOVERED_CHANGES)):
         pass
     return epoch
 
 
 async def _discard(page: Sequence[LostChange], transaction: Transaction) -> None:
     for lost in page:
-        await _unmark_keys(find_affected_keys(lost.content), transaction)
+        await _clear_rolled_back_marks(find_affected_keys(lost.content), transaction)
         await transaction.execute(_DELETE_LOST_CHANGE, (lost.digest,))
 
 
-async def _mark_keys(keys: Iterable[KeyId], transaction: Transaction) -> None:
+async def _mark_keys_rolled_back(keys: Iterable[KeyId], transaction: Transaction) -> None:
     for key_id in sorted(keys):
-        await transaction.execute(_MARK_KEY, (ROLLED_BACK_ATTACHMENT, b"", key_id))
+        await transaction.execute(_INSERT_ROLLBACK_MARKER_SQL, (ROLLBACK_MARKER_ATTACHMENT_KIND, b"", key_id))
 
 
-async def _unmark_keys(keys: Iterable[KeyId], transaction: Transaction) -> None:
+async def _clear_rolled_back_marks(keys: Iterable[KeyId], transaction: Transaction) -> None:
     for key_id in sorted(keys):
-        await transaction.execute(_UNMARK_KEY, (ROLLED_BACK_ATTACHMENT, key_id))
+        await transaction.execute(_DELETE_ROLLBACK_MARKER_SQL, (ROLLBACK_MARKER_ATTACHMENT_KIND, key_id))

@@ -42,7 +42,7 @@ SCAN_TIMEOUT_SECONDS: Final = 60.0
 """Timeout for slow queries, such as one that skips millions of rows that a rotation has just rewrapped."""
 INITIAL_RETRY_DELAY_SECONDS: Final = 0.01
 MAX_RETRY_DELAY_SECONDS: Final = 0.5
-_ENGINE: Final = "postgresql"
+_ENGINE_NAME: Final = "postgresql"
 _UPGRADE_LOCK_ID: Final = 0x6B657973
 """Number of the advisory lock that serializes upgrades."""
 
@@ -191,11 +191,11 @@ WHERE flush_lsn IS NULL OR flush_lsn < CAST(CAST(? AS TEXT) AS pg_lsn)
 UNION ALL SELECT CAST(slot_name AS TEXT) FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active
 """
 """Users without the role ``pg_monitor`` see no positions, so each standby counts as behind."""
-_BEGIN_NUMBERED_TRANSACTION: Final = """
+_BEGIN_NUMBERED_TRANSACTION_SQL: Final = """
 BEGIN; INSERT INTO writers (name, number) VALUES ('\\x{0}', {1})
 ON CONFLICT (name) DO UPDATE SET number = excluded.number
 """
-_READ_LAST_COMMITTED_NUMBER: Final = """
+_LAST_COMMITTED_TRANSACTION_NUMBER_SQL: Final = """
 INSERT INTO writers (name, number) VALUES ($1, 0) ON CONFLICT (name) DO UPDATE SET number = writers.number
 RETURNING number
 """
@@ -224,13 +224,13 @@ class _Writer:
     async def run(self, work: database.TransactionWork[T], connection: Connection) -> T:
         """Run ``work`` in a transaction, unless the previous attempt turns out to have committed."""
         if self._in_doubt is not None:
-            is_durable = await connection.fetchval(_READ_LAST_COMMITTED_NUMBER, self._name) == self._number
+            is_durable = await connection.fetchval(_LAST_COMMITTED_TRANSACTION_NUMBER_SQL, self._name) == self._number
             (result,), self._in_doubt = self._in_doubt, None
             if is_durable:
                 settled: T = result
                 return settled
         self._number += 1
-        await connection.execute(_BEGIN_NUMBERED_TRANSACTION.format(self._name.hex(), self._number))
+        await connection.execute(_BEGIN_NUMBERED_TRANSACTION_SQL.format(self._name.hex(), self._number))
         try:
             result = await work(_Transaction(connection))
         except Exception as error:
@@ -511,7 +511,9 @@ async def upgrade(url: str) -> None:
 
     Raises RepositoryUnavailable, and OperatorError for a database of a newer version of Keystead.
     """
-    await _change_schema(url, lambda installed: schema.list_upgrade_scripts(installed, schema.load_revisions(_ENGINE)))
+    await _change_schema(
+        url, lambda installed: schema.list_upgrade_scripts(installed, schema.load_revisions(_ENGINE_NAME))
+    )
 
 
 async def undo_upgrade(url: str) -> bool:
@@ -519,7 +521,7 @@ async def undo_upgrade(url: str) -> bool:
 
     Raises RepositoryUnavailable.
     """
-    downgrades = schema.load_revisions(f"{_ENGINE}_downgrades")
+    downgrades = schema.load_revisions(f"{_ENGINE_NAME}_downgrades")
     return await _change_schema(url, lambda installed: schema.list_downgrade_scripts(installed, downgrades))
 
 
@@ -557,7 +559,7 @@ async def require_known_revision(url: str) -> None:
         await connection.close()
     if not installed:
         raise RepositoryUnavailable("the database has no schema yet")
-    schema.require_known(installed, schema.load_revisions(_ENGINE))
+    schema.require_known(installed, schema.load_revisions(_ENGINE_NAME))
 
 
 _SELECT_DURABILITY_SETTINGS: Final = """

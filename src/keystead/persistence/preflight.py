@@ -5,7 +5,7 @@ import asyncpg
 from keystead.errors import ForbiddenError
 from keystead.identifiers import DomainId
 from keystead.persistence import postgresql
-from keystead.persistence.domain_tokens import SELECT_IS_IN_USE
+from keystead.persistence.domain_tokens import DATABASE_HAS_DOMAIN_SQL
 
 _SELECT_HAS_DOMAIN = "SELECT EXISTS (SELECT 1 FROM domain_tokens WHERE predecessor = $1)"
 
@@ -19,7 +19,7 @@ async def require_usable_database(url: str, domain: DomainId | None) -> None:
     try:
         has_tables = await connection.fetchval("SELECT to_regclass('domain_tokens')") is not None
         is_right = has_tables and await connection.fetchval(
-            *((SELECT_IS_IN_USE,) if domain is None else (_SELECT_HAS_DOMAIN, domain))
+            *((DATABASE_HAS_DOMAIN_SQL,) if domain is None else (_SELECT_HAS_DOMAIN, domain))
         )
     except asyncpg.PostgresError as error:
         raise postgresql.to_unavailable_error(error) from None

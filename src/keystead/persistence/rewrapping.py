@@ -18,22 +18,23 @@ from keystead.persistence.journal_pending import ChangeRecorder
 from keystead.persistence.key_writer import require_writable
 from keystead.primitives.digest import sha256
 
-_SELECT_IS_LEFT_BEHIND: Final = """
+_IS_KEY_SKIPPED_BY_REWRAP_SQL: Final = """
 SELECT 1 FROM keys_left_behind JOIN keys ON keys.key_id = keys_left_behind.key_id
 WHERE keys_left_behind.domain_key = key_tokens.domain_key AND keys_left_behind.key_id = key_tokens.key_id
 AND keys.head_hash = keys_left_behind.head_hash
 """
-SELECT_IDS_BY_METADATA: Final = (
+SELECT_IDS_BY_METADATA_DOMAIN_KEY: Final = (
     "SELECT key_id FROM keys WHERE head_domain_key = ? AND key_id > ? ORDER BY key_id LIMIT ?"
 )
-SELECT_IDS_BY_TOKEN: Final = f"""
+SELECT_IDS_BY_TOKEN_DOMAIN_KEY: Final = f"""
 SELECT DISTINCT key_id FROM key_tokens
-WHERE domain_key = ? AND key_id > ? AND ({_SELECT_IS_LEFT_BEHIND}) IS NULL ORDER BY key_id LIMIT ?
+WHERE domain_key = ? AND key_id > ? AND ({_IS_KEY_SKIPPED_BY_REWRAP_SQL}) IS NULL ORDER BY key_id LIMIT ?
 """  # noqa: S608 - a constant of ours
 """PostgreSQL would turn NOT EXISTS into a join, and read all keys that were left behind for each page."""
 SELECT_KEY_IDS: Final = f"""
 SELECT key_id FROM (
-    SELECT * FROM ({SELECT_IDS_BY_METADATA}) AS by_head UNION SELECT * FROM ({SELECT_IDS_BY_TOKEN}) AS by_token
+    SELECT * FROM ({SELECT_IDS_BY_METADATA_DOMAIN_KEY}) AS by_head
+    UNION SELECT * FROM ({SELECT_IDS_BY_TOKEN_DOMAIN_KEY}) AS by_token
 ) AS both_lists ORDER BY key_id LIMIT ?
 """  # noqa: S608 - constants of ours
 SELECT_KEYS_PAGE: Final = f"""
@@ -42,8 +43,8 @@ SELECT keys.key_id, keys.head, key_tokens.version, key_tokens.token
 FROM listed JOIN keys ON keys.key_id = listed.key_id LEFT JOIN key_tokens ON key_tokens.key_id = listed.key_id
 ORDER BY keys.key_id, key_tokens.version
 """  # noqa: S608 - constants of ours
-COUNT_REMAINING_KEYS: Final = f"SELECT count(*), max(key_id) FROM ({SELECT_KEY_IDS}) AS listed"  # noqa: S608 - a constant of ours
-COUNT_LEFT_BEHIND: Final = """
+COUNT_REMAINING_KEYS_SQL: Final = f"SELECT count(*), max(key_id) FROM ({SELECT_KEY_IDS}) AS listed"  # noqa: S608 - a constant of ours
+COUNT_KEYS_SKIPPED_BY_REWRAP_SQL: Final = """
 SELECT count(*), max(key_id) FROM (
     SELECT key_id FROM keys_left_behind WHERE domain_key = ? AND key_id > ?
     AND head_hash = (SELECT keys.head_hash FROM keys WHERE keys.key_id = keys_left_behind.key_id)
@@ -58,11 +59,12 @@ SELECT id FROM domain_keys WHERE EXISTS (SELECT 1 FROM keys WHERE keys.head_doma
 """The domain keys that seal any metadata record."""
 SELECT_TOKEN_DOMAIN_KEYS: Final = f"""
 SELECT id FROM domain_keys WHERE EXISTS (
-    SELECT 1 FROM key_tokens WHERE key_tokens.domain_key = domain_keys.id AND NOT EXISTS ({_SELECT_IS_LEFT_BEHIND})
+    SELECT 1 FROM key_tokens WHERE key_tokens.domain_key = domain_keys.id
+    AND NOT EXISTS ({_IS_KEY_SKIPPED_BY_REWRAP_SQL})
 )
 """  # noqa: S608 - a constant of ours
 """The domain keys that seal any key token, except for those left behind."""
-MARK_LEFT_BEHIND: Final = """
+MARK_KEY_SKIPPED_BY_REWRAP_SQL: Final = """
 INSERT INTO keys_left_behind (domain_key, key_id, head_hash)
 SELECT DISTINCT key_tokens.domain_key, key_tokens.key_id, keys.head_hash
 FROM key_tokens JOIN keys ON keys.key_id = key_tokens.key_id
@@ -124,10 +126,10 @@ class SqlRemainingKeysReader(repository.RemainingKeysReader):
     async def count_keys_under(self, domain_key: DomainKeyId) -> repository.RemainingKeys:
         """Count the keys under a domain key. Other processes may change keys during the count."""
         live = await self._count_in_batches(
-            COUNT_REMAINING_KEYS, lambda after: _build_listing_values(domain_key, after, COUNT_BATCH_KEYS)
+            COUNT_REMAINING_KEYS_SQL, lambda after: _build_listing_values(domain_key, after, COUNT_BATCH_KEYS)
         )
         left_behind = await self._count_in_batches(
-            COUNT_LEFT_BEHIND, lambda after: (domain_key, after, COUNT_BATCH_KEYS)
+            COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, lambda after: (domain_key, after, COUNT_BATCH_KEYS)
         )
         return repository.RemainingKeys(live, left_behind)
 
@@ -190,7 +192,7 @@ async def _rewrap(
     for rewrapped in moved:
         if rewrapped.left_behind:
             head = rewrapped.listed.resting.head if rewrapped.change is None else rewrapped.change.head
-            await transaction.execute(MARK_LEFT_BEHIND, (rewrapped.listed.key_id, sha256(head)))
+            await transaction.execute(MARK_KEY_SKIPPED_BY_REWRAP_SQL, (rewrapped.listed.key_id, sha256(head)))
     if replaced:
         await transaction.execute(UPDATE_REWRAP_PROGRESS, (len(replaced), now, rotation))
     return repository.RewrapResult(len(replaced), transaction.others_wait())

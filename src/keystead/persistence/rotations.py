@@ -14,11 +14,13 @@ from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, ModuleId
 from keystead.persistence.database import ConstraintViolation, Database, Transaction
 
-_FIELDS: Final = "number, cause, begun, stage, paused, pace, orders, waived, retired, resealed, last_reseal, revision"
-SELECT_NEWEST_ROTATION: Final = f"SELECT {_FIELDS} FROM rotations ORDER BY number DESC LIMIT 1"  # noqa: S608 - constants of ours
+_ROTATION_COLUMNS: Final = (
+    "number, cause, begun, stage, paused, pace, orders, waived, retired, resealed, last_reseal, revision"
+)
+SELECT_NEWEST_ROTATION: Final = f"SELECT {_ROTATION_COLUMNS} FROM rotations ORDER BY number DESC LIMIT 1"  # noqa: S608 - constants of ours
 SELECT_OLD_DOMAIN_KEYS: Final = "SELECT domain_key FROM rotation_keys WHERE rotation = ? ORDER BY place"
 INSERT_ROTATION: Final = f"""
-INSERT INTO rotations ({_FIELDS}, is_open) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
+INSERT INTO rotations ({_ROTATION_COLUMNS}, is_open) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
 """  # noqa: S608 - constants of ours
 INSERT_OLD_DOMAIN_KEY: Final = "INSERT INTO rotation_keys (rotation, place, domain_key) VALUES (?, ?, ?)"
 UPDATE_ROTATION: Final = """
@@ -140,7 +142,7 @@ async def _insert_rotation(rotation: Rotation, transaction: Transaction) -> None
         rotation.rewrapped,
         rotation.last_rewrap,
         rotation.revision,
-        _encode_is_open(rotation),
+        _encode_is_open_column(rotation),
     )
     try:
         await transaction.execute(INSERT_ROTATION, values)
@@ -158,7 +160,7 @@ async def _update_rotation(rotation: Rotation, transaction: Transaction) -> Rota
         rotation.orders,
         int(rotation.waived),
         rotation.retired,
-        _encode_is_open(rotation),
+        _encode_is_open_column(rotation),
         rotation.number,
         rotation.revision,
     )
@@ -176,6 +178,6 @@ async def _store_usage(
         )
 
 
-def _encode_is_open(rotation: Rotation) -> int | None:
+def _encode_is_open_column(rotation: Rotation) -> int | None:
     """Return 1 for an unfinished rotation, otherwise None. The column is unique, so only one can be unfinished."""
     return 1 if rotation.is_open else None

@@ -19,7 +19,7 @@ MIGRATIONS_DIRECTORY: Final = Path(__file__).with_name("migrations")
 _DELETE_OLDER_REVISIONS: Final = "DELETE FROM alembic_version WHERE version_num < ?"
 _INSERT_REVISION: Final = "INSERT INTO alembic_version (version_num) VALUES (?)"
 _DELETE_REVISION: Final = "DELETE FROM alembic_version WHERE version_num = '{0}';\n"
-_RECORD_REVISION_RANGE: Final = """
+_RECORD_REVISION_RANGE_SQL: Final = """
 DELETE FROM alembic_version;
 INSERT INTO alembic_version (version_num) VALUES ('{0}');
 INSERT INTO alembic_version (version_num) VALUES ('{1}');
@@ -57,7 +57,7 @@ def list_upgrade_scripts(installed: Sequence[str], known: Sequence[Revision]) ->
     require_known(installed, known)
     scripts = [revision.script for revision in known if not installed or revision.id > installed[-1]]
     if installed and scripts:
-        scripts.append(_RECORD_REVISION_RANGE.format(installed[0], known[-1].id))
+        scripts.append(_RECORD_REVISION_RANGE_SQL.format(installed[0], known[-1].id))
     return scripts
 
 
@@ -69,7 +69,7 @@ def list_downgrade_scripts(installed: Sequence[str], downgrades: Sequence[Revisi
     return [_DELETE_REVISION.format(installed[0]), *later] if later else []
 
 
-class SqlLevelRepository:
+class SqlFormatLevelRepository:
     """Stores the format level of an installation, which follows from the database's oldest usable revision."""
 
     def __init__(self, database: Database) -> None:

@@ -20,16 +20,16 @@ KEY_BYTES: Final = 32
 KEY_ID_BYTES: Final = 8
 MAX_GENERATION: Final = 2**62
 """Limit for files from other hosts. The database stores generations in 63 bits, and later changes need headroom."""
-_LOCAL_FORMAT: Final = b"\x01"
-_SHARED_FORMAT: Final = b"\x02"
-_KEYED_FORMAT: Final = b"\x03"
+_LOCAL_FILE_FORMAT_BYTE: Final = b"\x01"
+_SHARED_FILE_FORMAT_BYTE: Final = b"\x02"
+_KEY_ID_FILE_FORMAT_BYTE: Final = b"\x03"
 _GENERATION_BYTES: Final = 8
 _HEADER_BYTES_BY_FORMAT: Final = {
-    _LOCAL_FORMAT: 1,
-    _SHARED_FORMAT: 1 + _GENERATION_BYTES,
-    _KEYED_FORMAT: 1 + KEY_ID_BYTES + _GENERATION_BYTES,
+    _LOCAL_FILE_FORMAT_BYTE: 1,
+    _SHARED_FILE_FORMAT_BYTE: 1 + _GENERATION_BYTES,
+    _KEY_ID_FILE_FORMAT_BYTE: 1 + KEY_ID_BYTES + _GENERATION_BYTES,
 }
-FINGERPRINT_BYTES: Final = _HEADER_BYTES_BY_FORMAT[_KEYED_FORMAT] + NONCE_BYTES
+FINGERPRINT_BYTES: Final = _HEADER_BYTES_BY_FORMAT[_KEY_ID_FILE_FORMAT_BYTE] + NONCE_BYTES
 """Length of the prefix that distinguishes sealed files, because it includes the random nonce."""
 
 
@@ -108,7 +108,7 @@ class SealedFile:
 
     def is_keyed(self, sealed: bytes | None) -> bool:
         """Whether the file has a key ID in its header (format 3), or will have one when it is created."""
-        return self._keyed if sealed is None else sealed[:1] == _KEYED_FORMAT
+        return self._keyed if sealed is None else sealed[:1] == _KEY_ID_FILE_FORMAT_BYTE
 
     def read(self) -> bytes | None:
         """Return the content, None if there is none yet; raises SealError, FormatError if it was tampered with."""
@@ -145,7 +145,7 @@ class SealedFile:
         sealed = self.sealed
         return (
             sealed is not None
-            and sealed[:1] == _KEYED_FORMAT
+            and sealed[:1] == _KEY_ID_FILE_FORMAT_BYTE
             and _extract_header(sealed)[1 : 1 + KEY_ID_BYTES] == derive_key_id(key)
         )
 
@@ -160,7 +160,9 @@ class SealedFile:
         before, key = self.sealed, key or Secret.random(KEY_BYTES, self._randomness)
         generation = self._next_generation(max(self.parse_generation(before), after), is_keyed=True)
         self._disk.write(self._find_spare_key_file(), bytes(key.view))
-        self.save_sealed(self._seal(content, key, _KEYED_FORMAT + derive_key_id(key) + _encode_generation(generation)))
+        self.save_sealed(
+            self._seal(content, key, _KEY_ID_FILE_FORMAT_BYTE + derive_key_id(key) + _encode_generation(generation))
+        )
         self.destroy_old_key()
 
     def seal(self, content: bytes, generation: int, new_key: Secret | None = None) -> bytes:
@@ -168,9 +170,13 @@ class SealedFile:
         before = self.sealed
         key = new_key or self.get_key_for(before)
         if new_key is not None or self.is_keyed(before):
-            return self._seal(content, key, _KEYED_FORMAT + derive_key_id(key) + _encode_generation(generation))
+            return self._seal(
+                content, key, _KEY_ID_FILE_FORMAT_BYTE + derive_key_id(key) + _encode_generation(generation)
+            )
         return self._seal(
-            content, key, _SHARED_FORMAT + _encode_generation(generation) if generation else _LOCAL_FORMAT
+            content,
+            key,
+            _SHARED_FILE_FORMAT_BYTE + _encode_generation(generation) if generation else _LOCAL_FILE_FORMAT_BYTE,
         )
 
     def replace_from_peer(self, sealed: bytes, key: Secret | None = None) -> None:
@@ -257,7 +263,7 @@ class SealedFile:
 
 def has_key_id(sealed: bytes) -> bool:
     """Whether a sealed file has format 3, whose header has the id of its key."""
-    return sealed[:1] == _KEYED_FORMAT
+    return sealed[:1] == _KEY_ID_FILE_FORMAT_BYTE
 
 
 def compute_fingerprint(sealed: bytes) -> bytes:

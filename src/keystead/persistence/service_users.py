@@ -10,11 +10,11 @@ OWNER_SERVICE: Final = "coordinator"
 """The coordinator upgrades the schema, so it acts as the owner of the database."""
 _READ_PRIVILEGES: Final = "SELECT"
 _WRITE_PRIVILEGES: Final = "SELECT, INSERT, UPDATE"
-_WRITE_AND_DELETE: Final = f"{_WRITE_PRIVILEGES}, DELETE"
+_WRITE_AND_DELETE_PRIVILEGES: Final = f"{_WRITE_PRIVILEGES}, DELETE"
 PRIVILEGES_BY_SERVICE: Final[Mapping[str, Mapping[str, str]]] = {
     "cryptography": {
         **dict.fromkeys(("keys", "key_attachments", "living_keys", "writers"), _WRITE_PRIVILEGES),
-        **dict.fromkeys(("key_tokens", "aliases", "grant_retirers"), _WRITE_AND_DELETE),
+        **dict.fromkeys(("key_tokens", "aliases", "grant_retirers"), _WRITE_AND_DELETE_PRIVILEGES),
         "domain_keys": "SELECT, UPDATE (added)",  # to lock a row takes the right to update one of its columns
         "journal_pending": "INSERT",
         **dict.fromkeys(("alembic_version", "lost_changes"), _READ_PRIVILEGES),
@@ -33,7 +33,7 @@ _STANDBY_READERS: Final = ("cryptography", "storage")
 
 CREDENTIALS_DIRECTORY: Final = "users"
 """Next to the server list file. Holds each service's certificate and key, readable only by that service."""
-ACTIVE_MARKER: Final = "users-active"
+USERS_ACTIVE_MARKER_FILE: Final = "users-active"
 """Next to the server list file. The database agent creates it once all servers accept these certificates."""
 
 
@@ -58,7 +58,7 @@ def find_active_user(servers_file: Path, shared_certificate: Path) -> tuple[str,
     The service is identified by the directory of the shared certificate in its URL, so no configuration has to change.
     """
     service, public_directory = shared_certificate.parent.name, servers_file.parent
-    if service not in DATABASE_SERVICES or not (public_directory / ACTIVE_MARKER).exists():
+    if service not in DATABASE_SERVICES or not (public_directory / USERS_ACTIVE_MARKER_FILE).exists():
         return None
     return format_user_name(service), locate_credentials(public_directory, service)
 

@@ -4,9 +4,9 @@ from typing import Final
 
 from keystead.persistence.database import Database, Transaction
 
-ROW_NAME: Final = "last-used"
+LAST_USED_ROW_NAME: Final = "last-used"
 _SELECT_ROW: Final = "SELECT generation, content FROM registers WHERE name = ?"
-_COMPARE_AND_SWAP_ROW: Final = """
+_COMPARE_AND_SWAP_ROW_SQL: Final = """
 INSERT INTO registers (name, generation, content) VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE
 SET generation = excluded.generation, content = excluded.content WHERE registers.generation = ?"""
 _GENERATION_MODULUS: Final = 2**62
@@ -18,7 +18,7 @@ async def read_last_uses(database: Database) -> tuple[int, bytes | None]:
 
     Raises RepositoryError.
     """
-    rows = await database.fetch(_SELECT_ROW, (ROW_NAME,))
+    rows = await database.fetch(_SELECT_ROW, (LAST_USED_ROW_NAME,))
     return (rows[0][0], rows[0][1]) if rows else (0, None)
 
 
@@ -27,7 +27,7 @@ async def replace_last_uses(database: Database, generation: int, content: bytes)
 
     async def write(transaction: Transaction) -> None:
         await transaction.execute(
-            _COMPARE_AND_SWAP_ROW, (ROW_NAME, (generation + 1) % _GENERATION_MODULUS, content, generation)
+            _COMPARE_AND_SWAP_ROW_SQL, (LAST_USED_ROW_NAME, (generation + 1) % _GENERATION_MODULUS, content, generation)
         )
 
     await database.write(write)  # no failpoint: nothing depends on this write, and the next round repeats it

@@ -81,7 +81,7 @@ MAX_WAL_BYTES: Final = 4 * 1024 * 1024
 
 SQLite truncates the log's file to this size when the log restarts, so the file is larger only if the log is.
 """
-_ENGINE: Final = "sqlite"
+_ENGINE_NAME: Final = "sqlite"
 _SELECT_NORMALIZED_SCHEMA: Final = """
     SELECT type, name, tbl_name, replace(replace(replace(sql, char(10), ''), ' ', ''), '"', '')
     FROM sqlite_master WHERE name NOT LIKE 'sqlite_stat%' ORDER BY name
@@ -146,7 +146,7 @@ def upgrade(path: Path) -> None:
     Raises RepositoryUnavailable, and OperatorError for a database of a newer version of Keystead.
     """
     _change_schema(
-        path, "rwc", lambda installed: schema.list_upgrade_scripts(installed, schema.load_revisions(_ENGINE))
+        path, "rwc", lambda installed: schema.list_upgrade_scripts(installed, schema.load_revisions(_ENGINE_NAME))
     )
 
 
@@ -158,7 +158,7 @@ def undo_upgrade(path: Path) -> bool:
     return _change_schema(
         path,
         "rw",
-        lambda installed: schema.list_downgrade_scripts(installed, schema.load_revisions(f"{_ENGINE}_downgrades")),
+        lambda installed: schema.list_downgrade_scripts(installed, schema.load_revisions(f"{_ENGINE_NAME}_downgrades")),
     )
 
 
@@ -180,7 +180,7 @@ def _change_schema(path: Path, mode: str, scripts_after: Callable[[list[str]], l
 
 def require_known_revision(connection: Connection) -> None:
     """Raise OperatorError if a newer version of Keystead has upgraded the database."""
-    schema.require_known(_read_installed_revisions(connection), schema.load_revisions(_ENGINE))
+    schema.require_known(_read_installed_revisions(connection), schema.load_revisions(_ENGINE_NAME))
 
 
 def require_own_schema(connection: Connection) -> None:
@@ -190,7 +190,7 @@ def require_own_schema(connection: Connection) -> None:
     """
     found = connection.execute(_SELECT_NORMALIZED_SCHEMA).fetchall()
     with closing(sqlite3.connect(":memory:")) as own:
-        for revision in schema.load_revisions(_ENGINE):
+        for revision in schema.load_revisions(_ENGINE_NAME):
             own.executescript(revision.script)
             if own.execute(_SELECT_NORMALIZED_SCHEMA).fetchall() == found:
                 return
@@ -330,7 +330,7 @@ class WriterThread:
             group = [first, *self._take_queued_jobs()]
             self._run_transaction(group)
             with suppress(RuntimeError):  # the loop has ended, so nobody waits
-                first.future.get_loop().call_soon_threadsafe(_resolve_all, group)
+                first.future.get_loop().call_soon_threadsafe(_resolve_submitted_jobs, group)
             self._checkpoint()
         self._close_connections()
         if self._queue is not None:
@@ -415,7 +415,7 @@ class _SubmittedJob:
             self.future.set_exception(self.error)
 
 
-def _resolve_all(group: list[_SubmittedJob]) -> None:
+def _resolve_submitted_jobs(group: list[_SubmittedJob]) -> None:
     for submitted in group:
         submitted.resolve()
 

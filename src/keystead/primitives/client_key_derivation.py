@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from keystead.errors import FormatError
 
-_LABEL: Final = b"AWS4-ECDSA-P256-SHA256"
+_SIGV4A_KDF_LABEL: Final = b"AWS4-ECDSA-P256-SHA256"
 _MAX_DERIVATION_ATTEMPTS: Final = 254
 _P256_ORDER: Final = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
@@ -27,7 +27,7 @@ def derive_public_key(access_key_id: str, secret_access_key: bytes) -> bytes:
             rlen=4,
             llen=4,
             location=CounterLocation.BeforeFixed,
-            label=_LABEL,
+            label=_SIGV4A_KDF_LABEL,
             context=access_key_id.encode("ascii") + bytes((number,)),
             fixed=None,
         )

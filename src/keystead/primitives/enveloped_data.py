@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.ciphers.modes import CBC
 from cryptography.x509 import ObjectIdentifier, SubjectKeyIdentifier
 
 from keystead.errors import FormatError
-from keystead.primitives.public_keys import PKCS1_OID_PREFIX, encrypt, load_untrusted
+from keystead.primitives.public_keys import PKCS1_OID_PREFIX, encrypt, load_untrusted_public_key
 from keystead.primitives.secret import Buffer, RandomSource, wipe
 
 KEY_ENCRYPTION_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
@@ -80,7 +80,7 @@ _OAEP: Final = _KeyEncryption(
 
 def load_recipient_key(public: bytes) -> RSAPublicKey:
     """Return the RSA key in a SubjectPublicKeyInfo; raises FormatError if it is shorter than 2,048 bits."""
-    key = load_untrusted(public, PKCS1_OID_PREFIX)
+    key = load_untrusted_public_key(public, PKCS1_OID_PREFIX)
     if not isinstance(key, RSAPublicKey) or key.key_size < MIN_RSA_BITS:
         raise FormatError("not an RSA key of at least 2,048 bits")
     return key
@@ -99,19 +99,21 @@ def encrypt_enveloped_data(public: bytes, plaintext: Buffer, source: RandomSourc
         wipe(key)
     recipient = _KeyTransport(version=_CMS_VERSION, recipient=identifier, algorithm=_OAEP, encrypted_key=transported)
     algorithm = _ContentEncryption(algorithm=_AES256_CBC_OID, initialization_vector=bytes(iv))
-    encrypted_content = _encode_indefinite(
+    encrypted_content = _encode_indefinite_length_element(
         _SEQUENCE_TAG,
         encode_der(_DATA_OID),
         encode_der(algorithm),
-        _encode_indefinite(_CONTEXT_0_TAG, encode_der(content)),
+        _encode_indefinite_length_element(_CONTEXT_0_TAG, encode_der(content)),
     )
-    data = _encode_indefinite(
+    data = _encode_indefinite_length_element(
         _SEQUENCE_TAG, encode_der(_CMS_VERSION), encode_der(SetOf([recipient])), encrypted_content
     )
-    return _encode_indefinite(_SEQUENCE_TAG, encode_der(_ENVELOPED_DATA_OID), _encode_indefinite(_CONTEXT_0_TAG, data))
+    return _encode_indefinite_length_element(
+        _SEQUENCE_TAG, encode_der(_ENVELOPED_DATA_OID), _encode_indefinite_length_element(_CONTEXT_0_TAG, data)
+    )
 
 
-def _encode_indefinite(tag: int, *elements: bytes) -> bytes:
+def _encode_indefinite_length_element(tag: int, *elements: bytes) -> bytes:
     """Return a constructed element of indefinite length."""
     return bytes((tag, 0x80)) + b"".join(elements) + bytes(2)
 

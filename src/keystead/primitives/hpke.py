@@ -14,14 +14,14 @@ from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, MLKEM768X25519Pr
 from keystead.errors import FormatError, SealError
 from keystead.primitives.secret import Buffer, RandomSource, Secret
 
-PUBLIC_SIZE: Final = 1216
+PUBLIC_KEY_BYTES: Final = 1216
 """Size of a public key: the ML-KEM-768 encapsulation key, then the X25519 public key."""
-SECRET_SIZE: Final = 96
+PRIVATE_KEY_BYTES: Final = 96
 """Size of a private key: the ML-KEM-768 seed (d, then z), then the X25519 private key."""
 OVERHEAD_BYTES: Final = 1088 + 32 + 16
 """Size of the encapsulation and the tag."""
 _MLKEM_SEED_BYTES: Final = 64
-_MLKEM_PUBLIC_BYTES: Final = 1184
+_MLKEM_PUBLIC_KEY_BYTES: Final = 1184
 _suite: Final = Suite(KEM.MLKEM768_X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)
 
 
@@ -47,14 +47,14 @@ class RecipientKey:
     @classmethod
     def generate(cls, randomness: RandomSource) -> "RecipientKey":
         """Generate a key and run a pairwise consistency test; raises SealError if the test fails."""
-        key = cls(Secret.random(SECRET_SIZE, randomness))
+        key = cls(Secret.random(PRIVATE_KEY_BYTES, randomness))
         with key.open(b"", seal_to(key.public, b"", bytes(2))):
             return key
 
     @classmethod
     def from_secret(cls, secret: Secret) -> "RecipientKey":
         """Build a key from its private bytes, taking ownership of them; raises FormatError for a wrong size."""
-        if len(secret) != SECRET_SIZE:
+        if len(secret) != PRIVATE_KEY_BYTES:
             raise FormatError("the HPKE private key has the wrong size")
         return cls(secret)
 
@@ -81,8 +81,8 @@ def seal_to(public: bytes, info: bytes, plaintext: Buffer) -> bytes:
     ``info`` binds the message to its purpose.
     """
     try:
-        mlkem = MLKEM768PublicKey.from_public_bytes(public[:_MLKEM_PUBLIC_BYTES])
-        x25519 = X25519PublicKey.from_public_bytes(public[_MLKEM_PUBLIC_BYTES:])
+        mlkem = MLKEM768PublicKey.from_public_bytes(public[:_MLKEM_PUBLIC_KEY_BYTES])
+        x25519 = X25519PublicKey.from_public_bytes(public[_MLKEM_PUBLIC_KEY_BYTES:])
         return _suite.encrypt(plaintext, MLKEM768X25519PublicKey(mlkem, x25519), info)
     except ValueError:  # wrong size, ML-KEM coefficient out of range, or X25519 point of low order
         raise FormatError("not a valid HPKE public key") from None

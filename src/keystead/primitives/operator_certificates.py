@@ -24,14 +24,14 @@ _NOT_AFTER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 def create_certificate_with_key(key: OperatorKey) -> bytes:
     """Return the private key followed by a certificate for it, both in PEM."""
     public = Ed25519PublicKey.from_public_bytes(key.ed25519)
-    certificate = _start_certificate(_SUBJECT_NAME, key.ed25519.hex(), public).sign(key.private_key, None)
+    certificate = _create_certificate_builder(_SUBJECT_NAME, key.ed25519.hex(), public).sign(key.private_key, None)
     private = key.private_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return private + certificate.public_bytes(Encoding.PEM)
 
 
 def create_trust_anchor(ed25519: bytes) -> bytes:
     """Return a trust anchor in DER for the certificates that this key has signed."""
-    builder = _start_certificate(ed25519.hex(), "anchor", Ed25519PublicKey.from_public_bytes(ed25519))
+    builder = _create_certificate_builder(ed25519.hex(), "anchor", Ed25519PublicKey.from_public_bytes(ed25519))
     authority = x509.BasicConstraints(ca=True, path_length=0)
     signer = Ed25519PrivateKey.generate()  # nobody verifies the signature of an anchor
     return builder.add_extension(authority, critical=True).sign(signer, None).public_bytes(Encoding.DER)
@@ -50,7 +50,7 @@ def read_certificate_key(certificate: bytes) -> bytes:
     raise FormatError("the certificate's key is not an Ed25519 key")
 
 
-def _start_certificate(subject: str, issuer: str, public: Ed25519PublicKey) -> x509.CertificateBuilder:
+def _create_certificate_builder(subject: str, issuer: str, public: Ed25519PublicKey) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
         .subject_name(_build_name(subject))

@@ -16,7 +16,7 @@ from keystead.primitives.certificates import to_general_name
 _NOT_BEFORE: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _NOT_AFTER: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 """This date means that the certificate does not expire (RFC 5280, section 4.1.2.5)."""
-_NOT_A_CA: Final = x509.BasicConstraints(ca=False, path_length=None)
+_NON_CA_BASIC_CONSTRAINTS: Final = x509.BasicConstraints(ca=False, path_length=None)
 
 
 def generate(organization: str, user: str, hosts: Sequence[str] = ()) -> tuple[bytes, bytes]:
@@ -25,7 +25,7 @@ def generate(organization: str, user: str, hosts: Sequence[str] = ()) -> tuple[b
     builder = x509.CertificateBuilder(
         name, name, key.public_key(), x509.random_serial_number(), _NOT_BEFORE, _NOT_AFTER
     )
-    builder = builder.add_extension(_NOT_A_CA, critical=True)
+    builder = builder.add_extension(_NON_CA_BASIC_CONSTRAINTS, critical=True)
     if hosts:
         builder = builder.add_extension(x509.SubjectAlternativeName(map(to_general_name, hosts)), critical=False)
     private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
@@ -42,7 +42,7 @@ def require_subject(pem: bytes, organization: str, user: str) -> None:
         is_valid = (
             certificate.public_bytes(Encoding.PEM) == pem
             and certificate.subject == certificate.issuer == _build_name(organization, user)
-            and certificate.extensions.get_extension_for_class(x509.BasicConstraints).value == _NOT_A_CA
+            and certificate.extensions.get_extension_for_class(x509.BasicConstraints).value == _NON_CA_BASIC_CONSTRAINTS
         )
     except Exception:  # noqa: BLE001 - the library raises several kinds of exceptions for malformed input
         raise FormatError("not a certificate") from None

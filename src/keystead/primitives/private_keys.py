@@ -29,7 +29,7 @@ from keystead.primitives.public_keys import (
     PKCS1_OID_PREFIX,
     PKCS8_PREFIX_PATTERN,
     has_algorithm,
-    load_untrusted,
+    load_untrusted_public_key,
 )
 from keystead.primitives.secret import Buffer, RandomSource, Secret, move_to_buffer, wipe
 
@@ -37,7 +37,7 @@ RSA_BITS: Final[Mapping[str, int]] = MappingProxyType({"RSA_2048": 2048, "RSA_30
 RSA_PUBLIC_EXPONENT: Final = 65537
 _DER_VERSION_0: Final = b"\x02\x01\x00"
 _DER_VERSION_1: Final = b"\x02\x01\x01"
-_SEED_SPECS: Final[Mapping[str, tuple[int, Any]]] = MappingProxyType(
+_SEED_SIZE_AND_LOADER_BY_SPEC: Final[Mapping[str, tuple[int, Any]]] = MappingProxyType(
     {
         "ECC_NIST_EDWARDS25519": (32, ed25519.Ed25519PrivateKey.from_private_bytes),
         "ML_DSA_44": (32, mldsa.MLDSA44PrivateKey.from_seed_bytes),
@@ -111,7 +111,7 @@ def generate(spec: str, source: RandomSource) -> Secret:
     """Generate key material for any key spec except RSA."""
     if spec in _CURVES:
         return _CURVES[spec].generate_scalar(source)
-    return Secret.random(_SEED_SPECS[spec][0], source)
+    return Secret.random(_SEED_SIZE_AND_LOADER_BY_SPEC[spec][0], source)
 
 
 def generate_rsa(spec: str) -> bytearray:
@@ -193,7 +193,7 @@ class PrivateKey:
 
         Raises FormatError unless ``public`` is a public key on the same curve.
         """
-        other = load_untrusted(public, EC_PUBLIC_KEY_OID)
+        other = load_untrusted_public_key(public, EC_PUBLIC_KEY_OID)
         try:
             return move_to_buffer(self._key.exchange(ec.ECDH(), other))
         except ValueError:
@@ -279,7 +279,7 @@ def _load_material(spec: str, material: Buffer) -> Any:  # noqa: ANN401, one of 
         return load_der_private_key(material, None, unsafe_skip_rsa_key_validation=True)
     if spec in _CURVES:
         return _load_scalar(_CURVES[spec].prefix, material)
-    return _SEED_SPECS[spec][1](material)
+    return _SEED_SIZE_AND_LOADER_BY_SPEC[spec][1](material)
 
 
 def _load_scalar(prefix: bytes, scalar: Buffer) -> Any:  # noqa: ANN401, one of the library's classes

@@ -52,7 +52,7 @@ class HardeningStatus(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(name for name, achieved in asdict(self).items() if not achieved)
 
 
-def hide_memory() -> None:
+def disable_memory_dumps() -> None:
     """Disable core dumps, and stop other processes of this user from reading this process's memory.
 
     Processes that are forked later inherit both settings.
@@ -69,7 +69,7 @@ def harden_process(*, strict: bool, confined: bool = False) -> HardeningStatus:
     or load a library. With ``strict``, this raises OperatorError if any protection is missing.
     """
     libc = ctypes.CDLL(None, use_errno=True)
-    hide_memory()
+    disable_memory_dumps()
     no_new_privileges = libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0
     status = _read_proc_status()
     # Allocate once, to find out whether the kernel provides ``memfd_secret`` memory.

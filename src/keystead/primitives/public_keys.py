@@ -66,7 +66,7 @@ def encapsulate(public: bytes) -> tuple[bytearray, bytes]:
     return move_to_buffer(shared), encapsulated
 
 
-def load_untrusted(public: bytes, algorithm: bytes) -> object:
+def load_untrusted_public_key(public: bytes, algorithm: bytes) -> object:
     """Return an untrusted public key as the library's object; raises FormatError if it is not of this algorithm."""
     if not has_algorithm(public, SPKI_PREFIX_PATTERN, algorithm):
         raise FormatError("not a DER-encoded public key (SubjectPublicKeyInfo) for the expected algorithm")

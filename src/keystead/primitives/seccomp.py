@@ -98,7 +98,7 @@ Where aarch64 has only a newer variant, such as ``fchmodat``, the second number 
 """
 _AUDIT_ARCHITECTURES: Final = MappingProxyType({"x86_64": 0xC000003E, "aarch64": 0xC00000B7})
 """The kernel's identifier of each architecture, in the order of the numbers above."""
-_FIRST_RECENT_SYSCALL: Final = 424
+_FIRST_POST_LINUX_5_0_SYSCALL: Final = 424
 """First number of the system calls added since Linux 5.0, which is the same on every architecture."""
 _PR_SET_SECCOMP: Final = 22
 _SECCOMP_MODE_FILTER: Final = 2
@@ -148,7 +148,7 @@ def _build_filter(machine: str) -> bytes:
         instructions += _compile_if_equal(numbers[column], _compile_argument_rule(limits.get(call)))
     # ENOSYS makes the C library fall back to an older call, such as clone for clone3, whose flags no filter can see.
     instructions += [
-        _encode_instruction(_BPF_JGE, _FIRST_RECENT_SYSCALL, otherwise=1),
+        _encode_instruction(_BPF_JGE, _FIRST_POST_LINUX_5_0_SYSCALL, otherwise=1),
         _encode_instruction(_BPF_RET, _RET_ERRNO | ENOSYS),
     ]
     # Check the architecture first: under another ABI, the same numbers would mean other system calls.

@@ -46,14 +46,14 @@ def _map_secret_memory(size: int) -> mmap.mmap | None:
         return None
     finally:
         os.close(descriptor)
-    if not _has_all_pages(mapping):
+    if not _can_allocate_all_pages(mapping):
         mapping.close()
         return None
     mapping[:] = bytes(size)
     return mapping
 
 
-def _has_all_pages(mapping: mmap.mmap) -> bool:
+def _can_allocate_all_pages(mapping: mmap.mmap) -> bool:
     """Whether the kernel can provide every page of the mapping. The check leaves nonzero bytes in the pages.
 
     Newer kernels count a page when it is first written, against one limit for all processes of a user. Beyond that
@@ -71,7 +71,7 @@ def _map_locked_memory(size: int) -> tuple[mmap.mmap, bool]:
     return mapping, _libc.mlock(ctypes.c_void_p(address), ctypes.c_size_t(size)) == 0
 
 
-class Arena:
+class ProtectedMemoryArena:
     """Allocates blocks of protected memory. There is one arena per process, and it is not thread-safe."""
 
     def __init__(self) -> None:
@@ -240,10 +240,10 @@ class Secret:
         raise TypeError("a secret cannot be copied or pickled")
 
 
-_arena = Arena()
+_arena = ProtectedMemoryArena()
 
 
-def get_arena() -> Arena:
+def get_arena() -> ProtectedMemoryArena:
     """Return this process's arena, to report its protections."""
     return _arena
 
@@ -251,7 +251,7 @@ def get_arena() -> Arena:
 def _reset_arena_after_fork() -> None:
     # A forked child does not have these pages. It must not touch inherited secrets, and gets an arena of its own.
     global _arena  # noqa: PLW0603 - a process has one arena, and a fork makes another process
-    _arena = Arena()
+    _arena = ProtectedMemoryArena()
 
 
 os.register_at_fork(after_in_child=_reset_arena_after_fork)

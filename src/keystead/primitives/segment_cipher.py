@@ -23,7 +23,7 @@ HEADER_BYTES: Final = 1 + _KEY_BYTES + _NONCE_PREFIX_BYTES
 _NONCE_LAYOUT: Final = Struct(f">{_NONCE_PREFIX_BYTES}sI?")
 
 
-def new_header(source: RandomSource) -> bytes:
+def generate_stream_header(source: RandomSource) -> bytes:
     """Return the header of a new stream."""
     header = bytearray(HEADER_BYTES)
     source.fill(memoryview(header)[1:])

@@ -11,12 +11,12 @@ from typing import Final
 from keystead.errors import OperatorError, Refusal
 from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.frame_cipher import FrameCipher
-from keystead.primitives.hpke import SECRET_SIZE as RECIPIENT_SECRET_SIZE
+from keystead.primitives.hpke import PRIVATE_KEY_BYTES as RECIPIENT_SECRET_SIZE
 from keystead.primitives.hpke import RecipientKey, seal_to
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import NONCE_BYTES, derive, seal, unseal
 from keystead.primitives.secret import Secret
-from keystead.primitives.signatures import SECRET_SIZE as IDENTITY_SECRET_SIZE
+from keystead.primitives.signatures import PRIVATE_KEY_BYTES as IDENTITY_SECRET_SIZE
 from keystead.primitives.signatures import IdentityKey, verify, verify_ed25519
 
 _TEST_KEY: Final = bytes(range(32))

@@ -18,7 +18,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.sealing import derive
 from keystead.primitives.secret import RandomSource, Secret
 
-SECRET_SIZE: Final = 64
+PRIVATE_KEY_BYTES: Final = 64
 """Size of a private key: the Ed25519 seed, then the ML-DSA-65 seed."""
 ED25519_SIGNATURE_BYTES: Final = 64
 _ED25519_SEED_BYTES: Final = 32
@@ -56,14 +56,14 @@ class IdentityKey:
     @classmethod
     def generate(cls, randomness: RandomSource) -> "IdentityKey":
         """Generate a key and run a pairwise consistency test; raises SignatureError if the test fails."""
-        key = cls(Secret.random(SECRET_SIZE, randomness))
+        key = cls(Secret.random(PRIVATE_KEY_BYTES, randomness))
         verify(key.public, Label.SELF_TEST, b"", key.sign(Label.SELF_TEST, b""))
         return key
 
     @classmethod
     def from_secret(cls, secret: Secret) -> "IdentityKey":
         """Build a key from its private bytes, taking ownership of them; raises FormatError for a wrong size."""
-        if len(secret) != SECRET_SIZE:
+        if len(secret) != PRIVATE_KEY_BYTES:
             raise FormatError("the private identity key has the wrong size")
         return cls(secret)
 

@@ -21,13 +21,13 @@ from keystead.primitives.private_keys import (
     derive_public_key,
     validate_material,
 )
-from keystead.primitives.public_keys import PKCS1_OID_PREFIX, encrypt, load_untrusted
+from keystead.primitives.public_keys import PKCS1_OID_PREFIX, encrypt, load_untrusted_public_key
 from keystead.primitives.secret import Buffer, RandomSource, Secret, move_to_buffer, wipe
 
 OWNER_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_256"
 OWNER_KEY_SPECS: Final = ("RSA_3072", "RSA_4096")
 """RSA_2048 is excluded, because an owner's key has to protect the material for years."""
-_LOCK_KEY_BYTES: Final = 32
+_SUSPENSION_LOCK_KEY_BYTES: Final = 32
 _SMALL_PRIMES_MULTIPLE: Final = factorial(751)
 """A multiple of every factor that a modulus must not have (SP 800-89, section 5.3.3)."""
 _DEVICE_WRAPPING_ALGORITHM: Final = "RSAES_OAEP_SHA_1"
@@ -44,7 +44,7 @@ def validate_owner_key(public: bytes) -> bytes:
     Raises FormatError unless it is an RSA key of one of ``OWNER_KEY_SPECS`` with the exponent 65,537, canonically
     encoded as SubjectPublicKeyInfo.
     """
-    key = load_untrusted(public, PKCS1_OID_PREFIX)
+    key = load_untrusted_public_key(public, PKCS1_OID_PREFIX)
     sizes = {RSA_BITS[spec] for spec in OWNER_KEY_SPECS}
     if not isinstance(key, RSAPublicKey) or key.key_size not in sizes or key.public_numbers().e != RSA_PUBLIC_EXPONENT:
         raise FormatError("not an RSA key of 3,072 or 4,096 bits with the exponent 65,537")
@@ -63,7 +63,7 @@ def wrap_new_key(public: bytes, source: RandomSource) -> tuple[Secret, bytes]:
 
     ``validate_owner_key`` must have accepted the public key.
     """
-    key = Secret.random(_LOCK_KEY_BYTES, source)
+    key = Secret.random(_SUSPENSION_LOCK_KEY_BYTES, source)
     return key, encrypt(public, OWNER_WRAPPING_ALGORITHM, key.view)
 
 

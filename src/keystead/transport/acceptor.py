@@ -115,7 +115,7 @@ class Acceptor:
             self._loop.remove_reader(self._listener)
             self._resume_timer = self._loop.call_later(_ACCEPT_RETRY_DELAY_SECONDS, self._resume)
             return
-        if self._tls is not None and _is_abandoned(connection):
+        if self._tls is not None and _has_client_disconnected(connection):
             connection.close()
         elif connection.fileno() <= self._highest_safe_descriptor or self._has_descriptor_reserve(connection):
             self._serve(connection)
@@ -162,7 +162,7 @@ class Acceptor:
         return True
 
 
-def _is_abandoned(connection: socket.socket) -> bool:
+def _has_client_disconnected(connection: socket.socket) -> bool:
     """Return whether the client disconnected while waiting to be accepted.
 
     Without this check, an overloaded process would spend all its CPU time on handshakes that no client completes, and

@@ -14,13 +14,13 @@ T = TypeVar("T")
 
 RequestCoroutine: TypeAlias = Coroutine[Any, Any, None]
 
-_PENDING: Final = object()
+_PENDING_RESULT_SENTINEL: Final = object()
 
 
 class PendingReply(msgspec.Struct, Generic[T], eq=False):
     """A reply that has not arrived yet. Await it once, from a task or a coroutine run by ``run_without_task``."""
 
-    _result: Any = _PENDING
+    _result: Any = _PENDING_RESULT_SENTINEL
     _coroutine: RequestCoroutine | None = None
     """The waiting coroutine, if it has no task."""
     _waiter: asyncio.Future[None] | None = None
@@ -28,11 +28,11 @@ class PendingReply(msgspec.Struct, Generic[T], eq=False):
 
     def done(self) -> bool:
         """Return whether the reply has arrived."""
-        return self._result is not _PENDING
+        return self._result is not _PENDING_RESULT_SENTINEL
 
     def resolve(self, result: T | Exception) -> None:
         """Set the result or error, and resume the waiter. Further calls are ignored. Never raises."""
-        if self._result is not _PENDING:
+        if self._result is not _PENDING_RESULT_SENTINEL:
             return
         self._result = result
         if self._coroutine is not None:
@@ -41,7 +41,7 @@ class PendingReply(msgspec.Struct, Generic[T], eq=False):
             self._waiter.set_result(None)
 
     def __await__(self) -> Generator[Any, None, T]:
-        if self._result is _PENDING:
+        if self._result is _PENDING_RESULT_SENTINEL:
             if _runner_state.coroutine is None:
                 self._waiter = asyncio.get_running_loop().create_future()
                 yield from self._waiter

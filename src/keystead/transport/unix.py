@@ -27,7 +27,7 @@ from keystead.transport.acceptor import Acceptor
 MAX_MESSAGE_BYTES: Final = 16 * 1024 * 1024
 MAX_WRITE_BUFFER_BYTES: Final = 2 * MAX_MESSAGE_BYTES
 """A peer that leaves more than this unread is disconnected."""
-SCHEME: Final = "unix:"
+UNIX_ADDRESS_SCHEME: Final = "unix:"
 _LENGTH_PREFIX_BYTES: Final = 4
 _LISTEN_BACKLOG: Final = 256
 _MAX_SOCKET_PATH_BYTES: Final = 107
@@ -36,7 +36,7 @@ LINGER_SECONDS: Final = 1.0
 """Time for the peer to read the remaining messages when a channel closes."""
 MAX_RESPONSE_TIME_SECONDS: Final = 5.0
 """For this long after a message, its response may still be in progress. No peer waits longer."""
-_CREDENTIALS: Final = struct.Struct("=iII")
+_PEER_CREDENTIALS_STRUCT: Final = struct.Struct("=iII")
 
 
 class PeerCredentials(msgspec.Struct, frozen=True):
@@ -85,7 +85,9 @@ class UnixChannel(asyncio.Protocol, Channel):
             raise PeerUnavailable("the channel is not open")
         unix_socket: socket.socket = self._transport.get_extra_info("socket")
         return PeerCredentials(
-            *_CREDENTIALS.unpack(unix_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+            *_PEER_CREDENTIALS_STRUCT.unpack(
+                unix_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS_STRUCT.size)
+            )
         )
 
     def send(self, message: Buffer) -> None:
@@ -279,7 +281,7 @@ class BoundSocket:
 
 def parse_socket_path(address: str) -> Path:
     """Return the path in a ``unix:`` address; raises UsageError, or OperatorError if the path is too long."""
-    path = address.removeprefix(SCHEME)
+    path = address.removeprefix(UNIX_ADDRESS_SCHEME)
     if path == address or not path:
         raise UsageError(f"{address} is not an address", "use the format unix:PATH")
     if len(os.fsencode(path)) > _MAX_SOCKET_PATH_BYTES:

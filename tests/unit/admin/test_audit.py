@@ -15,7 +15,7 @@ from keystead.admin.audit.trails import AuditFilterOptions, StoredTrail, parse_f
 from keystead.bootstrap.archiver import open_archive
 from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import Rules
-from keystead.core.protocols.proof import VIA_SERVICE
+from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
@@ -151,7 +151,7 @@ def test_usage_shows_the_text_of_others_as_text(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], service: str
 ) -> None:
     """The authentication service says which service acted for a caller."""
-    standing = replace(make_user_claims("ada"), context={VIA_SERVICE: service})
+    standing = replace(make_user_claims("ada"), context={VIA_SERVICE_CONDITION_KEY: service})
     write_audit_file(tmp_path / "copy", make_audit_block(1, standing=standing))
     printed = {}
     for form in ("", "--csv", "--json"):

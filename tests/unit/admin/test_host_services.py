@@ -171,7 +171,7 @@ def test_the_identity_service_never_shares_the_key_of_the_front_end(capsys: pyte
     certificate, key = (f"/{path.relative_to(root)}" for path in create_localhost_certificate(root / "etc"))
     front_end = root / "etc/keystead/cryptography.toml"
     text = front_end.read_text().replace(str(production.CERTIFICATE), certificate)
-    front_end.write_text(text.replace(str(production.CERTIFICATE_KEY), key))
+    front_end.write_text(text.replace(str(production.CERTIFICATE_KEY_FILE), key))
     for options in ((), ("--identity-tls-cert", certificate, "--identity-tls-key", key)):
         assert add(root, "identity", *options) == ExitStatus.USAGE
         assert "could impersonate the identity service" in capsys.readouterr().err

@@ -25,7 +25,7 @@ from keystead.core.domain.fingerprints import compute_host_fingerprint
 from keystead.core.domain.state import Permission
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
 from keystead.host.config.other_hosts import OtherHost
-from keystead.host.config.production import CONTAINER_IDS, INCOMING_DIRECTORY, Layout, UnixAccounts
+from keystead.host.config.production import CONTAINER_USER_AND_GROUP_IDS, INCOMING_DIRECTORY, Layout, UnixAccounts
 from keystead.host.config.schema import (
     AuditConfiguration,
     AuthenticationConfiguration,
@@ -65,7 +65,9 @@ def root(tmp_path: Path) -> Path:
     """Return the root of a host on which this user is every user, with a complete data directory to be moved."""
     (tmp_path / "root" / "etc").mkdir(parents=True)
     for file, number in (("passwd", os.getuid()), ("group", os.getgid())):
-        (tmp_path / "root" / "etc" / file).write_text("".join(f"{name}:x:{number}:\n" for name in CONTAINER_IDS))
+        (tmp_path / "root" / "etc" / file).write_text(
+            "".join(f"{name}:x:{number}:\n" for name in CONTAINER_USER_AND_GROUP_IDS)
+        )
     directory = DataDirectory(tmp_path / "root" / "var" / "lib" / "keystead" / INCOMING_DIRECTORY)
     directory.prepare()
     directory.begin_first_start()
@@ -306,7 +308,10 @@ def test_keys_are_not_left_behind(tmp_path: Path) -> None:
 
 def test_containers_get_directories_for_their_sockets(root: Path) -> None:
     """As systemd makes them: others can reach a socket in them, but not list them."""
-    accounts = UnixAccounts(dict.fromkeys(CONTAINER_IDS, os.getuid()), dict.fromkeys(CONTAINER_IDS, os.getgid()))
+    accounts = UnixAccounts(
+        dict.fromkeys(CONTAINER_USER_AND_GROUP_IDS, os.getuid()),
+        dict.fromkeys(CONTAINER_USER_AND_GROUP_IDS, os.getgid()),
+    )
     create_runtime_directories(root, ["module-1"], accounts)
     assert mode(root / "run" / "keystead" / "module-1") == mode(root / "run" / "keystead" / "coordinator") == 0o710
 

@@ -72,8 +72,8 @@ def test_commands_log_in_as_the_coordinator_if_they_can(tmp_path: Path) -> None:
 
 def report(*further: metrics.Sample, version: str | None = "4.1.5", **standings: str) -> MonitoringReport:
     """Return what an agent reports. That of version 0.3 tells no version of Patroni."""
-    samples = [metrics.DATABASE_SERVER.sample(1, *one) for one in standings.items()]
-    samples += [metrics.DATABASE_PATRONI_SAFE.sample(1, host, version) for host in standings if version]
+    samples = [metrics.DATABASE_SERVER_METRIC.sample(1, *one) for one in standings.items()]
+    samples += [metrics.DATABASE_PATRONI_SAFE_METRIC.sample(1, host, version) for host in standings if version]
     return MonitoringReport("", (*samples, *further))
 
 
@@ -108,6 +108,6 @@ def test_status_names_what_endangers_the_database(agent: MonitoringReport, told:
 
 
 def test_status_warns_of_data_that_was_set_aside() -> None:
-    agent = report(metrics.DATABASE_FORMER_COPIES.sample(1, "c"), a="primary", b="synchronous", c="standby")
+    agent = report(metrics.OLD_DATA_DIRECTORIES_GAUGE.sample(1, "c"), a="primary", b="synchronous", c="standby")
     (warning,) = database_servers.list_warnings(database_servers.list_servers(agent))
     assert "on c was copied anew" in warning

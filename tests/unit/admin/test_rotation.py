@@ -22,7 +22,7 @@ from keystead.core.protocols.coordination import (
     RotationOrder,
     RotationStatus,
     SubmitRotationOrder,
-    verify_order,
+    verify_rotation_command,
 )
 from keystead.errors import RotationDenied
 from keystead.host.terminal import ExitStatus
@@ -74,7 +74,7 @@ class FakeCoordinator(ChannelHandler):
 
     def _answer(self, request: Request) -> RotationStatus | ErrorResponse:
         if isinstance(request, SubmitRotationOrder):
-            FakeCoordinator.orders.append(verify_order(request, KEY.public))
+            FakeCoordinator.orders.append(verify_rotation_command(request, KEY.public))
             if self.denies:
                 return ErrorResponse(RotationDenied.number, "no rotation is under way")
         return self.status

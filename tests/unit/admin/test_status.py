@@ -112,7 +112,7 @@ def test_a_backup_that_cannot_be_restored_is_a_warning() -> None:
 
 def test_an_older_register_in_the_database_is_told() -> None:
     """So is a register with the one key of version 0.2."""
-    own, went_back = metrics.IDENTITY_STORE_HAS_OWN_KEYS, metrics.IDENTITY_STORE_ROLLBACKS
+    own, went_back = metrics.IDENTITY_STORE_SEALING_KEYS_METRIC, metrics.IDENTITY_STORE_ROLLBACKS
     told = [(own.sample(1), went_back.sample(0)), (own.sample(1), went_back.sample(2)), (own.sample(0),)]
     told.append((metrics.IDENTITY_STORE_LACKS_KEY.sample(1),))
     warnings = [host_status.find_identity_store_warnings(monitoring.MonitoringReport("", samples)) for samples in told]
@@ -123,7 +123,9 @@ def test_an_older_register_in_the_database_is_told() -> None:
 
 
 def test_a_production_host_warns_of_an_identity_service_without_names() -> None:
-    without, with_names = (monitoring.MonitoringReport("", (metrics.IDENTITY_NAMES.sample(count),)) for count in (0, 1))
+    without, with_names = (
+        monitoring.MonitoringReport("", (metrics.IDENTITY_HOST_NAMES_GAUGE.sample(count),)) for count in (0, 1)
+    )
     assert "Set names" in host_status.find_identity_name_warnings(without, PER_SERVICE_ISOLATION)[0]
     assert host_status.find_identity_name_warnings(with_names, PER_SERVICE_ISOLATION) == []
     assert host_status.find_identity_name_warnings(without, SINGLE_USER_ISOLATION) == []

@@ -39,7 +39,7 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.safe_paths import write_new_file
 from keystead.host.system import HostDisk
 from keystead.persistence.domain_directory import DomainDocuments, publish_genesis
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.rotations import SqlRotationRepository
 from keystead.persistence.sqlite import Connection, connect_to_read, upgrade
 from tests.simulators.memory_root_slots import MemorySlotDomain
@@ -227,7 +227,7 @@ def test_a_coordinator_learns_of_a_backup(data: Path, tmp_path: Path) -> None:
         database.execute("INSERT INTO backups VALUES (x'02', ?, 0, NULL)", (manifest.taken + 2,))
 
     async def known_needs() -> None:
-        async with open_and_close(str(data / "repository.sqlite")) as database:
+        async with open_database_context(str(data / "repository.sqlite")) as database:
             needs = SqlRotationRepository(database).list_backup_domain_keys
             assert sorted(await needs(manifest.taken - 1), key=len) == [frozenset(), frozenset({b"a" * 16, b"b" * 16})]
             assert await needs(manifest.taken + 1) == [frozenset({b"a" * 16, b"b" * 16})]

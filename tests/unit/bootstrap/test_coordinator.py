@@ -15,7 +15,7 @@ from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.config.toml_io import dump
 from keystead.identifiers import OperatorId
 from keystead.persistence.domain_tokens import SqlTokenRepository
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.sqlite import connect_to_read, upgrade
 from tests.simulators.parties import Parties, make_quorum_rule, person
 
@@ -111,5 +111,5 @@ def _keep(path: Path, submission: Submission) -> None:
 
 
 async def _recorded(path: Path, submission: Submission) -> None:
-    async with open_and_close(str(path)) as database:
+    async with open_database_context(str(path)) as database:
         await SqlTokenRepository(database).save_submission(submission)

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from keystead.bootstrap.supervisor.first_start import Founder, create_domain, propose_first_key
+from keystead.bootstrap.supervisor.first_start import FoundingOperator, create_domain, propose_first_domain_key
 from keystead.core.domain import genesis
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.quorum import KOfOperators, Rules
@@ -40,7 +40,7 @@ class Blank:
         self.supervisor = SimProcess("supervisor", loop)
         self.dice = SeededRandomness(1, "founders")
         self.founders = tuple(
-            Founder(name, OperatorKey.generate(self.dice, name), permissions)
+            FoundingOperator(name, OperatorKey.generate(self.dice, name), permissions)
             for name, permissions in PERMISSIONS.items()
         )
         self.clients = {
@@ -108,7 +108,7 @@ def test_the_first_key_is_asked_for_as_every_later_change() -> None:
         encoded = await blank.found_domain(blank.pin)
         state = genesis.verify_genesis(encoded)
         clock = blank.domain.clock
-        token = await propose_first_key(blank.clients["module-2"], encoded, blank.founders, clock, blank.dice)
+        token = await propose_first_domain_key(blank.clients["module-2"], encoded, blank.founders, clock, blank.dice)
         successor = verify_successor(state, state.domain, token, clock.now())
         assert successor.request.change == AddDomainKey()
         assert len(successor.state.domain_keys) == 1

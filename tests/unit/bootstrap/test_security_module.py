@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from keystead.bootstrap.security_module import load_attestation_verifier
-from keystead.core.operations.recipients import NoTrustedRoots
+from keystead.core.operations.recipients import UnconfiguredAttestationVerifier
 from keystead.errors import OperatorError
 from keystead.primitives.randomness import SystemRandomness
 from tests.simulators.attestation import Platform
@@ -15,7 +15,7 @@ NOW = 1_790_000_000_000
 
 def test_without_a_root_nothing_is_believed() -> None:
     """This is the default."""
-    assert isinstance(load_attestation_verifier([], SystemRandomness()), NoTrustedRoots)
+    assert isinstance(load_attestation_verifier([], SystemRandomness()), UnconfiguredAttestationVerifier)
 
 
 def test_roots_of_several_files_are_believed(tmp_path: Path) -> None:

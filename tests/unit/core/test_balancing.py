@@ -2,12 +2,12 @@
 
 import pytest
 
-from keystead.core.balancing import Load, compute_accept_delay, count_surplus_connections
+from keystead.core.balancing import ProcessLoad, compute_accept_delay, count_surplus_connections
 
 
-def load(connections: int, demand: float = 0.5, *, can_serve: bool = True) -> Load:
+def load(connections: int, demand: float = 0.5, *, can_serve: bool = True) -> ProcessLoad:
     """Return how busy a process is."""
-    return Load(connections, demand, can_serve)
+    return ProcessLoad(connections, demand, can_serve)
 
 
 @pytest.mark.parametrize("connections", [1, 32, 100])

@@ -6,7 +6,7 @@ from keystead.core.format_level import (
     NEWEST_LEVEL,
     OLDEST_LEVEL,
     VERSION_BY_LEVEL,
-    PermittedLevel,
+    PermittedFormatLevel,
     get_first_revision,
     get_revision_level,
 )
@@ -31,7 +31,7 @@ def test_every_level_has_a_version_and_a_first_revision() -> None:
 
 def test_a_module_writes_new_forms_only_once_it_is_told() -> None:
     """And goes on, whatever it is told later."""
-    permitted = PermittedLevel()
+    permitted = PermittedFormatLevel()
     with pytest.raises(NotReady):
         permitted.require(2)
     permitted.raise_to(1)

@@ -1,6 +1,6 @@
 """Tests for the suppression of repeated log events."""
 
-from keystead.core.log_throttle import MAX_EVENTS, REPEAT_INTERVAL_SECONDS, LogThrottle
+from keystead.core.log_throttle import MAX_TRACKED_EVENTS, REPEAT_INTERVAL_SECONDS, LogThrottle
 
 
 def test_a_repeated_event_is_logged_with_the_number_of_suppressed_ones() -> None:
@@ -13,6 +13,8 @@ def test_a_repeated_event_is_logged_with_the_number_of_suppressed_ones() -> None
 def test_different_events_are_logged_at_once() -> None:
     """The number of remembered events is limited."""
     repeats = LogThrottle()
-    assert [repeats.admit_event(number, 0) for number in range(MAX_EVENTS + 1)] == [0] * (MAX_EVENTS + 1)
-    assert repeats.admit_event(MAX_EVENTS, 1) is None
+    assert [repeats.admit_event(number, 0) for number in range(MAX_TRACKED_EVENTS + 1)] == [0] * (
+        MAX_TRACKED_EVENTS + 1
+    )
+    assert repeats.admit_event(MAX_TRACKED_EVENTS, 1) is None
     assert repeats.admit_event(0, 1) == 0

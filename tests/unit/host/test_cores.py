@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from keystead.host import cores
-from keystead.host.cores import count_usable
+from keystead.host.cores import count_usable_cores
 
 
 def write(root: Path, **files: str) -> None:
@@ -25,12 +25,12 @@ def sixteen_cores(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_without_a_quota_it_is_the_affinity(tmp_path: Path) -> None:
     """So it is without control groups, and in a group that has no quota."""
-    assert count_usable(tmp_path) == 16
+    assert count_usable_cores(tmp_path) == 16
     write(tmp_path, proc__self__cgroup="0::/service\n")
     (tmp_path / "sys/fs/cgroup/service").mkdir(parents=True)
-    assert count_usable(tmp_path) == 16
+    assert count_usable_cores(tmp_path) == 16
     (tmp_path / "sys/fs/cgroup/service/cpu.max").write_text("max 100000\n")
-    assert count_usable(tmp_path) == 16
+    assert count_usable_cores(tmp_path) == 16
 
 
 def test_the_smallest_quota_around_the_process_counts(tmp_path: Path) -> None:
@@ -39,10 +39,10 @@ def test_the_smallest_quota_around_the_process_counts(tmp_path: Path) -> None:
     group = tmp_path / "sys/fs/cgroup/slice"
     (group / "service").mkdir(parents=True)
     (group / "service" / "cpu.max").write_text("800000 100000\n")
-    assert count_usable(tmp_path) == 8
+    assert count_usable_cores(tmp_path) == 8
     for quota, expected in ((350000, 3), (50000, 1)):
         (group / "cpu.max").write_text(f"{quota} 100000\n")
-        assert count_usable(tmp_path) == expected
+        assert count_usable_cores(tmp_path) == expected
 
 
 def test_a_container_sees_its_quota_at_the_root(tmp_path: Path) -> None:
@@ -52,7 +52,7 @@ def test_a_container_sees_its_quota_at_the_root(tmp_path: Path) -> None:
     for quota, expected in ((-1, 16), (400000, 4)):
         (tmp_path / "sys/fs/cgroup/cpu/cpu.cfs_quota_us").write_text(f"{quota}\n")
         (tmp_path / "sys/fs/cgroup/cpu/cpu.cfs_period_us").write_text("100000\n")
-        assert count_usable(tmp_path) == expected
+        assert count_usable_cores(tmp_path) == expected
 
 
 def test_two_cores_have_one_of_each_service_and_more_have_more() -> None:

@@ -17,10 +17,10 @@ from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.object_store import is_s3_port_healthy
 from keystead.host.synchronous_files import is_synchronous
 from keystead.host.system import HostClock
-from keystead.host.weed import WeedBuild
+from keystead.host.weed import SeaweedFsBuild
 from keystead.primitives.randomness import SystemRandomness
 
-BUILD = WeedBuild("weed")
+BUILD = SeaweedFsBuild("weed")
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_options_that_an_older_build_does_not_know_are_left_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    build = WeedBuild("/opt/weed", unknown_options=("-s3.port.lance",))
+    build = SeaweedFsBuild("/opt/weed", unknown_options=("-s3.port.lance",))
     role = object_store.prepare_object_store(build, object_store.choose_ports(tmp_path), 0, SystemRandomness())
     assert role.arguments[0] == "/opt/weed"
     assert "-s3.port.lance=0" not in role.arguments

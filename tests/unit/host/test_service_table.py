@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from keystead.bootstrap import ServiceName
 from keystead.host.config import production, supervised
-from keystead.host.config.service_table import SERVICES, SINGLE_SERVICES
+from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES
 from keystead.host.data_directory import DataDirectory, RegionDirectory
 from keystead.host.plan import IdentityEndpoint, StartupPlan
 
@@ -20,7 +20,7 @@ def test_every_service_has_an_entry_point() -> None:
 
 def test_every_service_has_a_unit_and_a_user() -> None:
     target, users = ((SYSTEMD / name).read_text().split() for name in ("keystead.target", "keystead.sysusers.conf"))
-    for service in SINGLE_SERVICES:
+    for service in SINGLE_INSTANCE_SERVICES:
         assert (SYSTEMD / f"{service.user}.service").exists()
         assert f"{service.user}.service" in [word.removeprefix("Wants=") for word in target]
         assert {service.user, service.group} <= set(users)
@@ -29,18 +29,20 @@ def test_every_service_has_a_unit_and_a_user() -> None:
 def test_every_enabling_setting_exists_in_production() -> None:
     """A misspelled name would disable the service without an error."""
     assert all(
-        hasattr(production.ProductionSettings, service.enabled_by) for service in SINGLE_SERVICES if service.enabled_by
+        hasattr(production.ProductionSettings, service.enabled_by)
+        for service in SINGLE_INSTANCE_SERVICES
+        if service.enabled_by
     )
 
 
 def test_no_two_users_or_groups_share_an_id() -> None:
-    assert len(set(production.CONTAINER_IDS.values())) == len(production.CONTAINER_IDS)
+    assert len(set(production.CONTAINER_USER_AND_GROUP_IDS.values())) == len(production.CONTAINER_USER_AND_GROUP_IDS)
 
 
 def test_a_repeated_first_start_removes_the_state_of_every_service(tmp_path: Path) -> None:
     directory = DataDirectory(tmp_path)
     directory.begin_first_start()
-    for service in SINGLE_SERVICES:
+    for service in SINGLE_INSTANCE_SERVICES:
         if service.has_state:
             (tmp_path / service.name).mkdir()
     directory.begin_first_start()

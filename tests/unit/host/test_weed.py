@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
-from keystead.host.object_store import choose_build
+from keystead.host.object_store import choose_seaweedfs_build
 from keystead.host.weed import TESTED_VERSION, inspect_build
 
 
@@ -27,7 +27,7 @@ def write_volume(data: Path, offset_bytes: int) -> None:
 
 def test_the_storage_extra_has_the_tested_version(tmp_path: Path) -> None:
     write_volume(tmp_path, 5)
-    build = choose_build(tmp_path, None)
+    build = choose_seaweedfs_build(tmp_path, None)
     assert (build.version, build.unknown_options, build.warning) == (TESTED_VERSION, (), "")
 
 
@@ -48,7 +48,7 @@ def test_an_unusable_program_is_refused(tmp_path: Path, version_line: str, probl
 
 def test_a_missing_program_is_refused(tmp_path: Path) -> None:
     with pytest.raises(NotFoundError, match="cannot run"):
-        choose_build(tmp_path, tmp_path / "weed")
+        choose_seaweedfs_build(tmp_path, tmp_path / "weed")
 
 
 @pytest.mark.parametrize(("size", "offset_bytes", "needed"), [("30GB", 5, "8000GB"), ("8000GB", 4, "30GB")])
@@ -57,4 +57,4 @@ def test_a_build_with_another_index_format_is_refused(
 ) -> None:
     write_volume(tmp_path, offset_bytes)
     with pytest.raises(ForbiddenError, match=f"shows {needed}"):
-        choose_build(tmp_path, write_program(tmp_path, f"version {size} 4.48 linux amd64"))
+        choose_seaweedfs_build(tmp_path, write_program(tmp_path, f"version {size} 4.48 linux amd64"))

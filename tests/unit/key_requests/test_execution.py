@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from keystead.core.keys.record import AliasChange, Change
 from keystead.core.operations.table import REQUEST_QUOTAS
 from keystead.core.protocols.module_session.work import (
+    BATCH_UNFINISHED_CODE,
     MAX_KEY_STORE_REQUESTS,
     NOT_READY_CODE,
-    UNFINISHED_CODE,
     Outcome,
     WorkItem,
 )
@@ -111,7 +111,9 @@ def test_the_parts_of_a_batch_are_answered_as_one() -> None:
         end = begin + 2
         body = ({"KeyId": "the key"} if begin == 2 else {}) | {"Items": items[begin:end]}
         change = Change((fakes.make_key_update(item.keys[0], b"head 1"),)) if begin == 0 else None
-        return replace(make_success(item, json.dumps(body).encode(), change), code=UNFINISHED_CODE if end < 5 else "")
+        return replace(
+            make_success(item, json.dumps(body).encode(), change), code=BATCH_UNFINISHED_CODE if end < 5 else ""
+        )
 
     async def script(at: FrontEnd) -> None:
         at.modules.answer = part
@@ -126,7 +128,7 @@ def test_the_parts_of_a_batch_are_answered_as_one() -> None:
 
 def test_a_part_waits_for_a_module_without_the_parts_before_it() -> None:
     """Otherwise the client would get their results twice, in place of those of other items."""
-    codes = iter((UNFINISHED_CODE, NOT_READY_CODE, ""))
+    codes = iter((BATCH_UNFINISHED_CODE, NOT_READY_CODE, ""))
 
     def answer(item: WorkItem) -> Outcome:
         code, begin = next(codes), int.from_bytes(b"".join(item.key_store_responses), "big")
@@ -153,7 +155,7 @@ def test_an_error_ends_a_batch() -> None:
         at.modules.answer = lambda item: (
             make_failure(item, "ThrottlingException")
             if item.key_store_responses
-            else replace(make_success(item, unfinished), code=UNFINISHED_CODE)
+            else replace(make_success(item, unfinished), code=BATCH_UNFINISHED_CODE)
         )
         headers = {"X-Amz-Target": "Keystead.EncryptBatch", "Content-Type": CONTENT_TYPE}
         body = json.dumps({"KeyId": KEY, "Items": [{"Plaintext": "eA=="}] * 2}).encode()

@@ -10,7 +10,7 @@ import pytest
 from keystead.core.keys.record import Change
 from keystead.identifiers import KeyId
 from keystead.persistence import copying
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
 from tests.postgresql import PostgresqlServer
@@ -34,11 +34,11 @@ def test_a_copy_is_written_from_its_beginning_to_its_end(
     monkeypatch.setattr(copying, "_insert_rows", partial(noted, vars(copying)["_insert_rows"]))
 
     async def copied() -> list[tuple[KeyId, bytes]]:
-        async with open_and_close(url) as database:
+        async with open_database_context(url) as database:
             await SqlDomainKeyFence(database).admit(OLD, 1)
             await SqlKeyWriter(database).apply(Change(tuple([new_key(key) for key in reversed(ids)])))
         await copying.copy_to_sqlite(url, target)
-        async with open_and_close(str(target)) as database:
+        async with open_database_context(str(target)) as database:
             return await SqlKeyReader(database).list_heads(KeyId(""), len(ids) + 1)
 
     assert asyncio.run(copied()) == [(key, new_key(key).head) for key in ids]

@@ -16,8 +16,8 @@ from keystead.core.domain.installation import (
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId, OperatorId
 from keystead.persistence.database import Database
-from keystead.persistence.domain_tokens import SqlTokenRepository, is_unused
-from keystead.persistence.engine import open_and_close, open_database
+from keystead.persistence.domain_tokens import SqlTokenRepository, is_database_unused
+from keystead.persistence.engine import open_database, open_database_context
 from keystead.persistence.key_writer import SqlDomainKeyFence
 from tests.postgresql import PostgresqlServer
 from tests.simulators.memory_domain_tokens import MemoryTokenRepository
@@ -142,10 +142,10 @@ def test_another_process_reads_the_tokens(repository: str) -> None:
     """Over a connection of its own."""
 
     async def scenario() -> None:
-        async with open_and_close(repository) as database:
+        async with open_database_context(repository) as database:
             await SqlTokenRepository(database).save_submission(submission(FIRST, 1, GENESIS))
             await SqlTokenRepository(database).save_promise(FIRST, ONE, b"promise")
-        async with open_and_close(repository) as database:
+        async with open_database_context(repository) as database:
             (stored,) = await SqlTokenRepository(database).list_accepted()
         assert dict(stored.promises) == {ONE: b"promise"}
 
@@ -195,16 +195,16 @@ def test_only_the_rest_of_the_same_first_start_is_removed(repository: str) -> No
     """A database that has another domain, or keys, stays as it is."""
 
     async def script() -> None:
-        async with open_and_close(repository) as database:
-            assert await is_unused(database, None)
+        async with open_database_context(repository) as database:
+            assert await is_database_unused(database, None)
             tokens = SqlTokenRepository(database)
             await SqlDomainKeyFence(database).admit(DomainKeyId(b"k" * 16), 1)
             await tokens.save_submission(submission(FIRST, 1, GENESIS))
             await tokens.save_promise(FIRST, ONE, b"promise")
             for founded in (None, DomainId(RIVAL)):
-                assert not await is_unused(database, founded)
+                assert not await is_database_unused(database, founded)
             assert [token.promises for token in await tokens.list_accepted()] == [{ONE: b"promise"}]
-            assert await is_unused(database, DomainId(GENESIS))
+            assert await is_database_unused(database, DomainId(GENESIS))
             assert await tokens.list_accepted() == []
 
     asyncio.run(script())

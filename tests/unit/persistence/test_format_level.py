@@ -4,16 +4,16 @@ import asyncio
 
 from keystead.core.format_level import NEWEST_LEVEL
 from keystead.persistence.database import Transaction
-from keystead.persistence.engine import open_and_close, require_known_revision, undo_upgrade, upgrade
-from keystead.persistence.schema import SqlLevelRepository
+from keystead.persistence.engine import open_database_context, require_known_revision, undo_upgrade, upgrade
+from keystead.persistence.schema import SqlFormatLevelRepository
 
 
 def test_a_new_installation_has_the_newest_level(repository: str) -> None:
     """Raising it again changes nothing."""
 
     async def levels() -> list[int]:
-        async with open_and_close(repository) as database:
-            stored = SqlLevelRepository(database)
+        async with open_database_context(repository) as database:
+            stored = SqlFormatLevelRepository(database)
             before = await stored.level()
             await stored.raise_level(NEWEST_LEVEL)
             return [before, await stored.level()]
@@ -25,8 +25,8 @@ def test_an_upgrade_keeps_the_level(repository: str) -> None:
     """Until it is raised, the database has the revision that earlier versions look for."""
 
     async def levels() -> list[int]:
-        async with open_and_close(repository) as database:
-            stored = SqlLevelRepository(database)
+        async with open_database_context(repository) as database:
+            stored = SqlFormatLevelRepository(database)
 
             async def earlier(transaction: Transaction) -> None:
                 await transaction.execute("INSERT INTO alembic_version (version_num) VALUES ('0006')")

@@ -113,7 +113,7 @@ class Cluster:
 
 @asynccontextmanager
 async def open_cluster(repository, folder):
-    async with engine.open_and_close(repository) as database:
+    async with engine.open_database_context(repository) as database:
         cluster = Cluster(database, folder)
         try:
             await cluster.ports.fence.admit(OLD, 1)
@@ -230,8 +230,8 @@ def test_an_accepted_loss_supersedes_the_evidence_of_hosts_that_were_away(run):
         assert cluster.b.events == ["journal_copy_superseded"]
         assert (await cluster.ports.reader.get_record(KEY)).head == new_key().head
 
-        async with engine.open_and_close(str(cluster.b.copy.path.with_suffix(".superseded"))) as kept:
-            await lost_changes.check_evidence(cluster.database, SqlJournal(kept), "file", any_epoch=True)
+        async with engine.open_database_context(str(cluster.b.copy.path.with_suffix(".superseded"))) as kept:
+            await lost_changes.compare_with_journal_copy(cluster.database, SqlJournal(kept), "file", any_epoch=True)
         assert await lost_changes.recover_changes(cluster.database) == 1
         assert (await cluster.ports.reader.get_record(KEY)).head == b"disabled"
 
@@ -366,7 +366,7 @@ def test_no_evidence_is_kept_while_an_upgrade_can_be_undone(run):
 
 def test_a_front_end_can_write_before_the_coordinator_has_added_the_journal(repository, tmp_path):
     async def main():
-        async with engine.open_and_close(repository) as database:
+        async with engine.open_database_context(repository) as database:
             await database.write(lambda work: work.execute("INSERT INTO alembic_version VALUES ('0009')"))
         assert await engine.undo_upgrade(repository)
         async with open_cluster(repository, tmp_path) as cluster:

@@ -13,7 +13,7 @@ from keystead.core.keys.record import POLICY_ATTACHMENT, Change, KeyChange, Toke
 from keystead.identifiers import AccountId, DomainKeyId, KeyId, Region
 from keystead.persistence import key_reader, key_writer, rewrapping
 from keystead.persistence.database import Transaction
-from keystead.persistence.engine import is_url, open_and_close, upgrade
+from keystead.persistence.engine import is_url, open_database_context, upgrade
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
 from keystead.persistence.postgresql import connect, translate_statement
 from keystead.persistence.sqlite import connect_to_write
@@ -46,7 +46,7 @@ Values: TypeAlias = tuple[str | int | bytes, ...]
 STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
     "read a key": (key_reader.SELECT_KEY_RECORD, lambda place: (place,) * 3),
     "find an alias": (key_reader.SELECT_ALIAS_TARGET, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}")),
-    "count keys": (key_reader.COUNT_KEYS, lambda _: ()),
+    "count keys": (key_reader.COUNT_KEYS_SQL, lambda _: ()),
     "list keys": (key_reader.SELECT_KEYS_PAGE, lambda place: (ACCOUNTS[0], REGION, place, PAGE)),
     "search keys": (key_reader.SELECT_ALIASES_AND_TAGS_PAGE, lambda place: (ACCOUNTS[0], REGION, place, PAGE)),
     "list aliases": (key_reader.SELECT_ALIASES_PAGE, lambda place: (ACCOUNTS[0], REGION, f"alias/{place}", PAGE)),
@@ -54,8 +54,11 @@ STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
     "sweep": (key_reader.SELECT_METADATA_PAGE, lambda place: (place, PAGE)),
     "find pending replication": (key_reader.SELECT_PENDING_REPLICATION_PAGE, lambda place: (place, PAGE)),
     "list keys to rewrap": (rewrapping.SELECT_KEYS_PAGE, lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE)),
-    "count keys to rewrap": (rewrapping.COUNT_REMAINING_KEYS, lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE)),
-    "count keys left behind": (rewrapping.COUNT_LEFT_BEHIND, lambda place: (OLD, place, PAGE)),
+    "count keys to rewrap": (
+        rewrapping.COUNT_REMAINING_KEYS_SQL,
+        lambda place: (OLD, place, PAGE, OLD, place, PAGE, PAGE),
+    ),
+    "count keys left behind": (rewrapping.COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, lambda place: (OLD, place, PAGE)),
     "store rewrapped metadata": (
         rewrapping.build_metadata_update(2),
         lambda place: (b"head", bytes(32), NEW, place, ACCOUNTS[0], REGION, bytes(32)) * 2,
@@ -63,12 +66,12 @@ STATEMENTS: dict[str, tuple[str, Callable[[str], Values]]] = {
     "find rewrapped metadata": (rewrapping.build_replaced_keys_query(2), lambda place: (place, bytes(32)) * 2),
     "store rewrapped tokens": (rewrapping.build_token_update(2), lambda place: (NEW, b"token", place, 1, b"token") * 2),
     "add a key": (
-        key_writer.ADD_KEY,
+        key_writer.INSERT_KEY_SQL,
         lambda place: (f"{place}-new", ACCOUNTS[0], REGION, b"head", bytes(32), NEW, 0),
     ),
-    "count a new key": (key_writer.INCREMENT_KEY_COUNT, lambda _: (ACCOUNTS[0], REGION, 2 * KEYS)),
+    "count a new key": (key_writer.INCREMENT_KEY_COUNT_SQL, lambda _: (ACCOUNTS[0], REGION, 2 * KEYS)),
     "change a key": (
-        key_writer.REPLACE_HEAD,
+        key_writer.UPDATE_KEY_METADATA_SQL,
         lambda place: (b"head", bytes(32), NEW, 0, place, ACCOUNTS[0], REGION, bytes(32)),
     ),
     "find retiring principals": (key_writer.SELECT_RETIRING_PRINCIPALS, lambda place: (place,)),
@@ -95,7 +98,7 @@ def repository(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPath
 
 
 async def _add_originals(repository: str) -> None:
-    async with open_and_close(repository) as database:
+    async with open_database_context(repository) as database:
         for domain_key in (OLD, NEW):
             await SqlDomainKeyFence(database).admit(domain_key, 1)
         token = TokenChange(1, OLD, b"token")
@@ -111,7 +114,7 @@ async def _add_more(repository: str) -> None:
         for statement, values in ADDITIONS:
             await transaction.execute(statement, values)
 
-    async with open_and_close(repository) as database:
+    async with open_database_context(repository) as database:
         await database.write(work)
 
 

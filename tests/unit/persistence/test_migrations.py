@@ -9,7 +9,7 @@ import pytest
 
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.persistence import schema
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.sqlite import (
     connect_to_read,
     connect_to_write,
@@ -123,8 +123,8 @@ def test_earlier_versions_use_the_database_until_the_upgrade_is_finished(
                 return row[0]
 
     async def level(raise_to: int | None = None) -> int:
-        async with open_and_close(str(path)) as database:
-            levels = schema.SqlLevelRepository(database)
+        async with open_database_context(str(path)) as database:
+            levels = schema.SqlFormatLevelRepository(database)
             if raise_to is not None:
                 await levels.raise_level(raise_to)
             return await levels.level()

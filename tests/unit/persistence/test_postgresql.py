@@ -22,8 +22,8 @@ from keystead.persistence import postgresql
 from keystead.persistence.database import Database, Transaction
 from keystead.persistence.engine import (
     format_display_name,
-    open_and_close,
     open_database,
+    open_database_context,
     require_known_revision,
     upgrade,
 )
@@ -312,7 +312,7 @@ def test_nothing_is_left_in_sessions_that_others_use_too(url: str) -> None:
     """So PgBouncer may give each transaction another one."""
 
     async def prepared(mode: str) -> int:
-        async with open_and_close(f"{url}&pool_mode={mode}") as database:
+        async with open_database_context(f"{url}&pool_mode={mode}") as database:
             for _ in range(2):
                 await database.write(lambda transaction: transaction.execute(TOUCH, (b"a",)))
             ((count,),) = await database.fetch("SELECT count(*) FROM pg_prepared_statements")
@@ -390,7 +390,7 @@ def test_a_server_that_does_not_answer_is_passed_over(url: str, tmp_path: Path) 
     """So a host that vanished does not keep others from connecting, whatever its place in the URL."""
 
     async def script(repository: str) -> None:
-        async with open_and_close(repository) as one:
+        async with open_database_context(repository) as one:
             assert await SqlKeyReader(one).count_keys() == 0
         await upgrade(repository)
 
@@ -406,7 +406,7 @@ def test_only_one_request_waits_for_connections_to_a_lost_host(url: str, monkeyp
     monkeypatch.setattr(postgresql, "STATEMENT_TIMEOUT_SECONDS", 1.0)
 
     async def script() -> None:
-        async with open_and_close(url) as one:
+        async with open_database_context(url) as one:
             found = await asyncio.gather(*(one.fetch("SELECT pg_backend_pid(), pg_sleep(0.2)") for _ in range(8)))
             backends = {pid for ((pid, _),) in found}
             for pid in backends:
@@ -472,7 +472,7 @@ def test_sessions_of_a_vanished_host_end_soon() -> None:
     """Also if it has not received the last answer. By default the kernel sends that again for a quarter of an hour."""
 
     async def limit(url: str) -> int:
-        async with open_and_close(url) as database:
+        async with open_database_context(url) as database:
             ((milliseconds,),) = await database.fetch("SELECT setting FROM pg_settings WHERE name = 'tcp_user_timeout'")
         return int(milliseconds)
 
@@ -492,7 +492,7 @@ def test_a_database_user_who_only_reads_suffices_for_the_storage_service(server:
 
     async def script() -> None:
         await require_known_revision(url)
-        async with open_and_close(server.url(name)) as owner, open_and_close(url) as database:
+        async with open_database_context(server.url(name)) as owner, open_database_context(url) as database:
             await SqlDomainKeyFence(owner).admit(OLD, 1)
             await SqlKeyWriter(owner).apply(key())
             reader = SqlKeyReader(database)

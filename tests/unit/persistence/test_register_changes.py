@@ -19,7 +19,7 @@ from keystead.errors import ConflictError, UnknownSealingKey
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
 from keystead.persistence.domain_directory import FORMAT_LEVEL_FILE
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.sealed_file import list_key_file_names
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME, fetch_sealed_store
 from keystead.primitives.digest import sha256
@@ -142,7 +142,7 @@ def test_a_kill_at_any_step_of_a_replacement_loses_nothing(repository, hosts):
 
 async def shared_by(repository):
     """Return the register in the database."""
-    async with open_and_close(repository) as database:
+    async with open_database_context(repository) as database:
         return await fetch_sealed_store(database, IDENTITY_STORE_NAME)
 
 
@@ -172,5 +172,5 @@ def test_the_store_has_no_history_before_level_4(repository, hosts):
 
 
 async def lose_register(repository):
-    async with open_and_close(repository) as database:
+    async with open_database_context(repository) as database:
         await database.write(lambda transaction: transaction.execute("DELETE FROM registers"))

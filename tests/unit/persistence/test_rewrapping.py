@@ -19,11 +19,11 @@ from keystead.identifiers import DomainKeyId, KeyId, ModuleId
 from keystead.persistence import rewrapping
 from keystead.persistence.key_writer import SqlDomainKeyFence
 from keystead.persistence.rewrapping import (
-    COUNT_LEFT_BEHIND,
-    COUNT_REMAINING_KEYS,
+    COUNT_KEYS_SKIPPED_BY_REWRAP_SQL,
+    COUNT_REMAINING_KEYS_SQL,
     KEYS_PER_STATEMENT,
-    SELECT_IDS_BY_METADATA,
-    SELECT_IDS_BY_TOKEN,
+    SELECT_IDS_BY_METADATA_DOMAIN_KEY,
+    SELECT_IDS_BY_TOKEN_DOMAIN_KEY,
     SELECT_KEYS_PAGE,
     SqlRewrapWriter,
     build_metadata_update,
@@ -327,11 +327,11 @@ def test_when_a_domain_key_was_added_is_known(ports: Any) -> None:
 @pytest.mark.parametrize(
     ("statement", "values"),
     [
-        (SELECT_IDS_BY_METADATA, 3),
-        (SELECT_IDS_BY_TOKEN, 3),
+        (SELECT_IDS_BY_METADATA_DOMAIN_KEY, 3),
+        (SELECT_IDS_BY_TOKEN_DOMAIN_KEY, 3),
         (SELECT_KEYS_PAGE, 7),
-        (COUNT_REMAINING_KEYS, 7),
-        (COUNT_LEFT_BEHIND, 3),
+        (COUNT_REMAINING_KEYS_SQL, 7),
+        (COUNT_KEYS_SKIPPED_BY_REWRAP_SQL, 3),
         (build_metadata_update(2), 14),
         (build_replaced_keys_query(2), 4),
         (build_token_update(2), 10),

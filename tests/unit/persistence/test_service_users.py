@@ -14,7 +14,7 @@ from keystead.core.keys.record import GRANTS_ATTACHMENT, AliasChange, Change
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence import engine, postgresql, schema, service_users
 from keystead.persistence.database import Database
-from keystead.persistence.domain_progress import SqlDomainProgress
+from keystead.persistence.domain_progress import SqlDomainProgressReader
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME, SharedStore
@@ -36,7 +36,7 @@ def test_a_role_logs_in_as_its_own_user_once_the_agent_says_so(tmp_path: Path) -
     (tmp_path / "addresses").write_text("host-a:7602\n")
     url = f"postgresql://keystead@hosts/keystead?servers={tmp_path}/addresses&sslcert=/state/storage/database.pem"
     assert postgresql.list_server_urls(url)[0].startswith("postgresql://keystead@host-a:7602/")
-    (tmp_path / service_users.ACTIVE_MARKER).touch()
+    (tmp_path / service_users.USERS_ACTIVE_MARKER_FILE).touch()
     (server,) = postgresql.list_server_urls(url)
     assert server.startswith("postgresql://keystead_storage@host-a:7602/")
     assert server.count("users%2Fstorage.pem") == 2
@@ -46,7 +46,7 @@ def test_a_role_logs_in_as_its_own_user_once_the_agent_says_so(tmp_path: Path) -
 @asynccontextmanager
 async def log_in(server: PostgresqlServer, role: str) -> AsyncIterator[Database]:
     user = service_users.format_user_name(role)
-    async with engine.open_and_close(server.url().replace("keystead@", f"{user}@")) as database:
+    async with engine.open_database_context(server.url().replace("keystead@", f"{user}@")) as database:
         yield database
 
 
@@ -54,7 +54,7 @@ async def log_in(server: PostgresqlServer, role: str) -> AsyncIterator[Database]
 def test_services_work_with_their_rights_and_cannot_destroy_keys() -> None:
     async def check(server: PostgresqlServer) -> None:
         await engine.upgrade(server.url())
-        async with engine.open_and_close(f"{server.url()}&search_path=pg_catalog") as superuser:
+        async with engine.open_database_context(f"{server.url()}&search_path=pg_catalog") as superuser:
             grants = GrantKeeper(superuser)
             assert not await grants.has_grants()
             assert [await grants.renew(), await grants.renew(), await grants.has_grants()] == [True, False, True]
@@ -86,7 +86,7 @@ async def use_as_front_end(database: Database) -> None:
     await writer.apply(Change((first,), (AliasChange(ACCOUNT, REGION, NAME, KEY, None),)))
     second = next_head(b"head 2", first.head, attachments={GRANTS_ATTACHMENT: encode_grants(())}, removed=(1,))
     await writer.apply(Change((second,), (AliasChange(ACCOUNT, REGION, NAME, None, KEY),)))
-    progress = SqlDomainProgress(database)
+    progress = SqlDomainProgressReader(database)
     await asyncio.gather(
         progress.list_versions(1),
         progress.read_installed_versions(),

@@ -11,7 +11,7 @@ from keystead.errors import ConflictError, RepositoryError, SealError, StateMism
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.lease import Lease
 from keystead.persistence.sealed_file import SealedFile
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME, UPSERT_STORE_IF_NEWER, SharedStore
@@ -42,7 +42,7 @@ def run(repository: str, script: Callable[[Database], Awaitable[None]]) -> None:
     """Run a script with the database."""
 
     async def _run() -> None:
-        async with open_and_close(repository) as database:
+        async with open_database_context(repository) as database:
             await script(database)
 
     asyncio.run(_run())

@@ -20,7 +20,7 @@ from keystead.identifiers import AccountId, AliasName, DomainKeyId, KeyId, Regio
 from keystead.persistence import key_reader as sqlite_reading
 from keystead.persistence import key_writer as sqlite_writing
 from keystead.persistence import sqlite as sql
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.key_writer import SqlDomainKeyFence, SqlKeyWriter
 from keystead.persistence.sqlite import SqliteDatabase, connect_to_read
@@ -87,7 +87,7 @@ def test_a_database_that_is_not_there_is_unavailable(tmp_path: Path) -> None:
         connect_to_read(missing)
 
     async def write() -> None:
-        async with open_and_close(str(missing)) as keys:
+        async with open_database_context(str(missing)) as keys:
             with pytest.raises(RepositoryUnavailable, match="SQLITE_CANTOPEN"):
                 await SqlKeyWriter(keys).apply(key())
 
@@ -268,7 +268,7 @@ def test_who_may_not_write_reads_what_others_write() -> None:
     async def script(path: Path, reader: Popen[str]) -> None:
         assert reader.stdin is not None
         assert reader.stdout is not None
-        async with open_and_close(str(path)) as database:
+        async with open_database_context(str(path)) as database:
             await SqlDomainKeyFence(database).admit(DOMAIN_KEY, 1)
             for file in path.parent.iterdir():
                 file.chmod(0o444)

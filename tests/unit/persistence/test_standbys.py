@@ -9,7 +9,7 @@ import pytest
 from keystead.errors import RepositoryUnavailable
 from keystead.host.system import HostClock
 from keystead.persistence import postgresql
-from keystead.persistence.engine import open_and_close, open_database, open_standbys
+from keystead.persistence.engine import open_database, open_database_context, open_standbys
 from keystead.persistence.standbys import PostgresqlStandbys
 from tests.postgresql import PostgresqlServer, running_server
 
@@ -36,7 +36,7 @@ async def until(holds: Callable[[], bool]) -> None:
 @asynccontextmanager
 async def followed(url: str, clock: HostClock) -> AsyncIterator[PostgresqlStandbys]:
     """Follow the servers within the block."""
-    async with open_and_close(url) as database:
+    async with open_database_context(url) as database:
         standbys = open_standbys(url, database, database, clock, LONGEST)
         assert standbys is not None
         running = asyncio.create_task(standbys.run(lambda _: None))

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from keystead.errors import FormatError, SealError
-from keystead.primitives.hpke import OVERHEAD_BYTES, PUBLIC_SIZE, RecipientKey, seal_to
+from keystead.primitives.hpke import OVERHEAD_BYTES, PUBLIC_KEY_BYTES, RecipientKey, seal_to
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.secret import Secret
 
@@ -48,7 +48,7 @@ def test_a_key_follows_from_its_secret() -> None:
 
 @pytest.mark.parametrize(
     "public",
-    [b"", KEY.public[:-1], KEY.public + b"\x00", b"\xff" * PUBLIC_SIZE, KEY.public[:-32] + bytes(32)],
+    [b"", KEY.public[:-1], KEY.public + b"\x00", b"\xff" * PUBLIC_KEY_BYTES, KEY.public[:-32] + bytes(32)],
     ids=["empty", "truncated", "trailing byte", "coefficients out of range", "point of low order"],
 )
 def test_invalid_public_keys_are_refused(public: bytes) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from keystead.errors import FormatError, SealError
 from keystead.primitives.randomness import SystemRandomness
-from keystead.primitives.segment_cipher import HEADER_BYTES, SegmentCipher, new_header
+from keystead.primitives.segment_cipher import HEADER_BYTES, SegmentCipher, generate_stream_header
 
 KEY = bytes(range(32))
 TINK_KEY = bytes.fromhex("a291a754b62d4c37cd677b1de00aa8695592e3d916d89b8e8ed4fbe5d4c0356c")
@@ -31,7 +31,7 @@ def test_a_stream_of_tink_opens() -> None:
 @pytest.mark.parametrize(("number", "last"), [(1, False), (0, True)])
 def test_a_segment_opens_only_in_its_place(number, last):
     """Neither as another one, nor as the last one if more follow."""
-    cipher = SegmentCipher(KEY, new_header(SystemRandomness()), b"")
+    cipher = SegmentCipher(KEY, generate_stream_header(SystemRandomness()), b"")
     sealed = cipher.encrypt(0, b"plaintext", last=False)
     assert cipher.decrypt(0, sealed, last=False) == b"plaintext"
     with pytest.raises(SealError):
@@ -40,9 +40,12 @@ def test_a_segment_opens_only_in_its_place(number, last):
 
 def test_each_stream_and_purpose_has_a_key_of_its_own() -> None:
     """The same segment of another stream or purpose does not open."""
-    header = new_header(SystemRandomness())
+    header = generate_stream_header(SystemRandomness())
     sealed = SegmentCipher(KEY, header, b"one").encrypt(0, b"plaintext", last=True)
-    for other in (SegmentCipher(KEY, header, b"two"), SegmentCipher(KEY, new_header(SystemRandomness()), b"one")):
+    for other in (
+        SegmentCipher(KEY, header, b"two"),
+        SegmentCipher(KEY, generate_stream_header(SystemRandomness()), b"one"),
+    ):
         with pytest.raises(SealError):
             other.decrypt(0, sealed, last=True)
 

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
-from keystead.core.protocols.introductions import SERVER_USER
+from keystead.core.protocols.introductions import SERVER_CERTIFICATE_COMMON_NAME
 from keystead.errors import FormatError
 from keystead.host.system import HostDisk
 from keystead.persistence import service_users
@@ -62,7 +62,11 @@ def test_the_shared_certificate_is_revoked_only_after_all_servers_admit_the_new_
 
 @pytest.mark.parametrize(
     ("organization", "user"),
-    [(A.signer.hex(), SERVER_USER), (A.signer.hex(), "keystead_coordinator"), (B.signer.hex(), "keystead_storage")],
+    [
+        (A.signer.hex(), SERVER_CERTIFICATE_COMMON_NAME),
+        (A.signer.hex(), "keystead_coordinator"),
+        (B.signer.hex(), "keystead_storage"),
+    ],
     ids=["superuser", "owner", "other host"],
 )
 def test_a_certificate_for_another_user_or_host_is_refused(organization: str, user: str) -> None:

@@ -15,7 +15,7 @@ from keystead.core.protocols.authentication import (
     DenialVerdict,
     Introduction,
     VerdictBatch,
-    decode_at_service,
+    decode_message_to_authentication_service,
     encode,
 )
 from keystead.errors import PeerUnavailable, ServiceError
@@ -23,8 +23,8 @@ from keystead.identifiers import OperatorId
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.authentication.authenticator import UNAVAILABLE_VERDICT
 from keystead.transport.clients.authentication_client import (
+    BATCH_FLUSH_THRESHOLD_REQUESTS,
     MAX_BATCH_REQUESTS,
-    MAX_GATHERED_REQUESTS,
     PIPELINE_THRESHOLD_REQUESTS,
     REQUEST_TIMEOUT_SECONDS,
     AuthenticationClient,
@@ -48,7 +48,7 @@ class Wire(Channel):
 
     def send(self, message: Buffer) -> None:
         """Look at the message."""
-        match decode_at_service(message):
+        match decode_message_to_authentication_service(message):
             case AuthenticationBatch(number, requests):
                 assert number == len(self.batches) + 1
                 self.batches.append(len(requests))
@@ -141,7 +141,7 @@ def test_requests_that_are_read_one_after_another_travel_together() -> None:
     async def story() -> None:
         network = OneWire()
         client = await _connected(network)
-        for size in (1, 3, MAX_GATHERED_REQUESTS):
+        for size in (1, 3, BATCH_FLUSH_THRESHOLD_REQUESTS):
             before = len(network.wire.batches)
             for _ in range(size):
                 client.authenticate(REQUEST)
@@ -282,7 +282,7 @@ class Judge(ChannelHandler):
 
     def received(self, message: Buffer) -> None:
         """Judge a batch."""
-        decoded = decode_at_service(message)
+        decoded = decode_message_to_authentication_service(message)
         if isinstance(decoded, AuthenticationBatch) and self.channel is not None:
             verdict = DenialVerdict(self.service.name, None) if any(self.service.vouchers) else UNAVAILABLE_VERDICT
             self.channel.send(

@@ -61,7 +61,7 @@ def status(module: ArchivedModule) -> tuple[int, int, bool]:
 
 def removal(module: ArchivedModule, number: int = 1, /, **changed: object) -> archiving.RemovePart:
     """Return a valid request to remove a part, or one with other content."""
-    digest = archiving.verify_part(module.host.log.read(number)).digest
+    digest = archiving.verify_audit_file(module.host.log.read(number)).digest
     fields = {"format": 1, "module": module.host.module.identity.id, "part": number, "digest": digest}
     return sign_acknowledgement(Acknowledgement(**fields | changed), ARCHIVER)
 

@@ -30,7 +30,7 @@ def test_each_kind_of_metric_has_its_lines() -> None:
     samples = (
         metrics.REQUESTS.sample(4, "Encrypt", "success"),
         *durations.samples(metrics.REQUEST_DURATION, "Encrypt"),
-        Sample(metrics.QUEUE_WAIT.name, ("modules", "eu-west-1"), 0.5, (7,)),
+        Sample(metrics.QUEUE_WAIT_METRIC.name, ("modules", "eu-west-1"), 0.5, (7,)),
     )
     lines = page({"": MonitoringReport("", samples)})
     assert 'keystead_requests_total{operation="Encrypt",outcome="success"} 4.0' in lines

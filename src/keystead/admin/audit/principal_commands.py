@@ -33,7 +33,7 @@ def _load_service_identity(data: Path) -> OperatorIdentity:
 
 
 @contextmanager
-def audit_command(data: Path, command: str) -> Iterator[tuple[IdentityTrail, IdentityAuditEvent]]:
+def open_trail_for_command(data: Path, command: str) -> Iterator[tuple[IdentityTrail, IdentityAuditEvent]]:
     """Open the audit trail, and yield it with an audit event that says who is running this command.
 
     Raises OperatorError if the key that signs the trail is missing.

@@ -22,7 +22,7 @@ from keystead.core.audit import archiving, blocks, events
 from keystead.core.audit.reading import AuditEntry, AuditFilter, Author, TrailReader, derive_author_id, read_header
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
-from keystead.core.identities.store import TrailEnd
+from keystead.core.identities.store import AuditTrailPosition
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.request_ids import format_request_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError, UsageError
@@ -100,7 +100,7 @@ class StoredTrail:
     def _select_files(self, since: int) -> list[tuple[int, ReadAuditFile]]:
         """Return the audit files to read. Archived copies take precedence, so that they are verified too."""
         parts = sorted({**_list_audit_files(self.directory), **self._archived}.items())
-        first_later_index = bisect_left(parts, 1, key=lambda part: not _begins_before(since, part[1]))
+        first_later_index = bisect_left(parts, 1, key=lambda part: not _file_starts_before(since, part[1]))
         return parts[max(first_later_index - 1, 0) :]
 
     def _read_file_entries(self, read: ReadAuditFile, *, is_newest: bool) -> Iterator[AuditEntry]:
@@ -127,7 +127,7 @@ def _read_file(path: Path, size: int) -> bytes:
         return file.read(size)
 
 
-def _begins_before(time_ms: int, read: ReadAuditFile) -> bool:
+def _file_starts_before(time_ms: int, read: ReadAuditFile) -> bool:
     """Return whether an audit file starts before ``time_ms``, in which case all older files end before it."""
     if not time_ms:
         return False
@@ -190,8 +190,8 @@ def _continues_archived_trail(archive: Archive, trail: str, parts: AuditFiles) -
         beginning = parts[first](-1)
         if trail.startswith(derive_author_id(read_header(beginning)).hex()):
             common = archive.list_parts(trail, first - 1)
-            return bool(common) and archiving.is_continuation(
-                beginning, archiving.verify_part(archive.read(trail, common[0]))
+            return bool(common) and archiving.continues_archived_file(
+                beginning, archiving.verify_audit_file(archive.read(trail, common[0]))
             )
     return False
 
@@ -325,7 +325,7 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
         raise UsageError(
             f"{options.key!r} is not a key ID or ARN", "use the KeyId or Arn that aws kms describe-key prints"
         )
-    if options.operation and not _is_operation(options.operation):
+    if options.operation and not _is_audited_operation(options.operation):
         raise UsageError(
             f"there is no operation {options.operation!r}",
             "use an AWS KMS, STS or IAM operation such as Decrypt, or a command such as principal-put",
@@ -341,7 +341,7 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
     )
 
 
-def _is_operation(name: str) -> bool:
+def _is_audited_operation(name: str) -> bool:
     """Return whether a trail can contain this operation. ``keystead principal X`` is logged as ``principal-X``."""
     known = {*OPERATIONS, *(operation for _, operation in IDENTITY_OPERATIONS), *_INTERNAL_OPERATIONS}
     return name in known or name.startswith("principal-")
@@ -393,13 +393,13 @@ def _read_domain_states(source: DomainSource) -> list[DomainState]:
     return [*[before for before, _ in view.successors()], view.state]
 
 
-def _read_trail_checkpoints(data: Path) -> Collection[TrailEnd]:
+def _read_trail_checkpoints(data: Path) -> Collection[AuditTrailPosition]:
     """Return the audit trail positions that the identity store recorded at its last change."""
     if not (data / service_names.AUTHENTICATION).is_dir():
         return ()
-    from keystead.admin.iam.principals import read_trail_ends  # noqa: PLC0415  # most commands do not need the identity store
+    from keystead.admin.iam.principals import read_audit_trail_positions  # noqa: PLC0415  # most commands do not need the identity store
 
-    return read_trail_ends(data)
+    return read_audit_trail_positions(data)
 
 
 def _verify_trail(trail: StoredTrail, states: Sequence[DomainState]) -> None:
@@ -409,7 +409,7 @@ def _verify_trail(trail: StoredTrail, states: Sequence[DomainState]) -> None:
         trail.check_signer(_find_allowed_signers(states, trail.name))
 
 
-def _check_not_truncated(trails: Sequence[StoredTrail], end: TrailEnd) -> None:
+def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition) -> None:
     """Set ``problem`` on a trail that lacks the block recorded in the identity store.
 
     If no trail matches, the checkpoint belongs to another host and is ignored.

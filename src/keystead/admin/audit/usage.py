@@ -37,7 +37,7 @@ def show_usage(
     entries = merge(*[trail.read_entries(audit_filter.since) for trail in trails], key=lambda entry: entry.time)
     reports = [
         _build_report(*item)
-        for item in sorted(count_usage(filter(audit_filter.matches, entries)).items(), key=_get_group)
+        for item in sorted(count_usage(filter(audit_filter.matches, entries)).items(), key=_get_group_key)
     ]
     if as_json:
         terminal.print_json(reports)
@@ -52,7 +52,7 @@ def show_usage(
     return terminal.ExitStatus.DONE
 
 
-def _get_group(item: tuple[UsageGroup, UsageCounts]) -> UsageGroup:
+def _get_group_key(item: tuple[UsageGroup, UsageCounts]) -> UsageGroup:
     return item[0]
 
 

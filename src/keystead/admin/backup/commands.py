@@ -32,10 +32,10 @@ from keystead.host.data_directory import (
 from keystead.host.safe_paths import resolve_private_directory, resolve_safely
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.persistence.engine import is_url, open_and_close
+from keystead.persistence.engine import is_url, open_database_context
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal
-from keystead.persistence.schema import SqlLevelRepository
+from keystead.persistence.schema import SqlFormatLevelRepository
 from keystead.persistence.sqlite import connect_to_read, merge_wal, require_own_schema
 from keystead.services.coordinator.continuous_backup import state_files
 
@@ -63,7 +63,7 @@ _CREDENTIALS_WARNING = (
     "the backup contains unencrypted access and operator keys: anyone who has it can act as the root user, an "
     "operator or a service of this installation"
 )
-_SEE_OBJECTS_HOW_TO: Final = "see docs/how-to/store-objects.md"
+_OBJECT_BACKUP_DOCS_HINT: Final = "see docs/how-to/store-objects.md"
 _CONTINUOUS_BACKUP_OFF_WARNING: Final = (
     "continuous backup is off on the restored host: enable it again once the host is running"
 )
@@ -161,8 +161,11 @@ def _start_epoch(repository: Path) -> None:
     """
 
     async def start() -> None:
-        async with open_and_close(str(repository)) as database:
-            if await has_journal(database) and await SqlLevelRepository(database).level() >= journal.MIN_FORMAT_LEVEL:
+        async with open_database_context(str(repository)) as database:
+            if (
+                await has_journal(database)
+                and await SqlFormatLevelRepository(database).level() >= journal.MIN_FORMAT_LEVEL
+            ):
                 await SqlJournal(database).start_epoch(HostClock().now())
 
     try:
@@ -267,7 +270,7 @@ def take_backup(data: Path, to: Path, *, keep: int | None = None, root_slots: bo
     if (data / OBJECT_STORE_DIRECTORY).is_dir():
         print_message(
             f"the backup does not contain stored objects, which are in {data / OBJECT_STORE_DIRECTORY}; "
-            f"{_SEE_OBJECTS_HOW_TO}"
+            f"{_OBJECT_BACKUP_DOCS_HINT}"
         )
     for region in DataDirectory(data).list_additional_regions():
         next_command = format_command("backup", "--to", "FILE", data=data / REGIONS_DIRECTORY / region)
@@ -301,7 +304,7 @@ def restore_backup(archive: Path, data: Path, against: Path | None, *, dry_run: 
         restore_to_directory(archive, data.absolute(), against)
         stored = (against or Path()) / OBJECT_STORE_DIRECTORY
         print_message(
-            f"stored objects are not in a backup: copy the directory {stored}, if it exists; {_SEE_OBJECTS_HOW_TO}"
+            f"stored objects are not in a backup: copy the directory {stored}, if it exists; {_OBJECT_BACKUP_DOCS_HINT}"
         )
         if any(PurePosixPath(file.path).name == state_files.RESTORE_START_FILE for file in summary.manifest.files):
             print_message(f"{_CONTINUOUS_BACKUP_OFF_WARNING}. To restore later changes too, use --changes-from")
@@ -326,7 +329,7 @@ def restore_with_changes(
     _warn_about_retired_keys(summary.manifest, summary.state)
     _warn_about_root_slots(summary.state, "" if summary.manifest.root_slots else _NO_ROOT_SLOTS_WARNING)
     if not dry_run:
-        print_message(f"stored objects are not in a backup; {_SEE_OBJECTS_HOW_TO}")
+        print_message(f"stored objects are not in a backup; {_OBJECT_BACKUP_DOCS_HINT}")
         print_message(_CONTINUOUS_BACKUP_OFF_WARNING)
         print_message(f"restored; next: {format_start_command(data)}")
     return ExitStatus.DONE

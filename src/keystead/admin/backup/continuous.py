@@ -13,7 +13,7 @@ from keystead.admin.backup import continuous_units
 from keystead.admin.backup.continuous_files import read_state_file, write_state_file
 from keystead.admin.backup.replay import ChangeSource
 from keystead.admin.output.formatting import format_command
-from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_HOW_TO, open_segment_store
+from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_PATH, open_segment_store
 from keystead.core import journal
 from keystead.core.backup_segments import STREAM_KEY_BYTES, derive_stream_id
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, PeerUnavailable, UnreachableError, UsageError
@@ -69,16 +69,16 @@ def read_s3_settings(path: Path | None) -> S3Settings | None:
         return None
     if not path.is_file():
         raise NotFoundError(
-            f"there is no file {path}", f"check the path after --s3-settings; see {CONTINUOUS_BACKUP_HOW_TO}"
+            f"there is no file {path}", f"check the path after --s3-settings; see {CONTINUOUS_BACKUP_DOCS_PATH}"
         )
     try:
         file = load(path, S3SettingsFile)
     except OperatorError as error:
-        raise UsageError(error.problem, f"correct the file; see {CONTINUOUS_BACKUP_HOW_TO}") from None
+        raise UsageError(error.problem, f"correct the file; see {CONTINUOUS_BACKUP_DOCS_PATH}") from None
     if file.endpoint is not None and not _is_endpoint(file.endpoint):
         raise UsageError(f"the endpoint in {path} is invalid", "write https://HOST or https://HOST:PORT")
     if not file.access_key_id or not file.secret_access_key:  # boto3 would look for other credentials
-        raise UsageError(f"the access key in {path} is empty", f"correct the file; see {CONTINUOUS_BACKUP_HOW_TO}")
+        raise UsageError(f"the access key in {path} is empty", f"correct the file; see {CONTINUOUS_BACKUP_DOCS_PATH}")
     ca_bundle = None if file.ca_bundle is None else str(path.absolute().parent / file.ca_bundle)
     return S3Settings(file.access_key_id, file.secret_access_key, file.region, file.endpoint, ca_bundle)
 

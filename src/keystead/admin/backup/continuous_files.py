@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from keystead.core.backup_segments import JOURNAL_START, NO_SEGMENT, derive_stream_id
+from keystead.core.backup_segments import EMPTY_SEGMENT_LINK, JOURNAL_START_CHECKPOINT, derive_stream_id
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
@@ -23,14 +23,14 @@ from keystead.services.coordinator.continuous_backup.state_files import (
     BackupProgress,
     BackupSettings,
     FullBackupRecord,
-    RestoreStart,
+    RestoreStartingPoint,
 )
 
 T = TypeVar("T")
 
-_HAS_JOURNAL: Final = "SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = 'journal'"
-_DELETE_OLD_ENTRIES: Final = "DELETE FROM journal WHERE position < (SELECT max(position) FROM journal)"
-_SELECT_NEWEST_ENTRY: Final = "SELECT epoch, position, hash FROM journal ORDER BY position DESC LIMIT 1"
+_JOURNAL_TABLE_EXISTS_SQL: Final = "SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = 'journal'"
+_DELETE_OLD_JOURNAL_ENTRIES_SQL: Final = "DELETE FROM journal WHERE position < (SELECT max(position) FROM journal)"
+_SELECT_NEWEST_JOURNAL_ENTRY_SQL: Final = "SELECT epoch, position, hash FROM journal ORDER BY position DESC LIMIT 1"
 _SELECT_FREE_PAGE_RATIO: Final = (
     "SELECT 1.0 * freelist_count / page_count FROM pragma_freelist_count, pragma_page_count"
 )
@@ -49,10 +49,10 @@ def read_state_file(data: Path, name: str, kind: type[T]) -> T | None:
 def write_state_file(data: Path, name: str, content: object) -> None:
     """Replace a file in the coordinator's directory, which may belong to another user; raises OSError."""
     with open_directories.open_or_create_directory(data / service_names.COORDINATOR) as directory_fd:
-        open_directories.write_for_owner(directory_fd, name, msgspec.json.encode(content))
+        open_directories.write_owner_only_file(directory_fd, name, msgspec.json.encode(content))
 
 
-def read_restore_start(data: Path) -> RestoreStart | None:
+def read_restore_start(data: Path) -> RestoreStartingPoint | None:
     """Return the segment from which to replay onto a full backup that is taken after this call.
 
     Returns None if continuous backup is off.
@@ -62,11 +62,11 @@ def read_restore_start(data: Path) -> RestoreStart | None:
         return None
     progress = read_state_file(data, state_files.PROGRESS_FILE, BackupProgress)
     if progress is None or progress.stream_id != derive_stream_id(settings.stream_key):
-        return RestoreStart(settings.stream_key, NO_SEGMENT)
-    return RestoreStart(settings.stream_key, progress.segment)
+        return RestoreStartingPoint(settings.stream_key, EMPTY_SEGMENT_LINK)
+    return RestoreStartingPoint(settings.stream_key, progress.segment)
 
 
-def store_restore_start(copy: Path, start: RestoreStart | None) -> None:
+def store_restore_start(copy: Path, start: RestoreStartingPoint | None) -> None:
     """Store the replay starting point in a data directory copy, replacing any left by an earlier restore."""
     path = copy / service_names.COORDINATOR / state_files.RESTORE_START_FILE
     path.unlink(missing_ok=True)
@@ -81,25 +81,27 @@ def trim_journal(repository: Path) -> None:
     The entries are large, and contain old records of keys that have since been shredded or suspended.
     """
     with closing(sqlite3.connect(repository, isolation_level=None)) as connection:
-        if connection.execute(_HAS_JOURNAL).fetchone() is None:  # a backup before the first start of this version
+        if (
+            connection.execute(_JOURNAL_TABLE_EXISTS_SQL).fetchone() is None
+        ):  # a backup before the first start of this version
             return
         connection.execute("PRAGMA secure_delete = ON")
-        connection.execute(_DELETE_OLD_ENTRIES)
+        connection.execute(_DELETE_OLD_JOURNAL_ENTRIES_SQL)
         if connection.execute(_SELECT_FREE_PAGE_RATIO).fetchone()[0] > _MAX_FREE_PAGE_RATIO:
             connection.execute("VACUUM")
 
 
-def describe_full_backup(copy: Path, start: RestoreStart, taken: int, state: DomainState) -> FullBackupRecord:
+def describe_full_backup(copy: Path, start: RestoreStartingPoint, taken: int, state: DomainState) -> FullBackupRecord:
     """Return the journal position and the keys that a full backup depends on.
 
     Raises RepositoryUnavailable or FormatError.
     """
     with sqlite.open_read_only(copy / SQLITE_FILE) as connection:
-        newest = connection.execute(_SELECT_NEWEST_ENTRY).fetchone()
+        newest = connection.execute(_SELECT_NEWEST_JOURNAL_ENTRY_SQL).fetchone()
     return FullBackupRecord(
         stream_id=derive_stream_id(start.stream_key),
         taken=taken,
-        checkpoint=JOURNAL_START if newest is None else Checkpoint(*newest),
+        checkpoint=JOURNAL_START_CHECKPOINT if newest is None else Checkpoint(*newest),
         domain_parts=state_files.list_domain_ids(state),
         register_keys=state_files.list_store_key_ids(dict(_read_sealed_stores(copy))),
     )

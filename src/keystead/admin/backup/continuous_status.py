@@ -12,7 +12,7 @@ from keystead.core import metrics
 from keystead.core.protocols.monitoring import MonitoringReport
 
 MAX_LAG_SECONDS: Final = 60
-_HOW_TO: Final = "docs/how-to/continuous-backup.md"
+_CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/how-to/continuous-backup.md"
 
 
 class ContinuousBackupReport(msgspec.Struct, frozen=True):
@@ -53,14 +53,15 @@ def find_continuous_backup_problems(report: ContinuousBackupReport | None, data:
         yield Problem(
             "this host has gone back in time: the backup target has newer users, key stores or domain documents, so "
             "revoked access keys may work again",
-            f"restore them ({_HOW_TO}), or repeat those changes and run {full_backup}",
+            f"restore them ({_CONTINUOUS_BACKUP_DOCS_PATH}), or repeat those changes and run {full_backup}",
         )
     elif report.needs_full_backup:
         yield Problem("the continuous backup cannot be restored up to now without a new full backup", full_backup)
     if report.failing:
         yield Problem(
             f"the continuous backup is failing: the target lacks the changes of the last {_format_lag(report)}",
-            f"check the target, and look for continuous_backup_failed in the coordinator's log ({_HOW_TO})",
+            "check the target, "
+            f"and look for continuous_backup_failed in the coordinator's log ({_CONTINUOUS_BACKUP_DOCS_PATH})",
         )
 
 

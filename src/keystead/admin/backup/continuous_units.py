@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.provision import systemd_units
-from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_HOW_TO
+from keystead.bootstrap.runtime.continuous_backup import CONTINUOUS_BACKUP_DOCS_PATH
 from keystead.errors import ForbiddenError, UsageError
 from keystead.host.config import production
 from keystead.persistence.sealed_file import format_sealed_file_name
@@ -17,7 +17,7 @@ SEALED_STORE_COPIES_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-
 _COORDINATOR_UNIT: Final = "keystead-coordinator.service"
 _DROP_IN_FILE: Final = systemd_units.UNIT_DIRECTORY / f"{_COORDINATOR_UNIT}.d" / "continuous-backup.conf"
 _SANDBOX_HIDDEN_DIRECTORIES: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev")  # noqa: S108 - only compared
-_HEADER: Final = "# Written by keystead backup continuous.\n"
+_GENERATED_FILE_COMMENT: Final = "# Written by keystead backup continuous.\n"
 _NETWORK_ACCESS_DIRECTIVES: Final = "PrivateNetwork=no\nRestrictAddressFamilies=AF_INET AF_INET6\n"
 _SEALED_STORE_ACCESS_DIRECTIVES: Final = "SupplementaryGroups=keystead-coordinator\n"
 _COPY_UNIT_TEMPLATE: Final = """\
@@ -61,10 +61,10 @@ def require_supported_layout(data: Path) -> bool:
     """Return True if systemd runs the services and False if ``keystead up`` does; else raise ForbiddenError."""
     if production.find_configuration_directory(data) is None:
         return False
-    if data.resolve() != production.STATE_DIRECTORY or not systemd_units.are_installed():
+    if data.resolve() != production.STATE_DIRECTORY or not systemd_units.are_units_installed():
         raise ForbiddenError(
             "continuous backup works under keystead up and on a running systemd host, but not in containers",
-            f"take full backups often; see {CONTINUOUS_BACKUP_HOW_TO}",
+            f"take full backups often; see {CONTINUOUS_BACKUP_DOCS_PATH}",
         )
     return True
 
@@ -85,7 +85,7 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
     """
     # The dash lets the coordinator start while the directory is missing.
     access = _NETWORK_ACCESS_DIRECTIVES if directory is None else f"ReadWritePaths={_quote_for_unit(f'-{directory}')}\n"
-    drop_in = f"{_HEADER}[Service]\n{access}{_SEALED_STORE_ACCESS_DIRECTIVES if has_copies else ''}"
+    drop_in = f"{_GENERATED_FILE_COMMENT}[Service]\n{access}{_SEALED_STORE_ACCESS_DIRECTIVES if has_copies else ''}"
     systemd_units.write_public_file(_DROP_IN_FILE, drop_in)
     if has_copies:
         for name, service in SERVICE_BY_STORE.items():
@@ -96,7 +96,9 @@ def install_units(directory: Path | None, *, has_copies: bool) -> None:
                 source=production.STATE_DIRECTORY / service,
                 runtime=runtime,
             )
-            systemd_units.write_public_file(systemd_units.UNIT_DIRECTORY / _get_copy_unit_name(service), _HEADER + text)
+            systemd_units.write_public_file(
+                systemd_units.UNIT_DIRECTORY / _get_copy_unit_name(service), _GENERATED_FILE_COMMENT + text
+            )
         systemd_units.reload_systemd()
         systemd_units.run_command("systemctl", "enable", "--now", *map(_get_copy_unit_name, SERVICE_BY_STORE.values()))
     else:

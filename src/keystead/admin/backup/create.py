@@ -41,12 +41,12 @@ from keystead.host.safe_paths import (
 )
 from keystead.identifiers import DomainId
 from keystead.persistence import domain_directory, journal_copy, rewrapping, sqlite
-from keystead.persistence.engine import format_display_name, is_url, open_and_close
+from keystead.persistence.engine import format_display_name, is_url, open_database_context
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup import state_files
 
 _MAX_COPY_ATTEMPTS: Final = 5
-_EXCLUDED_NAMES: Final = frozenset(
+_EXCLUDED_FILE_NAMES: Final = frozenset(
     {
         str(RUN_DIRECTORY),
         str(LOG_DIRECTORY),
@@ -64,7 +64,7 @@ _INSERT_BACKUP_WITHOUT_DOMAIN_KEYS: Final = "INSERT INTO backups (id, taken, ver
 _SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
 _DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
 """How long to wait for the domain's documents to arrive on a host that has just started."""
-_HAS_DOMAIN_KEYS_COLUMN: Final = "SELECT 1 FROM pragma_table_info('backups') WHERE name = 'domain_keys'"
+_DOMAIN_KEYS_COLUMN_EXISTS_SQL: Final = "SELECT 1 FROM pragma_table_info('backups') WHERE name = 'domain_keys'"
 """The column is missing before the first start of this version, for instance in a backup before an upgrade."""
 _SQLITE_WRITE_ERRORS: Final = frozenset(
     {"SQLITE_FULL", "SQLITE_IOERR_WRITE", "SQLITE_IOERR_TRUNCATE", "SQLITE_IOERR_FSYNC"}
@@ -81,7 +81,7 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
         raise NotFoundError(f"there is no Keystead installation in {data}", "specify the data directory with --data")
     if root_slots:
         _require_local_modules(data)
-    work_parent = _choose_work_parent(target.parent)
+    work_parent = _choose_staging_location(target.parent)
     try:
         with (
             open_directory(target.parent) as directory_fd,
@@ -112,7 +112,7 @@ def create_backup(data: Path, target: Path, *, root_slots: bool) -> tuple[Manife
     return manifest, state
 
 
-def _choose_work_parent(directory: Path) -> Path:
+def _choose_staging_location(directory: Path) -> Path:
     """Return the directory in which to assemble a backup.
 
     This is the target directory, or the system's temporary directory if other users can write to the target.
@@ -222,7 +222,7 @@ def _record_backup_in_sqlite(repository: Path, manifest: Manifest) -> None:
     row = (bytes.fromhex(manifest.id), manifest.taken, manifest.version)
     try:
         with closing(sqlite.connect_to_write(repository)) as connection:
-            if connection.execute(_HAS_DOMAIN_KEYS_COLUMN).fetchone() is None:
+            if connection.execute(_DOMAIN_KEYS_COLUMN_EXISTS_SQL).fetchone() is None:
                 connection.execute(_INSERT_BACKUP_WITHOUT_DOMAIN_KEYS, row)
             else:
                 connection.execute(_INSERT_BACKUP, (*row, bytes.fromhex("".join(manifest.domain_keys))))
@@ -238,7 +238,7 @@ async def _record_backup_in_postgresql(repository: str, manifest: Manifest) -> N
         bytes.fromhex("".join(manifest.domain_keys)),
     )
     try:
-        async with open_and_close(repository) as database:
+        async with open_database_context(repository) as database:
             await database.write(lambda transaction: transaction.execute(_INSERT_BACKUP, values))
     except RepositoryUnavailable as error:
         raise _build_record_error(error) from None
@@ -273,7 +273,7 @@ def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> 
         copy_repository(data, copy / SQLITE_FILE)
         _trim_journal(copy / SQLITE_FILE)
         _copy_files(data, copy, root_slots=root_slots)
-        _use_copied_repository(DataDirectory(copy))
+        _point_backup_at_copied_database(DataDirectory(copy))
         if _read_files(copy / DOMAIN_DIRECTORY) == documents:
             return started_at
         shutil.rmtree(copy)
@@ -305,7 +305,7 @@ def _wait_for_documents(data: Path, domain: str) -> None:
 
 
 async def _query_newest_version(repository: str) -> int:
-    async with open_and_close(repository) as database:
+    async with open_database_context(repository) as database:
         ((version,),) = await database.fetch(_SELECT_NEWEST_VERSION, (InstallationStage.INSTALLED,))
         return int(version)
 
@@ -337,7 +337,7 @@ def _trim_journal(repository: Path) -> None:
         raise OperatorError(f"the copy of the database is damaged: {error}", "check the disk") from None
 
 
-def _use_copied_repository(directory: DataDirectory) -> None:
+def _point_backup_at_copied_database(directory: DataDirectory) -> None:
     """Point the copied installation at its copied database, since the original may still be in use elsewhere."""
     installation = directory.read_installation()
     if installation is not None and installation.repository is not None:
@@ -375,7 +375,9 @@ def _copy_files(data: Path, copy: Path, *, root_slots: bool) -> None:
 
 
 def _is_included_top_level_entry(path: Path) -> bool:
-    return not (path.name in _EXCLUDED_NAMES or path.name.startswith(str(SQLITE_FILE)) or path.name.endswith(".new"))
+    return not (
+        path.name in _EXCLUDED_FILE_NAMES or path.name.startswith(str(SQLITE_FILE)) or path.name.endswith(".new")
+    )
 
 
 def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:

@@ -21,7 +21,14 @@ from keystead.admin.backup.replay_files import FileReplayer, ReplayStoppedError
 from keystead.admin.output.formatting import format_time
 from keystead.bootstrap.runtime.continuous_backup import open_segment_store
 from keystead.core import journal
-from keystead.core.backup_segments import JOURNAL_START, NO_SEGMENT, Chain, Segment, SegmentLink, derive_stream_id
+from keystead.core.backup_segments import (
+    EMPTY_SEGMENT_LINK,
+    JOURNAL_START_CHECKPOINT,
+    Segment,
+    SegmentChain,
+    SegmentLink,
+    derive_stream_id,
+)
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.errors import (
     ConflictError,
@@ -44,7 +51,7 @@ from keystead.persistence.journal_replay import replay_change
 from keystead.persistence.sealed_file import parse_header
 from keystead.primitives.digest import sha256
 from keystead.services.coordinator.continuous_backup import state_files
-from keystead.services.coordinator.continuous_backup.state_files import RestoreStart, S3Settings
+from keystead.services.coordinator.continuous_backup.state_files import RestoreStartingPoint, S3Settings
 from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment, format_segment_name
 
 _SELECT_SEALED_STORES: Final = "SELECT name, content FROM registers"
@@ -78,7 +85,7 @@ class ReplayReport(msgspec.Struct, frozen=True):
 
 
 class _ChainSegments(NamedTuple):
-    chain: Chain
+    chain: SegmentChain
     numbers: Sequence[int]
     """The segment numbers in use up to the next chain, excluding those that the full backup covers."""
     is_newest: bool
@@ -86,7 +93,7 @@ class _ChainSegments(NamedTuple):
 
 def replay_changes(directory: Path, manifest: Manifest, source: ChangeSource) -> ReplayReport:
     """Apply the changes after a backup to the directory that it was unpacked in; raises OperatorError."""
-    start = read_state_file(directory, state_files.RESTORE_START_FILE, RestoreStart)
+    start = read_state_file(directory, state_files.RESTORE_START_FILE, RestoreStartingPoint)
     if start is None:
         raise ForbiddenError(
             "continuous backup was off when this backup was taken", "use a later backup, or omit --changes-from"
@@ -95,7 +102,7 @@ def replay_changes(directory: Path, manifest: Manifest, source: ChangeSource) ->
         raise UsageError(f"the backup of {format_time(manifest.taken)} is later than --until", "use an earlier backup")
     store = open_segment_store(source.target, source.s3, start.stream_key)
     try:
-        numbers = _list_later_numbers(store, start, source.target)
+        numbers = _list_segments_after_backup(store, start, source.target)
         report = asyncio.run(_replay_chains(directory, manifest, store, numbers, start.segment, source.until))
         sqlite.merge_wal(directory / SQLITE_FILE)
     except (OSError, PeerUnavailable) as error:
@@ -107,7 +114,7 @@ def replay_changes(directory: Path, manifest: Manifest, source: ChangeSource) ->
     return report
 
 
-def _list_later_numbers(store: SegmentStore, start: RestoreStart, target: str) -> list[int]:
+def _list_segments_after_backup(store: SegmentStore, start: RestoreStartingPoint, target: str) -> list[int]:
     """Return the numbers of the segments after the backup; raises NotFoundError if this host has none there."""
     with suppress(FileNotFoundError):
         numbers = store.list_numbers(start.segment.number)
@@ -124,7 +131,7 @@ async def _replay_chains(
 ) -> ReplayReport:
     repository = str(directory / SQLITE_FILE)
     await engine.upgrade(repository)
-    async with engine.open_and_close(repository) as database:
+    async with engine.open_database_context(repository) as database:
         replay = _SegmentReplayer(
             database, FileReplayer(directory, DomainId(bytes.fromhex(manifest.domain)), manifest.taken)
         )
@@ -135,7 +142,7 @@ async def _replay_chains(
         stopped_by = _describe_gap(numbers[0]) if numbers else None
         for chain, chain_numbers, is_newest in chains:
             try:
-                previous = start if chain.first_number <= start.number else NO_SEGMENT
+                previous = start if chain.first_number <= start.number else EMPTY_SEGMENT_LINK
                 is_reached = await replay.apply_chain(_read_chain(store, chain_numbers, previous), until)
                 stopped_by = None if is_reached or (is_newest and replay.is_connected) else _DIVERGED_HISTORY_REASON
             except ReplayStoppedError as error:
@@ -180,7 +187,7 @@ class _SegmentReplayer:
         self._database = database
         self._journal = SqlJournal(database)
         self._files = files
-        self._checkpoint = JOURNAL_START
+        self._checkpoint = JOURNAL_START_CHECKPOINT
         self._already_applied: set[bytes] = set()
         """Digests of the changes that are in the backup and also appear in later journal entries."""
         self._pending_entries: deque[JournalEntry] = deque()
@@ -192,7 +199,7 @@ class _SegmentReplayer:
     async def begin(self, taken: int) -> None:
         """Read the journal checkpoint at which the backup ends."""
         self._keys_until = self._users_until = taken
-        self._checkpoint = await self._journal.read_newest() or JOURNAL_START
+        self._checkpoint = await self._journal.read_newest() or JOURNAL_START_CHECKPOINT
         pending = self._journal.read_changes_after(self._checkpoint.position)
         self._already_applied = {sha256(content) async for content in pending}
         # Sealed stores are shipped from the shared database, which can be ahead of this host's files.
@@ -229,7 +236,7 @@ class _SegmentReplayer:
             await self._journal.discard_pending()
         for name, sealed in self._files.replaced_stores.items():
             values = (parse_header(sealed).generation, sealed, name)
-            await self._database.write(partial(_execute, _UPDATE_SEALED_STORE, values))
+            await self._database.write(partial(_execute_statement, _UPDATE_SEALED_STORE, values))
         version = self._files.state.version
         return ReplayReport(self._key_changes, self._keys_until, self._users_until, version, stopped_by)
 
@@ -287,7 +294,7 @@ class _SegmentReplayer:
         changes = [content for entry in entries for content in entry.changes]
         changes = [content for content in changes if sha256(content) not in self._already_applied]
         try:
-            await self._database.write(partial(_replay_all, changes))
+            await self._database.write(partial(_replay_journal_changes, changes))
         except (ConflictError, DuplicateError, FormatError):
             raise ReplayStoppedError(
                 f"a change after position {self._checkpoint.position} of the journal does not fit the keys; "
@@ -319,10 +326,10 @@ def _list_domain_keys(entry: JournalEntry) -> set[bytes]:
     return domain_keys
 
 
-async def _replay_all(changes: Sequence[bytes], transaction: Transaction) -> None:
+async def _replay_journal_changes(changes: Sequence[bytes], transaction: Transaction) -> None:
     for content in changes:
         await replay_change(content, transaction)
 
 
-async def _execute(statement: str, values: tuple[int, bytes, str], transaction: Transaction) -> None:
+async def _execute_statement(statement: str, values: tuple[int, bytes, str], transaction: Transaction) -> None:
     await transaction.execute(statement, values)

@@ -17,12 +17,12 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId, ModuleId
 from keystead.persistence import sealed_file, shared_store
-from keystead.persistence.domain_directory import INSTALLING_FILE, DomainDirectory
+from keystead.persistence.domain_directory import INSTALLING_TOKEN_FILE, DomainDirectory
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.coordinator.continuous_backup.host_files import SERVICE_BY_STORE
 
-_DOCUMENT_NAME: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
+_DOCUMENT_FILE_NAME_PATTERN: Final = re.compile(r"token-[0-9]{8}|promise-[0-9]{8}-[0-9a-f]{32}")
 _SEALED_STORE_LABELS: Final = {
     shared_store.IDENTITY_STORE_NAME: Label.CREDENTIALS,
     shared_store.KEY_STORE_REGISTRY_NAME: Label.KEY_STORES,
@@ -68,7 +68,7 @@ class FileReplayer:
     def list_domain_keys(self) -> set[bytes]:
         """Return the domain keys in the documents, including dropped keys and one that is being added."""
         known = {key.id for key in self.state.domain_keys} | {key.id for key in self.state.dropped}
-        return known | _list_added_keys(self._documents.disk.read(INSTALLING_FILE), self.state)
+        return known | _list_added_keys(self._documents.disk.read(INSTALLING_TOKEN_FILE), self.state)
 
     def apply(self, documents: Mapping[str, bytes], registers: Mapping[str, bytes], time: int) -> None:
         """Apply all files of a segment, or none and raise ReplayStoppedError. Do not call it again after that."""
@@ -89,7 +89,7 @@ class FileReplayer:
         """Verify new documents, and return the state that they lead to."""
         if not documents:
             return self.state
-        for name in filter(_DOCUMENT_NAME.fullmatch, documents):
+        for name in filter(_DOCUMENT_FILE_NAME_PATTERN.fullmatch, documents):
             present = self._documents.read(name)
             if present is None:
                 self._documents.write(name, documents[name])
@@ -102,8 +102,8 @@ class FileReplayer:
         state = self._domain.state
         self._require_usable_modules(state)
         # Records may already use the key of an unfinished installation. Any other one is better requested again.
-        if _list_added_keys(documents.get(INSTALLING_FILE), state):
-            self._documents.write(INSTALLING_FILE, documents[INSTALLING_FILE])
+        if _list_added_keys(documents.get(INSTALLING_TOKEN_FILE), state):
+            self._documents.write(INSTALLING_TOKEN_FILE, documents[INSTALLING_TOKEN_FILE])
         return state
 
     def _require_usable_modules(self, state: DomainState) -> None:

@@ -83,7 +83,7 @@ def _read_public_key(file: Path) -> OperatorPublicKey:
 
 def build_rules_change(state: DomainState, constitutional: str, routine: Sequence[str]) -> change_request.ChangeRules:
     """Return the change that replaces all quorum rules. Each routine rule has the format ``KIND=RULE``."""
-    kinds = {change_preview.format_request_kind(kind): kind for kind in quorum.ROUTINE_KINDS}
+    kinds = {change_preview.format_request_kind(kind): kind for kind in quorum.ROUTINE_REQUEST_KINDS}
     rules = []
     for text in routine:
         kind, separator, words = text.partition("=")
@@ -155,7 +155,7 @@ def build_domain_key_drop(
     return change_request.DropDomainKey(dropping, included, tuple(sorted(parked)))
 
 
-def build_abandonment(
+def build_abandon_token_change(
     state: DomainState, peers: HostPeers, token: str | None, lost: Sequence[str]
 ) -> change_request.AbandonToken:
     """Return the change that abandons the domain token with this hexadecimal hash.
@@ -183,7 +183,7 @@ def _find_lost_module(state: DomainState, peers: HostPeers, name: str) -> bytes:
         return joining[0]
 
 
-def build_damage_discard(peers: HostPeers, keys: Sequence[str]) -> change_request.DiscardDamagedKeys:
+def build_discard_damaged_change(peers: HostPeers, keys: Sequence[str]) -> change_request.DiscardDamagedKeys:
     """Return the change that discards damaged parts of customer keys; raises NotFoundError for an intact key."""
     damage_by_key = {damaged.key: damaged for damaged in map(peers.find_damage, keys)}
     return change_request.DiscardDamagedKeys(tuple(damage_by_key[key] for key in sorted(damage_by_key)))

@@ -34,7 +34,7 @@ def read_request(path: Path) -> tuple[bytes, ChangeRequest]:
     return encoded, _decode_document(path, encoded, change_request.CODEC, "a change request")
 
 
-def read_approved(path: Path) -> ApprovedRequest:
+def read_approved_request(path: Path) -> ApprovedRequest:
     """Return an approved request; raises OperatorError."""
     return _decode_document(path, read_document(path), change_request.APPROVED_CODEC, "an approved change request")
 

@@ -14,7 +14,7 @@ from keystead.admin.domain.changes import check_hsm_keys
 from keystead.admin.output.formatting import format_command
 from keystead.core.domain import hosts
 from keystead.core.domain.change_preview import format_short_id
-from keystead.core.domain.change_request import MAX_OPERATORS_OF_ONE_HOST, DomainChange, RemoveHost, RemoveMember
+from keystead.core.domain.change_request import MAX_OPERATORS_PER_HOST, DomainChange, RemoveHost, RemoveMember
 from keystead.core.domain.genesis import verify_genesis
 from keystead.core.domain.state import DomainState, Member, MemberRole
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, UnreachableError
@@ -52,10 +52,10 @@ def build_host_removal(
     for name in names:
         if name not in known:
             raise FormatError(f"there is no host {name!r}; the hosts are {', '.join(sorted(known)) or 'not joined'}")
-    unassigned = hosts.find_unassigned(state, history)
+    unassigned = hosts.find_services_without_host(state, history)
     parts = [
         *(part for name in names for part in known[name]),
-        *(_find_unassigned_part(unassigned, name) for name in also),
+        *(_find_unassigned_module_or_service(unassigned, name) for name in also),
     ]
     members = sorted({part.id for part in parts if isinstance(part, Member)})
     operators = sorted({part.id for part in parts if not isinstance(part, Member)})
@@ -64,7 +64,7 @@ def build_host_removal(
     return RemoveHost(tuple(members), tuple(operators), lost and bool(members))
 
 
-def _find_unassigned_part(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPart:
+def _find_unassigned_module_or_service(unassigned: Sequence[hosts.HostPart], name: str) -> hosts.HostPart:
     matches = [part for part in unassigned if part.name == name]
     matches = matches or [part for part in unassigned if name and part.id.hex().startswith(name.lower())]
     if len(matches) != 1:
@@ -75,12 +75,12 @@ def _find_unassigned_part(unassigned: Sequence[hosts.HostPart], name: str) -> ho
 
 def require_format_level(state: DomainState, removal: RemoveHost, level: int, data: Path) -> None:
     """Raise ForbiddenError if version 0.3.0 may still be running and could not read a request this large."""
-    if len(removal.operators) <= MAX_OPERATORS_OF_ONE_HOST or level >= _MULTI_HOST_REMOVAL_FORMAT_LEVEL:
+    if len(removal.operators) <= MAX_OPERATORS_PER_HOST or level >= _MULTI_HOST_REMOVAL_FORMAT_LEVEL:
         return
     one_by_one = "remove the hosts one at a time"
     raise ForbiddenError(
         f"this request removes {len(removal.operators)} services; until the upgrade is finished, the limit is "
-        f"{MAX_OPERATORS_OF_ONE_HOST}",
+        f"{MAX_OPERATORS_PER_HOST}",
         f"first: {_format_recovery_command(state, removal.members, data)}; then {one_by_one}"
         if removal.lost
         else one_by_one,
@@ -137,7 +137,7 @@ def _format_removal_command(
     """Return the command that removes these modules and services, and everything else on their hosts."""
     known = hosts.assign_to_hosts(state, history)
     words = sorted(name for name, parts in known.items() if any(part.id in leaving for part in parts))
-    for part in hosts.find_unassigned(state, history):
+    for part in hosts.find_services_without_host(state, history):
         words += ["--also", format_short_id(part.id)] if part.id in leaving else []
     return format_command("domain", "request", "remove-host", "--lost", *words, data=data)
 

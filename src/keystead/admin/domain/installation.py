@@ -26,7 +26,7 @@ def install_request_file(
         unique_signatures = change_request.deduplicate_signatures(files.read_signatures(signatures))
         approved = change_request.ApprovedRequest(files.read_request(request)[0], unique_signatures)
     else:
-        approved = files.read_approved(request)
+        approved = files.read_approved_request(request)
     submitter = signing.load_submitter_key(data, key)
     domain = documents.read_domain(documents.DomainSource(data=data))
     try:

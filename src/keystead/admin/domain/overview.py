@@ -111,7 +111,9 @@ def print_state(report: StateReport) -> None:
         console.print(warning, style="yellow")
 
 
-def build_version_reports(versions: Iterable[tuple[DomainState, succession.Successor]]) -> list[VersionReport]:
+def build_version_reports(
+    versions: Iterable[tuple[DomainState, succession.VerifiedSuccessorToken]],
+) -> list[VersionReport]:
     """Return one report per domain version."""
     return [_build_version_report(before, successor) for before, successor in versions]
 
@@ -126,7 +128,7 @@ def print_history(reports: list[VersionReport]) -> None:
     create_console().print(table)
 
 
-def _build_version_report(before: DomainState, successor: succession.Successor) -> VersionReport:
+def _build_version_report(before: DomainState, successor: succession.VerifiedSuccessorToken) -> VersionReport:
     issuer = before.find_member(ModuleId(successor.body.issuer))
     return VersionReport(
         successor.state.version,
@@ -177,7 +179,7 @@ def build_status_report(status: DomainStatus, warnings: tuple[str, ...]) -> Stat
     waiting = [
         module.name or module.id[:16]
         for module in modules
-        if module.waited_for or (not installing and module.name and _is_missing(module, status.version))
+        if module.waited_for or (not installing and module.name and _is_unreachable_or_behind(module, status.version))
     ]
     return StatusReport(
         status.domain.hex(), status.version, status.in_flight, status.stage, status.begun, waiting, modules, warnings
@@ -225,7 +227,7 @@ def _build_member_report(module: ModuleStatus) -> MemberReport:
     )
 
 
-def _is_missing(member: MemberReport, version: int) -> bool:
+def _is_unreachable_or_behind(member: MemberReport, version: int) -> bool:
     return not member.reachable or member.version is None or member.version < version
 
 

@@ -15,7 +15,7 @@ from keystead.host.config import other_hosts, production
 from keystead.host.data_directory import DOMAIN_DIRECTORY, locate_repository
 from keystead.host.service_names import COORDINATOR, format_socket_address, read_roster
 from keystead.identifiers import KeyId, key_arn, key_id_from_arn
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
@@ -133,7 +133,7 @@ class HostPeers:
 async def _read_key_record(repository: str, key_id: KeyId) -> tuple[str, KeyRecord]:
     """Return the ARN and the record of a key, without its attachments."""
     try:
-        async with open_and_close(repository) as database:
+        async with open_database_context(repository) as database:
             owners = await database.fetch(_SELECT_KEY_OWNER, (key_id,))
             record = await SqlKeyReader(database).get_record(key_id)
     except RepositoryError as error:

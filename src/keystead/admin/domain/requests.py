@@ -17,7 +17,7 @@ from keystead.core.domain.change_preview import (
     preview_change,
 )
 from keystead.core.domain.fingerprints import FingerprintCheck, compute_document_fingerprint
-from keystead.core.domain.hosts import NO_HISTORY
+from keystead.core.domain.hosts import EMPTY_HOST_HISTORY
 from keystead.core.domain.state import DomainState, MemberRole, derive_operator_id
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, PeerUnavailable, Refusal, UnreachableError
 from keystead.host.data_directory import DOMAIN_DIRECTORY
@@ -225,7 +225,7 @@ def preview_request(domain: DomainDirectory, request: change_request.ChangeReque
         )
     removes_hosts = isinstance(request.change, change_request.RemoveHost)
     try:
-        history = host_removal.read_host_history(domain) if removes_hosts else NO_HISTORY
+        history = host_removal.read_host_history(domain) if removes_hosts else EMPTY_HOST_HISTORY
         return preview_change(domain.state, request, history)
     except Refusal as refusal:
         raise ForbiddenError(f"the modules will reject this request: {refusal}", "write another request") from None

@@ -12,7 +12,7 @@ from keystead.admin.domain.signing import load_human_operator_key
 from keystead.admin.output.formatting import create_console, format_elapsed, style_text
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.domain_key_rotation.rotation import RotationStage
-from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_order
+from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.errors import ForbiddenError, PeerUnavailable, Refusal, UnreachableError
 from keystead.host.service_names import COORDINATOR, format_socket_address
 from keystead.host.terminal import ExitStatus, print_json
@@ -66,7 +66,7 @@ def control_rotation(data: Path, action: str, key: Path | None, limit: int, *, a
     async def send_command() -> RotationStatus:
         network, coordinator = UnixNetwork(), format_socket_address(COORDINATOR)
         current = await fetch_rotation_status(network, coordinator)
-        order = sign_order(
+        order = sign_rotation_command(
             current,
             RotationAction[action.upper().replace("-", "_")],
             derive_operator_id(operator.public),

@@ -19,7 +19,7 @@ from keystead.host.data_directory import locate_repository
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import KeyId
 from keystead.persistence.domain_directory import DomainDirectory
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
@@ -78,7 +78,7 @@ def verify_receipt(source: documents.DomainSource, receipt: Path, *, as_json: bo
 
 async def _read_key_record(key_id: KeyId) -> KeyRecord:
     try:
-        async with open_and_close(locate_repository(Path())) as database:
+        async with open_database_context(locate_repository(Path())) as database:
             record = await SqlKeyReader(database).get_record(key_id)
     except (errors.RepositoryError, errors.Refusal) as error:
         raise errors.NotFoundError(

@@ -66,7 +66,7 @@ A trailing colon or slash is followed by a name, such as a tag key.
 """
 
 _CONDITION_KEY_PREFIXES: Final = tuple(key for key in KNOWN_CONDITION_KEYS if key.endswith((":", "/")))
-_PRESENT_KEYS: Final = trust.TRUST_CONDITION_KEYS | {
+_AVAILABLE_CONDITION_KEYS: Final = trust.TRUST_CONDITION_KEYS | {
     key for key, source in CONDITION_KEY_SOURCES.items() if source != ValueSource.NOBODY
 }
 """Includes each global condition key, with the prefix ``aws:``, that some request has."""
@@ -102,13 +102,13 @@ def find_policy_problems(document: PolicyDocument) -> tuple[str, ...]:
     )
 
 
-def describe_changed_meanings(document: PolicyDocument) -> Iterator[str]:
+def describe_evaluation_changes(document: PolicyDocument) -> Iterator[str]:
     """Yield a sentence for each statement that versions before 0.4 evaluated differently."""
     for number, statement in enumerate(document.statements, 1):
         name = f"{statement.effect.value} statement {statement.sid or number}"
         if document.kind is PolicyKind.TRUST:
             yield from _describe_trust_changes(replace(document, statements=(statement,)), name)
-        elif _names_all_buckets(statement) and covers_action(statement, "s3:ListAllMyBuckets", Budget()):
+        elif _matches_all_buckets_arn(statement) and covers_action(statement, "s3:ListAllMyBuckets", Budget()):
             applies = "no longer applies" if statement.resources and statement.resources.negated else "now applies"
             yield f"changed in 0.4: {name} {applies} to s3:ListAllMyBuckets, whose resource is {ALL_BUCKETS_ARN}"
 
@@ -130,7 +130,7 @@ def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str
         yield f"changed in 0.4: {name} of the trust policy now applies to the provider that it names by domain name"
 
 
-def _names_all_buckets(statement: Statement) -> bool:
+def _matches_all_buckets_arn(statement: Statement) -> bool:
     """Whether the resources match the ARN of all buckets, although none of them is ``*``."""
     texts = statement.resources.texts if statement.resources else ()
     return "*" not in texts and any(
@@ -143,7 +143,7 @@ def _describe_ineffective_denies(statement: Statement) -> Iterator[str]:
         return
     for action in (*find_inapplicable_actions(statement), *_find_inapplicable_kms_actions(statement)):
         yield f"a Deny of {action} has no effect: that action applies to none of the statement's resources"
-    for condition in filter(_needs_missing_key, statement.conditions):
+    for condition in filter(_requires_unavailable_condition_key, statement.conditions):
         yield f"a Deny has no effect: no request has the condition key {condition.key}"
 
 
@@ -162,11 +162,11 @@ def _find_inapplicable_kms_actions(statement: Statement) -> Iterator[str]:
             yield text
 
 
-def _needs_missing_key(condition: Condition) -> bool:
+def _requires_unavailable_condition_key(condition: Condition) -> bool:
     """Whether the condition requires a global condition key that is never set, and so can never match."""
     key = fold_case(condition.key)
     name, slash, _ = key.partition("/")
-    if not key.startswith("aws:") or name + slash in _PRESENT_KEYS or condition.if_exists:
+    if not key.startswith("aws:") or name + slash in _AVAILABLE_CONDITION_KEYS or condition.if_exists:
         return False
     if condition.operator == "Null":
         return all(value.lower() == "false" for value in condition.values)

@@ -12,16 +12,16 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.admin.audit.principal_commands import audit_command
-from keystead.admin.iam.policy_review import describe_changed_meanings, find_policy_problems
+from keystead.admin.audit.principal_commands import open_trail_for_command
+from keystead.admin.iam.policy_review import describe_evaluation_changes, find_policy_problems
 from keystead.admin.output.credentials import ProcessCredentials, print_credentials
 from keystead.admin.output.formatting import create_console, create_table, format_command, format_multiline_cell
 from keystead.core.identities import principals
 from keystead.core.identities.managed_policies import resolve_all_managed_policies
-from keystead.core.identities.revocations import revoke_revived_sessions
+from keystead.core.identities.revocations import revoke_old_sessions_on_reactivation
 from keystead.core.identities.session import StsSession, check_session, describe_session, format_iso_time
 from keystead.core.identities.signer_public_key import parse_signer_public_key
-from keystead.core.identities.store import IdentityStore, TrailEnd
+from keystead.core.identities.store import AuditTrailPosition, IdentityStore
 from keystead.core.policy.document import PolicyDocument, PolicyKind, parse_policy
 from keystead.core.text import decode_text, describe_position, find_lookalike
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
@@ -101,7 +101,7 @@ def parse_pairs(options: Iterable[str]) -> dict[str, str]:
     return {name: value for name, _, value in parts}
 
 
-class Attachments(msgspec.Struct, frozen=True, kw_only=True):
+class PrincipalAttachments(msgspec.Struct, frozen=True, kw_only=True):
     """Policies, boundary, tags and default key of a user, a role or a session."""
 
     policies: tuple[Path, ...]
@@ -120,7 +120,7 @@ class SessionOptions(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     seconds: int
     second_factor: bool
-    attachments: Attachments
+    attachments: PrincipalAttachments
 
 
 class IdentityReport(msgspec.Struct, frozen=True):
@@ -184,7 +184,7 @@ def register_signer_key(data: Path, name: str, public_key_text: str) -> str:
         stored, now = credentials.current, system.HostClock().now()
         identities = principals.add_access_key(stored.identities, arn, key, now, public)
         # Its owner chose the id, so this key may have been registered and revoked before.
-        ended = revoke_revived_sessions(stored.ended, stored.identities, identities, now)
+        ended = revoke_old_sessions_on_reactivation(stored.ended, stored.identities, identities, now)
         credentials.store(replace(stored, identities=identities, ended=ended))
     return access_key_id
 
@@ -231,7 +231,7 @@ def create_session(data: Path, name: str, options: SessionOptions, *, as_json: b
         tags=parse_pairs(options.attachments.tags),
     )
     check_session(session, identity)
-    with translate_store_errors(), audit_command(data, "session") as (trail, event):
+    with translate_store_errors(), open_trail_for_command(data, "session") as (trail, event):
         trail.record(replace(event, concerned={identity.arn: describe_session(session)}))
     return _print_key(
         session.key, credentials.create_session_token(session), format_iso_time(session.expires), as_json=as_json
@@ -264,7 +264,7 @@ def check_principals(data: Path, *, as_json: bool) -> int:
     has_problems = False
     for arn, documents in _list_policies(read_identity_store(data)):
         problems = [problem for document in documents for problem in find_policy_problems(document)]
-        changes = [change for document in documents for change in describe_changed_meanings(document)]
+        changes = [change for document in documents for change in describe_evaluation_changes(document)]
         has_problems = has_problems or bool(problems)
         if problems or changes:
             findings[arn] = list(dict.fromkeys([*problems, *changes]))
@@ -292,7 +292,7 @@ def read_identity_store(data: Path) -> IdentityStore:
     return _open_credentials(open_store_directory(data)).current
 
 
-def read_trail_ends(data: Path) -> tuple[TrailEnd, ...]:
+def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
     """Return the audit trail positions recorded in the identity store; none if the data directory has no store."""
     directory = data / service_names.AUTHENTICATION
     if not (directory / format_sealed_file_name(IDENTITY_STORE_NAME)).exists():
@@ -315,7 +315,7 @@ def lock_credentials(data: Path, subcommand: str) -> Iterator[CredentialStore]:
     disk = open_store_directory(data)
     with (
         translate_store_errors(),
-        audit_command(data, subcommand) as (trail, event),
+        open_trail_for_command(data, subcommand) as (trail, event),
         lock_for_change(
             disk, SystemRandomness(), find_shared_database(data), ChangeRecorder(trail, event)
         ) as credentials,

@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 
 from keystead import errors
-from keystead.admin.audit.principal_commands import audit_command
+from keystead.admin.audit.principal_commands import open_trail_for_command
 from keystead.admin.iam.principals import (
     find_shared_database,
     lock_credentials,
@@ -15,7 +15,7 @@ from keystead.admin.iam.principals import (
     translate_store_errors,
 )
 from keystead.admin.output.formatting import format_command
-from keystead.core.identities.store import OWN_KEYS_FORMAT_LEVEL, SealingKeyPurpose
+from keystead.core.identities.store import SEALING_KEYS_MIN_FORMAT_LEVEL, SealingKeyPurpose
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines
@@ -26,7 +26,7 @@ from keystead.services.authentication.changes import lock_for_reinstating
 from keystead.services.authentication.credentials import CredentialStore
 
 
-class ReplacementReport(msgspec.Struct, frozen=True):
+class KeyReplacementReport(msgspec.Struct, frozen=True):
     """The output of ``keystead principal replace-keys --json``."""
 
     replaced: list[str]
@@ -37,7 +37,7 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
     """Replace the sealing keys for the chosen purposes, by default all; raises OperatorError."""
     with lock_credentials(data, "replace-keys") as credentials:
         is_first = not credentials.has_own_keys
-        _require_own_keys_supported(data, credentials)
+        _require_format_level_for_sealing_keys(data, credentials)
         purposes = [purpose for purpose in SealingKeyPurpose if is_first or not chosen or purpose in chosen]
         if end_sessions and SealingKeyPurpose.SESSIONS not in purposes:
             raise errors.UsageError(
@@ -45,7 +45,7 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
             )
         credentials.replace_keys(purposes, HostClock().now(), revoke_sessions=end_sessions)
     if as_json:
-        print_json(ReplacementReport(list(purposes), end_sessions))
+        print_json(KeyReplacementReport(list(purposes), end_sessions))
         return ExitStatus.DONE
     print_lines(f"new keys for: {', '.join(purposes)}")
     if SealingKeyPurpose.SESSIONS in purposes:
@@ -63,13 +63,13 @@ def reinstate_identities(data: Path, source: Path, *, as_json: bool) -> int:
     disk = open_store_directory(data)
     with (
         translate_store_errors(),
-        audit_command(data, "reinstate") as (trail, event),
+        open_trail_for_command(data, "reinstate") as (trail, event),
         lock_for_reinstating(disk, SystemRandomness(), find_shared_database(data), ChangeRecorder(trail, event)) as (
             credentials,
             shared_generation,
         ),
     ):
-        _require_own_keys_supported(data, credentials)
+        _require_format_level_for_sealing_keys(data, credentials)
         if not older.identities or (
             credentials.identities and older.identities[0].arn != credentials.identities[0].arn
         ):
@@ -85,9 +85,12 @@ def reinstate_identities(data: Path, source: Path, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def _require_own_keys_supported(data: Path, credentials: CredentialStore) -> None:
+def _require_format_level_for_sealing_keys(data: Path, credentials: CredentialStore) -> None:
     """Raise ForbiddenError if the format level does not yet let the identity store have its own sealing keys."""
-    if not credentials.has_own_keys and read_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < OWN_KEYS_FORMAT_LEVEL:
+    if (
+        not credentials.has_own_keys
+        and read_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < SEALING_KEYS_MIN_FORMAT_LEVEL
+    ):
         raise errors.ForbiddenError(
             "services of an earlier version could not read the identity store after this change",
             f"first {format_command('upgrade', 'finish', data=data)}",

@@ -9,7 +9,13 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.admin.iam.principals import Attachments, load_policy, lock_credentials, parse_pairs, print_identity
+from keystead.admin.iam.principals import (
+    PrincipalAttachments,
+    load_policy,
+    lock_credentials,
+    parse_pairs,
+    print_identity,
+)
 from keystead.core.identities import principals
 from keystead.core.identities.principals import Identities, Identity
 from keystead.core.identities.trust import prepare_trust_policy
@@ -18,7 +24,7 @@ from keystead.core.policy.document import PolicyKind
 from keystead.host import system
 from keystead.host.terminal import confirm, is_interactive, print_message
 
-_EMPTY_FIELDS: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
+_CLEARED_VALUES_BY_REMOVE_ARGUMENT: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
     {
         "policies": {"policies": (), "policy_names": ()},
         "managed-policies": {"managed": ()},
@@ -46,7 +52,9 @@ class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
     removed_fields: tuple[str, ...] = ()
 
 
-def put_principal(data: Path, name: str, attachments: Attachments, *, as_json: bool, confirmed: bool = False) -> int:
+def put_principal(
+    data: Path, name: str, attachments: PrincipalAttachments, *, as_json: bool, confirmed: bool = False
+) -> int:
     """Create a principal, or replace its settings, and print its ARN.
 
     On a terminal, ask for confirmation before removing anything, unless ``confirmed`` is set.
@@ -129,7 +137,7 @@ def _prepare_update(options: PrincipalUpdate) -> Callable[[Identity, Identities]
     trust = None if options.trust is None else load_policy(options.trust, PolicyKind.TRUST)
     fields: dict[str, object] = {}
     for field in options.removed_fields:
-        fields |= _EMPTY_FIELDS[field]
+        fields |= _CLEARED_VALUES_BY_REMOVE_ARGUMENT[field]
     if policies:
         fields |= {"policies": policies, "policy_names": ()}
     if options.boundary is not None:

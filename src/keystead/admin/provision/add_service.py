@@ -26,7 +26,7 @@ from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host import endpoint, service_names
 from keystead.host.config import added_service, production, schema
-from keystead.host.config.service_table import SERVICES, SINGLE_SERVICES, HostSettings
+from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES, HostSettings
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DataDirectory
 from keystead.host.listener import format_url
@@ -94,7 +94,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         SystemdTarget().finish_setup(options, settings)
         for name, configuration in desired.items():
             service_files.write_configuration(host.root, name, host.configurations.get(name), configuration)
-        endpoint.write_endpoint(host.state, _extend_endpoint(host.endpoints, service_name, settings))
+        endpoint.write_endpoint(host.state, _add_service_endpoint(host.endpoints, service_name, settings))
         if is_running:
             service_restarts.start_service(service_name, dependents)
         else:
@@ -109,7 +109,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         and public_key is not None
         and host.domain.find_operator(derive_operator_id(public_key)) is None
     ):
-        return _request_admission(host, service_name, public_key, approval)
+        return _request_adding_service_operator(host, service_name, public_key, approval)
     if as_json:
         print_json(ServiceReport(service_name, sorted(desired)))
     return ExitStatus.DONE
@@ -135,9 +135,11 @@ def _read_host(root: Path) -> _ExistingHost:
         or not (directory / f"{service_names.CRYPTOGRAPHY}.toml").exists()
     ):
         raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
-    if root == Path("/") and not systemd_units.are_installed():
+    if root == Path("/") and not systemd_units.are_units_installed():
         raise ForbiddenError("this host has no systemd units", "see docs/how-to/containers.md for containers")
-    types = {service.name: service.schema for service in SINGLE_SERVICES if service.name != service_names.DATABASE}
+    types = {
+        service.name: service.schema for service in SINGLE_INSTANCE_SERVICES if service.name != service_names.DATABASE
+    }
     types |= dict.fromkeys(service_names.read_roster(state), schema.ModuleConfiguration)
     paths = {service_name: directory / f"{service_name}.toml" for service_name in types}
     configurations = {
@@ -199,7 +201,7 @@ def _plan_configurations(
         name=host.name,
         host=front_end.host,
         tls_cert=None if front_end.tls_cert is None else Path(front_end.tls_cert),
-        tls_key=production.CERTIFICATE_KEY if _find_private_tls_key(host) else options.tls_key,
+        tls_key=production.CERTIFICATE_KEY_FILE if _find_private_tls_key(host) else options.tls_key,
         known_as=urlsplit(host.endpoints.url).hostname or "localhost",
         object_store=getattr(storage, "object_store", None),
     )
@@ -266,7 +268,7 @@ def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions)
         service_files.write_private_file(host.root, service_name, production.OBJECT_STORE_CREDENTIALS_FILE, access_key)
         copies = {path.name: path for path in _plan_database_access(host)[1]}
         if tls_key := _find_private_tls_key(host):
-            copies[production.STORAGE_CERTIFICATE_KEY.name] = tls_key
+            copies[production.STORAGE_CERTIFICATE_KEY_FILE.name] = tls_key
         for name, source in copies.items():
             if not (host.state / service_name / name).exists():
                 service_files.write_private_file(
@@ -283,7 +285,7 @@ def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions)
     return public_key
 
 
-def _extend_endpoint(
+def _add_service_endpoint(
     endpoints: endpoint.Endpoint, service_name: str, settings: production.ProductionSettings
 ) -> endpoint.Endpoint:
     """Add the URL of a new service to the endpoints that ``keystead env`` and ``keystead status`` use."""
@@ -294,7 +296,7 @@ def _extend_endpoint(
     return endpoints
 
 
-def _request_admission(
+def _request_adding_service_operator(
     host: _ExistingHost, service_name: str, public_key: OperatorPublicKey, approval: requests.RequestOptions
 ) -> int:
     """Request that the domain add the service as an operator, named after its host so ``remove-host`` finds it."""

@@ -14,7 +14,13 @@ import msgspec
 from keystead.admin.provision import database_users, systemd_units
 from keystead.admin.provision.host_options import HostOptions
 from keystead.bootstrap.runtime import service_config
-from keystead.core.protocols.introductions import CLIENT_USER, INTRODUCTION_CODEC, SERVER_USER, Address, Introduction
+from keystead.core.protocols.introductions import (
+    CLIENT_USER,
+    INTRODUCTION_CODEC,
+    SERVER_CERTIFICATE_COMMON_NAME,
+    Address,
+    Introduction,
+)
 from keystead.errors import (
     ForbiddenError,
     NotFoundError,
@@ -98,7 +104,7 @@ def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first
     for folder in (production.STATE_DIRECTORY, production.CONFIGURATION_DIRECTORY, builtin_database.PUBLIC_DIRECTORY):
         folder.mkdir(exist_ok=True)
         folder.chmod(0o755)  # the agent starts before the other files are placed
-    shutil.chown(builtin_database.PUBLIC_DIRECTORY, SERVER_USER)
+    shutil.chown(builtin_database.PUBLIC_DIRECTORY, SERVER_CERTIFICATE_COMMON_NAME)
     database_users.issue_missing_certificates()
     if not AGENT_CONFIGURATION.exists():
         systemd_units.write_public_file(AGENT_CONFIGURATION, toml_io.dump(_build_agent_configuration()))
@@ -113,7 +119,7 @@ def _create_server_files(incoming: Path, domain: DomainId, options: HostOptions,
         str(incoming / service_names.locate_operator_key(service_names.COORDINATOR))
     )
     address, organization = _parse_server_address(options), coordinator.operator.hex()
-    server, server_key = pinned_certificates.generate(organization, SERVER_USER, (address, LOOPBACK))
+    server, server_key = pinned_certificates.generate(organization, SERVER_CERTIFICATE_COMMON_NAME, (address, LOOPBACK))
     client, client_key = pinned_certificates.generate(organization, CLIENT_USER)
     for role in _CLIENT_SERVICES:
         if role != service_names.STORAGE or options.object_store is not None:

@@ -24,7 +24,7 @@ from keystead.services.database import files, patroni
 
 STEP_TIMEOUT_SECONDS: Final = 180.0
 POLL_INTERVAL_SECONDS: Final = 1.0
-_HEALTHY_STANDINGS: Final = frozenset({"primary", "synchronous", "standby"})
+_HEALTHY_SERVER_STATES: Final = frozenset({"primary", "synchronous", "standby"})
 
 
 class Cluster:
@@ -72,24 +72,24 @@ def upgrade_server() -> bool:
     if not AGENT_CONFIGURATION.exists() or not _is_running_other_patroni():
         return False
     cluster = Cluster()
-    name, before = cluster.own_name, _fetch_standings(cluster)
+    name, before = cluster.own_name, _fetch_server_states(cluster)
     if before.get(name) == "primary" and {"synchronous", "standby"} & set(before.values()):
-        _wait_until(cluster, lambda standings: _hand_over(cluster, standings), "no standby has taken over")
+        _wait_until(cluster, lambda standings: _switch_over_if_primary(cluster, standings), "no standby has taken over")
         print_message("the primary of the database has handed over")
     systemd_units.run_command("systemctl", "restart", SERVER_UNIT)
-    if before.get(name) in _HEALTHY_STANDINGS:
+    if before.get(name) in _HEALTHY_SERVER_STATES:
         # The next host's restart must find a primary and a synchronous standby, as this one did.
         needed = {"primary", "synchronous"} & set(before.values())
         _wait_until(
             cluster,
-            lambda standings: standings.get(name) in _HEALTHY_STANDINGS and needed <= set(standings.values()),
+            lambda standings: standings.get(name) in _HEALTHY_SERVER_STATES and needed <= set(standings.values()),
             f"{SERVER_UNIT} has not rejoined the cluster after its restart",
         )
     print_message(f"{SERVER_UNIT} runs {Path(patroni.PROGRAM).resolve()}")
     return True
 
 
-def _hand_over(cluster: Cluster, standings: Mapping[str, Standing]) -> bool:
+def _switch_over_if_primary(cluster: Cluster, standings: Mapping[str, Standing]) -> bool:
     """Request a switchover if this host is still the primary; return whether another host has taken over."""
     primary, successor = find_host(standings, "primary"), find_host(standings, "synchronous")
     if primary == cluster.own_name and successor is not None:
@@ -97,14 +97,14 @@ def _hand_over(cluster: Cluster, standings: Mapping[str, Standing]) -> bool:
     return primary not in {None, cluster.own_name}
 
 
-def _fetch_standings(cluster: Cluster) -> dict[str, Standing]:
+def _fetch_server_states(cluster: Cluster) -> dict[str, Standing]:
     statuses = cluster.fetch_statuses()
     return classify_servers(statuses, statuses)
 
 
 def _wait_until(cluster: Cluster, is_done: Callable[[Mapping[str, Standing]], bool], failure: str) -> None:
     deadline = time.monotonic() + STEP_TIMEOUT_SECONDS
-    while not is_done(_fetch_standings(cluster)):
+    while not is_done(_fetch_server_states(cluster)):
         if time.monotonic() > deadline:
             raise UnreachableError(
                 failure, f"read {format_command('status')} and journalctl -u {SERVER_UNIT}, and repeat the command"

@@ -36,7 +36,7 @@ def issue_missing_certificates() -> None:
 
 def discard_certificates() -> None:
     """Remove the certificates of this host's previous server, which a new server would not accept."""
-    (builtin_database.PUBLIC_DIRECTORY / service_users.ACTIVE_MARKER).unlink(missing_ok=True)
+    (builtin_database.PUBLIC_DIRECTORY / service_users.USERS_ACTIVE_MARKER_FILE).unlink(missing_ok=True)
     shutil.rmtree(builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY, ignore_errors=True)
 
 

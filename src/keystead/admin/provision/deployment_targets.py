@@ -63,7 +63,7 @@ class DeploymentTarget(ABC):
 
     def read_accounts(self, root: Path) -> production.UnixAccounts:  # noqa: ARG002 - only systemd uses the host's accounts
         """Return the users and groups that own the files; raises NotFoundError."""
-        return production.UnixAccounts(production.CONTAINER_IDS, production.CONTAINER_IDS)
+        return production.UnixAccounts(production.CONTAINER_USER_AND_GROUP_IDS, production.CONTAINER_USER_AND_GROUP_IDS)
 
     def choose_module_count(self, devices: int, core_setting: int, minimum: int) -> int:  # noqa: ARG002 - only systemd uses both
         """Return the number of security modules for a new host; by default ``minimum``.
@@ -162,7 +162,7 @@ class SystemdTarget(_SingleHostTarget):
     def install_prerequisites(self, root: Path) -> None:
         """Create users and directories, and install the units unless the host already has them."""
         if root == Path("/"):
-            (systemd_units.create_users if systemd_units.are_installed() else systemd_units.install_units)()
+            (systemd_units.create_users if systemd_units.are_units_installed() else systemd_units.install_units)()
 
     def check_options(self, options: HostOptions) -> None:
         """Raise OperatorError for options that the units do not support."""

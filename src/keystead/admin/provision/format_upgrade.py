@@ -14,7 +14,7 @@ from keystead.admin.output.formatting import create_console, create_table, forma
 from keystead.core.format_level import NEWEST_LEVEL, VERSION_BY_LEVEL
 from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.host.data_directory import DOMAIN_DIRECTORY, REGIONS_DIRECTORY, DataDirectory, locate_repository
-from keystead.host.endpoint import is_up_directory
+from keystead.host.endpoint import is_managed_by_up_command
 from keystead.host.service_names import COORDINATOR, format_socket_address
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines
@@ -84,7 +84,7 @@ def _prevent_rollback(level: int) -> None:
     """Make ``keystead up`` of older versions reject the data directory, which is the working directory."""
     directory = DataDirectory(Path())
     installation = directory.read_installation()
-    if installation is not None and installation.format_level < level and is_up_directory(directory.path):
+    if installation is not None and installation.format_level < level and is_managed_by_up_command(directory.path):
         directory.replace_installation(replace(installation, format_level=level))
 
 

@@ -16,10 +16,12 @@ from keystead.host.config.toml_io import load
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 
-_SCHEMAS: Final = {name: SERVICES[name].schema for name in (service_names.AUTHENTICATION, service_names.CRYPTOGRAPHY)}
-_CORES_LINE: Final = re.compile(r"^cores[ \t]*=.*$", re.MULTILINE)
-_FIRST_FIELD: Final = re.compile(r"^(?![#\s])", re.MULTILINE)
-_FIRST_TABLE: Final = re.compile(r"^[ \t]*\[", re.MULTILINE)
+_CONFIG_SCHEMA_BY_SERVICE: Final = {
+    name: SERVICES[name].schema for name in (service_names.AUTHENTICATION, service_names.CRYPTOGRAPHY)
+}
+_CORES_SETTING_PATTERN: Final = re.compile(r"^cores[ \t]*=.*$", re.MULTILINE)
+_FIRST_TOML_SETTING_PATTERN: Final = re.compile(r"^(?![#\s])", re.MULTILINE)
+_TOML_TABLE_START_PATTERN: Final = re.compile(r"^[ \t]*\[", re.MULTILINE)
 
 
 class CoresReport(msgspec.Struct, frozen=True):
@@ -38,7 +40,7 @@ def set_cores(root: Path, number: int, *, as_json: bool) -> int:
     directory = resolve_in_root(root, production.CONFIGURATION_DIRECTORY)
     files = {
         directory / f"{service}.toml": schema_type
-        for service, schema_type in _SCHEMAS.items()
+        for service, schema_type in _CONFIG_SCHEMA_BY_SERVICE.items()
         if (directory / f"{service}.toml").exists()
     }
     if not files:
@@ -72,11 +74,11 @@ def _update_file(file: Path, number: int) -> bool:
 
 def replace_cores_field(text: str, number: int) -> str:
     """Return the TOML text with ``cores`` set. Top-level fields must precede the first table."""
-    table = _FIRST_TABLE.search(text)
+    table = _TOML_TABLE_START_PATTERN.search(text)
     fields = text if table is None else text[: table.start()]
     line = f"cores = {number}"
-    if _CORES_LINE.search(fields):
-        return _CORES_LINE.sub(line, fields) + text[len(fields) :]
-    first = _FIRST_FIELD.search(text)
+    if _CORES_SETTING_PATTERN.search(fields):
+        return _CORES_SETTING_PATTERN.sub(line, fields) + text[len(fields) :]
+    first = _FIRST_TOML_SETTING_PATTERN.search(text)
     offset = len(text) if first is None else first.start()
     return f"{text[:offset]}{line}\n{text[offset:]}"

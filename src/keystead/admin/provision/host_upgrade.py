@@ -38,9 +38,9 @@ COMMAND_SYMLINK: Final = Path("/usr/local/bin/keystead")
 """The symbolic link through which operators run ``keystead``."""
 RESTART_TIMEOUT_SECONDS: Final = 120.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
-_KEYS_UNUSABLE: Final = "leaves keys unusable"
-_UPGRADED_FIRST: Final = (service_names.COORDINATOR, service_names.AUTHENTICATION, service_names.KEY_STORES)
-_UPGRADED_LAST: Final = (service_names.CRYPTOGRAPHY, service_names.STORAGE, service_names.DEVICE, "module")
+_KEYS_UNUSABLE_MESSAGE: Final = "leaves keys unusable"
+_SERVICES_UPGRADED_FIRST: Final = (service_names.COORDINATOR, service_names.AUTHENTICATION, service_names.KEY_STORES)
+_SERVICES_UPGRADED_LAST: Final = (service_names.CRYPTOGRAPHY, service_names.STORAGE, service_names.DEVICE, "module")
 """Modules come last, so that front ends already understand their new responses. Other services come between."""
 _UNIT_NAME_PATTERN: Final = re.compile(r"keystead-[a-z]+(@[0-9]+)?\.service")
 _EXEC_START_PATTERN: Final = re.compile(r"^ExecStart=(\S+)", re.MULTILINE)
@@ -59,14 +59,14 @@ def sort_units_for_upgrade(names: Iterable[str]) -> list[str]:
 
     def compute_rank(unit: str) -> tuple[int, int, int]:
         service, number = _parse_unit_name(unit)
-        if service in _UPGRADED_FIRST:
-            return 0, _UPGRADED_FIRST.index(service), 0
-        if service not in _UPGRADED_LAST:
+        if service in _SERVICES_UPGRADED_FIRST:
+            return 0, _SERVICES_UPGRADED_FIRST.index(service), 0
+        if service not in _SERVICES_UPGRADED_LAST:
             return 1, 0, 0
         # Each module follows its device.
         return (
             2,
-            min(_UPGRADED_LAST.index(service), _UPGRADED_LAST.index(service_names.DEVICE)),
+            min(_SERVICES_UPGRADED_LAST.index(service), _SERVICES_UPGRADED_LAST.index(service_names.DEVICE)),
             number * 2 + (service == "module"),
         )
 
@@ -115,7 +115,7 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
 
 def _require_systemd_host() -> None:
     """Raise NotFoundError unless systemd runs the services of this host."""
-    if not (production.STATE_DIRECTORY / INSTALLATION_FILE).exists() or not systemd_units.are_installed():
+    if not (production.STATE_DIRECTORY / INSTALLATION_FILE).exists() or not systemd_units.are_units_installed():
         raise NotFoundError(
             "this host has no systemd units", "see docs/how-to/upgrade.md for keystead up and containers"
         )
@@ -209,7 +209,7 @@ def _restart_unit(unit: str, progress: dict[str, set[str]]) -> None:
     service, number = _parse_unit_name(unit)
     configuration = production.CONFIGURATION_DIRECTORY / f"{service}{f'-{number}' if number else ''}.toml"
     now = _find_problems(configuration)
-    before = progress.setdefault(unit, now) | (now & {_KEYS_UNUSABLE})
+    before = progress.setdefault(unit, now) | (now & {_KEYS_UNUSABLE_MESSAGE})
     HostDisk(PROGRESS_FILE.parent, public=True).write(PROGRESS_FILE.name, msgspec.json.encode(progress))
     systemd_units.run_command("systemctl", "restart", unit)
     deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
@@ -232,4 +232,4 @@ def _find_problems(configuration: Path) -> set[str]:
     )
     problems = set() if health.live else {"does not answer"}
     problems |= set() if health.ready else {"is not ready"}
-    return problems | (set() if parts and all(parts.values()) else {_KEYS_UNUSABLE})
+    return problems | (set() if parts and all(parts.values()) else {_KEYS_UNUSABLE_MESSAGE})

@@ -50,7 +50,7 @@ def initialize_host(
     # Absolute, since the first start changes the working directory.
     keys = [key.absolute() for key in operator_keys]
     credentials = None if credentials is None else credentials.absolute()
-    operators = _name_operators(keys, options)
+    operators = _index_key_files_by_operator(keys, options)
     for path in (*keys, *([] if credentials is None else [credentials])):
         if path.is_relative_to(options.state_directory):
             raise UsageError(
@@ -79,7 +79,7 @@ def initialize_host(
     return ExitStatus.DONE
 
 
-def _name_operators(keys: Sequence[Path], options: HostOptions) -> dict[str, Path]:
+def _index_key_files_by_operator(keys: Sequence[Path], options: HostOptions) -> dict[str, Path]:
     """Return the key files by operator name. With several keys, each operator is named after the file."""
     if options.quorum is not None and options.quorum > len(keys):
         raise UsageError(

@@ -13,7 +13,7 @@ from keystead.bootstrap.supervisor.first_start import load_or_create_operator_ke
 from keystead.errors import ForbiddenError, FormatError
 from keystead.host import data_directory, endpoint, open_directories, safe_paths, service_names
 from keystead.host.config import production
-from keystead.host.config.service_table import SERVICES, SINGLE_SERVICES
+from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES
 from keystead.host.system import HostClock, HostDisk
 from keystead.primitives.certificates import create_self_signed
 from keystead.primitives.openssh import OperatorKey
@@ -120,10 +120,10 @@ def _read_installed_file(name: str, target: int) -> bytes | None:
 
 def ensure_self_signed_certificates(names: Sequence[str], incoming: Path, root: Path) -> None:
     """Create missing certificates for clients. Each service's copy of the private key is written first."""
-    shared = (production.CERTIFICATE_KEY, production.STORAGE_CERTIFICATE_KEY)
+    shared = (production.CERTIFICATE_KEY_FILE, production.STORAGE_CERTIFICATE_KEY_FILE)
     key_paths_by_certificate = {
         production.CERTIFICATE: shared,
-        production.IDENTITY_CERTIFICATE: (production.IDENTITY_CERTIFICATE_KEY,),
+        production.IDENTITY_CERTIFICATE_FILE: (production.IDENTITY_CERTIFICATE_KEY_FILE,),
     }
     for path, key_paths in key_paths_by_certificate.items():
         certificate = resolve_in_root(root, path)
@@ -133,7 +133,7 @@ def ensure_self_signed_certificates(names: Sequence[str], incoming: Path, root: 
         public, private = create_self_signed(names, HostClock().now())
         for directory in directories:
             if directory.is_dir():
-                HostDisk(directory).write(production.CERTIFICATE_KEY.name, private)
+                HostDisk(directory).write(production.CERTIFICATE_KEY_FILE.name, private)
         HostDisk(certificate.parent, public=True).write(certificate.name, public)
 
 
@@ -154,7 +154,7 @@ def ensure_archiver_key(incoming: Path, root: Path) -> None:
         raise ForbiddenError(
             f"the archiver's key is damaged: {error}", f"remove {production.STATE_DIRECTORY / file}"
         ) from None
-    public_path = resolve_in_root(root, production.ARCHIVER_KEY)
+    public_path = resolve_in_root(root, production.ARCHIVER_PUBLIC_KEY_FILE)
     HostDisk(public_path.parent, public=True).write(
         public_path.name, f"{key.public.to_line(service_names.AUDIT)}\n".encode()
     )
@@ -174,7 +174,7 @@ def create_runtime_directories(root: Path, modules: tuple[str, ...], accounts: p
     runtime = resolve_in_root(root, production.RUNTIME_DIRECTORY)
     runtime.mkdir(mode=0o755, parents=True, exist_ok=True)
     runtime.chmod(0o755)
-    services = [service.name for service in SINGLE_SERVICES if service.has_container]
+    services = [service.name for service in SINGLE_INSTANCE_SERVICES if service.has_container]
     directories = {
         service_name: production.describe_state_directory(service_name) for service_name in (*modules, *services)
     }

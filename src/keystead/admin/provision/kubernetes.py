@@ -40,7 +40,7 @@ def build_objects(
     # A domain created by version 0.2 lists only the link of the first authentication service.
     authentication = (
         pods.AUTHENTICATION_SERVICES
-        if _has_link_key(incoming, pods.SECOND_AUTHENTICATION)
+        if _has_link_key(incoming, pods.STANDBY_AUTHENTICATION_SERVICE)
         else pods.AUTHENTICATION_SERVICES[:1]
     )
     running = pods.list_pod_services(
@@ -62,10 +62,12 @@ def build_objects(
     }
     archiver = incoming / service_names.AUDIT
     if settings.audit_archives:
-        texts[production.ARCHIVER_KEY.name] = (archiver / f"{service_names.OPERATOR_KEY_FILE}.pub").read_text()
+        texts[production.ARCHIVER_PUBLIC_KEY_FILE.name] = (
+            archiver / f"{service_names.OPERATOR_KEY_FILE}.pub"
+        ).read_text()
     items = [
         _build_object("ConfigMap", CONFIGURATION_MAP_NAME, data=texts),
-        *_build_domain_maps(_read_files_as_base64(incoming / DOMAIN_DIRECTORY)),
+        *_build_domain_config_maps(_read_files_as_base64(incoming / DOMAIN_DIRECTORY)),
         *(
             _build_seed_secret(host, _read_files_as_base64(incoming / pods.get_base_service(service)))
             if service in {*settings.modules, *pods.AUTHENTICATION_SERVICES}
@@ -91,7 +93,7 @@ def _has_link_key(incoming: Path, service: str) -> bool:
     return (incoming / service_names.locate_link_key(pods.format_host_name(service))).exists()
 
 
-def _build_domain_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
+def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
     """Split the domain's documents over as many ConfigMaps as they need. The chart mounts up to ten."""
     parts: list[dict[str, str]] = [{}]
     size = 0

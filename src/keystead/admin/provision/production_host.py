@@ -35,7 +35,7 @@ from keystead.identifiers import DomainId
 from keystead.persistence import preflight, sqlite
 from keystead.persistence.engine import format_display_name
 
-_FINISHED_DIRECTORY: Final = "incoming.finished"
+_INSTALLED_INCOMING_DIRECTORY_NAME: Final = "incoming.finished"
 """The name that the incoming directory gets once all its files are installed."""
 _TARGET_DATABASE_FILE: Final = "database"
 """File in the incoming directory that records the database to which the repository is being moved."""
@@ -61,7 +61,7 @@ def lock_host(options: HostOptions) -> Iterator[DataDirectory]:
     ):
         accounts.look_up_ids(directory.user, directory.group)
     with _lock_state_directory(options.state_directory) as state:
-        _delete_finished_directory(state / _FINISHED_DIRECTORY)
+        _delete_finished_directory(state / _INSTALLED_INCOMING_DIRECTORY_NAME)
         incoming = DataDirectory(state / production.INCOMING_DIRECTORY)
         install_files.take_ownership(incoming.path)
         yield incoming
@@ -73,7 +73,7 @@ def find_complete_installation(incoming: DataDirectory, options: HostOptions) ->
         return None
     complete = manual_install.complete_manual_install(options.root)
     if complete is not None:
-        up.choose_fixed_setting("region", options.region, complete.region, "")
+        up.resolve_immutable_setting("region", options.region, complete.region, "")
     return complete
 
 
@@ -162,7 +162,7 @@ def build_first_start_plan(
 
 def remove_incoming_directory(incoming: DataDirectory) -> None:
     """Remove the incoming directory after all its files have been installed."""
-    finished = incoming.path.with_name(_FINISHED_DIRECTORY)
+    finished = incoming.path.with_name(_INSTALLED_INCOMING_DIRECTORY_NAME)
     incoming.path.rename(finished)
     _delete_finished_directory(finished)
 
@@ -292,8 +292,8 @@ def _finalize_installation(incoming: DataDirectory, options: HostOptions) -> Ins
     installation = incoming.read_installation()
     if installation is None:
         raise OperatorError(f"{incoming.path} is incomplete", "run the command again")
-    up.choose_fixed_setting("region", options.region, installation.region, "")
-    up.choose_fixed_setting("account", options.account_id, installation.account_id, "")
+    up.resolve_immutable_setting("region", options.region, installation.region, "")
+    up.resolve_immutable_setting("account", options.account_id, installation.account_id, "")
     if incoming.list_additional_regions():
         raise ForbiddenError(
             f"{incoming.path} has several regions, but a host in production has one", "use it with keystead up"
@@ -312,7 +312,7 @@ def _build_production_settings(
     devices = _prepare_devices(installation, modules, incoming, options)
     names = options.tls_names
     if names:
-        certificate, key = production.CERTIFICATE, production.CERTIFICATE_KEY
+        certificate, key = production.CERTIFICATE, production.CERTIFICATE_KEY_FILE
     elif certificate is not None:
         names = up.read_certificate_names(install_files.resolve_in_root(options.root, certificate))
     return production.ProductionSettings(
@@ -336,7 +336,7 @@ def choose_identity_certificate(options: HostOptions) -> production.IdentityServ
     if certificate is not None:
         names = up.read_certificate_names(install_files.resolve_in_root(options.root, certificate))
     elif names:
-        certificate, key = production.IDENTITY_CERTIFICATE, production.IDENTITY_CERTIFICATE_KEY
+        certificate, key = production.IDENTITY_CERTIFICATE_FILE, production.IDENTITY_CERTIFICATE_KEY_FILE
     return production.IdentityServiceSettings(up.choose_public_host_name(options.host, names), certificate, key)
 
 

@@ -58,12 +58,12 @@ def ensure_operator_key(root: Path, service: str) -> OperatorPublicKey:
 
 def ensure_identity_certificate(root: Path, names: tuple[str, ...]) -> None:
     """Create a self-signed certificate for the identity service, unless it has one."""
-    if resolve_in_root(root, production.IDENTITY_CERTIFICATE).exists():
+    if resolve_in_root(root, production.IDENTITY_CERTIFICATE_FILE).exists():
         return
     certificate, key = create_self_signed(names, HostClock().now())
-    write_private_file(root, service_names.IDENTITY, production.IDENTITY_CERTIFICATE_KEY.name, key)
-    write_public_file(root, production.IDENTITY_CERTIFICATE, certificate)  # last: it marks the pair as complete
-    print_message(f"clients of the identity service must trust {production.IDENTITY_CERTIFICATE}")
+    write_private_file(root, service_names.IDENTITY, production.IDENTITY_CERTIFICATE_KEY_FILE.name, key)
+    write_public_file(root, production.IDENTITY_CERTIFICATE_FILE, certificate)  # last: it marks the pair as complete
+    print_message(f"clients of the identity service must trust {production.IDENTITY_CERTIFICATE_FILE}")
 
 
 def write_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> None:

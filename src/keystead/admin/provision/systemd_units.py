@@ -20,7 +20,7 @@ UNIT_DIRECTORY: Final = Path("/etc/systemd/system")
 TARGET_UNIT: Final = "keystead.target"
 _WHEEL_UNIT_DIRECTORY: Final = Path(keystead.__file__).with_name("units")
 _CHECKOUT_UNIT_DIRECTORY: Final = Path(keystead.__file__).parents[2] / "deploy" / "systemd"
-_SHIPPED_PREFIX: Final = "/opt/keystead/"
+_DEFAULT_INSTALL_PREFIX: Final = "/opt/keystead/"
 """The installation prefix in the shipped units, which is replaced by the real one."""
 _SYSTEM_FILES: Final = {
     "keystead.sysusers.conf": Path("/etc/sysusers.d/keystead.conf"),
@@ -37,12 +37,12 @@ def render_units() -> dict[str, str]:
     directory = _WHEEL_UNIT_DIRECTORY if _WHEEL_UNIT_DIRECTORY.is_dir() else _CHECKOUT_UNIT_DIRECTORY
     program = f"{Path(sys.prefix)}/"
     return {
-        path.name: path.read_text().replace(_SHIPPED_PREFIX, program)
+        path.name: path.read_text().replace(_DEFAULT_INSTALL_PREFIX, program)
         for path in sorted((*directory.glob("*.service"), directory / TARGET_UNIT))
     }
 
 
-def are_installed() -> bool:
+def are_units_installed() -> bool:
     """Return whether this host has Keystead's units, including those of a package or an earlier version."""
     return any((directory / TARGET_UNIT).exists() for directory in (UNIT_DIRECTORY, Path("/usr/lib/systemd/system")))
 

@@ -91,7 +91,7 @@ def _bind_storage_ports(
         return None
     from keystead.host import object_store  # noqa: PLC0415  # slow to import, and often not needed
 
-    weed = object_store.choose_build(data, options.weed)
+    weed = object_store.choose_seaweedfs_build(data, options.weed)
     if weed.warning:
         terminal.print_message(weed.warning)
     next_step = "choose another port with --storage-port"
@@ -137,10 +137,10 @@ def build_plan(
     request_quotas.parse_options(options.request_quotas)
     installation = directory.read_installation()
     first = options.regions[0] if options.regions else None
-    region = choose_fixed_setting(
+    region = resolve_immutable_setting(
         "region", first, None if installation is None else installation.region, DEFAULT_REGION
     )
-    account = choose_fixed_setting(
+    account = resolve_immutable_setting(
         "account", options.account_id, None if installation is None else installation.account_id, DEFAULT_ACCOUNT
     )
     regions = tuple(dict.fromkeys((region, *directory.list_additional_regions(), *options.regions)))
@@ -334,7 +334,7 @@ def check_root_slots(plan: StartupPlan) -> None:
             )
 
 
-def choose_fixed_setting(name: str, requested: str | None, recorded: str | None, default: str) -> str:
+def resolve_immutable_setting(name: str, requested: str | None, recorded: str | None, default: str) -> str:
     """Return the value from the first start, or else the option or default; raises ForbiddenError on a conflict."""
     if recorded is None:
         return requested or default

@@ -231,7 +231,7 @@ def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int
 
 def finish_recovery(data: Path, approved: Path, medium: RecoveryMedium, *, as_json: bool) -> int:
     """Install an approved recovery step on the recovery member. The last step lets the new modules join."""
-    request, domain = files.read_approved(approved), read_domain(DomainSource(data=data))
+    request, domain = files.read_approved_request(approved), read_domain(DomainSource(data=data))
     names = list_admitted_modules(data.resolve(), domain.state, request)
     documents = DomainDocuments(system.HostDisk(data.resolve() / data_directory.DOMAIN_DIRECTORY, public=True))
     with _lock_data_directory(data), _open_recovery_member(medium, domain) as member:

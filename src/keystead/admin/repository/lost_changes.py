@@ -17,14 +17,14 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
 from keystead.persistence import lost_changes, sqlite
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_pending import has_journal
 from keystead.persistence.lost_changes import LossSummary
-from keystead.persistence.schema import SqlLevelRepository
+from keystead.persistence.schema import SqlFormatLevelRepository
 
 T = TypeVar("T")
-HOW_TO_PAGE: Final = "docs/how-to/recover-lost-changes.md"
+LOST_CHANGES_DOCS_PATH: Final = "docs/how-to/recover-lost-changes.md"
 
 
 class LossReport(msgspec.Struct, frozen=True):
@@ -58,7 +58,8 @@ async def find_loss_problems(database: Database, data: Path) -> list[Problem]:
     return [
         Problem(
             f"{describe_losses(losses)}. The affected keys cannot be used, and most changes are stopped",
-            f"put the changes back with {format_command('repository', 'recover', data=data)}; see {HOW_TO_PAGE}",
+            f"put the changes back with {format_command('repository', 'recover', data=data)}; "
+            f"see {LOST_CHANGES_DOCS_PATH}",
         )
     ]
 
@@ -76,11 +77,13 @@ def show_losses(data: Path, *, as_json: bool) -> int:
 def recover_lost_changes(data: Path, copy: Path | None, *, as_json: bool) -> int:
     """Restore the missing changes, including those in the journal ``copy``; raises OperatorError if some remain."""
     if copy is not None and not copy.is_file():
-        raise NotFoundError(f"{copy} is not a file", f"specify a coordinator's copy of the journal; see {HOW_TO_PAGE}")
+        raise NotFoundError(
+            f"{copy} is not a file", f"specify a coordinator's copy of the journal; see {LOST_CHANGES_DOCS_PATH}"
+        )
 
     async def restore_changes(database: Database) -> tuple[int, LossSummary | None]:
         if copy is not None:
-            await _report_from_copy(database, copy)
+            await _record_losses_from_journal_copy(database, copy)
         recovered = await lost_changes.recover_changes(database, lambda count: print_message(f"recovered: {count}"))
         return recovered, await lost_changes.summarize_losses(database)
 
@@ -93,7 +96,7 @@ def recover_lost_changes(data: Path, copy: Path | None, *, as_json: bool) -> int
         raise OperatorError(
             f"changes that cannot be recovered: {remaining.changes}. Their keys have changed since, or earlier changes "
             "are missing too",
-            f"list the keys with {format_command('repository', 'losses', data=data)}, and see {HOW_TO_PAGE}",
+            f"list the keys with {format_command('repository', 'losses', data=data)}, and see {LOST_CHANGES_DOCS_PATH}",
         )
     return ExitStatus.DONE
 
@@ -132,11 +135,11 @@ async def _read_report(database: Database, *, as_json: bool) -> LossReport:
     return LossReport() if losses is None else LossReport(*losses, keys)
 
 
-async def _report_from_copy(database: Database, copy: Path) -> None:
+async def _record_losses_from_journal_copy(database: Database, copy: Path) -> None:
     with sqlite.open_read_only(copy) as connection:
         sqlite.require_own_schema(connection)
-    async with open_and_close(str(copy)) as evidence:
-        await lost_changes.check_evidence(database, SqlJournal(evidence), copy.name, any_epoch=True)
+    async with open_database_context(str(copy)) as evidence:
+        await lost_changes.compare_with_journal_copy(database, SqlJournal(evidence), copy.name, any_epoch=True)
 
 
 def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
@@ -145,10 +148,10 @@ def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> 
         raise NotFoundError(f"no service was started on {data}", "specify the data directory with --data")
 
     async def run() -> T:
-        async with open_and_close(locate_repository(data)) as database:
+        async with open_database_context(locate_repository(data)) as database:
             if not await has_journal(database):
                 raise ForbiddenError("the database has no change journal yet", "start the coordinator, which adds it")
-            if await SqlLevelRepository(database).level() < MIN_FORMAT_LEVEL and not await _has_losses(database):
+            if await SqlFormatLevelRepository(database).level() < MIN_FORMAT_LEVEL and not await _has_losses(database):
                 raise ForbiddenError(
                     "changes are not recorded until the upgrade is finished",
                     format_command("upgrade", "finish", data=data),

@@ -13,11 +13,11 @@ from keystead.host import builtin_database
 from keystead.services.database.files import FORMER_DATA
 from keystead.services.database.former_data import RETENTION_DAYS
 
-_GUIDE: Final = "docs/how-to/database-failover.md"
+_FAILOVER_DOCS_PATH: Final = "docs/how-to/database-failover.md"
 _UPGRADE_ADVICE: Final = "run deploy/systemd/install and keystead upgrade host on each host, the primary's last"
 _MIN_HOSTS_FOR_FAILOVER: Final = 3
 """With this many hosts, a majority is left when one is lost."""
-_STANDING_TEMPLATES: Final = {
+_SERVER_STATE_TEMPLATES: Final = {
     "primary": "primary on {}",
     "synchronous": "synchronous standby on {}",
     "standby": "standby on {}",
@@ -46,12 +46,12 @@ def list_servers(agent: MonitoringReport | None) -> list[ServerReport]:
     def index_by_host(metric: metrics.Metric) -> dict[str, metrics.Sample]:
         return {sample.labels[0]: sample for sample in samples if sample.metric == metric.name}
 
-    versions = {host: sample.labels[1] for host, sample in index_by_host(metrics.DATABASE_PATRONI_SAFE).items()}
+    versions = {host: sample.labels[1] for host, sample in index_by_host(metrics.DATABASE_PATRONI_SAFE_METRIC).items()}
     free_bytes = {host: int(sample.value) for host, sample in index_by_host(metrics.DATABASE_DISK_FREE).items()}
-    copies = {host: int(sample.value) for host, sample in index_by_host(metrics.DATABASE_FORMER_COPIES).items()}
+    copies = {host: int(sample.value) for host, sample in index_by_host(metrics.OLD_DATA_DIRECTORIES_GAUGE).items()}
     return [
         ServerReport(host, sample.labels[1], versions.get(host), free_bytes.get(host), copies.get(host))
-        for host, sample in sorted(index_by_host(metrics.DATABASE_SERVER).items())
+        for host, sample in sorted(index_by_host(metrics.DATABASE_SERVER_METRIC).items())
     ]
 
 
@@ -59,7 +59,7 @@ def format_summary(servers: Sequence[ServerReport]) -> str:
     """Format the state of all database servers as one line, with the primary first."""
     descriptions = (
         template.format(server.host)
-        for standing, template in _STANDING_TEMPLATES.items()
+        for standing, template in _SERVER_STATE_TEMPLATES.items()
         for server in servers
         if server.standing == standing
     )
@@ -71,7 +71,7 @@ def find_problems(agent: MonitoringReport | None) -> Iterator[Problem]:
     if agent is None or agent.problem:
         yield Problem(
             f"this host's server of the database does not work: {agent.problem if agent else 'its agent is silent'}",
-            f"read journalctl -u 'keystead-database*'; if most hosts are lost for good, see {_GUIDE}",
+            f"read journalctl -u 'keystead-database*'; if most hosts are lost for good, see {_FAILOVER_DOCS_PATH}",
         )
     servers = list_servers(agent)
     for server in servers:
@@ -80,7 +80,7 @@ def find_problems(agent: MonitoringReport | None) -> Iterator[Problem]:
     if servers and "primary" not in standings:
         yield Problem(
             "the database has no primary that this host reaches, so keys cannot be changed",
-            f"a failover takes half a minute; if most hosts are permanently lost, see {_GUIDE}",
+            f"a failover takes half a minute; if most hosts are permanently lost, see {_FAILOVER_DOCS_PATH}",
         )
     elif len(servers) > 1 and "synchronous" not in standings:
         yield Problem(
@@ -101,7 +101,9 @@ def _find_server_problems(server: ServerReport) -> Iterator[Problem]:
         yield Problem(f"the database has no server on {host}", "start it there: systemctl start keystead.target")
         return
     if server.standing == "behind":
-        yield Problem(f"the server on {host} lacks changes", f"wait, or have it copy the database ({_GUIDE})")
+        yield Problem(
+            f"the server on {host} lacks changes", f"wait, or have it copy the database ({_FAILOVER_DOCS_PATH})"
+        )
     if server.patroni is None:  # only the agent of version 0.3 does not report it
         yield Problem(
             f"the server on {host} may run a Patroni that loses keys in a failover; the agent here is too old to tell",
@@ -117,11 +119,13 @@ def list_warnings(servers: Sequence[ServerReport]) -> list[str]:
     """Return warnings about too few servers, and about data directories that were set aside."""
     found = []
     if 0 < len(servers) < _MIN_HOSTS_FOR_FAILOVER:
-        found.append(f"the database stops when any host is lost, until there are three: add hosts ({_GUIDE})")
+        found.append(
+            f"the database stops when any host is lost, until there are three: add hosts ({_FAILOVER_DOCS_PATH})"
+        )
     if hosts := [server.host for server in servers if server.former_copies]:
         found.append(
             f"the database on {', '.join(hosts)} was copied anew, and its former data stays in "
             f"{builtin_database.STATE_DIRECTORY / FORMER_DATA} for up to {RETENTION_DAYS} days. If keys are missing, "
-            f"see {_GUIDE}"
+            f"see {_FAILOVER_DOCS_PATH}"
         )
     return found

@@ -27,7 +27,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, service_names, terminal
 from keystead.host.endpoint import (
-    LISTED_COMPONENT,
+    OPERATOR_LISTED_HEALTH_COMPONENT,
     PER_SERVICE_ISOLATION,
     Endpoint,
     fetch_component_health,
@@ -36,7 +36,7 @@ from keystead.host.endpoint import (
     suggest_adding_identity_operator,
 )
 from keystead.host.system import HostClock
-from keystead.persistence.engine import format_display_name, is_url, open_and_close
+from keystead.persistence.engine import format_display_name, is_url, open_database_context
 from keystead.persistence.key_reader import SqlKeyReader
 from keystead.persistence.rewrapping import list_metadata_domain_keys
 from keystead.persistence.rotations import read_last_backup
@@ -44,7 +44,7 @@ from keystead.transport.clients.coordinator_client import fetch_format_levels, f
 from keystead.transport.monitoring import read_reports
 from keystead.transport.unix import UnixNetwork, list_worker_addresses, make_worker_address, parse_socket_path
 
-_UNKNOWN: Final = "unknown"
+_UNKNOWN_VALUE_TEXT: Final = "unknown"
 _SECONDS_PER_DAY: Final = 86_400
 _CERTIFICATE_WARNING_SECONDS: Final = 14 * _SECONDS_PER_DAY
 """Warn this long before a certificate expires, as the Prometheus rules do."""
@@ -207,7 +207,7 @@ async def _query_rotation_status() -> RotationStatus | None:
 def _find_slow_processes(domain: DomainStatus | None, hosts: list[HostReport], host: str, port: int) -> set[str]:
     """Return the processes that accept connections but have not responded."""
     if domain is None:
-        return {next_steps.FRONT_END_OR_COORDINATOR} if service_checks.is_keystead_running(host, port) else set()
+        return {next_steps.FRONT_END_OR_COORDINATOR_MARKER} if service_checks.is_keystead_running(host, port) else set()
     silent = [module.name for module in domain.modules if not module.reachable]
     return service_checks.find_running_modules(silent, [other.name for other in hosts]) if silent else set()
 
@@ -217,7 +217,7 @@ async def _read_key_status(data: Path) -> tuple[int, list[Problem], BackupReport
 
     Raises RepositoryError.
     """
-    async with open_and_close(data_directory.locate_repository(Path())) as database:
+    async with open_database_context(data_directory.locate_repository(Path())) as database:
         count, homes = await SqlKeyReader(database).count_keys(), await list_metadata_domain_keys(database)
         taken, losses = await read_last_backup(database), await find_loss_problems(database, data)
     try:
@@ -374,7 +374,7 @@ def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
             "the database has newer users under a key that no host gives, so they cannot be changed. If a removed host "
             "may still write there, change that password. Then see docs/how-to/users-and-roles.md"
         )
-    if values.get(metrics.IDENTITY_STORE_HAS_OWN_KEYS.name) == 0:
+    if values.get(metrics.IDENTITY_STORE_SEALING_KEYS_METRIC.name) == 0:
         warnings.append(
             "one key encrypts users, sessions and buckets, and never ends. Once no upgrade is unfinished, run "
             f"{format_principal_command('replace-keys', Path.cwd())}"
@@ -405,7 +405,7 @@ async def _find_identity_service_warnings(endpoint: Endpoint, data: Path) -> lis
     components = await fetch_component_health(
         endpoint.host or url.hostname or "", url.port or 0, tls=url.scheme == "https"
     )
-    if not components.get(LISTED_COMPONENT, True):
+    if not components.get(OPERATOR_LISTED_HEALTH_COMPONENT, True):
         return [f"the domain does not list the identity service: {suggest_adding_identity_operator(data)}"]
     failures = [] if components and all(components.values()) else ["the identity service does not work: read its log"]
     reports = await read_reports(
@@ -419,7 +419,7 @@ def find_identity_name_warnings(identity: MonitoringReport | None, isolation: st
     if (
         identity is None
         or isolation != PER_SERVICE_ISOLATION
-        or metrics.IDENTITY_NAMES.sample(0) not in identity.samples
+        or metrics.IDENTITY_HOST_NAMES_GAUGE.sample(0) not in identity.samples
     ):
         return []
     risk = "the identity service accepts requests signed for any host, so a front end could forward them"
@@ -464,9 +464,11 @@ def _print_status(report: StatusReport, data: Path) -> None:
         )
     if report.database:
         console.print(f"database   {database_servers.format_summary(report.database_servers) or report.database}")
-    console.print(f"keys       {_UNKNOWN if report.keys is None else report.keys}")
+    console.print(f"keys       {_UNKNOWN_VALUE_TEXT if report.keys is None else report.keys}")
     continuous = continuous_status.describe_continuous_backup(report.continuous_backup)
-    console.print(f"backup     {_UNKNOWN if report.keys is None else _describe_backup(report.backup)}{continuous}")
+    console.print(
+        f"backup     {_UNKNOWN_VALUE_TEXT if report.keys is None else _describe_backup(report.backup)}{continuous}"
+    )
     if report.domain is None:
         console.print("domain     unknown: the coordinator does not respond")
         _print_advice(report)

@@ -33,7 +33,7 @@ _COMPONENT_PROBLEMS: Final[Mapping[str, tuple[str, str]]] = {
     ),
 }
 """The problem and next step for each failed component, by its name in the response to ``GET /readyz``."""
-FRONT_END_OR_COORDINATOR: Final = "service"
+FRONT_END_OR_COORDINATOR_MARKER: Final = "service"
 """In the set of running processes, means that the front end or the coordinator accepts connections."""
 _OVERLOAD_ADVICE: Final = "the host may be overloaded, so try again; if it stays so, "
 
@@ -62,7 +62,7 @@ def find_problems(
     respond, they are slow rather than stopped.
     """
     has_supervisor = isolation == SINGLE_USER_ISOLATION
-    if not components and domain is None and FRONT_END_OR_COORDINATOR in running:
+    if not components and domain is None and FRONT_END_OR_COORDINATOR_MARKER in running:
         log = _suggest_reading_log(service_names.CRYPTOGRAPHY, data, has_supervisor=has_supervisor)
         yield Problem("the service runs, but does not answer in time", _OVERLOAD_ADVICE + log)
         return
@@ -96,7 +96,7 @@ def _find_domain_problems(
     domain: DomainStatus, data: Path, disconnected_hosts: Collection[str], running: Collection[str]
 ) -> Iterator[Problem]:
     if domain.in_flight is not None:
-        yield _describe_waiting_change(domain, data)
+        yield _describe_pending_domain_change(domain, data)
     disconnected_prefixes = tuple(f"{host}-module-" for host in disconnected_hosts)
     for module in domain.modules:
         if not module.reachable and module.name in running:
@@ -105,7 +105,7 @@ def _find_domain_problems(
             yield from _find_module_problems(module, domain, data)
 
 
-def _describe_waiting_change(domain: DomainStatus, data: Path) -> Problem:
+def _describe_pending_domain_change(domain: DomainStatus, data: Path) -> Problem:
     awaited = [member for member in domain.modules if member.waited_for]
     names = ", ".join(_format_module_name(member) for member in awaited) or "members"
     step = f"see why: {format_command('domain', 'status', data=data)}"

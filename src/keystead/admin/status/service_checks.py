@@ -28,7 +28,7 @@ async def check_units() -> tuple[list[Problem], list[str]]:
 
     Containers are skipped, because they have configuration files for services that were never meant to run.
     """
-    if Path.cwd() != production.STATE_DIRECTORY or not systemd_units.are_installed():
+    if Path.cwd() != production.STATE_DIRECTORY or not systemd_units.are_units_installed():
         return [], []
     return await check_configured_services(production.CONFIGURATION_DIRECTORY)
 
@@ -45,10 +45,12 @@ async def check_configured_services(directory: Path) -> tuple[list[Problem], lis
             problems.append(Problem(error.problem, error.next_step))
     reports = await read_reports(UnixNetwork(), addresses)
     slow = [service for service, report in reports.items() if report is None and is_listening(addresses[service])]
-    return [*problems, *next_steps.find_unit_problems(reports, slow)], _find_unmonitored_warnings(directory, addresses)
+    return [*problems, *next_steps.find_unit_problems(reports, slow)], _find_unmonitored_service_warnings(
+        directory, addresses
+    )
 
 
-def _find_unmonitored_warnings(directory: Path, addresses: dict[str, str]) -> list[str]:
+def _find_unmonitored_service_warnings(directory: Path, addresses: dict[str, str]) -> list[str]:
     path = directory / f"{service_names.METRICS}.toml"
     try:
         watched = load(path, MetricsConfiguration).processes.values()

@@ -22,7 +22,7 @@ from keystead.services.coordinator.continuous_backup.shipper import Shipper, Shi
 from keystead.services.coordinator.continuous_backup.state_files import BackupSettings, S3Settings
 from keystead.services.coordinator.continuous_backup.targets import DirectoryTarget, SegmentStore
 
-CONTINUOUS_BACKUP_HOW_TO: Final = "docs/how-to/continuous-backup.md"
+CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/how-to/continuous-backup.md"
 
 
 def build_continuous_backup(
@@ -74,7 +74,7 @@ def open_segment_store(target: str, s3: S3Settings | None, stream_key: bytes) ->
         raise UsageError("the target is neither a directory nor a bucket", "write a path, or s3://BUCKET/PREFIX")
     if s3 is None:
         raise UsageError(
-            f"{target} needs credentials", f"specify a file with --s3-settings; see {CONTINUOUS_BACKUP_HOW_TO}"
+            f"{target} needs credentials", f"specify a file with --s3-settings; see {CONTINUOUS_BACKUP_DOCS_PATH}"
         )
     try:
         from keystead.services.coordinator.continuous_backup.s3 import BucketTarget  # noqa: PLC0415 - optional

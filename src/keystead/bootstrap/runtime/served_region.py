@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from keystead.persistence.standbys import PostgresqlStandbys
 
 
-class WorkerSharing(msgspec.Struct, frozen=True):
+class WorkerCoordination(msgspec.Struct, frozen=True):
     """How the processes of a host that serve the same region divide up its modules and synchronize their caches."""
 
     own_module: int | None = None
@@ -43,7 +43,7 @@ class WorkerSharing(msgspec.Struct, frozen=True):
     """Cache invalidation stamps for ``RecordsCache``; None if no other process on the host serves the region."""
 
 
-SINGLE_WORKER: Final = WorkerSharing()
+SINGLE_WORKER_COORDINATION: Final = WorkerCoordination()
 
 
 class ServedRegion(msgspec.Struct, frozen=True):
@@ -105,7 +105,7 @@ def build_served_region(
     clock: Clock,
     randomness: Randomness,
     max_keys: int = MAX_KEYS_PER_ACCOUNT,
-    sharing: WorkerSharing = SINGLE_WORKER,
+    sharing: WorkerCoordination = SINGLE_WORKER_COORDINATION,
 ) -> ServedRegion:
     """Construct the components that serve a region.
 

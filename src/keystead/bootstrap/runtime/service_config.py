@@ -93,7 +93,7 @@ async def watch_module_addresses(
     await poll_and_report(CONFIGURATION_POLL_INTERVAL_SECONDS, reload, report)
 
 
-class Reloadable(Protocol):
+class ReloadableFiles(Protocol):
     """A view of files that another process may change."""
 
     def refresh(self) -> bool:
@@ -114,7 +114,7 @@ async def watch_identity_store(refresh: Callable[[], Awaitable[object]], report:
 
 
 async def watch_certificate(
-    certificate: Reloadable, on_renewal: Callable[[], object], report: Callable[[str], object]
+    certificate: ReloadableFiles, on_renewal: Callable[[], object], report: Callable[[str], object]
 ) -> None:
     """Reload the certificate when its files change, until cancelled; report each new problem once."""
 

@@ -20,7 +20,7 @@ from keystead.persistence.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorPublicKey
 
 PARTNER_POLL_INTERVAL_SECONDS: Final = 0.25
-_NEXT_STEP: Final = "correct the configuration, or copy the domain directory of the installation here"
+_PARTNER_DOMAIN_ERROR_ADVICE: Final = "correct the configuration, or copy the domain directory of the installation here"
 
 
 def load_trusted_key(file: Path, field: str) -> OperatorPublicKey:
@@ -38,12 +38,15 @@ def load_pinned_domain(directory: str, domain: str) -> DomainDirectory:
     try:
         return DomainDirectory(system.HostDisk(Path(directory)), DomainId(bytes.fromhex(domain)))
     except ValueError:
-        raise OperatorError(f"{domain!r} is not a domain id", _NEXT_STEP) from None
+        raise OperatorError(f"{domain!r} is not a domain id", _PARTNER_DOMAIN_ERROR_ADVICE) from None
     except OSError as error:
-        raise OperatorError(f"cannot read the domain directory {directory}: {error.strerror}", _NEXT_STEP) from None
+        raise OperatorError(
+            f"cannot read the domain directory {directory}: {error.strerror}", _PARTNER_DOMAIN_ERROR_ADVICE
+        ) from None
     except Refusal as error:
         raise OperatorError(
-            f"{directory} does not contain a valid chain of tokens for the domain: {error}", _NEXT_STEP
+            f"{directory} does not contain a valid chain of tokens for the domain: {error}",
+            _PARTNER_DOMAIN_ERROR_ADVICE,
         ) from None
 
 

@@ -12,7 +12,7 @@ import msgspec
 from keystead.core.domain import change_request, genesis
 from keystead.core.domain.change_request import AddDomainKey, ApprovedRequest, ChangeRequest
 from keystead.core.domain.genesis import Genesis, MemberSignature
-from keystead.core.domain.quorum import ROUTINE_KINDS, KOfOperators, RoutineRule, Rules
+from keystead.core.domain.quorum import ROUTINE_REQUEST_KINDS, KOfOperators, RoutineRule, Rules
 from keystead.core.domain.state import Member, Operator, Permission
 from keystead.core.format_level import NEWEST_LEVEL
 from keystead.core.ports import Clock, Network, Randomness
@@ -26,8 +26,8 @@ from keystead.host.plan import ProcessSpec, StartupPlan
 from keystead.host.service_permissions import PERMISSIONS
 from keystead.identifiers import AccountId, DomainId
 from keystead.persistence.domain_directory import GENESIS_FILE, publish_genesis
-from keystead.persistence.domain_tokens import is_unused
-from keystead.persistence.engine import format_display_name, open_and_close, upgrade
+from keystead.persistence.domain_tokens import is_database_unused
+from keystead.persistence.engine import format_display_name, open_database_context, upgrade
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.authentication.credentials import CredentialStore
@@ -35,7 +35,7 @@ from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 
 FIRST_KEY_REQUEST_LIFETIME_MS: Final = 3_600_000
-_HUMAN_PERMISSIONS: Final = frozenset({Permission.GOVERN})
+_HUMAN_OPERATOR_PERMISSIONS: Final = frozenset({Permission.GOVERN})
 _FOUNDER_PERMISSIONS: Final = {
     **{service: frozenset({permission}) for service, permission in PERMISSIONS.items()},
     # The first coordinator also rotates domain keys by itself, as far as the rules allow that.
@@ -44,7 +44,7 @@ _FOUNDER_PERMISSIONS: Final = {
 _SERVICES_SHARED_BY_REGIONS: Final = frozenset({service_names.AUTHENTICATION, service_names.CRYPTOGRAPHY})
 
 
-class Founder(msgspec.Struct, frozen=True):
+class FoundingOperator(msgspec.Struct, frozen=True):
     """An operator listed in the genesis, with its private key."""
 
     name: str
@@ -58,7 +58,7 @@ class Founder(msgspec.Struct, frozen=True):
 
 async def create_domain(
     modules: Mapping[str, ModuleClient],
-    founders: tuple[Founder, ...],
+    founders: tuple[FoundingOperator, ...],
     pin: Callable[[DomainId], None],
     clock: Clock,
     randomness: Randomness,
@@ -94,8 +94,12 @@ async def create_domain(
     return encoded
 
 
-async def propose_first_key(
-    module: ModuleClient, encoded_genesis: bytes, founders: tuple[Founder, ...], clock: Clock, randomness: Randomness
+async def propose_first_domain_key(
+    module: ModuleClient,
+    encoded_genesis: bytes,
+    founders: tuple[FoundingOperator, ...],
+    clock: Clock,
+    randomness: Randomness,
 ) -> bytes:
     """Have a module create domain token version 1, which adds the first domain key; return it for installation."""
     state = genesis.verify_genesis(encoded_genesis)
@@ -122,18 +126,20 @@ async def propose_first_key(
     return response.token
 
 
-def _build_quorum_rules(founders: tuple[Founder, ...], quorum: int | None) -> Rules:
+def _build_quorum_rules(founders: tuple[FoundingOperator, ...], quorum: int | None) -> Rules:
     """Return the initial quorum rules.
 
     Constitutional changes need a quorum of human operators. Routine changes need any one governing operator.
     """
     governors = {founder.to_operator().id: founder for founder in founders if Permission.GOVERN in founder.permissions}
-    people = tuple(sorted(id_ for id_, founder in governors.items() if founder.permissions == _HUMAN_PERMISSIONS))
+    people = tuple(
+        sorted(id_ for id_, founder in governors.items() if founder.permissions == _HUMAN_OPERATOR_PERMISSIONS)
+    )
     everyone = KOfOperators(1, tuple(sorted(governors)))
     has_service_governors = len(governors) > len(people)
     return Rules(
         KOfOperators(quorum or len(people), people),
-        tuple(RoutineRule(kind, everyone) for kind in sorted(ROUTINE_KINDS)) if has_service_governors else (),
+        tuple(RoutineRule(kind, everyone) for kind in sorted(ROUTINE_REQUEST_KINDS)) if has_service_governors else (),
     )
 
 
@@ -151,7 +157,9 @@ def _extract_signature(response: messages.Response) -> bytes:
     return response.signature
 
 
-def _sign_as_founders(body: bytes, founders: tuple[Founder, ...]) -> tuple[change_request.OperatorSignature, ...]:
+def _sign_as_founders(
+    body: bytes, founders: tuple[FoundingOperator, ...]
+) -> tuple[change_request.OperatorSignature, ...]:
     signatures = [genesis.sign_as_operator(body, founder.to_operator().id, founder.key) for founder in founders]
     return tuple(sorted(signatures, key=lambda signature: signature.operator))
 
@@ -172,8 +180,8 @@ async def prepare_database(url: str, location: RegionDirectory) -> None:
     try:
         unfinished = genesis.verify_genesis(genesis_path.read_bytes()).domain_id if genesis_path.exists() else None
         await upgrade(url)
-        async with open_and_close(url) as database:
-            if not await is_unused(database, unfinished):
+        async with open_database_context(url) as database:
+            if not await is_database_unused(database, unfinished):
                 raise ForbiddenError(
                     f"{format_display_name(url)} has the keys of another service", "name an empty database"
                 )
@@ -210,16 +218,18 @@ async def run_first_start(
     }
     founders = (
         *(
-            Founder(name, load_or_create_operator_key(Path(file), name, randomness), _HUMAN_PERMISSIONS)
+            FoundingOperator(
+                name, load_or_create_operator_key(Path(file), name, randomness), _HUMAN_OPERATOR_PERMISSIONS
+            )
             for name, file in people.items()
         ),
         *(
-            _load_service_founder(name, plan, location, randomness)
+            _load_founding_service_operator(name, plan, location, randomness)
             for name in _FOUNDER_PERMISSIONS
             if not absent.get(name)
         ),
         *(
-            Founder(
+            FoundingOperator(
                 host,
                 load_or_create_operator_key(service_names.locate_link_key(host), host, randomness),
                 _FOUNDER_PERMISSIONS[service_names.LINK],
@@ -246,7 +256,7 @@ async def run_first_start(
         publish_genesis(system.HostDisk(location.directory / DOMAIN_DIRECTORY, public=True), genesis)
         served = supervised.RegionSpec(location, pinned[0].hex(), modules, plan.repositories.get(location.region))
         supervisor.add(supervised.prepare_coordinator(served))
-        token = await propose_first_key(next(iter(clients.values())), genesis, founders, clock, randomness)
+        token = await propose_first_domain_key(next(iter(clients.values())), genesis, founders, clock, randomness)
         person = founders[0]
         request = sign_submission(token, person.to_operator().id, person.key)
         await install_domain_token(
@@ -314,7 +324,9 @@ def _pin_domain(location: RegionDirectory, module: str, domain: str) -> None:
     system.HostDisk(file.parent).write(file.name, domain.encode())
 
 
-def _load_service_founder(name: str, plan: StartupPlan, location: RegionDirectory, randomness: Randomness) -> Founder:
+def _load_founding_service_operator(
+    name: str, plan: StartupPlan, location: RegionDirectory, randomness: Randomness
+) -> FoundingOperator:
     """Return a service with its operator key. A service that all regions share uses the first region's key."""
     path = (
         service_names.locate_operator_key(name)
@@ -323,7 +335,9 @@ def _load_service_founder(name: str, plan: StartupPlan, location: RegionDirector
     )
     # Other hosts know a link by the name of its host.
     operator_name = plan.name if name == service_names.LINK else name
-    return Founder(operator_name, load_or_create_operator_key(path, name, randomness), _FOUNDER_PERMISSIONS[name])
+    return FoundingOperator(
+        operator_name, load_or_create_operator_key(path, name, randomness), _FOUNDER_PERMISSIONS[name]
+    )
 
 
 def load_or_create_operator_key(path: Path, name: str, randomness: Randomness) -> OperatorKey:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.supervisor.children import Supervisor
-from keystead.bootstrap.supervisor.watchdog import READY, STARTUP_FAILED
+from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE, STARTUP_FAILED_STATUS_BYTE
 from keystead.core.ports import Network, Randomness
 from keystead.errors import OperatorError, PeerUnavailable, Refusal
 from keystead.host import endpoint, service_names
@@ -49,7 +49,9 @@ def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
     if Keystead has been ready before.
     """
     try:
-        _run_plan(argument, partial(os.write, watchdog, READY), None if is_restart else STARTUP_TIMEOUT_SECONDS)
+        _run_plan(
+            argument, partial(os.write, watchdog, READY_STATUS_BYTE), None if is_restart else STARTUP_TIMEOUT_SECONDS
+        )
     except OperatorError as error:
         problem = error
     except TimeoutError:  # a subclass of OSError, but without a message
@@ -59,7 +61,7 @@ def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
     else:
         return ExitStatus.DONE
     try_print_message(problem.problem, problem.next_step)
-    os.write(watchdog, STARTUP_FAILED)
+    os.write(watchdog, STARTUP_FAILED_STATUS_BYTE)
     return EXIT_STATUSES[type(problem)]
 
 
@@ -102,12 +104,12 @@ def run_first_start_only(plan: StartupPlan, start: FirstStart[T]) -> T:
     os.chdir(plan.data)
     os.umask(0o077)
     _prepare_region(plan, *plan.region_directories)
-    result = run_event_loop(_start_and_stop(plan, start))
+    result = run_event_loop(_run_startup_then_stop_services(plan, start))
     os.chdir("/")  # the data directory will be removed
     return result
 
 
-async def _start_and_stop(plan: StartupPlan, start: FirstStart[T]) -> T:
+async def _run_startup_then_stop_services(plan: StartupPlan, start: FirstStart[T]) -> T:
     from keystead.transport.unix import UnixNetwork  # noqa: PLC0415  # as in _start_region
 
     randomness = SystemRandomness()
@@ -124,7 +126,7 @@ async def _supervise_until_stopped(
 ) -> None:
     supervisor = Supervisor(try_print_message, SystemRandomness())
     stopped = asyncio.create_task(wait_for_stop_signal())
-    running = asyncio.create_task(_start_and_follow_roster(plan, supervisor, ready, timeout_seconds))
+    running = asyncio.create_task(_start_services_and_watch_module_list(plan, supervisor, ready, timeout_seconds))
     try:
         await asyncio.wait((stopped, running), return_when=asyncio.FIRST_COMPLETED)
         if running.done():
@@ -136,7 +138,7 @@ async def _supervise_until_stopped(
         await supervisor.stop()
 
 
-async def _start_and_follow_roster(
+async def _start_services_and_watch_module_list(
     plan: StartupPlan, supervisor: Supervisor, ready: Callable[[], object], timeout_seconds: float | None
 ) -> None:
     """Start all services, then start and stop modules as the module list changes, until cancelled."""
@@ -279,7 +281,7 @@ def _add_services(plan: StartupPlan, supervisor: Supervisor, regions: Sequence[s
         )
         if warning := object_store.check_durability():
             try_print_message(warning)
-    supervised.write_partners(regions)
+    supervised.write_partner_domains_file(regions)
     for process in supervised.prepare_services(plan, regions):
         supervisor.add(process)
 

@@ -26,9 +26,9 @@ from keystead.bootstrap.supervisor.children import (
     set_parent_death_signal,
 )
 
-READY: Final = b"+"
+READY_STATUS_BYTE: Final = b"+"
 """Keys are usable. From now on the supervisor is always restarted."""
-STARTUP_FAILED: Final = b"-"
+STARTUP_FAILED_STATUS_BYTE: Final = b"-"
 """Keystead cannot start, and the reason has been printed. A restart would not help."""
 RESTART_ARGUMENT: Final = "again"
 """The last argument of a supervisor that is restarted after Keystead was ready."""
@@ -106,7 +106,7 @@ class Watchdog:
         with suppress(BlockingIOError):  # nothing was written
             written = os.read(self._read_end, 4096)
             self._first_byte = self._first_byte or written[:1]
-        return self._first_byte == STARTUP_FAILED
+        return self._first_byte == STARTUP_FAILED_STATUS_BYTE
 
     def _sleep(self, seconds: float) -> None:
         """Sleep, but return at once when a signal arrives."""
@@ -125,7 +125,7 @@ class Watchdog:
                 *KEYSTEAD_COMMAND,
                 *self._arguments,
                 str(self._write_end),
-                *([RESTART_ARGUMENT] if self._first_byte == READY else []),
+                *([RESTART_ARGUMENT] if self._first_byte == READY_STATUS_BYTE else []),
             ],
             stdin=subprocess.DEVNULL,
             pass_fds=(*self._inherited, self._write_end),

@@ -12,9 +12,9 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from keystead.core.audit import blocks
-from keystead.core.audit.blocks import AccountEnd, AccountRecords, AuditRecord, RecordBlock
+from keystead.core.audit.blocks import AccountChainEnd, AccountRecords, AuditRecord, RecordBlock
 from keystead.core.ports import Buffer
-from keystead.core.protocols.proof import VIA_SERVICE, decode_shared_claims, encode_shared_claims
+from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, decode_shared_claims, encode_shared_claims
 
 MIN_FORMAT_LEVEL: Final = 3
 """Lowest format level at which modules separate audit records by account."""
@@ -25,20 +25,20 @@ _PRE_AUTHORIZATION_ERRORS: Final = frozenset(
 """Error codes that a request can get before policies have authorized the caller to use a key."""
 _BATCH_ITEMS_SEPARATOR: Final = " (items "
 """Separates each error code of a batch from the numbers of the items that failed with it."""
-_CROSS_ACCOUNT_CONDITION_KEYS: Final = frozenset({"aws:sourceip", "aws:useragent", VIA_SERVICE})
+_CROSS_ACCOUNT_CONDITION_KEYS: Final = frozenset({"aws:sourceip", "aws:useragent", VIA_SERVICE_CONDITION_KEY})
 """The caller's condition keys that other accounts may see."""
 PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
 """Other accounts always see this condition key."""
 _MAX_ACCOUNT_RECORDS_BYTES: Final = 1024 * 1024
 """An account's records are split above this size, so that each piece fits into a lookup response."""
-_ACCOUNT_END_BYTES: Final = 60
+_ACCOUNT_CHAIN_END_BYTES: Final = 60
 """Approximate size of one account's entry in an AccountEnds block."""
 
 
 class AccountChains:
     """Tracks the end of each account's hash chain in a module's audit trail."""
 
-    def __init__(self, version: Literal[1, 2], ends: Mapping[str, AccountEnd], since: int = 0) -> None:
+    def __init__(self, version: Literal[1, 2], ends: Mapping[str, AccountChainEnd], since: int = 0) -> None:
         """Continue from the given chain ends. Audit files of version 1 have no chains per account.
 
         ``since`` has the same meaning as in AccountEnds.
@@ -46,14 +46,14 @@ class AccountChains:
         self.version: Final = version
         self.since: Final = since
         self.ends = dict(ends)
-        self._pending_ends: dict[str, AccountEnd] = {}
+        self._pending_ends: dict[str, AccountChainEnd] = {}
         """Chain ends that take effect once the last built block is written."""
         self._bytes_since_ends_block = inf
         """Infinite until the first AccountEnds block is written."""
 
-    def get_end(self, account: str) -> AccountEnd:
+    def get_end(self, account: str) -> AccountChainEnd:
         """Return the end of an account's hash chain."""
-        return self.ends.get(account, blocks.EMPTY_ACCOUNT_END)
+        return self.ends.get(account, blocks.EMPTY_ACCOUNT_CHAIN_END)
 
     def build_block(self, frame: RecordBlock) -> RecordBlock | blocks.AccountBlock:
         """Return the block that stores the audit records of a frame."""
@@ -72,27 +72,27 @@ class AccountChains:
         self._pending_ends = {}
         self._bytes_since_ends_block += size
 
-    def build_ends_block_if_due(self) -> blocks.AccountEnds | None:
+    def build_ends_block_if_due(self) -> blocks.AccountChainEndsBlock | None:
         """Return the AccountEnds block for the start of an audit file, or None if the last one is recent enough.
 
         With many accounts and short files, an AccountEnds block in every file would take more space than the records.
         """
-        is_due = self.version > 1 and self._bytes_since_ends_block >= _ACCOUNT_END_BYTES * len(self.ends)
-        return blocks.AccountEnds(self.since, dict(self.ends)) if is_due else None
+        is_due = self.version > 1 and self._bytes_since_ends_block >= _ACCOUNT_CHAIN_END_BYTES * len(self.ends)
+        return blocks.AccountChainEndsBlock(self.since, dict(self.ends)) if is_due else None
 
     def commit_ends_block(self) -> None:
         """Record that an AccountEnds block was written."""
         self._bytes_since_ends_block = 0
 
 
-def compute_ends_of_first_part(first: Buffer) -> Mapping[str, AccountEnd]:
+def compute_chain_ends_after_first_file(first: Buffer) -> Mapping[str, AccountChainEnd]:
     """Compute each account's hash chain end for the first audit file, by converting it from format 1 to 2.
 
     New installations start with a format 1 file: a module writes the old format until the coordinator has sent it the
     format level.
     """
     accounts, view = AccountChains(2, {}), memoryview(first)
-    digest, end = blocks.FIRST_DIGEST, 0
+    digest, end = blocks.INITIAL_CHAIN_DIGEST, 0
     while (found := blocks.read_block(view, end, digest)) is not None:
         block, digest, end = found
         if isinstance(block, RecordBlock):
@@ -101,14 +101,14 @@ def compute_ends_of_first_part(first: Buffer) -> Mapping[str, AccountEnd]:
     return accounts.ends
 
 
-def _append_encoded_records(uses: AccountRecords, written: list[bytes]) -> AccountEnd:
+def _append_encoded_records(uses: AccountRecords, written: list[bytes]) -> AccountChainEnd:
     """Append an account's encoded records to ``written``, split if they are large; return the new chain end."""
     content, half = blocks.ACCOUNT_RECORDS_CODEC.encode(uses), len(uses.uses) // 2
     if len(content) > _MAX_ACCOUNT_RECORDS_BYTES and half:
         end = _append_encoded_records(replace(uses, uses=uses.uses[:half]), written)
         return _append_encoded_records(replace(uses, before=end, uses=uses.uses[half:]), written)
     written.append(content)
-    return AccountEnd(uses.last, blocks.compute_account_digest(content))
+    return AccountChainEnd(uses.last, blocks.compute_account_digest(content))
 
 
 @lru_cache(1024)

@@ -164,15 +164,15 @@ def is_disk_space_low(free: int, disk: int) -> bool:
     return free < _MIN_FREE_DISK_FRACTION * disk
 
 
-def is_continuation(part: Buffer, archived: TrailReader) -> bool:
+def continues_archived_file(part: Buffer, archived: TrailReader) -> bool:
     """Return whether an audit file follows or equals the last archived one; raises FormatError."""
     header = read_header(part)
     if header.part == archived.part + 1:
         return (header.previous, header.uses) == (archived.digest, archived.uses)
-    return header.part == archived.part and verify_part(part).digest == archived.digest
+    return header.part == archived.part and verify_audit_file(part).digest == archived.digest
 
 
-def verify_part(part: Buffer) -> TrailReader:
+def verify_audit_file(part: Buffer) -> TrailReader:
     """Verify a single audit file and return the reader at its end; raises FormatError, SignatureError."""
     reader = TrailReader()
     for _ in reader.read(part):

@@ -17,9 +17,9 @@ from msgspec import Meta
 
 from keystead.core.encoding import Bytes16, Bytes32, StrictCodec
 from keystead.core.protocols.proof import (
-    SESSION_ORIGIN,
-    VIA_SERVICE,
-    AttachedClaims,
+    SESSION_ORIGIN_CONTEXT_KEY,
+    VIA_SERVICE_CONDITION_KEY,
+    IdentityPolicyClaims,
     SharedClaims,
     encode_shared_claims,
 )
@@ -27,7 +27,7 @@ from keystead.primitives.digest import Mac, sha256
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.signatures import IdentityPublicKey
 
-FIRST_DIGEST: Final = bytes(32)
+INITIAL_CHAIN_DIGEST: Final = bytes(32)
 """The digest before the first block of each audit file. That block links to the previous file in its content."""
 LENGTH_PREFIX_BYTES: Final = 4
 """The length prefix is a big-endian integer."""
@@ -41,8 +41,8 @@ _RECORDED_CONDITION_KEYS: Final = (
     "aws:tokenissuetime",
     "aws:multifactorauthpresent",
     "aws:sourceidentity",
-    SESSION_ORIGIN,
-    VIA_SERVICE,
+    SESSION_ORIGIN_CONTEXT_KEY,
+    VIA_SERVICE_CONDITION_KEY,
 )
 
 NonNegativeInt = Annotated[int, Meta(ge=0)]
@@ -126,7 +126,7 @@ class SignatureBlock(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """Signs the previous digest with Ed25519; modules also sign it with ML-DSA-65."""
 
 
-class AccountEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class AccountChainEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The end of one account's hash chain, in a whole audit trail or in the portion that was read."""
 
     uses: NonNegativeInt
@@ -135,15 +135,15 @@ class AccountEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Digest of the AccountRecords that contain this record; FIRST_DIGEST if there is none."""
 
 
-EMPTY_ACCOUNT_END: Final = AccountEnd(0, FIRST_DIGEST)
+EMPTY_ACCOUNT_CHAIN_END: Final = AccountChainEnd(0, INITIAL_CHAIN_DIGEST)
 
 
-class AccountEnds(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class AccountChainEndsBlock(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Each account's chain end in the preceding audit files. Follows the header in some files of version 2."""
 
     since: Annotated[int, Meta(ge=0)]
     """Records before this time are in files of version 1, and so in no account's chain; 0 if there are none."""
-    ends: Mapping[str, AccountEnd]
+    ends: Mapping[str, AccountChainEnd]
 
 
 class AccountRecords(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -151,7 +151,7 @@ class AccountRecords(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     time: int
     account: str
-    before: AccountEnd
+    before: AccountChainEnd
     """The end of the account's hash chain before these records."""
     standings: tuple[bytes, ...]
     keys: tuple[str, ...]
@@ -170,9 +170,9 @@ class AccountBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False
     """Encoded AccountRecords."""
 
 
-Block = Header | RecordBlock | SignatureBlock | AccountEnds | AccountBlock
+Block = Header | RecordBlock | SignatureBlock | AccountChainEndsBlock | AccountBlock
 _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trail")
-ACCOUNT_ENDS_PREFIX: Final = _codec.encode(AccountEnds(0, {}))[:-2]
+CHAIN_ENDS_BLOCK_PREFIX: Final = _codec.encode(AccountChainEndsBlock(0, {}))[:-2]
 """The first bytes of every encoded AccountEnds block."""
 ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AccountRecords]] = StrictCodec(AccountRecords, "an account's uses")
 
@@ -191,7 +191,7 @@ def encode_audited_claims(claims: SharedClaims) -> bytes:
             claims.action,
             claims.audience,
             {name: claims.context[name] for name in _RECORDED_CONDITION_KEYS if name in claims.context},
-            None if attached is None else AttachedClaims(attached.unique_id, attached.role, (), "", ()),
+            None if attached is None else IdentityPolicyClaims(attached.unique_id, attached.role, (), "", ()),
         )
     )
 

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from keystead.core.audit.blocks import (
     ACCOUNT_RECORDS_CODEC,
-    EMPTY_ACCOUNT_END,
-    AccountEnd,
+    EMPTY_ACCOUNT_CHAIN_END,
+    AccountChainEnd,
     AccountRecords,
     compute_account_digest,
 )
@@ -43,7 +43,7 @@ class VerifiedEvents(msgspec.Struct, gc=False):
 
     One more than fits on a page is enough to know where the next page starts.
     """
-    older_end: AccountEnd
+    older_end: AccountChainEnd
     """The end of the account's hash chain before these events."""
     has_more: bool
     """Whether there are older events."""
@@ -59,12 +59,18 @@ class VerifiedEvents(msgspec.Struct, gc=False):
         """The position at which the next page starts."""
         if self.entries:
             entry, digest = self.entries[-1]
-            return TrailCursor(self.module, AccountEnd(entry.account_number, digest))
-        return TrailCursor(self.module, self.older_end if self.has_more else EMPTY_ACCOUNT_END)
+            return TrailCursor(self.module, AccountChainEnd(entry.account_number, digest))
+        return TrailCursor(self.module, self.older_end if self.has_more else EMPTY_ACCOUNT_CHAIN_END)
 
 
 def verify_events(
-    response: TrailEvents, query: EventQuery, end: AccountEnd | None, ed25519: bytes | None, now: int, *, is_first: bool
+    response: TrailEvents,
+    query: EventQuery,
+    end: AccountChainEnd | None,
+    ed25519: bytes | None,
+    now: int,
+    *,
+    is_first: bool,
 ) -> VerifiedEvents:
     """Verify an event reader's response about one module; raises Refusal if events are missing or altered.
 
@@ -91,7 +97,7 @@ def verify_events(
     return VerifiedEvents(
         module=response.module,
         entries=entries[::-1],
-        older_end=uses[-1].before if uses else end or EMPTY_ACCOUNT_END,
+        older_end=uses[-1].before if uses else end or EMPTY_ACCOUNT_CHAIN_END,
         has_more=response.has_more,
         until=response.until if statement is None else statement.time,
         is_current=statement is not None and statement.time > now - MAX_STATEMENT_AGE_MS,
@@ -139,7 +145,7 @@ def _require_descending_order(last: int, uses: Iterable[AccountRecords]) -> None
 def _require_complete_chain(
     response: TrailEvents,
     start: int,
-    expected_end: AccountEnd | None,
+    expected_end: AccountChainEnd | None,
     uses: Sequence[AccountRecords],
     digests: Sequence[bytes],
 ) -> None:
@@ -158,7 +164,7 @@ def _require_complete_chain(
         raise TrailBroken("the event reader omitted the oldest events")
 
 
-def select_best_per_module(results: Iterable[VerifiedEvents]) -> list[VerifiedEvents]:
+def select_one_result_per_module(results: Iterable[VerifiedEvents]) -> list[VerifiedEvents]:
     """Return one result for each module, preferring one that the module's current statement confirms.
 
     An event reader therefore cannot invent events for a module on another host, unless that module is unreachable.

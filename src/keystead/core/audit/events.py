@@ -14,7 +14,7 @@ from keystead.core.audit.reading import AuditEntry
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.printable import escape_unprintable
 from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
-from keystead.core.protocols.proof import SESSION_ORIGIN, VIA_SERVICE, SharedClaims
+from keystead.core.protocols.proof import SESSION_ORIGIN_CONTEXT_KEY, VIA_SERVICE_CONDITION_KEY, SharedClaims
 from keystead.core.request_ids import derive_event_id, format_request_id
 
 _EVENT_VERSION: Final = "1.11"
@@ -142,7 +142,9 @@ def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
     resources = tuple([_build_resource(arn) for arn in entry.keys if arn != IDENTITY_STORE_RESOURCE])
     identities = dict(zip(entry.keys, use.contexts, strict=False)) if service else UNSET
     return AuditEvent(
-        user_identity=replace(_build_user_identity(claims), invoked_by=claims.context.get(VIA_SERVICE, UNSET)),
+        user_identity=replace(
+            _build_user_identity(claims), invoked_by=claims.context.get(VIA_SERVICE_CONDITION_KEY, UNSET)
+        ),
         event_time=datetime.fromtimestamp(entry.time // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
         event_source=_EVENT_SOURCES[service],
         event_name=name,
@@ -156,7 +158,7 @@ def build_cloudtrail_event(entry: AuditEntry) -> AuditEvent:
             entry.number or UNSET,
             entry.account_number or UNSET,
             identities,
-            claims.context.get(SESSION_ORIGIN, UNSET),
+            claims.context.get(SESSION_ORIGIN_CONTEXT_KEY, UNSET),
         ),
         request_id=format_request_id(use.id).decode(),
         event_id=derive_event_id(use.id),
@@ -216,7 +218,7 @@ def _build_session_context(
     if issued is None:
         return UNSET
     mfa_authenticated = claims.context.get("aws:multifactorauthpresent", "false")
-    provider, _, subject = claims.context.get(SESSION_ORIGIN, "").partition("|")
+    provider, _, subject = claims.context.get(SESSION_ORIGIN_CONTEXT_KEY, "").partition("|")
     federation = WebIdFederationData(provider, {f"{provider}:sub": subject}) if subject else UNSET
     source_identity = claims.context.get("aws:sourceidentity", UNSET)
     return SessionContext(SessionAttributes(issued, mfa_authenticated), issuer, federation, source_identity)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.core.audit import blocks
 from keystead.core.domain.state import derive_module_id, derive_operator_id
 from keystead.core.ports import Buffer
-from keystead.core.protocols.proof import SESSION_ORIGIN, SharedClaims, decode_shared_claims
+from keystead.core.protocols.proof import SESSION_ORIGIN_CONTEXT_KEY, SharedClaims, decode_shared_claims
 from keystead.errors import FormatError, TrailBroken
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.primitives.digest import Mac
@@ -71,7 +71,7 @@ class TrailReader:
         """Number of records in the whole audit trail so far."""
         self.signed = 0
         """Number of records that a signature covers."""
-        self.digest = blocks.FIRST_DIGEST
+        self.digest = blocks.INITIAL_CHAIN_DIGEST
         """Digest of the last complete block."""
         self.end = 0
         """Offset of the end of that block in its file."""
@@ -79,7 +79,7 @@ class TrailReader:
         """Number of bytes after that block, which do not form a complete block."""
         self.is_torn = False
         """Whether a crash while writing one block explains those bytes."""
-        self.accounts: dict[str, blocks.AccountEnd] = {}
+        self.accounts: dict[str, blocks.AccountChainEnd] = {}
         """The chain end of each account seen so far."""
         self.since = 0
         """Time at which the accounts' chains start; 0 if they start with the first record."""
@@ -106,7 +106,7 @@ class TrailReader:
             FormatError: the file is malformed or has an unknown version.
         """
         header, digest, end = _read_first_block(part, self._mac)
-        self._begin_part(header)
+        self._begin_audit_file(header)
         self._advance(digest, end)
         yield from self.read_appended(part)
 
@@ -135,13 +135,13 @@ class TrailReader:
     def _advance(self, digest: bytes, end: int) -> None:
         """Advance past a block."""
         self.digest, self.end = digest, end
-        self._mark_if_sought(digest)
+        self._record_digest_if_expected(digest)
 
-    def _mark_if_sought(self, digest: bytes) -> None:
+    def _record_digest_if_expected(self, digest: bytes) -> None:
         if digest in self._sought:
             self.found.add(digest)
 
-    def _begin_part(self, header: blocks.Header) -> None:
+    def _begin_audit_file(self, header: blocks.Header) -> None:
         """Start the next audit file; raises TrailBroken if it does not follow the previous one."""
         module = derive_author_id(header)
         # Detects a file that was replaced by one signed with another key.
@@ -158,7 +158,7 @@ class TrailReader:
             raise TrailBroken(f"part {self.part} ends with more than an unfinished block: something was changed")
         self.module, self.version, self.part, self.uses = module, header.version, header.part, header.uses
         if header.uses:
-            self._mark_if_sought(header.previous)
+            self._record_digest_if_expected(header.previous)
 
     def _read_block_entries(self, block: blocks.Block, header: blocks.Header, author: Author) -> Iterator[AuditEntry]:
         """Yield the entries of a block, if any; raises FormatError if the block is not valid at this position."""
@@ -172,8 +172,8 @@ class TrailReader:
                 self.signed = self.uses
             case blocks.RecordBlock() if not is_by_account:
                 yield from self._number_entries(iter_entries(author, block))
-            case blocks.AccountEnds() if is_by_account:
-                self._apply_account_ends(block)
+            case blocks.AccountChainEndsBlock() if is_by_account:
+                self._apply_account_chain_ends(block)
             case blocks.AccountBlock() if is_by_account:
                 for encoded in block.accounts:
                     yield from self._read_account_records(author, encoded)
@@ -187,7 +187,7 @@ class TrailReader:
         """
         records = blocks.ACCOUNT_RECORDS_CODEC.decode(encoded)
         before = self.accounts.get(
-            records.account, blocks.EMPTY_ACCOUNT_END if self.has_all_accounts else records.before
+            records.account, blocks.EMPTY_ACCOUNT_CHAIN_END if self.has_all_accounts else records.before
         )
         # A gap in an account's chain would hide events from that account's lookups.
         if records.before != before:
@@ -195,7 +195,7 @@ class TrailReader:
         yield from self._number_entries(
             entry for entry in iter_entries(author, records) if entry.standing.account == records.account
         )
-        self.accounts[records.account] = blocks.AccountEnd(records.last, blocks.compute_account_digest(encoded))
+        self.accounts[records.account] = blocks.AccountChainEnd(records.last, blocks.compute_account_digest(encoded))
 
     def _number_entries(self, entries: Iterable[AuditEntry]) -> Iterator[AuditEntry]:
         for entry in entries:
@@ -203,7 +203,7 @@ class TrailReader:
             self.time = entry.time
             yield replace(entry, number=self.uses)
 
-    def _apply_account_ends(self, block: blocks.AccountEnds) -> None:
+    def _apply_account_chain_ends(self, block: blocks.AccountChainEndsBlock) -> None:
         """Adopt the accounts' chain ends; raises FormatError if they contradict the blocks read so far."""
         if self.has_all_accounts and (self.accounts, self.since) != (block.ends, block.since):
             raise FormatError("an audit trail does not say where the uses of its accounts end")
@@ -222,7 +222,7 @@ def is_self_contained(beginning: Buffer) -> bool:
     """
     header, _, end = _read_first_block(beginning)
     return header.version == 1 or bytes(beginning[end + blocks.LENGTH_PREFIX_BYTES :]).startswith(
-        blocks.ACCOUNT_ENDS_PREFIX
+        blocks.CHAIN_ENDS_BLOCK_PREFIX
     )
 
 
@@ -243,7 +243,7 @@ def _verify_signature(header: blocks.Header, digest: bytes, signature: bytes) ->
 
 def _read_first_block(part: Buffer, own: Mac | None = None) -> tuple[blocks.Header, bytes, int]:
     """Return the header of an audit file, its digest and its end offset; raises FormatError, SignatureError."""
-    found = blocks.read_block(memoryview(part), 0, blocks.FIRST_DIGEST, own)
+    found = blocks.read_block(memoryview(part), 0, blocks.INITIAL_CHAIN_DIGEST, own)
     if found is None or not isinstance(found[0], blocks.Header):
         raise FormatError("not a part of an audit trail")
     return found[0], found[1], found[2]
@@ -279,6 +279,6 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
 
     def _matches_principal(self, standing: SharedClaims) -> bool:
         role = "" if standing.attached is None else standing.attached.role
-        if self.principal == standing.context.get(SESSION_ORIGIN):
+        if self.principal == standing.context.get(SESSION_ORIGIN_CONTEXT_KEY):
             return True
         return any(self.principal in (arn, arn.split(":", 5)[-1]) for arn in (standing.principal, role))

@@ -9,7 +9,7 @@ import msgspec
 from keystead.core.audit.identity_events import is_identity_event
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
-from keystead.core.protocols.proof import VIA_SERVICE
+from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 
 HOUR_MS: Final = 3_600_000
 _FAILED_ITEM_PATTERN: Final = re.compile(r"\b\d+\b")
@@ -50,7 +50,7 @@ def count_usage(entries: Iterable[AuditEntry]) -> dict[UsageGroup, UsageCounts]:
         claims, use = entry.standing, entry.use
         if is_identity_event(claims):
             continue
-        hour, service = entry.time // HOUR_MS * HOUR_MS, claims.context.get(VIA_SERVICE, "")
+        hour, service = entry.time // HOUR_MS * HOUR_MS, claims.context.get(VIA_SERVICE_CONDITION_KEY, "")
         is_batch = claims.action in BATCH_OPERATIONS and bool(use.contexts)
         uses, failed = (
             (len(use.contexts), len(_FAILED_ITEM_PATTERN.findall(use.code))) if is_batch else (1, int(bool(use.code)))

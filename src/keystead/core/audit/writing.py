@@ -10,7 +10,7 @@ from keystead import errors
 from keystead.core.audit import accounts, blocks
 from keystead.core.audit.reading import Author, TrailReader, derive_author_id, is_self_contained, read_header
 from keystead.core.failpoints import Step, durable
-from keystead.core.format_level import PermittedLevel
+from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.ports import AppendOnlyLog, LogUsage
 from keystead.primitives.digest import Mac
 from keystead.primitives.labels import Label
@@ -63,19 +63,19 @@ class ServiceSigner(TrailSigner):
 class AuditTrail:
     """Appends to a process's audit trail. Use it only on the event loop, or while holding its lock."""
 
-    def __init__(self, log: AppendOnlyLog, signer: TrailSigner, permitted: PermittedLevel | None = None) -> None:
+    def __init__(self, log: AppendOnlyLog, signer: TrailSigner, permitted: PermittedFormatLevel | None = None) -> None:
         """Continue the audit trail on disk; raises OperatorError if it is damaged or belongs to another process.
 
         ``permitted`` is the format level that a module may write; the default is the oldest level.
         """
         self._log = log
         self._signer = signer
-        self._permitted = permitted or PermittedLevel()
+        self._permitted = permitted or PermittedFormatLevel()
         self._accounts = accounts.AccountChains(1, {})
         self._first_needed_part = 0
         """Number of the first audit file that is read at the next startup."""
         self._mac = signer.derive_mac(Label.AUDIT_TRAIL_TAG)
-        self.author: Final = derive_author_id(blocks.build_header(signer.public, 1, 0, blocks.FIRST_DIGEST))
+        self.author: Final = derive_author_id(blocks.build_header(signer.public, 1, 0, blocks.INITIAL_CHAIN_DIGEST))
         self._size = 0
         """Size of the current audit file in bytes; 0 if the next block starts a new file."""
         self._first_record_time = 0
@@ -103,8 +103,8 @@ class AuditTrail:
         """Durably append the records of a frame. Raises NotWrittenDown if the disk is full or broken."""
         self._enable_account_chains()
         if self._size >= MAX_PART_BYTES:
-            self._finish_part()
-        self._ensure_open_part()
+            self._finish_audit_file()
+        self._ensure_open_audit_file()
         with durable(Step.AUDIT):
             self._append(self._accounts.build_block(block))
         self._first_record_time, self._last_record_time = self._first_record_time or block.time, block.time
@@ -114,13 +114,15 @@ class AuditTrail:
     def _enable_account_chains(self) -> None:
         """Switch to one hash chain per account if the format level permits it; raises NotWrittenDown."""
         if self._accounts.version == 1 and self._permitted.allows(accounts.MIN_FORMAT_LEVEL):
-            self._finish_part()
+            self._finish_audit_file()
             if self._part == 1:
-                self._accounts = accounts.AccountChains(2, accounts.compute_ends_of_first_part(self._log.read(1)))
+                self._accounts = accounts.AccountChains(
+                    2, accounts.compute_chain_ends_after_first_file(self._log.read(1))
+                )
             else:
                 self._accounts = accounts.AccountChains(2, {}, self._last_record_time + 1 if self._uses else 0)
 
-    def get_account_end(self, account: str) -> blocks.AccountEnd:
+    def get_account_end(self, account: str) -> blocks.AccountChainEnd:
         """Return the end of an account's hash chain in a module's audit trail.
 
         Raises NeedsHigherLevel or NotReady while records are not yet separated by account, and NotWrittenDown.
@@ -139,19 +141,19 @@ class AuditTrail:
         """Sign the hash chain up to the last block, unless it is already signed; raises NotWrittenDown."""
         if self._is_signed:
             return
-        self._ensure_open_part()
+        self._ensure_open_audit_file()
         self._append(blocks.SignatureBlock(self._signer.sign(Label.AUDIT_TRAIL, self._digest)))
         self._is_signed = True
 
     def require_writable_disk(self) -> None:
         """Raise NotWrittenDown if the last write failed and the disk still does not accept data."""
         if self._has_failed:
-            self._start_part()
+            self._start_audit_file()
 
     def finish_part_if_older(self, moment: int) -> None:
         """Finish the current audit file if its first record is older than ``moment``; raises NotWrittenDown."""
         if self._size and self._first_record_time < moment:
-            self._finish_part()
+            self._finish_audit_file()
 
     @property
     def finished(self) -> int:
@@ -197,18 +199,18 @@ class AuditTrail:
         with durable(Step.AUDIT_REMOVAL):
             self._log.remove(part)
 
-    def _finish_part(self) -> None:
+    def _finish_audit_file(self) -> None:
         self.sign()
         self._size = 0
 
-    def _ensure_open_part(self) -> None:
+    def _ensure_open_audit_file(self) -> None:
         if self._has_failed or not self._size:
-            self._start_part()
+            self._start_audit_file()
 
-    def _start_part(self) -> None:
+    def _start_audit_file(self) -> None:
         version, ends = self._accounts.version, self._accounts.build_ends_block_if_due()
         header = blocks.build_header(self._signer.public, self._part + 1, self._uses, self._digest, version)
-        written, digest = blocks.encode_block(header, blocks.FIRST_DIGEST, self._mac)
+        written, digest = blocks.encode_block(header, blocks.INITIAL_CHAIN_DIGEST, self._mac)
         if ends is not None:
             ends_block, digest = blocks.encode_block(ends, digest, self._mac)
             written += ends_block
@@ -235,7 +237,7 @@ class SharedTrail(AuditTrail):
 
     def _resume(self) -> None:
         """Start empty without reading the disk, because other processes may be writing."""
-        self._part, self._uses, self._digest, self._is_signed, self._size = 0, 0, blocks.FIRST_DIGEST, True, 0
+        self._part, self._uses, self._digest, self._is_signed, self._size = 0, 0, blocks.INITIAL_CHAIN_DIGEST, True, 0
 
     @property
     def finished(self) -> int:
@@ -254,7 +256,7 @@ class SharedTrail(AuditTrail):
         self.catch_up()
         first = next(TrailReader().read(self._log.read(self._part)), None) if self._size else None
         if first is not None and first.time < moment:
-            self._start_part()
+            self._start_audit_file()
 
     def catch_up(self) -> None:
         """Read the blocks that other processes have appended, and continue in the same audit file.
@@ -308,7 +310,7 @@ def _read_trail_end(log: AppendOnlyLog, author: Author, mac: Mac) -> tuple[Trail
             part -= 1
         first = part
         for part in range(first, log.newest() + 1):
-            _read_own_part(reader, log.read(part), author)
+            _read_own_audit_file(reader, log.read(part), author)
     except (errors.SignatureError, errors.TrailBroken):
         is_changed = True
     except (errors.FormatError, FileNotFoundError) as error:
@@ -324,7 +326,7 @@ def _read_trail_end(log: AppendOnlyLog, author: Author, mac: Mac) -> tuple[Trail
     return reader, first
 
 
-def _read_own_part(reader: TrailReader, part: bytes, author: Author) -> None:
+def _read_own_audit_file(reader: TrailReader, part: bytes, author: Author) -> None:
     """Read the next file of this process's audit trail; raises OperatorError if another process wrote it."""
     if derive_author_id(read_header(part)) != author:
         raise errors.OperatorError(

@@ -11,13 +11,13 @@ import msgspec
 from keystead.core.domain import change_request
 from keystead.core.domain.changes import derive_domain_key_id, may_lose_hsm_keys
 from keystead.core.domain.fingerprints import FingerprintCheck, compute_operator_fingerprint, list_fingerprint_checks
-from keystead.core.domain.hosts import NO_HISTORY, HostHistory, find_unassigned
+from keystead.core.domain.hosts import EMPTY_HOST_HISTORY, HostHistory, find_services_without_host
 from keystead.core.domain.quorum import RequestKind, count_min_signers, find_indispensable_operators
 from keystead.core.domain.rule_syntax import format_operator_name, format_rule
 from keystead.core.domain.state import (
     DomainKeyEntry,
+    DomainKeyHolder,
     DomainState,
-    Holder,
     Member,
     MemberRole,
     Operator,
@@ -33,7 +33,7 @@ _MEMORY_ONLY_WARNING: Final = (
     "all members keep their root secret in memory only: if all modules stop at the same time, every key is lost for "
     "good; add a recovery member, or one with another slot"
 )
-_FIXED_WARNINGS: Final[dict[type[change_request.DomainChange], str]] = {
+_WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
     change_request.AddMember: (
         "the module will have every domain key: compare its fingerprint with the one in the log on its host"
     ),
@@ -95,13 +95,16 @@ def format_request_kind(kind: RequestKind) -> str:
 
 
 def preview_change(
-    before: DomainState, request: change_request.ChangeRequest, history: HostHistory = NO_HISTORY
+    before: DomainState, request: change_request.ChangeRequest, history: HostHistory = EMPTY_HOST_HISTORY
 ) -> ChangePreview:
     """Describe how a request changes a state. ``history`` matters only for the removal of hosts.
 
     If the request does not apply to the state, the errors of ``succession.apply_request`` pass through.
     """
-    warnings = (*_collect_warnings(before, request.change), *_warn_of_unassigned(before, request.change, history))
+    warnings = (
+        *_collect_warnings(before, request.change),
+        *_warn_of_services_without_host(before, request.change, history),
+    )
     summary = _summarize_change(before, request.change)
     if isinstance(request.change, change_request.CHANGES_WITHOUT_TOKEN):
         return ChangePreview(summary, (), warnings, ())
@@ -185,7 +188,7 @@ def describe_domain_key(entry: DomainKeyEntry, state: DomainState) -> str:
     return f"{format_short_id(entry.id)}  since version {entry.added_version}  {entry.status.name.lower()}{newest}"
 
 
-def describe_holder(holder: Holder, state: DomainState) -> str:
+def describe_holder(holder: DomainKeyHolder, state: DomainState) -> str:
     """Describe a sealing key in one line: module, digest, slot, versions and status."""
     name = format_module_name(holder.module, state)
     until = f" to {holder.until - 1}" if holder.until else ""
@@ -309,7 +312,7 @@ def _list_added_operators(change: change_request.DomainChange) -> tuple[Operator
 
 
 def _collect_warnings(before: DomainState, change: change_request.DomainChange) -> Iterator[str]:
-    fixed = _FIXED_WARNINGS.get(type(change))
+    fixed = _WARNING_BY_CHANGE_TYPE.get(type(change))
     if fixed is not None:
         yield fixed
     for operator in _list_added_operators(change):
@@ -319,14 +322,14 @@ def _collect_warnings(before: DomainState, change: change_request.DomainChange) 
         yield from found(before, change)
 
 
-def _warn_of_unassigned(
+def _warn_of_services_without_host(
     before: DomainState, change: change_request.DomainChange, history: HostHistory
 ) -> Iterator[str]:
     """Yield a warning if a change removes hosts but keeps a module or service that may run on one of them."""
     if not isinstance(change, change_request.RemoveHost) or not before.get_operators_with(Permission.LINK):
         return
     leaving = {*change.members, *change.operators}
-    staying = [part for part in find_unassigned(before, history) if part.id not in leaving]
+    staying = [part for part in find_services_without_host(before, history) if part.id not in leaving]
     if staying:
         names = ", ".join(f"{part.name} ({format_short_id(part.id)})" for part in staying)
         yield (

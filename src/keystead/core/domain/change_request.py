@@ -19,7 +19,7 @@ from keystead.primitives.openssh import OperatorKey, has_default_parameters
 
 SSHSIG_NAMESPACE: Final = "keystead.change-request.v1"
 DOCUMENT_PURPOSE: Final = "keystead change request"
-MAX_OPERATORS_OF_ONE_HOST: Final = 8
+MAX_OPERATORS_PER_HOST: Final = 8
 """Below format level 4, this limit also applies to a request that removes several hosts."""
 
 
@@ -154,7 +154,7 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
     """Add a host: its security modules, and the operators of its services, with one approval."""
 
     member: Member
-    operators: Annotated[tuple[Operator, ...], Meta(min_length=1, max_length=MAX_OPERATORS_OF_ONE_HOST)]
+    operators: Annotated[tuple[Operator, ...], Meta(min_length=1, max_length=MAX_OPERATORS_PER_HOST)]
     """Sorted by id. None of them may govern the domain."""
     other_members: Annotated[tuple[Member, ...], Meta(max_length=63)] = ()
     """The host's other modules, sorted by id. The encoding omits this field if it is empty."""
@@ -175,7 +175,7 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
         return (self.member, *self.other_members)
 
 
-def trim_host_fields(fields: list[Any]) -> None:
+def omit_empty_add_host_fields(fields: list[Any]) -> None:
     """Omit an empty list of other modules from an encoded AddHost, because version 0.2 has no such field."""
     if not fields[-1]:
         fields.pop()
@@ -276,7 +276,7 @@ REQUEST_KINDS: Final = {
 def _trim_request_fields(request: list[Any]) -> None:
     change = request[ChangeRequest.__struct_fields__.index("change")]
     if change[0] == RequestKind.ADD_HOST:
-        trim_host_fields(change)
+        omit_empty_add_host_fields(change)
 
 
 CODEC: Final[DocumentCodec[ChangeRequest]] = DocumentCodec(ChangeRequest, DOCUMENT_PURPOSE, 1, _trim_request_fields)
@@ -307,7 +307,7 @@ def get_required_format_level(approved: ApprovedRequest) -> int:
     Every process that follows the domain must do so, because domain tokens contain the request.
     """
     change = CODEC.decode(approved.request).change
-    if isinstance(change, RemoveHost) and len(change.operators) > MAX_OPERATORS_OF_ONE_HOST:
+    if isinstance(change, RemoveHost) and len(change.operators) > MAX_OPERATORS_PER_HOST:
         return 4
     listed = change.operators if isinstance(change, AddHost) else []
     listed = [change.operator] if isinstance(change, AddOperator) else listed

@@ -11,7 +11,13 @@ import msgspec
 
 from keystead.core.domain import change_request, quorum
 from keystead.core.domain import holders as destruction
-from keystead.core.domain.holders import add_holders, get_join_version, mark_destroyed, record_departure, renew_holder
+from keystead.core.domain.holders import (
+    add_holders,
+    get_join_version,
+    mark_destroyed,
+    record_member_departure,
+    renew_holder,
+)
 from keystead.core.domain.offer import apply_offer
 from keystead.core.domain.state import (
     DomainKeyEntry,
@@ -48,12 +54,12 @@ def apply_change(before: DomainState, request: change_request.ChangeRequest, com
     after = _CHANGE_FUNCTIONS[type(request.change)](before, request.change, request.predecessor)
     if not after.active_member_ids:
         raise StateMismatch("the domain would have no active member left")
-    _check_domain_keys_reach_all(before, after)
+    _check_all_members_can_get_domain_keys(before, after)
     _check_attributes(after)
     return _replace(after, version=before.version + 1)
 
 
-def _check_domain_keys_reach_all(before: DomainState, after: DomainState) -> None:
+def _check_all_members_can_get_domain_keys(before: DomainState, after: DomainState) -> None:
     """Raise StateMismatch if a member without an HSM could not get the domain keys from any other member."""
     in_memory = [member for member in after.members if not member.device_key]
     if in_memory and not any(
@@ -164,7 +170,7 @@ def _remove_module(before: DomainState, module: ModuleId) -> DomainState:
     return _replace(
         before,
         members=tuple(member for member in before.members if member.id != module),
-        holders=record_departure(before.holders, module, before.version + 1),
+        holders=record_member_departure(before.holders, module, before.version + 1),
     )
 
 
@@ -258,7 +264,9 @@ def _require_all_offers(after: DomainState, renewed: list[Member]) -> None:
         raise StateMismatch("an active member has no offer: request one, or park the member")
 
 
-def _renew_holder(before: DomainState, change: change_request.RenewHolder, predecessor: bytes) -> DomainState:
+def _renew_member_sealing_key(
+    before: DomainState, change: change_request.RenewHolder, predecessor: bytes
+) -> DomainState:
     return _replace_sealing_key(before, apply_offer(before, predecessor, b"", change.offer))
 
 
@@ -313,7 +321,7 @@ _CHANGE_FUNCTIONS: Final[
     change_request.DropDomainKey: _drop_domain_key,
     change_request.RecoverDomain: _recover_domain,
     change_request.ReinstateDomainKey: _reinstate_domain_key,
-    change_request.RenewHolder: _renew_holder,
+    change_request.RenewHolder: _renew_member_sealing_key,
     change_request.RecordDestruction: _record_destruction,
     change_request.ChangeParameters: _change_parameters,
     change_request.AddHost: _add_host,

@@ -15,7 +15,7 @@ from keystead.core.encoding import DocumentCodec
 from keystead.primitives.digest import format_fingerprint, sha256
 
 _HOST_CODEC: Final[DocumentCodec[change_request.AddHost]] = DocumentCodec(
-    change_request.AddHost, "keystead host", 1, change_request.trim_host_fields
+    change_request.AddHost, "keystead host", 1, change_request.omit_empty_add_host_fields
 )
 
 

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta
 
 from keystead.core.domain.change_request import OperatorSignature
-from keystead.core.domain.holders import new_holder
+from keystead.core.domain.holders import build_holder
 from keystead.core.domain.quorum import Rules, check_rules
 from keystead.core.domain.state import DomainState, Member, MemberRole, Operator, Parameters, Permission
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
@@ -93,7 +93,7 @@ def build_initial_state(genesis_body: bytes) -> DomainState:
         decoded.rules,
         domain_keys=(),
         parameters=decoded.parameters,
-        holders=tuple(new_holder(member, 0) for member in decoded.members),
+        holders=tuple(build_holder(member, 0) for member in decoded.members),
     )
 
 

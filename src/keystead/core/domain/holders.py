@@ -12,7 +12,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import Holder, HolderStatus, Member, MemberRole, Version, derive_module_id
+from keystead.core.domain.state import DomainKeyHolder, HolderStatus, Member, MemberRole, Version, derive_module_id
 from keystead.core.encoding import Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import StateMismatch
@@ -92,14 +92,16 @@ TRANSITIONS: Final[Mapping[tuple[HolderStatus, HolderEvent], HolderStatus]] = {
 """The next status of a sealing key, by its current status and the event."""
 
 
-def new_holder(member: Member, version: int) -> Holder:
+def build_holder(member: Member, version: int) -> DomainKeyHolder:
     """Return the record of a member's sealing key, marked as in use from this domain version."""
-    return Holder(member.id, sha256(member.sealing), member.slot, version)
+    return DomainKeyHolder(member.id, sha256(member.sealing), member.slot, version)
 
 
-def add_holders(holders: tuple[Holder, ...], members: Iterable[Member], version: int) -> tuple[Holder, ...]:
+def add_holders(
+    holders: tuple[DomainKeyHolder, ...], members: Iterable[Member], version: int
+) -> tuple[DomainKeyHolder, ...]:
     """Add the members' sealing keys; raises StateMismatch if one was ever used before."""
-    fresh = tuple(new_holder(member, version) for member in members)
+    fresh = tuple(build_holder(member, version) for member in members)
     known = [holder.sealing for holder in (*holders, *fresh)]
     # Reusing a sealing key would keep old tokens readable after the key was reported as destroyed.
     if len(known) != len(set(known)):
@@ -107,7 +109,7 @@ def add_holders(holders: tuple[Holder, ...], members: Iterable[Member], version:
     return holders + fresh
 
 
-def renew_holder(holders: tuple[Holder, ...], member: Member, version: int) -> tuple[Holder, ...]:
+def renew_holder(holders: tuple[DomainKeyHolder, ...], member: Member, version: int) -> tuple[DomainKeyHolder, ...]:
     """Record that the member has replaced its sealing key with the one in ``member``.
 
     An active member must install the new version, which destroys the old key. The domain does not wait for a recovery
@@ -115,12 +117,15 @@ def renew_holder(holders: tuple[Holder, ...], member: Member, version: int) -> t
     """
     event = HolderEvent.REPLACED if member.role is MemberRole.ACTIVE else HolderEvent.REPLACED_OFFLINE
     ended = tuple(
-        _end_use(holder, version, event) if _is_current_key(holder, member.id) else holder for holder in holders
+        _mark_sealing_key_out_of_use(holder, version, event) if _is_current_key(holder, member.id) else holder
+        for holder in holders
     )
     return add_holders(ended, (member,), version)
 
 
-def record_departure(holders: tuple[Holder, ...], module: ModuleId, version: int) -> tuple[Holder, ...]:
+def record_member_departure(
+    holders: tuple[DomainKeyHolder, ...], module: ModuleId, version: int
+) -> tuple[DomainKeyHolder, ...]:
     """Record that a member has left the domain, and that the destruction of its sealing key is unconfirmed.
 
     The same applies to a key that the previous version replaced, because nothing proves that the member installed that
@@ -129,7 +134,7 @@ def record_departure(holders: tuple[Holder, ...], module: ModuleId, version: int
     return tuple(_mark_member_left(holder, version) if holder.module == module else holder for holder in holders)
 
 
-def get_join_version(holders: tuple[Holder, ...], module: ModuleId) -> int:
+def get_join_version(holders: tuple[DomainKeyHolder, ...], module: ModuleId) -> int:
     """Return the version in which a member most recently joined the domain."""
     since = None
     for holder in reversed(holders):
@@ -140,7 +145,7 @@ def get_join_version(holders: tuple[Holder, ...], module: ModuleId) -> int:
     return since
 
 
-def mark_destroyed(holders: tuple[Holder, ...], module: ModuleId, version: int) -> tuple[Holder, ...]:
+def mark_destroyed(holders: tuple[DomainKeyHolder, ...], module: ModuleId, version: int) -> tuple[DomainKeyHolder, ...]:
     """Record a module's statement that it destroyed all sealing keys that went out of use up to a version.
 
     Raises StateMismatch if none of the module's keys is outstanding.
@@ -154,21 +159,21 @@ def mark_destroyed(holders: tuple[Holder, ...], module: ModuleId, version: int) 
     return settled
 
 
-def _is_current_key(holder: Holder, module: ModuleId) -> bool:
+def _is_current_key(holder: DomainKeyHolder, module: ModuleId) -> bool:
     return holder.module == module and holder.until == 0
 
 
-def _end_use(holder: Holder, version: int, event: HolderEvent) -> Holder:
+def _mark_sealing_key_out_of_use(holder: DomainKeyHolder, version: int, event: HolderEvent) -> DomainKeyHolder:
     return msgspec.structs.replace(holder, until=version, fate=TRANSITIONS[holder.fate, event])
 
 
-def _mark_member_left(holder: Holder, version: int) -> Holder:
+def _mark_member_left(holder: DomainKeyHolder, version: int) -> DomainKeyHolder:
     if holder.until == 0:
-        return _end_use(holder, version, HolderEvent.MEMBER_LEFT)
+        return _mark_sealing_key_out_of_use(holder, version, HolderEvent.MEMBER_LEFT)
     if holder.fate is HolderStatus.RENEWED and holder.until == version - 1:
         return msgspec.structs.replace(holder, fate=TRANSITIONS[holder.fate, HolderEvent.MEMBER_LEFT])
     return holder
 
 
-def _mark_holder_destroyed(holder: Holder) -> Holder:
+def _mark_holder_destroyed(holder: DomainKeyHolder) -> DomainKeyHolder:
     return msgspec.structs.replace(holder, fate=TRANSITIONS.get((holder.fate, HolderEvent.ATTESTED), holder.fate))

@@ -32,7 +32,7 @@ class HostHistory(msgspec.Struct, frozen=True):
     """For each id in an ``AddHost`` request, the id of the link in that request."""
 
 
-NO_HISTORY: Final = HostHistory()
+EMPTY_HOST_HISTORY: Final = HostHistory()
 
 
 def collect_history(genesis: DomainState, changes: Iterable[DomainChange]) -> HostHistory:
@@ -43,38 +43,38 @@ def collect_history(genesis: DomainState, changes: Iterable[DomainChange]) -> Ho
             parts: tuple[HostPart, ...] = (*change.members, *change.operators)
             links = [operator.id for operator in change.operators if Permission.LINK in operator.permissions]
             joined_with |= {part.id: link for link in links for part in parts}
-    founding_parts = frozenset(part.id for part in _list_parts(genesis))
+    founding_parts = frozenset(part.id for part in _list_modules_and_services(genesis))
     return HostHistory(founding_parts, frozenset(genesis.get_operators_with(Permission.LINK)), joined_with)
 
 
 def assign_to_hosts(state: DomainState, history: HostHistory) -> dict[str, list[HostPart]]:
     """Group links, active modules and services by host name. A link with no module or service is not a host."""
     links = list(state.get_operators_with(Permission.LINK).values())
-    founding_link = _find_founding_link(links, history)
+    founding_link = _find_link_of_first_host(links, history)
     hosts: dict[str, list[HostPart]] = {}
-    for part in _list_parts(state):
+    for part in _list_modules_and_services(state):
         arrived_with = founding_link if part.id in history.founding_parts else history.joined_with.get(part.id)
         owners = [link for link in links if link.id == arrived_with]
-        owners = owners or [link for link in links if _is_named_after(part, link.name)]
+        owners = owners or [link for link in links if _is_named_after_host(part, link.name)]
         if owners:
             name = owners[0].name
             hosts.setdefault(name, [link for link in links if link.name == name]).append(part)
     return hosts
 
 
-def find_unassigned(state: DomainState, history: HostHistory) -> list[HostPart]:
+def find_services_without_host(state: DomainState, history: HostHistory) -> list[HostPart]:
     """Return the active modules and the services that belong to no known host."""
     assigned = {part.id for parts in assign_to_hosts(state, history).values() for part in parts}
-    return [part for part in _list_parts(state) if part.id not in assigned]
+    return [part for part in _list_modules_and_services(state) if part.id not in assigned]
 
 
-def _list_parts(state: DomainState) -> list[HostPart]:
+def _list_modules_and_services(state: DomainState) -> list[HostPart]:
     """Return the modules and services that run on hosts, without links, people and offline recovery members."""
     modules = [member for member in state.members if member.role is MemberRole.ACTIVE]
     return [*modules, *(operator for operator in state.operators if _SERVICE_PERMISSIONS & set(operator.permissions))]
 
 
-def _find_founding_link(links: Iterable[Operator], history: HostHistory) -> bytes | None:
+def _find_link_of_first_host(links: Iterable[Operator], history: HostHistory) -> bytes | None:
     """Return the link of the host that founded the domain, if there is exactly one candidate.
 
     A host that was founded without a name got its link later, but not through an ``AddHost`` request.
@@ -83,6 +83,6 @@ def _find_founding_link(links: Iterable[Operator], history: HostHistory) -> byte
     return next(iter(candidates)) if len(candidates) == 1 else None
 
 
-def _is_named_after(part: HostPart, host: str) -> bool:
+def _is_named_after_host(part: HostPart, host: str) -> bool:
     suffix = _MODULE_SUFFIX if isinstance(part, Member) else _SERVICE_SUFFIX
     return re.fullmatch(re.escape(host) + suffix, part.name) is not None

@@ -18,7 +18,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class Offer(msgspec.Struct, frozen=True, array_like=True):
+class SealingKeyOffer(msgspec.Struct, frozen=True, array_like=True):
     """A member's signed offer of a new sealing key for one change of one state."""
 
     domain: Bytes32
@@ -37,7 +37,7 @@ class Offer(msgspec.Struct, frozen=True, array_like=True):
         check_sealing_key(self.sealing, self.slot)
 
 
-CODEC: Final[DocumentCodec[Offer]] = DocumentCodec(Offer, "keystead offer", 1)
+CODEC: Final[DocumentCodec[SealingKeyOffer]] = DocumentCodec(SealingKeyOffer, "keystead offer", 1)
 
 
 def sign_offer(
@@ -49,9 +49,9 @@ def sign_offer(
     slot: SlotKind,
     member: ModuleId,
     key: IdentityKey,
-) -> Offer:
+) -> SealingKeyOffer:
     """Sign a member's offer of a new sealing key. The caller must have stored the private key durably."""
-    unsigned = Offer(domain, predecessor, dropping, number, member, sealing, slot, b"")
+    unsigned = SealingKeyOffer(domain, predecessor, dropping, number, member, sealing, slot, b"")
     return msgspec.structs.replace(unsigned, signature=key.sign(Label.OFFER, _build_signed_content(unsigned)))
 
 
@@ -76,7 +76,7 @@ def apply_offer(state: DomainState, predecessor: bytes, dropping: bytes, encoded
     return renewed
 
 
-def _build_signed_content(offer: Offer) -> bytes:
+def _build_signed_content(offer: SealingKeyOffer) -> bytes:
     number = offer.number.to_bytes(8, "big")
     return join_length_prefixed(
         offer.domain, offer.predecessor, offer.dropping, number, offer.member, offer.sealing, bytes((offer.slot,))

@@ -31,7 +31,7 @@ class PartyAttributes(msgspec.Struct, frozen=True, array_like=True):
 
     def __post_init__(self) -> None:
         """Reject attributes that are unsorted, duplicated or empty."""
-        _check_order(self.attributes)
+        _check_sorted_and_unique(self.attributes)
         if not self.attributes:
             raise ValueError("a listed party must have at least one attribute")
 
@@ -48,9 +48,9 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     def __post_init__(self) -> None:
         """Reject lists that are unsorted, or have duplicates."""
-        _check_order(self.required_of_modules)
-        _check_order(self.required_of_operators)
-        _check_order([party.id for party in self.parties])
+        _check_sorted_and_unique(self.required_of_modules)
+        _check_sorted_and_unique(self.required_of_operators)
+        _check_sorted_and_unique([party.id for party in self.parties])
 
     @cached_property
     def by_party(self) -> Mapping[bytes, Attributes]:
@@ -62,6 +62,6 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return tuple(sorted(set(required).difference(self.by_party.get(party, ()))))
 
 
-def _check_order(listed: Sequence[T]) -> None:
+def _check_sorted_and_unique(listed: Sequence[T]) -> None:
     if any(current >= following for current, following in pairwise(listed)):
         raise ValueError("attributes and parties must be sorted, without duplicates")

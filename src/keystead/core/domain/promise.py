@@ -12,7 +12,7 @@ import msgspec
 
 from keystead.core.domain.change_request import RecoverDomain, RemoveHost, RemoveMember
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import Successor
+from keystead.core.domain.succession import VerifiedSuccessorToken
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import PromiseMissing
@@ -42,7 +42,7 @@ def sign_promise(
     return Promise(domain, predecessor, successor, member, identity.sign(Label.PROMISE, content))
 
 
-def get_required_promisers(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
+def get_required_promisers(predecessor: DomainState, successor: VerifiedSuccessorToken) -> frozenset[ModuleId]:
     """Return the members that must promise the successor.
 
     These are the members that stay active, if they are a majority of the active members. Otherwise all active members
@@ -55,7 +55,7 @@ def get_required_promisers(predecessor: DomainState, successor: Successor) -> fr
     return (predecessor.active_member_ids | remaining) - _get_lost_members(predecessor, successor)
 
 
-def _get_lost_members(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
+def _get_lost_members(predecessor: DomainState, successor: VerifiedSuccessorToken) -> frozenset[ModuleId]:
     change = successor.request.change
     if isinstance(change, RecoverDomain) or (isinstance(change, RemoveMember | RemoveHost) and change.lost):
         return frozenset(predecessor.members_by_id.keys() - successor.state.members_by_id.keys())
@@ -63,7 +63,7 @@ def _get_lost_members(predecessor: DomainState, successor: Successor) -> frozens
 
 
 def require_promises(
-    predecessor: DomainState, predecessor_hash: bytes, successor: Successor, encoded: Iterable[bytes]
+    predecessor: DomainState, predecessor_hash: bytes, successor: VerifiedSuccessorToken, encoded: Iterable[bytes]
 ) -> None:
     """Check that all required members promised this successor; raises FormatError, SignatureError, PromiseMissing."""
     missing = set(get_required_promisers(predecessor, successor))

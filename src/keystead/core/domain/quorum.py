@@ -46,7 +46,7 @@ class RequestKind(IntEnum):
     REMOVE_HOST = 18
 
 
-ROUTINE_KINDS: Final = frozenset(
+ROUTINE_REQUEST_KINDS: Final = frozenset(
     {RequestKind.ADD_DOMAIN_KEY, RequestKind.RETIRE_DOMAIN_KEY, RequestKind.REINSTATE_DOMAIN_KEY}
 )
 """Kinds that can have their own rule. The constitutional rule governs all others."""
@@ -104,7 +104,7 @@ def check_rules(rules: Rules, governors: AbstractSet[OperatorId]) -> None:
     _check_structure(rules.constitutional, governors)
     kinds = [routine_rule.kind for routine_rule in rules.routine]
     # Stops a weak rule for adding members or changing rules, through which a minority (T7) could take over.
-    if kinds != sorted(set(kinds)) or not ROUTINE_KINDS.issuperset(kinds):
+    if kinds != sorted(set(kinds)) or not ROUTINE_REQUEST_KINDS.issuperset(kinds):
         raise UnsatisfiableRule("only routine kinds of requests can have their own rule, one for each kind")
     minimal_quorums = _list_minimal_quorums(_simplify_rule(rules.constitutional))
     for routine_rule in rules.routine:
@@ -121,7 +121,7 @@ def _is_satisfied(rule: Rule, signers: AbstractSet[bytes]) -> bool:
 
 
 def _check_structure(rule: Rule, governors: AbstractSet[bytes]) -> None:
-    _check_parts(rule, governors)
+    _check_rule_satisfiable(rule, governors)
     everyone = list(iter_operators(rule))
     # Stops one operator's signature from counting toward several parts of a rule.
     if len(everyone) != len(set(everyone)):
@@ -157,7 +157,7 @@ def iter_operators(rule: Rule) -> Iterator[bytes]:
         yield from iter_operators(part)
 
 
-def _check_parts(rule: Rule, governors: AbstractSet[bytes]) -> None:
+def _check_rule_satisfiable(rule: Rule, governors: AbstractSet[bytes]) -> None:
     if isinstance(rule, KOfOperators):
         if list(rule.operators) != sorted(set(rule.operators)) or rule.count > len(rule.operators):
             raise UnsatisfiableRule("a rule requires more operators than it names, or names them unsorted or twice")
@@ -167,7 +167,7 @@ def _check_parts(rule: Rule, governors: AbstractSet[bytes]) -> None:
     if rule.count > len(rule.rules):
         raise UnsatisfiableRule("a rule requires more parts than it has")
     for part in rule.rules:
-        _check_parts(part, governors)
+        _check_rule_satisfiable(part, governors)
 
 
 def _simplify_rule(rule: Rule) -> Rule:

@@ -17,7 +17,7 @@ import msgspec
 from keystead.core.domain.change_request import APPROVED_CODEC, AbandonToken
 from keystead.core.domain.promise import get_required_promisers
 from keystead.core.domain.state import DomainState, Member
-from keystead.core.domain.succession import Successor, verify_approved_change, verify_successor
+from keystead.core.domain.succession import VerifiedSuccessorToken, verify_approved_change, verify_successor
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.tokens.envelope import join_length_prefixed
 from keystead.errors import Abandoned, NotAMember, PromiseBroken, StateMismatch
@@ -35,7 +35,7 @@ class Abandonment(msgspec.Struct, frozen=True, array_like=True):
     request: Bytes32
 
 
-class Release(msgspec.Struct, frozen=True, array_like=True):
+class SuccessorRelease(msgspec.Struct, frozen=True, array_like=True):
     """A module's signed statement that it has not installed this successor, and will neither promise nor install it.
 
     It still installs the successor if another module proves that it has done so.
@@ -61,7 +61,7 @@ class AbandonmentProof(msgspec.Struct, frozen=True, array_like=True):
     """The modules' releases for this request."""
 
 
-CODEC: Final[DocumentCodec[Release]] = DocumentCodec(Release, "keystead release", 1)
+CODEC: Final[DocumentCodec[SuccessorRelease]] = DocumentCodec(SuccessorRelease, "keystead release", 1)
 
 
 def verify_abandonment_request(state: DomainState, state_hash: bytes, encoded: bytes, now: int | None) -> Abandonment:
@@ -78,12 +78,12 @@ def sign_release(
     key: IdentityKey,
     *,
     had_promised: bool,
-) -> Release:
+) -> SuccessorRelease:
     """Sign a release: a module's statement that it will not install a domain token.
 
     The release must be stored durably before it is sent.
     """
-    unsigned = Release(domain, predecessor, abandonment, had_promised, module, b"")
+    unsigned = SuccessorRelease(domain, predecessor, abandonment, had_promised, module, b"")
     return msgspec.structs.replace(unsigned, signature=key.sign(Label.RELEASE, _build_signed_content(unsigned)))
 
 
@@ -107,12 +107,12 @@ def read_releaser_id(encoded: bytes) -> ModuleId:
     return ModuleId(CODEC.decode(encoded).module)
 
 
-def get_possible_installers(predecessor: DomainState, successor: Successor) -> dict[ModuleId, Member]:
+def get_possible_installers(predecessor: DomainState, successor: VerifiedSuccessorToken) -> dict[ModuleId, Member]:
     """Return the modules that could install the next domain token: the members before and after the change."""
     return {**predecessor.members_by_id, **successor.state.members_by_id}
 
 
-def get_required_releasers(predecessor: DomainState, successor: Successor) -> frozenset[ModuleId]:
+def get_required_releasers(predecessor: DomainState, successor: VerifiedSuccessorToken) -> frozenset[ModuleId]:
     """Return the modules that must agree to abandon a domain token that all members have promised to install.
 
     These are the active members before and after the change. Recovery members act only on a further request of a
@@ -122,7 +122,10 @@ def get_required_releasers(predecessor: DomainState, successor: Successor) -> fr
 
 
 def is_abandoned(
-    predecessor: DomainState, successor: Successor, abandonment: Abandonment, had_promised: dict[ModuleId, bool]
+    predecessor: DomainState,
+    successor: VerifiedSuccessorToken,
+    abandonment: Abandonment,
+    had_promised: dict[ModuleId, bool],
 ) -> bool:
     """Whether these releases prove that no module has installed the successor or ever will.
 
@@ -155,7 +158,11 @@ def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: 
 
 
 def _verify_releases(
-    state: DomainState, state_hash: bytes, successor: Successor, abandonment: Abandonment, releases: Iterable[bytes]
+    state: DomainState,
+    state_hash: bytes,
+    successor: VerifiedSuccessorToken,
+    abandonment: Abandonment,
+    releases: Iterable[bytes],
 ) -> dict[ModuleId, bool]:
     installers = get_possible_installers(state, successor)
     had_promised = {}
@@ -167,7 +174,7 @@ def _verify_releases(
     return had_promised
 
 
-def _build_signed_content(release: Release) -> bytes:
+def _build_signed_content(release: SuccessorRelease) -> bytes:
     abandonment = release.abandonment
     lost = join_length_prefixed(*abandonment.lost)
     return join_length_prefixed(
@@ -219,7 +226,7 @@ def verify_installation_statement(state: DomainState, token: bytes, encoded: byt
 
 
 def require_installation_statement(
-    predecessor: DomainState, successor: Successor, lost: AbstractSet[bytes], encoded: bytes
+    predecessor: DomainState, successor: VerifiedSuccessorToken, lost: AbstractSet[bytes], encoded: bytes
 ) -> None:
     """Verify a module's signed statement that it has installed this domain token.
 

@@ -23,7 +23,9 @@ Name = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"\A[a-z0-9][a-z
 Version = Annotated[int, Meta(ge=0, lt=2**53)]
 DEVICE_KEY_BYTES = 384
 """Size of the modulus of a device's RSA key, and so also of a key that is wrapped for the device."""
-SealingKey = Annotated[bytes, Meta(min_length=hpke.PUBLIC_SIZE, max_length=hpke.PUBLIC_SIZE + DEVICE_KEY_BYTES)]
+SealingKey = Annotated[
+    bytes, Meta(min_length=hpke.PUBLIC_KEY_BYTES, max_length=hpke.PUBLIC_KEY_BYTES + DEVICE_KEY_BYTES)
+]
 """An HPKE public key. If the member's domain keys are in a device, the modulus of the device's RSA key follows."""
 ID_SIZE = 16
 
@@ -107,12 +109,12 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
     @property
     def hybrid_key(self) -> bytes:
         """The HPKE public key."""
-        return self.sealing[: hpke.PUBLIC_SIZE]
+        return self.sealing[: hpke.PUBLIC_KEY_BYTES]
 
     @property
     def device_key(self) -> bytes:
         """The modulus of the RSA key of the device that holds the member's domain keys; empty without one."""
-        return self.sealing[hpke.PUBLIC_SIZE :]
+        return self.sealing[hpke.PUBLIC_KEY_BYTES :]
 
     @cached_property
     def id(self) -> ModuleId:
@@ -192,7 +194,7 @@ class HolderStatus(IntEnum):
     """The module attested its destruction, and a quorum recorded that."""
 
 
-class Holder(msgspec.Struct, frozen=True, array_like=True):
+class DomainKeyHolder(msgspec.Struct, frozen=True, array_like=True):
     """A sealing key that could open the domain keys of the versions from ``since`` until before ``until``."""
 
     module: Bytes16
@@ -229,7 +231,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
     parameters: Parameters = Parameters()
     dropped: tuple[DroppedKey, ...] = ()
     """In the order in which they were dropped."""
-    holders: tuple[Holder, ...] = ()
+    holders: tuple[DomainKeyHolder, ...] = ()
     """Every sealing key to which a token was ever sealed, oldest first."""
     placement: Placement = Placement()
     """The encoding omits this field while it is empty (``trim_state_fields``)."""
@@ -295,7 +297,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         """Return the domain key with this id, or None."""
         return next((entry for entry in self.domain_keys if entry.id == key), None)
 
-    def list_holders(self, key: DomainKeyId) -> tuple[Holder, ...]:
+    def list_holders(self, key: DomainKeyId) -> tuple[DomainKeyHolder, ...]:
         """Return every sealing key to which this domain key was ever sealed, including destroyed ones."""
         lifetimes = [(entry.added_version, entry.dropped_version) for entry in self.dropped if entry.id == key]
         lifetimes += [(entry.added_version, self.version + 1) for entry in self.domain_keys if entry.id == key]
@@ -320,7 +322,7 @@ def trim_state_fields(fields: list[Any]) -> None:
 def check_sealing_key(sealing: bytes, slot: SlotKind) -> None:
     """Raise ValueError unless the sealing key is valid for a member with this kind of root slot."""
     sizes = (0, DEVICE_KEY_BYTES) if slot is SlotKind.PKCS11 else (0,)
-    if len(sealing) - hpke.PUBLIC_SIZE not in sizes:
+    if len(sealing) - hpke.PUBLIC_KEY_BYTES not in sizes:
         raise ValueError("not a sealing key")
 
 

@@ -31,7 +31,7 @@ from keystead.primitives.signatures import verify
 C = TypeVar("C", change_request.AbandonToken, change_request.DiscardDamagedKeys)
 
 
-class Successor(msgspec.Struct, frozen=True, kw_only=True):
+class VerifiedSuccessorToken(msgspec.Struct, frozen=True, kw_only=True):
     """A token that was verified against its predecessor. Only ``verify_successor`` creates it."""
 
     state: DomainState
@@ -100,13 +100,13 @@ def verify_signers(state: DomainState, approved: change_request.ApprovedRequest)
     """
     signers: set[OperatorId] = set()
     for signature in approved.signatures:
-        operator = _require_governor(state, OperatorId(signature.operator))
+        operator = _require_governing_operator(state, OperatorId(signature.operator))
         verify_sshsig(operator.public, change_request.SSHSIG_NAMESPACE, approved.request, signature.signature)
         signers.add(operator.id)
     return frozenset(signers)
 
 
-def _require_governor(state: DomainState, signer: OperatorId) -> Operator:
+def _require_governing_operator(state: DomainState, signer: OperatorId) -> Operator:
     if signer in state.removed_operators:
         raise errors.RemovedOperator("a signer of the request was removed from the domain")
     operator = state.find_operator(signer)
@@ -118,7 +118,9 @@ def _require_governor(state: DomainState, signer: OperatorId) -> Operator:
     return operator
 
 
-def verify_successor(predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None) -> Successor:
+def verify_successor(
+    predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None
+) -> VerifiedSuccessorToken:
     """Verify that a token follows the predecessor.
 
     ``now`` has the same meaning as in ``verify_request``. Raises FormatError, WrongDomain, WrongVersion,
@@ -146,7 +148,9 @@ def verify_successor(predecessor: DomainState, predecessor_hash: bytes, encoded:
     request = verify_request(predecessor, predecessor_hash, body.approved, now)
     _check_state(predecessor, request, body)
     require_successor_quorum(proposed, request, body.approved)
-    return Successor(state=proposed, body=body, hash=domain_token.hash_token(encoded), encoded=encoded, request=request)
+    return VerifiedSuccessorToken(
+        state=proposed, body=body, hash=domain_token.hash_token(encoded), encoded=encoded, request=request
+    )
 
 
 def require_successor_quorum(

@@ -13,12 +13,12 @@ from keystead.core.domain.change_request import ApprovedRequest
 from keystead.core.domain.changes import derive_domain_key_id
 from keystead.core.domain.domain_token import DomainToken, MemberPackage, SealedDomainKey, TokenBody
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import Successor, apply_request
+from keystead.core.domain.succession import VerifiedSuccessorToken, apply_request
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.errors import WrongPredecessor
 
-_PURPOSE: Final = "keystead token difference"
-_ENCODED_PREFIX: Final = b"\x8a" + cbor2.dumps(_PURPOSE)
+_DOCUMENT_PURPOSE_LABEL: Final = "keystead token difference"
+_ENCODED_PREFIX: Final = b"\x8a" + cbor2.dumps(_DOCUMENT_PURPOSE_LABEL)
 
 
 class TokenDifference(msgspec.Struct, frozen=True, array_like=True):
@@ -36,10 +36,10 @@ class TokenDifference(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-CODEC: Final[DocumentCodec[TokenDifference]] = DocumentCodec(TokenDifference, _PURPOSE, 1)
+CODEC: Final[DocumentCodec[TokenDifference]] = DocumentCodec(TokenDifference, _DOCUMENT_PURPOSE_LABEL, 1)
 
 
-def encode_difference(successor: Successor) -> bytes:
+def encode_difference(successor: VerifiedSuccessorToken) -> bytes:
     """Encode a token as the difference from its predecessor."""
     body, token = successor.body, domain_token.CODEC.decode(successor.encoded)
     added = next(

@@ -10,7 +10,7 @@ from keystead.core.domain.state import DomainKeyStatus, DomainState
 from keystead.errors import RotationDenied
 from keystead.identifiers import DomainKeyId
 
-NEVER: Final = 0
+UNSET_TIMESTAMP: Final = 0
 
 
 @unique
@@ -109,11 +109,11 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
     """The number of operator commands executed so far; it prevents the replay of a signed command."""
     waived: bool = False
     """Whether an operator waived the backup that is normally required before a drop."""
-    retired: int = NEVER
+    retired: int = UNSET_TIMESTAMP
     """When the coordinator saw that all old domain keys were retired."""
     rewrapped: int = 0
     """Keys rewrapped so far."""
-    last_rewrap: int = NEVER
+    last_rewrap: int = UNSET_TIMESTAMP
     """When a key was last rewrapped."""
     revision: int = 0
     """Increases with every stored change, except changes of ``rewrapped`` and ``last_rewrap``."""

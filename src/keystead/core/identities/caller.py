@@ -5,10 +5,10 @@ This is the only file of the package that the security module loads, so it must 
 
 from keystead.core.policy.document import PolicyKind
 from keystead.core.policy.principals import Principal, build_principal
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims
 
 
-def build_caller_principal(arn: str, attached: AttachedClaims | None) -> Principal:
+def build_caller_principal(arn: str, attached: IdentityPolicyClaims | None) -> Principal:
     """Return the calling principal with all of its names; raises FormatError for an ARN that cannot make requests."""
     if attached is None:
         return build_principal(arn)
@@ -18,7 +18,7 @@ def build_caller_principal(arn: str, attached: AttachedClaims | None) -> Princip
 
 
 def list_attached_policies(
-    attached: AttachedClaims | None, account_policies: tuple[str, ...]
+    attached: IdentityPolicyClaims | None, account_policies: tuple[str, ...]
 ) -> tuple[tuple[PolicyKind, str], ...]:
     """Return the policies attached to the caller and to its account, each with its kind."""
     account_wide = tuple([(PolicyKind.ACCOUNT, text) for text in account_policies])

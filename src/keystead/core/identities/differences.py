@@ -17,7 +17,7 @@ from keystead.core.identities.session import format_iso_time
 from keystead.core.identities.splice import find_splice
 from keystead.core.identities.store import IdentityStore
 
-CHANGE_DETAIL: Final = "change"
+CHANGE_DETAIL_KEY: Final = "change"
 AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyType(
     {
         IdentityStore: {
@@ -47,8 +47,8 @@ AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyTy
     }
 )
 """Fields that are compared as a whole, with their names in the audit trail. Those names must never change."""
-_CREATED: Final = "created"
-_DELETED: Final = "deleted"
+_CREATED_LABEL: Final = "created"
+_DELETED_LABEL: Final = "deleted"
 _KEY_STATUS_CHANGES: Final[Mapping[object, str]] = {True: "activated", False: "deactivated"}
 T = TypeVar("T", Identity, ManagedPolicy)
 _AuditedValue = IdentityStore | Identity | ManagedPolicy
@@ -88,15 +88,15 @@ def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterat
     for unique_id in {**before, **after}:
         old, new = before.get(unique_id), after.get(unique_id)
         if new is None and old is not None:
-            yield old.arn, {CHANGE_DETAIL: _DELETED}
+            yield old.arn, {CHANGE_DETAIL_KEY: _DELETED_LABEL}
         elif new is not None and new != old:
             former_arn = {} if old is None or old.arn == new.arn else {"formerArn": old.arn}
             yield new.arn, _describe_change(old, new) | former_arn
 
 
 def _describe_change(before: _AuditedValue | None, after: _AuditedValue) -> dict[str, str]:
-    changed = _CREATED if before is None else _list_changed_fields(before, after)
-    details = {CHANGE_DETAIL: changed} if changed else {}
+    changed = _CREATED_LABEL if before is None else _list_changed_fields(before, after)
+    details = {CHANGE_DETAIL_KEY: changed} if changed else {}
     old_collections = _get_collections(before)
     for name, items in _get_collections(after).items():
         item_changes = ", ".join(_describe_item_changes(old_collections.get(name, {}), items))
@@ -127,8 +127,8 @@ def _describe_item_changes(before: Mapping[str, object], after: Mapping[str, obj
     """Yield a description of each item that was created, changed or deleted."""
     for name in {**before, **after}:
         if name not in after:
-            yield f"{name} {_DELETED}"
+            yield f"{name} {_DELETED_LABEL}"
         elif name not in before:
-            yield f"{name} {_CREATED}"
+            yield f"{name} {_CREATED_LABEL}"
         elif before[name] != after[name]:
             yield f"{name} {_KEY_STATUS_CHANGES.get(after[name], 'changed')}"

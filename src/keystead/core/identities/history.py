@@ -69,7 +69,7 @@ def includes_history(history: History, other: History) -> bool:
     return not _find_missing_versions(other, history) and not _lacks_compacted_version(other, history)
 
 
-def find_own_changes(history: History, other: History) -> ChangedFields:
+def find_fields_changed_since_fork(history: History, other: History) -> ChangedFields:
     """Return the fields changed by versions that are in ``history`` but not in ``other``."""
     paths = frozenset([path for version in _find_missing_versions(history, other) for path in version.changed])
     return ChangedFields(paths, _lacks_compacted_version(history, other))

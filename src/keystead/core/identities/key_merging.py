@@ -21,8 +21,8 @@ def derive_merged_key(first: bytes, second: bytes) -> bytearray:
 
 def merge_data_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
     """Return the sealing keys of both identity stores, because buckets or key stores may need any of them."""
-    keys = _unite_keys(first, second)
-    if not first or not second or _is_ahead(first, second) or _is_ahead(second, first):
+    keys = _merge_key_lists(first, second)
+    if not first or not second or _contains_newest_key_of(first, second) or _contains_newest_key_of(second, first):
         return keys
     newest = _derive_newest_key(first[0], second[0])
     return (newest, *[replace(key, retired_at=key.retired_at or newest.created_at or 1) for key in keys])
@@ -31,14 +31,14 @@ def merge_data_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
 def merge_session_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
     """Merge the session keys. A key that either side dropped stays dropped, since that may revoke all sessions."""
     shared = _collect_ids(first) & _collect_ids(second)
-    keys = _unite_keys(first, second)
-    if _is_ahead(first, second) or _is_ahead(second, first):
+    keys = _merge_key_lists(first, second)
+    if _contains_newest_key_of(first, second) or _contains_newest_key_of(second, first):
         last_shared = min(first[0].generation, second[0].generation)
         return tuple([key for key in keys if key.generation > last_shared or (key.generation, key.secret) in shared])
     return (_derive_newest_key(first[0], second[0]), *[key for key in keys if (key.generation, key.secret) in shared])
 
 
-def _is_ahead(keys: SealingKeys, other: SealingKeys) -> bool:
+def _contains_newest_key_of(keys: SealingKeys, other: SealingKeys) -> bool:
     """Whether ``keys`` contains the newest key of ``other``, and so is equal to it or a successor."""
     return (other[0].generation, other[0].secret) in _collect_ids(keys)
 
@@ -47,7 +47,7 @@ def _collect_ids(keys: Iterable[SealingKey]) -> set[tuple[int, bytes]]:
     return {(key.generation, key.secret) for key in keys}
 
 
-def _unite_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
+def _merge_key_lists(first: SealingKeys, second: SealingKeys) -> SealingKeys:
     """Return the union of both key lists, newest first. A key that is retired in either list stays retired."""
     united: dict[tuple[int, bytes], SealingKey] = {}
     for key in (*first, *second):

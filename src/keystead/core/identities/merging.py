@@ -12,7 +12,13 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from keystead.core.identities.entry_fields import Entry, Fields, assemble_entry, index_entries, split_entry
-from keystead.core.identities.history import ChangedFields, History, find_own_changes, includes_history, join_histories
+from keystead.core.identities.history import (
+    ChangedFields,
+    History,
+    find_fields_changed_since_fork,
+    includes_history,
+    join_histories,
+)
 from keystead.core.identities.issuers import Issuer
 from keystead.core.identities.key_merging import merge_data_keys, merge_session_keys
 from keystead.core.identities.managed_policies import ManagedPolicy, PolicyVersion, index_default_versions
@@ -103,7 +109,7 @@ class _ForkSide(NamedTuple):
     def compare(cls, stored: IdentityStore, other: IdentityStore) -> "_ForkSide":
         changed = ChangedFields(is_unknown=True)
         if stored.history is not None and other.history is not None:
-            changed = find_own_changes(stored.history, other.history)
+            changed = find_fields_changed_since_fork(stored.history, other.history)
         return cls(index_entries(stored), changed, index_default_versions(stored.policies))
 
     def find_policy_text(self, text_or_arn: str) -> str:

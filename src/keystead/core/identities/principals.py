@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.encoding import Milliseconds
-from keystead.core.identities.splice import Splice
+from keystead.core.identities.splice import RangeReplacement
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.principals import build_principal, is_role_arn
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
@@ -26,7 +26,7 @@ MAX_TOTAL_POLICY_BYTES: Final = 32_768
 """Limit for all policies of one identity, which are included in the proof of each of its requests."""
 DEFAULT_MAX_SESSION_SECONDS: Final = 3_600
 """The default MaxSessionDuration of a role, which is also the lowest allowed value."""
-_HIGHEST_MAX_SESSION_SECONDS: Final = 43_200
+_SESSION_DURATION_CEILING_SECONDS: Final = 43_200
 _ID_PREFIXES_BY_KIND: Final = {"root": "", "user": "AIDA", "role": "AROA"}
 _STS_ARN_PREFIX: Final = f"arn:{PARTITION}:sts::"
 _FEDERATED_USER_SUFFIX: Final = ":federated-user"
@@ -252,7 +252,7 @@ def _check_identity(identity: Identity) -> None:
         )
     if identity.kind != "role" and identity.trust:
         raise ForbiddenError(f"{identity.arn} is not a role", "omit --trust: only roles can be assumed")
-    if not DEFAULT_MAX_SESSION_SECONDS <= identity.longest <= _HIGHEST_MAX_SESSION_SECONDS:
+    if not DEFAULT_MAX_SESSION_SECONDS <= identity.longest <= _SESSION_DURATION_CEILING_SECONDS:
         raise UsageError(
             f"a maximum session duration of {identity.longest} seconds is out of range", "give 3600 to 43200"
         )
@@ -276,13 +276,13 @@ class PrincipalNames:
 
     def __init__(self, identities: Identities) -> None:
         """Index these identities."""
-        everything = Splice(0, (), identities)
+        everything = RangeReplacement(0, (), identities)
         self._names = everything.apply_to_dict({}, _list_names)
         self._prefixes = everything.apply_to_dict({}, _list_session_prefixes)
         """Prefixes of the names of role sessions, which are not stored themselves."""
         self._accounts = everything.apply_to_totals({}, _count_for_account)
 
-    def apply_change(self, changed: Splice[Identity]) -> "PrincipalNames":
+    def apply_change(self, changed: RangeReplacement[Identity]) -> "PrincipalNames":
         """Return this index of principal names, updated for a change to the identities."""
         names = PrincipalNames(())
         names._names = changed.apply_to_dict(self._names, _list_names)

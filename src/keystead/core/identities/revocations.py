@@ -36,7 +36,9 @@ def add_revocation(revocations: Revocations, name: str, before: int, now: int) -
     return tuple([Revocation(revoked_name, cutoffs[revoked_name]) for revoked_name in sorted(cutoffs)])
 
 
-def revoke_revived_sessions(revocations: Revocations, before: Identities, after: Identities, now: int) -> Revocations:
+def revoke_old_sessions_on_reactivation(
+    revocations: Revocations, before: Identities, after: Identities, now: int
+) -> Revocations:
     """Add a revocation for each access key and principal that is valid in ``after`` but not in ``before``.
 
     Their old sessions were invalid only because the key or principal was missing or inactive, and would work again.

@@ -10,16 +10,16 @@ from keystead.core.encoding import StrictCodec, build_trimming_encoder
 from keystead.core.identities.principals import AccessKey, Identity, check_tags
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.principals import build_principal
-from keystead.core.protocols.proof import SESSION_ORIGIN, AttachedClaims
+from keystead.core.protocols.proof import SESSION_ORIGIN_CONTEXT_KEY, IdentityPolicyClaims
 from keystead.errors import FormatError, UsageError
 from keystead.identifiers import PARTITION, PrincipalArn
 
 MIN_SESSION_SECONDS: Final = 900
 MAX_SESSION_SECONDS: Final = {"root": 3_600, "user": 129_600, "role": 43_200}
 """The limit for each kind of identity, as in AWS STS."""
-MAX_PACKED_BYTES: Final = 4_096
+MAX_POLICIES_AND_TAGS_BYTES: Final = 4_096
 """Limit for a session's policies and tags, which are part of its token and therefore of a request header."""
-MAX_CHAIN_SECONDS: Final = 43_200
+MAX_ROLE_CHAIN_SECONDS: Final = 43_200
 """A role chain, in which each session is obtained with the previous one, ends this long after its first login."""
 MAX_CHAINED_SESSION_SECONDS: Final = 3_600
 """Limit for a session that was obtained with a role session, as in AWS STS."""
@@ -90,7 +90,7 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     def max_duration_seconds(self) -> int:
         """The maximum session duration, limited by the remaining lifetime of the role chain."""
         return min(
-            self.chaining_limit_seconds, (self.chain_started_at + MAX_CHAIN_SECONDS * 1000 - self.issued) // 1000
+            self.chaining_limit_seconds, (self.chain_started_at + MAX_ROLE_CHAIN_SECONDS * 1000 - self.issued) // 1000
         )
 
     @property
@@ -99,7 +99,7 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         return (
             MAX_CHAINED_SESSION_SECONDS
             if any(unique_id.startswith(_ROLE_ID_PREFIX) for unique_id in self.chain)
-            else MAX_CHAIN_SECONDS
+            else MAX_ROLE_CHAIN_SECONDS
         )
 
 
@@ -125,9 +125,10 @@ def check_session(session: StsSession, identity: Identity) -> None:
             raise UsageError(f"{identity.arn} is not a role", "leave out --name, --policy and --tag")
         return
     check_tags(session.tags)
-    if session.packed_bytes > MAX_PACKED_BYTES:
+    if session.packed_bytes > MAX_POLICIES_AND_TAGS_BYTES:
         raise UsageError(
-            "policies and tags of the session are too long", f"shorten them to {MAX_PACKED_BYTES} bytes together"
+            "policies and tags of the session are too long",
+            f"shorten them to {MAX_POLICIES_AND_TAGS_BYTES} bytes together",
         )
     try:
         build_principal(format_principal_arn(identity, session), role=identity.arn)
@@ -188,13 +189,13 @@ def format_principal_arn(identity: Identity, session: StsSession | None) -> Prin
     return PrincipalArn(f"arn:{PARTITION}:sts::{identity.account}:assumed-role/{name}/{session.name}")
 
 
-def build_attached_claims(identity: Identity, session: StsSession | None) -> AttachedClaims | None:
+def build_attached_claims(identity: Identity, session: StsSession | None) -> IdentityPolicyClaims | None:
     """Return the caller's unique id, role and policies as proofs contain them; None for a root user."""
     if identity.kind == "root":
         return None
     role = identity.arn if identity.kind == "role" else ""
     session_policies = () if session is None else session.policies
-    return AttachedClaims(identity.unique_id, role, identity.policies, identity.boundary, session_policies)
+    return IdentityPolicyClaims(identity.unique_id, role, identity.policies, identity.boundary, session_policies)
 
 
 def build_credential_conditions(identity: Identity, session: StsSession | None) -> dict[str, str]:
@@ -212,9 +213,9 @@ def build_credential_conditions(identity: Identity, session: StsSession | None) 
             conditions["aws:sourceidentity"] = session.source_identity
         # The caller chooses the name of a session, so the audit trail also needs a verified identity.
         if "|" in session.origin:
-            conditions[SESSION_ORIGIN] = session.origin
+            conditions[SESSION_ORIGIN_CONTEXT_KEY] = session.origin
         elif session.chain:
-            conditions[SESSION_ORIGIN] = session.chain[0]
+            conditions[SESSION_ORIGIN_CONTEXT_KEY] = session.chain[0]
     return conditions
 
 

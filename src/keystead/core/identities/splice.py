@@ -14,7 +14,7 @@ Key = TypeVar("Key")
 Value = TypeVar("Value")
 
 
-class Splice(NamedTuple, Generic[Entry]):
+class RangeReplacement(NamedTuple, Generic[Entry]):
     """The replacement of a range of entries. Entries between two distant changes are both removed and added."""
 
     start: int
@@ -47,14 +47,14 @@ class Splice(NamedTuple, Generic[Entry]):
         return updated
 
 
-def find_splice(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> Splice[Entry]:
+def find_splice(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> RangeReplacement[Entry]:
     """Return the splice that turns ``before`` into ``after``. Only identical objects count as unchanged."""
     if before is after:
-        return Splice(0, (), ())
-    start = _count_identical(before, after)
+        return RangeReplacement(0, (), ())
+    start = _measure_common_prefix(before, after)
     old_rest, new_rest = before[start:], after[start:]
-    end = _count_identical(old_rest[::-1], new_rest[::-1])
-    return Splice(start, old_rest[: len(old_rest) - end], new_rest[: len(new_rest) - end])
+    end = _measure_common_prefix(old_rest[::-1], new_rest[::-1])
+    return RangeReplacement(start, old_rest[: len(old_rest) - end], new_rest[: len(new_rest) - end])
 
 
 def find_position(entries: tuple[Entry, ...], entry: Entry) -> int:
@@ -62,6 +62,6 @@ def find_position(entries: tuple[Entry, ...], entry: Entry) -> int:
     return indexOf(map(is_, entries, repeat(entry)), True)  # noqa: FBT003 - the value to search for
 
 
-def _count_identical(first: Sequence[object], second: Sequence[object]) -> int:
+def _measure_common_prefix(first: Sequence[object], second: Sequence[object]) -> int:
     """Return the length of the common prefix, compared by identity. Avoids a Python loop for speed."""
     return next(compress(count(), map(is_not, first, second)), min(len(first), len(second)))

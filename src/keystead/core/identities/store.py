@@ -20,7 +20,7 @@ from keystead.core.identities.principals import Identities
 from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS, Revocations
 from keystead.identifiers import OperatorId
 
-OWN_KEYS_FORMAT_LEVEL: Final = 3
+SEALING_KEYS_MIN_FORMAT_LEVEL: Final = 3
 """The format level from which the identity store can contain its own sealing keys."""
 _SESSION_KEY_ROTATION_MS: Final = 30 * 86_400_000
 _KEY_PROPAGATION_MS: Final = 600_000
@@ -55,7 +55,7 @@ SealingKeys: TypeAlias = tuple[SealingKey, ...]
 SEALING_KEYS_CODEC: Final[StrictCodec[SealingKeys]] = StrictCodec(SealingKeys, "sealing keys")
 
 
-class KeyHolders(msgspec.Struct, frozen=True, array_like=True):
+class SealingKeyHolders(msgspec.Struct, frozen=True, array_like=True):
     """The authentication services that are allowed to have the sealing keys."""
 
     version: int = 0
@@ -72,7 +72,7 @@ class StorageService(msgspec.Struct, frozen=True, array_like=True):
     """All of the service's bucket records are sealed under this key generation or a later one."""
 
 
-class TrailEnd(msgspec.Struct, frozen=True, array_like=True):
+class AuditTrailPosition(msgspec.Struct, frozen=True, array_like=True):
     """The position of an authentication service's audit trail when that service last changed the identity store."""
 
     operator: OperatorIdField
@@ -87,14 +87,14 @@ class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
     identities: Identities = ()
     session_keys: SealingKeys = ()
     bucket_keys: SealingKeys = ()
-    holders: KeyHolders = KeyHolders()
+    holders: SealingKeyHolders = SealingKeyHolders()
     storage: tuple[StorageService, ...] = ()
     """Sorted by operator."""
     key_store_keys: SealingKeys = ()
     """Every generation is kept, because a key store service that was offline for long needs the last one it knew."""
     policies: tuple[ManagedPolicy, ...] = ()
     """The managed policies of all accounts."""
-    trail: tuple[TrailEnd, ...] = ()
+    trail: tuple[AuditTrailPosition, ...] = ()
     """Sorted by operator."""
     ended: Revocations = ()
     """Revocations of sessions."""
@@ -104,7 +104,7 @@ class IdentityStore(msgspec.Struct, frozen=True, array_like=True):
     """This version and its predecessors; None before format level 4."""
 
 
-def set_trail_end(stored: IdentityStore, operator: OperatorId, end: TrailEnd | None) -> IdentityStore:
+def set_trail_end(stored: IdentityStore, operator: OperatorId, end: AuditTrailPosition | None) -> IdentityStore:
     """Return the store with the end of an operator's audit trail updated. ``end`` is None for an empty trail."""
     ends = {known.operator: known for known in stored.trail if known.operator != operator}
     if end is not None:
@@ -172,16 +172,18 @@ def _drop_expired_keys(keys: SealingKeys, now: int) -> SealingKeys:
     )
 
 
-def compute_key_holders(version: int, vouching: Iterable[OperatorId], before: KeyHolders) -> KeyHolders:
+def compute_key_holders(version: int, vouching: Iterable[OperatorId], before: SealingKeyHolders) -> SealingKeyHolders:
     """Return the services that may know the store's keys: the operators with the vouch permission.
 
     The holders stay unchanged if this domain version is older than the recorded one or has the same operators.
     """
     operators = tuple(sorted(vouching))
-    return before if version < before.version or operators == before.operators else KeyHolders(version, operators)
+    return (
+        before if version < before.version or operators == before.operators else SealingKeyHolders(version, operators)
+    )
 
 
-def has_lost_holder(before: KeyHolders, after: KeyHolders) -> bool:
+def was_key_holder_removed(before: SealingKeyHolders, after: SealingKeyHolders) -> bool:
     """Whether a service that may know the store's sealing keys has been removed from the list of key holders."""
     return not set(before.operators) <= set(after.operators)
 

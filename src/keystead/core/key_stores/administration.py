@@ -23,21 +23,24 @@ TrustAnchors: TypeAlias = Mapping[str, str]
 MAX_KEY_STORES: Final = 10
 """Per account and region."""
 _XKS_PATH_SUFFIX: Final = "/kms/xks/v1"
-_CLUSTER_MEMBERS: Final = {
+_CLOUDHSM_REQUEST_FIELDS: Final = {
     "cloud_hsm_cluster_id": "cluster",
     "trust_anchor_certificate": "trust_anchor",
     "key_store_password": "password",
 }
 """The request members for a CloudHSM key store, mapped to their fields in ``KeyStore``."""
-_PROXY_MEMBERS: Final = {
+_XKS_PROXY_REQUEST_FIELDS: Final = {
     "xks_proxy_uri_endpoint": "endpoint",
     "xks_proxy_uri_path": "path",
     "xks_proxy_authentication_credential": "access_key_id",
     "xks_proxy_connectivity": "",
 }
-_VPC_ENDPOINT_MEMBERS: Final = ("xks_proxy_vpc_endpoint_service_name", "xks_proxy_vpc_endpoint_service_owner")
-_UPDATABLE_WHILE_CONNECTED: Final = frozenset(("xks_proxy_uri_path", "xks_proxy_authentication_credential"))
-_MEMBERS_BY_STORE_TYPE: Final = {CLOUDHSM_STORE_TYPE: _CLUSTER_MEMBERS, EXTERNAL_STORE_TYPE: _PROXY_MEMBERS}
+_VPC_ENDPOINT_REQUEST_FIELDS: Final = ("xks_proxy_vpc_endpoint_service_name", "xks_proxy_vpc_endpoint_service_owner")
+_FIELDS_UPDATABLE_WHILE_CONNECTED: Final = frozenset(("xks_proxy_uri_path", "xks_proxy_authentication_credential"))
+_REQUEST_FIELDS_BY_STORE_TYPE: Final = {
+    CLOUDHSM_STORE_TYPE: _CLOUDHSM_REQUEST_FIELDS,
+    EXTERNAL_STORE_TYPE: _XKS_PROXY_REQUEST_FIELDS,
+}
 
 
 def find_store(stores: StoresById, account: str, store: str) -> KeyStore:
@@ -63,7 +66,7 @@ def create_key_store(
     """
     kind = request.custom_key_store_type or CLOUDHSM_STORE_TYPE
     settings = _extract_settings(request, kind)
-    if missing := sorted(set(_MEMBERS_BY_STORE_TYPE[kind]) - set(settings)):
+    if missing := sorted(set(_REQUEST_FIELDS_BY_STORE_TYPE[kind]) - set(settings)):
         raise ServiceError(
             "ValidationException", f"A custom key store of type {kind} requires {_format_member_names(missing)}."
         )
@@ -81,7 +84,7 @@ def create_key_store(
         raise ServiceError(
             "CloudHsmClusterInUseException", "The cluster is already in use by another custom key store."
         )
-    return structs.replace(named, **{_CLUSTER_MEMBERS[name]: value for name, value in settings.items()})
+    return structs.replace(named, **{_CLOUDHSM_REQUEST_FIELDS[name]: value for name, value in settings.items()})
 
 
 def update_key_store(
@@ -89,7 +92,9 @@ def update_key_store(
 ) -> KeyStore:
     """Validate UpdateCustomKeyStore, and return the changed key store; raises ServiceError."""
     settings = _extract_settings(request, store.type)
-    if store.state != "DISCONNECTED" and (store.state != "CONNECTED" or settings.keys() - _UPDATABLE_WHILE_CONNECTED):
+    if store.state != "DISCONNECTED" and (
+        store.state != "CONNECTED" or settings.keys() - _FIELDS_UPDATABLE_WHILE_CONNECTED
+    ):
         raise store.build_invalid_state_error()
     if request.new_custom_key_store_name is not None:
         store = _rename_store(stores, store, request.new_custom_key_store_name)
@@ -101,7 +106,7 @@ def update_key_store(
             "CloudHsmClusterNotRelatedException",
             "The cluster does not have the same trust anchor certificate as the custom key store.",
         )
-    return structs.replace(store, **{_CLUSTER_MEMBERS[name]: value for name, value in settings.items()})
+    return structs.replace(store, **{_CLOUDHSM_REQUEST_FIELDS[name]: value for name, value in settings.items()})
 
 
 def require_deletable(store: KeyStore) -> None:
@@ -146,14 +151,18 @@ def _extract_settings(
     request: shapes.CreateCustomKeyStoreRequest | shapes.UpdateCustomKeyStoreRequest, kind: shapes.CustomKeyStoreType
 ) -> dict[str, Any]:
     """Return the request's members for this type of key store; raises ValidationException for any of another type."""
-    present = [name for name in request.list_present_members() if name in {**_CLUSTER_MEMBERS, **_PROXY_MEMBERS}]
-    if unexpected := [name for name in present if name not in _MEMBERS_BY_STORE_TYPE[kind]]:
+    present = [
+        name
+        for name in request.list_present_members()
+        if name in {**_CLOUDHSM_REQUEST_FIELDS, **_XKS_PROXY_REQUEST_FIELDS}
+    ]
+    if unexpected := [name for name in present if name not in _REQUEST_FIELDS_BY_STORE_TYPE[kind]]:
         raise ServiceError(
             "ValidationException",
             f"A custom key store of type {kind} does not accept {_format_member_names(unexpected)}.",
         )
     if request.xks_proxy_connectivity == "VPC_ENDPOINT_SERVICE" or any(
-        getattr(request, name) for name in _VPC_ENDPOINT_MEMBERS
+        getattr(request, name) for name in _VPC_ENDPOINT_REQUEST_FIELDS
     ):
         raise ServiceError(
             "XksProxyVpcEndpointServiceNotFoundException",

@@ -15,11 +15,11 @@ from keystead.core.protocols.aws_json import shapes
 from keystead.errors import FormatError
 from keystead.identifiers import AccountId, KeyId, Region, is_key_id, key_arn
 
-FORMAT_1: Final = 1
-FORMAT_2: Final = 2
-FORMAT_3: Final = 3
-FORMAT_4: Final = 4
-_OMITTED_FIELD_COUNTS: Final = {FORMAT_1: 4, FORMAT_2: 3, FORMAT_3: 1}
+METADATA_FORMAT_1: Final = 1
+METADATA_FORMAT_2: Final = 2
+METADATA_FORMAT_3: Final = 3
+METADATA_FORMAT_4: Final = 4
+_OMITTED_FIELD_COUNTS: Final = {METADATA_FORMAT_1: 4, METADATA_FORMAT_2: 3, METADATA_FORMAT_3: 1}
 """How many trailing fields each format omits, of ``left_under``, ``old_uses``, ``rekeyed_from`` and ``signers``."""
 MAX_SIGNERS: Final = 2
 EXTERNAL_ORIGIN: Final = "EXTERNAL"
@@ -103,7 +103,7 @@ class RecentProof(msgspec.Struct, frozen=True, array_like=True, gc=False):
     expires: TimestampMs
 
 
-class OldVersionUse(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class OldKeyVersionLastUse(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The last recorded use of a version that is not the newest."""
 
     version: PositiveInt
@@ -136,11 +136,11 @@ class BackingKey(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=
     """Id of the HSM cluster; empty for an external key store."""
 
 
-HANDOVER_STARTED: Final = b"\x00"
+HANDOVER_STARTED_MARKER: Final = b"\x00"
 """A value of ``Suspension.lock``: the sealed key was given to the owner, and the service still has a copy."""
-HANDOVER_CONFIRMED: Final = b"\x01"
+HANDOVER_CONFIRMED_MARKER: Final = b"\x01"
 """A value of ``Suspension.lock``: only the owner has the sealed key."""
-_MIN_LOCK_BYTES: Final = 384
+_MIN_SUSPENSION_LOCK_BYTES: Final = 384
 
 
 class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -164,13 +164,13 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def is_handed_over(self) -> bool:
         """Whether the key was suspended by handing its sealed material to the owner, not by a public key lock."""
-        return self.lock in {HANDOVER_STARTED, HANDOVER_CONFIRMED}
+        return self.lock in {HANDOVER_STARTED_MARKER, HANDOVER_CONFIRMED_MARKER}
 
 
 class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False):
     """All fields of a key except its material."""
 
-    format: Literal[1, 2, 3, 4] = FORMAT_1
+    format: Literal[1, 2, 3, 4] = METADATA_FORMAT_1
     account: AccountId
     region: Region
     key_id: KeyId
@@ -220,7 +220,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
     """Proof id of the last recorded use."""
     left_under: Bytes16 | None = None
     """The newest domain key when pending material was last discarded."""
-    old_uses: tuple[OldVersionUse, ...] = ()
+    old_uses: tuple[OldKeyVersionLastUse, ...] = ()
     """Last uses of older versions, sorted by version.
 
     A version without an entry has not been used since it was superseded, or since format 3 was introduced.
@@ -311,7 +311,7 @@ def get_required_format_level(metadata: KeyMetadata) -> int:
         version.has_material for version in metadata.all_versions
     )
     is_handed_over = metadata.suspended is not None and metadata.suspended.is_handed_over
-    is_new = is_handed_over or metadata.is_in_hsms or metadata.format != FORMAT_1
+    is_new = is_handed_over or metadata.is_in_hsms or metadata.format != METADATA_FORMAT_1
     if metadata.signers:
         return 3
     return 2 if is_damaged or is_new else 1
@@ -325,10 +325,10 @@ def convert_to_oldest_format(metadata: KeyMetadata) -> KeyMetadata:
 
 def _get_oldest_format(metadata: KeyMetadata) -> int:
     if metadata.signers:
-        return FORMAT_4
+        return METADATA_FORMAT_4
     if metadata.old_uses or metadata.rekeyed_from is not None:
-        return FORMAT_3
-    return FORMAT_1 if metadata.left_under is None else FORMAT_2
+        return METADATA_FORMAT_3
+    return METADATA_FORMAT_1 if metadata.left_under is None else METADATA_FORMAT_2
 
 
 def _encode_array(metadata: KeyMetadata) -> bytes:
@@ -373,8 +373,8 @@ def _is_consistent(metadata: KeyMetadata) -> bool:
     rule_ok = metadata.rule is None or metadata.rule.age > 0 or metadata.rule.unused > 0
     store_ok = (metadata.store is not None) is (metadata.origin in KEY_STORE_ORIGINS)
     suspended = metadata.suspended
-    has_lock = suspended is None or suspended.is_handed_over or len(suspended.lock) >= _MIN_LOCK_BYTES
-    if metadata.format != _get_oldest_format(metadata) or not has_lock or not _are_sorted(metadata.signers):
+    has_lock = suspended is None or suspended.is_handed_over or len(suspended.lock) >= _MIN_SUSPENSION_LOCK_BYTES
+    if metadata.format != _get_oldest_format(metadata) or not has_lock or not _are_sorted_and_unique(metadata.signers):
         return False
     return (
         _has_valid_versions(metadata)
@@ -387,7 +387,7 @@ def _is_consistent(metadata: KeyMetadata) -> bool:
     )
 
 
-def _are_sorted(signers: tuple[bytes, ...]) -> bool:
+def _are_sorted_and_unique(signers: tuple[bytes, ...]) -> bool:
     return list(signers) == sorted(set(signers))
 
 

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from keystead.core.domain.state import DomainState, DroppedKey, Holder, HolderStatus, Version
+from keystead.core.domain.state import DomainKeyHolder, DomainState, DroppedKey, HolderStatus, Version
 from keystead.core.encoding import Bytes16, Bytes32, DocumentCodec
 from keystead.core.keys.record import OpenedKey
 from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, list_domain_keys_between
@@ -53,13 +53,13 @@ class ReceiptBody(msgspec.Struct, frozen=True, array_like=True):
     head: Bytes32
     """SHA-256 of the sealed metadata that contains the shredding mark."""
     materials: tuple[DestroyedMaterial, ...]
-    holders: tuple[Holder, ...]
+    holders: tuple[DomainKeyHolder, ...]
     """Every sealing key that ever received one of the domain keys, in the order of the domain."""
     given_up: str
     """The region of a primary key that never acknowledged this key's end and is no longer waited for; else empty."""
 
     @property
-    def outstanding_holders(self) -> tuple[Holder, ...]:
+    def outstanding_holders(self) -> tuple[DomainKeyHolder, ...]:
         """The sealing keys whose destruction is unconfirmed; shredding is complete if there are none."""
         return tuple(
             holder for holder in self.holders if holder.fate not in {HolderStatus.RENEWED, HolderStatus.DESTROYED}

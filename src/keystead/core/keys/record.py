@@ -19,7 +19,7 @@ TAGS_ATTACHMENT: Final = "tags"
 ALIASES_ATTACHMENT: Final = "aliases"
 GRANTS_ATTACHMENT: Final = "grants"
 PUBLIC_KEY_ATTACHMENT: Final = "public_key"
-UNLIMITED_KEYS: Final = 2**63 - 1
+UNLIMITED_KEY_QUOTA: Final = 2**63 - 1
 """The key quota of an account that has no limit."""
 KeyOwner: TypeAlias = tuple[AccountId, Region]
 """The account and region of a key, as the repository indexes them."""
@@ -31,7 +31,7 @@ ATTACHMENT_KINDS: Final = (
     PUBLIC_KEY_ATTACHMENT,
 )
 """Attachments are not encrypted; each is authenticated by its SHA-256 in the key's metadata."""
-NO_ATTACHMENT: Final = b""
+EMPTY_ATTACHMENT: Final = b""
 
 
 class KeyRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -153,8 +153,8 @@ class OpenedKey(msgspec.Struct, frozen=True, gc=False):
 
     def get_attachment(self, kind: str) -> bytes:
         """Return the attachment of this kind, empty if the key has none; raises RecordError if it was not supplied."""
-        if self.metadata.get_attachment_digest(kind) == NO_ATTACHMENT:
-            return NO_ATTACHMENT
+        if self.metadata.get_attachment_digest(kind) == EMPTY_ATTACHMENT:
+            return EMPTY_ATTACHMENT
         try:
             return self.attachments[kind]
         except KeyError as error:
@@ -163,7 +163,7 @@ class OpenedKey(msgspec.Struct, frozen=True, gc=False):
 
 def compute_attachment_digest(content: bytes) -> bytes:
     """Return the digest of an attachment as the metadata stores it; empty if there is no content."""
-    return sha256(content) if content else NO_ATTACHMENT
+    return sha256(content) if content else EMPTY_ATTACHMENT
 
 
 def open_record(encoded_metadata: bytes, record: KeyRecord) -> OpenedKey:

@@ -47,7 +47,7 @@ class KeyReader(Protocol):
         """Return the number of keys that were not deleted, for status output only."""
 
 
-class HeadReader(Protocol):
+class SealedMetadataReader(Protocol):
     """Scans the sealed metadata (heads) of all accounts' keys, for maintenance."""
 
     async def list_heads(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:

@@ -25,7 +25,7 @@ from keystead.primitives.labels import Label
 from keystead.primitives.signatures import IdentityKey, verify
 
 
-class DueStatement(msgspec.Struct, frozen=True, array_like=True):
+class ExpiryStatement(msgspec.Struct, frozen=True, array_like=True):
     """A member's signed statement that, by its clock, an end date in a key's metadata has passed."""
 
     domain: Bytes32
@@ -37,7 +37,7 @@ class DueStatement(msgspec.Struct, frozen=True, array_like=True):
     signature: bytes
 
 
-DUE_STATEMENT_CODEC: Final[DocumentCodec[DueStatement]] = DocumentCodec(DueStatement, "keystead end due", 1)
+EXPIRY_STATEMENT_CODEC: Final[DocumentCodec[ExpiryStatement]] = DocumentCodec(ExpiryStatement, "keystead end due", 1)
 
 
 def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
@@ -51,15 +51,15 @@ def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
     return max(past_dates)
 
 
-def sign_due_statement(domain: bytes, key: OpenedKey, now: int, member: ModuleId, identity: IdentityKey) -> bytes:
+def sign_expiry_statement(domain: bytes, key: OpenedKey, now: int, member: ModuleId, identity: IdentityKey) -> bytes:
     """Sign this module's statement that a key's deletion or expiry date has passed; raises EndNotDue."""
     due_date = get_latest_due_date(key.metadata, now)
     digest = sha256(key.sealed)
     signature = identity.sign(Label.END_DUE, _encode_signed_content(domain, digest, due_date, member))
-    return DUE_STATEMENT_CODEC.encode(DueStatement(domain, digest, due_date, member, signature))
+    return EXPIRY_STATEMENT_CODEC.encode(ExpiryStatement(domain, digest, due_date, member, signature))
 
 
-def verify_due_statement(state: DomainState, key: OpenedKey, statement: bytes, member: ModuleId, now: int) -> int:
+def verify_expiry_statement(state: DomainState, key: OpenedKey, statement: bytes, member: ModuleId, now: int) -> int:
     """Verify another member's statement, and return the latest end date that has passed by both clocks.
 
     If this module is the only active member, no statement is needed. Raises EndNotDue, NotAgreed, FormatError or
@@ -71,7 +71,7 @@ def verify_due_statement(state: DomainState, key: OpenedKey, statement: bytes, m
         return due_here
     if not statement:
         raise NotAgreed("a second security module must confirm that the scheduled deletion is due")
-    due_statement = DUE_STATEMENT_CODEC.decode(statement)
+    due_statement = EXPIRY_STATEMENT_CODEC.decode(statement)
     expected = (state.domain, sha256(key.sealed))
     # Stops a module from agreeing with itself, and stops the replay of a statement after the key has changed, for
     # example after its deletion was cancelled.
@@ -87,7 +87,7 @@ def verify_due_statement(state: DomainState, key: OpenedKey, statement: bytes, m
     return get_latest_due_date(key.metadata, min(due_here, due_statement.due))
 
 
-def build_end_change(vault: Vault, key: OpenedKey, due_date: int, now: int) -> Change:
+def build_deletion_or_expiry_change(vault: Vault, key: OpenedKey, due_date: int, now: int) -> Change:
     """Return the change for an agreed due date: delete the key if it is due, otherwise remove expired material."""
     if 0 < get_end_date(key.metadata) <= due_date:
         return _build_deletion_change(vault, key, now)
@@ -103,12 +103,12 @@ def build_end_change(vault: Vault, key: OpenedKey, due_date: int, now: int) -> C
 
 def _build_deletion_change(vault: Vault, key: OpenedKey, now: int) -> Change:
     change = build_next_state(
-        vault, key, attachments=build_emptied_attachments(key.metadata), **build_shred_mark_fields(now)
+        vault, key, attachments=build_emptied_attachments(key.metadata), **build_marked_for_shredding_fields(now)
     )
     return Change((change,), build_alias_removals(key))
 
 
-def build_shred_mark_fields(marked: int) -> dict[str, Any]:
+def build_marked_for_shredding_fields(marked: int) -> dict[str, Any]:
     """Return the metadata changes that mark a key for shredding at the time ``marked``."""
     return {"shredded": marked, "state": "Disabled", "deletion": 0, "deletion_window": 0, "rule": None}
 

@@ -18,10 +18,10 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from keystead.core.domain.state import DomainKeyEntry, DomainState, DroppedKey, Holder, HolderStatus
-from keystead.core.keys.metadata import EXTERNAL_ORIGIN, HANDOVER_STARTED, KeyMetadata, KeyVersion
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyHolder, DomainState, DroppedKey, HolderStatus
+from keystead.core.keys.metadata import EXTERNAL_ORIGIN, HANDOVER_STARTED_MARKER, KeyMetadata, KeyVersion
 from keystead.core.protocols.aws_json.extension import ShreddingStatus, SuspensionStatus
-from keystead.core.replication.shared import get_primary_unaware_of_end
+from keystead.core.replication.shared import get_primary_to_notify_of_deletion
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import DomainKeyId, Region
 
@@ -56,7 +56,7 @@ class ShreddingProgress(msgspec.Struct, frozen=True):
 
     This includes domain keys added while a related key could still send the material, or pending material was stored.
     """
-    holders: tuple[Holder, ...]
+    holders: tuple[DomainKeyHolder, ...]
     """Every sealing key that ever received one of these domain keys, in the order of the domain."""
     awaited_region: Region | None
     """The region of a primary key that has not acknowledged this key's end, and may still send material here."""
@@ -78,11 +78,13 @@ def compute_shredding_progress(
         None if metadata.origin == EXTERNAL_ORIGIN else metadata.multi_region
     )  # each region imports the material itself
     sent_until = related.sent_until if related else None
-    unacknowledged_region = get_primary_unaware_of_end(metadata) if related else None
+    unacknowledged_region = get_primary_to_notify_of_deletion(metadata) if related else None
     awaited, given_up = (None, unacknowledged_region) if sent_until else (unacknowledged_region, None)
     until = [DomainKeyId(last) for last in (sent_until, metadata.left_under) if last]
     domain_keys_to_drop = {
-        version.number: find_exposing_domain_keys(metadata, version, state, token_domain_keys[version.number], *until)
+        version.number: find_domain_keys_that_sealed_material(
+            metadata, version, state, token_domain_keys[version.number], *until
+        )
         for version in metadata.all_versions
     }
     holders = find_holders(state, chain.from_iterable(domain_keys_to_drop.values()))
@@ -91,7 +93,7 @@ def compute_shredding_progress(
     return ShreddingProgress(status, found, domain_keys_to_drop, holders, awaited, given_up)
 
 
-def find_exposing_domain_keys(
+def find_domain_keys_that_sealed_material(
     metadata: KeyMetadata, version: KeyVersion, state: DomainState, *last: DomainKeyId
 ) -> tuple[KnownDomainKey, ...]:
     """Return every domain key that may have protected a copy of this material, up to the newest of ``last``.
@@ -134,13 +136,13 @@ def list_domain_keys_between(state: DomainState, first: DomainKeyId, *last: Doma
     return tuple(found)
 
 
-def find_holders(state: DomainState, domain_keys: Iterable[KnownDomainKey]) -> tuple[Holder, ...]:
+def find_holders(state: DomainState, domain_keys: Iterable[KnownDomainKey]) -> tuple[DomainKeyHolder, ...]:
     """Return every sealing key that ever received one of these domain keys, in the order of the domain."""
     domain_key_ids = {DomainKeyId(domain_key.id) for domain_key in domain_keys}
     return tuple(holder for holder in state.holders if any(holder in state.list_holders(key) for key in domain_key_ids))
 
 
-def are_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[Holder]) -> bool:
+def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[DomainKeyHolder]) -> bool:
     """Whether data sealed under these domain keys has become permanently undecryptable."""
     dropped = all(isinstance(domain_key, DroppedKey) for domain_key in domain_keys)
     return dropped and all(holder.fate in {HolderStatus.RENEWED, HolderStatus.DESTROYED} for holder in holders)
@@ -159,13 +161,15 @@ def _get_known_domain_key(state: DomainState, domain_key: DomainKeyId) -> KnownD
 def _get_shredding_status(
     metadata: KeyMetadata,
     domain_keys_to_drop: Mapping[int, tuple[KnownDomainKey, ...]],
-    holders: tuple[Holder, ...],
+    holders: tuple[DomainKeyHolder, ...],
     awaited: Region | None,
 ) -> ShreddingStatus:
     if not metadata.shredded:
         return "NONE"
     marked = TRANSITIONS["NONE", ShreddingEvent.MARKED]
-    is_complete = awaited is None and are_destroyed(chain.from_iterable(domain_keys_to_drop.values()), holders)
+    is_complete = awaited is None and are_domain_keys_destroyed(
+        chain.from_iterable(domain_keys_to_drop.values()), holders
+    )
     return TRANSITIONS[marked, ShreddingEvent.COPIES_UNREADABLE] if is_complete else marked
 
 
@@ -175,7 +179,7 @@ class SuspensionProgress(msgspec.Struct, frozen=True):
     status: SuspensionStatus
     domain_keys: tuple[KnownDomainKey, ...]
     """The domain keys that may have sealed those copies; empty if the key is not suspended."""
-    holders: tuple[Holder, ...]
+    holders: tuple[DomainKeyHolder, ...]
     """Every sealing key that ever received one of these domain keys."""
 
 
@@ -187,11 +191,13 @@ def compute_suspension_progress(metadata: KeyMetadata, state: DomainState) -> Su
     domain_keys = {
         domain_key
         for version in metadata.versions
-        for domain_key in find_exposing_domain_keys(metadata, version, state, last)
+        for domain_key in find_domain_keys_that_sealed_material(metadata, version, state, last)
     }
     all_domain_keys = tuple(sorted(domain_keys, key=_get_added_version))
     holders = find_holders(state, all_domain_keys)
-    is_complete = metadata.suspended.lock != HANDOVER_STARTED and are_destroyed(all_domain_keys, holders)
+    is_complete = metadata.suspended.lock != HANDOVER_STARTED_MARKER and are_domain_keys_destroyed(
+        all_domain_keys, holders
+    )
     return SuspensionProgress("SUSPEND_COMPLETE" if is_complete else "SUSPEND_PENDING", all_domain_keys, holders)
 
 

@@ -33,31 +33,33 @@ KEY_STATES: Final = tuple(_STATE_DESCRIPTIONS)
 _ENABLED_OR_DISABLED: Final = frozenset(("Enabled", "Disabled"))
 
 
-def allow_only(*allowed: KeyState) -> RejectingStates:
+def allow_only_in_states(*allowed: KeyState) -> RejectingStates:
     """Return the rule that allows an operation only in these states."""
     return MappingProxyType(
         {state: description for state, description in _STATE_DESCRIPTIONS.items() if state not in allowed}
     )
 
 
-ANY_STATE_RULE: Final = allow_only(*KEY_STATES)
-KEY_USE_RULE: Final = allow_only("Enabled", "Updating")
+ANY_STATE_RULE: Final = allow_only_in_states(*KEY_STATES)
+KEY_USE_RULE: Final = allow_only_in_states("Enabled", "Updating")
 """For operations that use key material."""
-METADATA_CHANGE_RULE: Final = allow_only("Enabled", "Disabled", "PendingImport", "Unavailable", "Creating", "Updating")
+METADATA_CHANGE_RULE: Final = allow_only_in_states(
+    "Enabled", "Disabled", "PendingImport", "Unavailable", "Creating", "Updating"
+)
 """For changes of a key's aliases, tags or description."""
-ENABLE_DISABLE_RULE: Final = allow_only("Enabled", "Disabled", "Unavailable")
+ENABLE_DISABLE_RULE: Final = allow_only_in_states("Enabled", "Disabled", "Unavailable")
 """For EnableKey and DisableKey."""
-ROTATION_RULE: Final = allow_only("Enabled", "PendingImport", "Unavailable", "Updating")
+ROTATION_RULE: Final = allow_only_in_states("Enabled", "PendingImport", "Unavailable", "Updating")
 """For automatic rotation. The handlers themselves reject imported keys and keys in key stores, which have none."""
 SCHEDULE_DELETION_RULE: Final[RejectingStates] = MappingProxyType(
     # Terraform's provider treats a key as deleted only if a repeated ScheduleKeyDeletion returns "is pending deletion".
     {
-        **allow_only("Enabled", "Disabled", "PendingImport", "Unavailable", "Creating"),
+        **allow_only_in_states("Enabled", "Disabled", "PendingImport", "Unavailable", "Creating"),
         "PendingReplicaDeletion": "pending deletion",
     }
 )
 CANCEL_DELETION_RULE: Final[RejectingStates] = MappingProxyType(
-    dict.fromkeys(allow_only("PendingDeletion", "PendingReplicaDeletion"), "not pending deletion")
+    dict.fromkeys(allow_only_in_states("PendingDeletion", "PendingReplicaDeletion"), "not pending deletion")
 )
 
 
@@ -82,7 +84,7 @@ def has_ended(metadata: KeyMetadata, now: int) -> bool:
     return metadata.shredded > 0 or 0 < get_end_date(metadata) <= now
 
 
-def has_static_state(metadata: KeyMetadata) -> bool:
+def is_state_determined_by_metadata(metadata: KeyMetadata) -> bool:
     """Whether the key's state depends on its metadata alone, not on time or a key store."""
     return (
         metadata.outside_backing_key is None
@@ -104,12 +106,12 @@ def get_effective_state(metadata: KeyMetadata, now: int, *, connected: bool = Tr
             return "PendingImport"
         if metadata.suspended is not None:
             return "Disabled"
-        if _is_stepping_down(metadata):
+        if _is_primary_region_change_pending(metadata):
             return "Updating"
     return metadata.state
 
 
-def _is_stepping_down(metadata: KeyMetadata) -> bool:
+def _is_primary_region_change_pending(metadata: KeyMetadata) -> bool:
     """Whether this is a former primary key whose successor has not yet acknowledged becoming the primary.
 
     This is false for a replica that is only reporting missing pending material.

@@ -102,7 +102,7 @@ class Handover(Protocol):
         """Return usable key tokens; raises FormatError or SealError if ``sealed_key`` is not this key's sealed key."""
 
 
-class SealedHead(msgspec.Struct, frozen=True, gc=False):
+class SealedKeyMetadata(msgspec.Struct, frozen=True, gc=False):
     """Key metadata, sealed under the newest domain key."""
 
     domain_key: DomainKeyId
@@ -249,5 +249,5 @@ class Vault(Protocol):
     def open_head(self, sealed: bytes) -> bytes:
         """Decrypt sealed key metadata; raises RecordError if this domain did not seal it."""
 
-    def seal_head(self, written: bytes) -> SealedHead:
+    def seal_head(self, written: bytes) -> SealedKeyMetadata:
         """Seal encoded metadata under the newest domain key."""

@@ -57,17 +57,17 @@ decode_amendment: Final = _codec.decode
 """Raises FormatError."""
 
 
-def amendment_marker_path(bucket: str) -> str:
+def build_amendment_marker_path(bucket: str) -> str:
     """Return the path of the marker object that shows that a bucket has amendments."""
     return f"{SYSTEM_BUCKET}/amended/{bucket}"
 
 
-def amendment_path_prefix(name: ObjectName) -> str:
+def build_amendment_path_prefix(name: ObjectName) -> str:
     """Return the path prefix of all amendments for an object key, or for the whole bucket if the key is empty."""
     digest = f"{sha256(encode_object_key(name.key).encode()).hex()}-" if name.key else ""
     return f"{SYSTEM_BUCKET}/{AMENDMENTS_PREFIX}{name.bucket}/{digest}"
 
 
-def amendment_path(name: ObjectName, envelope: str) -> str:
+def build_amendment_path(name: ObjectName, envelope: str) -> str:
     """Return the path of an object's amendment, which is derived from the object's unique envelope metadata."""
-    return amendment_path_prefix(name) + sha256(envelope.encode()).hex()
+    return build_amendment_path_prefix(name) + sha256(envelope.encode()).hex()

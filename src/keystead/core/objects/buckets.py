@@ -26,7 +26,7 @@ DEFAULT_KEY_ALIAS: Final = STORAGE_KEY_ALIAS
 _FORMAT_SINGLE_KEY: Final = b"\x01"
 """Format byte of a record under the sealing key of generation 1, the only key that version 0.2 has."""
 _FORMAT_ROTATED_KEYS: Final = b"\x02"
-_MAX_OLD_COPIES_BYTES: Final = 32_768
+_MAX_OLD_SEALED_RECORDS_BYTES: Final = 32_768
 """Limit for the copies under former sealing keys. Every request for a bucket carries its record."""
 _KEY_ID_ELEMENT: Final = "KMSMasterKeyID"
 _ALGORITHM_ELEMENT: Final = "SSEAlgorithm"
@@ -55,7 +55,7 @@ class Bucket(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 _codec: Final[StrictCodec[Bucket]] = StrictCodec(Bucket, "the record of a bucket")
 
 
-class _SealedCopy(NamedTuple):
+class _SealedBucketRecord(NamedTuple):
     """A bucket record sealed under one generation of the sealing key."""
 
     generation: int
@@ -63,8 +63,8 @@ class _SealedCopy(NamedTuple):
     """The nonce, followed by the ciphertext."""
 
 
-_copies_codec: Final[StrictCodec[tuple[_SealedCopy, ...]]] = StrictCodec(
-    tuple[_SealedCopy, ...], "the forms of a bucket's record"
+_copies_codec: Final[StrictCodec[tuple[_SealedBucketRecord, ...]]] = StrictCodec(
+    tuple[_SealedBucketRecord, ...], "the forms of a bucket's record"
 )
 
 
@@ -78,10 +78,10 @@ def seal_bucket(bucket: Bucket, keys: SealingKeys, randomness: Randomness, previ
     sealed = seal(
         keys[0].secret, Label.BUCKET, nonce, _codec.encode(bucket), _build_associated_data(generation, bucket.name)
     )
-    newest = _SealedCopy(generation, nonce + sealed)
+    newest = _SealedBucketRecord(generation, nonce + sealed)
     if generation == 1:
         return _FORMAT_SINGLE_KEY + newest.sealed
-    older, remaining_bytes = [], _MAX_OLD_COPIES_BYTES
+    older, remaining_bytes = [], _MAX_OLD_SEALED_RECORDS_BYTES
     for copy in _parse_sealed_copies(previous) if previous else ():
         remaining_bytes -= len(copy.sealed)
         if copy.generation < generation and remaining_bytes >= 0:
@@ -120,10 +120,10 @@ def reseal_bucket(sealed: bytes, name: str, keys: SealingKeys, randomness: Rando
         return b""
 
 
-def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedCopy, ...]:
+def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedBucketRecord, ...]:
     """Return the sealed copies in a record, newest first."""
     if sealed[:1] == _FORMAT_SINGLE_KEY:
-        return (_SealedCopy(1, sealed[1:]),)
+        return (_SealedBucketRecord(1, sealed[1:]),)
     if sealed[:1] != _FORMAT_ROTATED_KEYS:
         raise SealError("the bucket record has an unknown format")
     copies = _copies_codec.decode(sealed[1:])

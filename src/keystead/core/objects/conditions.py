@@ -45,17 +45,17 @@ CONDITION_KEY_BY_HEADER: Final[Mapping[str, str]] = {
 }
 CONDITION_KEY_BY_UNSIGNED_HEADER: Final[Mapping[str, str]] = {"referer": "aws:referer", "user-agent": "aws:useragent"}
 """Clients need not sign these."""
-_CLIENT_KEYS: Final = (
+_CLIENT_SUPPLIED_CONDITION_KEYS: Final = (
     *CONDITION_KEY_BY_PARAMETER.values(),
     *CONDITION_KEY_BY_HEADER.values(),
     *("s3:authtype", "s3:signatureage", "s3:signatureversion", "s3:versionid", "s3:x-amz-content-sha256"),
     "aws:requestedregion",
 )
-_STORAGE_SERVICE_KEYS: Final = (
+_STORAGE_SERVICE_CONDITION_KEYS: Final = (
     *CONDITION_KEY_BY_UNSIGNED_HEADER.values(),
     *("aws:securetransport", "aws:sourceip", "s3:tlsversion"),
 )
-_AUTHENTICATION_SERVICE_KEYS: Final = (
+_AUTHENTICATION_CONDITION_KEYS: Final = (
     *("aws:currenttime", "aws:epochtime", "aws:resourceaccount", "s3:resourceaccount"),
     *(
         "aws:principalaccount",
@@ -68,7 +68,7 @@ _AUTHENTICATION_SERVICE_KEYS: Final = (
     "aws:sourceidentity",
     *("aws:viaawsservice", "kms:calleraccount"),
 )
-_ALWAYS_ABSENT_KEYS: Final = (
+_ALWAYS_ABSENT_CONDITION_KEYS: Final = (
     # access points, jobs, replication and inventories
     *("s3:accessgrantsinstancearn", "s3:accesspointnetworkorigin", "s3:dataaccesspointaccount"),
     *("s3:dataaccesspointarn", "s3:destinationregion", "s3:existingjoboperation", "s3:existingjobpriority"),
@@ -86,10 +86,10 @@ _ALWAYS_ABSENT_KEYS: Final = (
     *("aws:vpceorgid", "aws:vpceorgpaths", "aws:vpcsourceip"),
 )
 CONDITION_KEY_SOURCES: Final[Mapping[str, ValueSource]] = {
-    **dict.fromkeys(_CLIENT_KEYS, ValueSource.CLIENT),
-    **dict.fromkeys(_STORAGE_SERVICE_KEYS, ValueSource.STORAGE_SERVICE),
-    **dict.fromkeys(_AUTHENTICATION_SERVICE_KEYS, ValueSource.AUTHENTICATION_SERVICE),
-    **dict.fromkeys(_ALWAYS_ABSENT_KEYS, ValueSource.NOBODY),
+    **dict.fromkeys(_CLIENT_SUPPLIED_CONDITION_KEYS, ValueSource.CLIENT),
+    **dict.fromkeys(_STORAGE_SERVICE_CONDITION_KEYS, ValueSource.STORAGE_SERVICE),
+    **dict.fromkeys(_AUTHENTICATION_CONDITION_KEYS, ValueSource.AUTHENTICATION_SERVICE),
+    **dict.fromkeys(_ALWAYS_ABSENT_CONDITION_KEYS, ValueSource.NOBODY),
 }
 """The supported condition keys in lower case, and the source of each. A trailing slash is followed by a name."""
 _S3_KEY_PREFIX: Final = "s3:"
@@ -128,12 +128,12 @@ def restrict_unknown_keys(document: PolicyDocument) -> PolicyDocument:
             return statement
         if statement.effect is Effect.ALLOW:
             return replace(statement, actions=None)  # which matches no request
-        return _widen_deny(statement, unknown, variables=variables)
+        return _strip_unknown_keys_from_deny(statement, unknown, variables=variables)
 
     return replace(document, statements=tuple([restrict(statement) for statement in document.statements]))
 
 
-def _widen_deny(statement: Statement, unknown: tuple[str, ...], *, variables: bool) -> Statement:
+def _strip_unknown_keys_from_deny(statement: Statement, unknown: tuple[str, ...], *, variables: bool) -> Statement:
     """Return a Deny statement without the conditions and resource limits that cannot be evaluated."""
     resources = statement.resources
     if resources is not None and _has_unknown_key(_list_variable_keys(resources.texts, variables=variables), unknown):

@@ -45,7 +45,7 @@ def parse_description(headers: Mapping[str, str]) -> dict[str, str]:
     selected_headers = {
         name: value
         for name, value in headers.items()
-        if is_kept_by_stores(name) or name.startswith((_OBJECT_LOCK_PREFIX, TAGGING_HEADER))
+        if is_persistent_header(name) or name.startswith((_OBJECT_LOCK_PREFIX, TAGGING_HEADER))
     }
     if ENVELOPE_HEADER in selected_headers:
         raise ServiceError("InvalidArgument", f"The header {ENVELOPE_HEADER} is reserved for the storage service.")
@@ -70,7 +70,7 @@ def parse_description(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in selected_headers.items() if value or name.startswith(_USER_METADATA_PREFIX)}
 
 
-def is_kept_by_stores(header: str) -> bool:
+def is_persistent_header(header: str) -> bool:
     """Whether object stores preserve this header.
 
     Only such headers may be authenticated with the object; a lost header would make the object unreadable.

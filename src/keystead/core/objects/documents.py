@@ -8,7 +8,7 @@ from keystead.errors import ServiceError
 
 NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
 ET.register_namespace("", NAMESPACE)  # for documents that are passed on
-DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
+XML_DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
 _MARKUP_DECLARATION_PREFIX: Final = b"<!"
 _MAX_ELEMENT_DEPTH: Final = 32
 """Deeper than any Amazon S3 document. Serializing thousands of levels again would fail."""
@@ -52,4 +52,4 @@ def _make_malformed_xml_error() -> ServiceError:
 
 def encode_document(root: str, content: XmlContent, namespace: str = NAMESPACE) -> bytes:
     """Return a document with this root element. Characters that XML forbids become question marks."""
-    return (DECLARATION + write_xml(root, content, namespace, replacement="?")).encode(errors="replace")
+    return (XML_DECLARATION + write_xml(root, content, namespace, replacement="?")).encode(errors="replace")

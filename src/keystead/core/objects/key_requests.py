@@ -13,7 +13,7 @@ from msgspec import json
 from keystead.core.objects.attributes import PARTS_ATTRIBUTE, parse_requested_attributes
 from keystead.core.objects.buckets import DEFAULT_KEY_ALIAS, Bucket
 from keystead.core.objects.data_keys import StoredDataKey
-from keystead.core.objects.operations import KeyNeed
+from keystead.core.objects.operations import KmsKeyRequirement
 from keystead.core.objects.requests import ObjectName, ObjectRequest
 from keystead.core.protocols.aws_json.extension import CREATE_KEY
 from keystead.errors import ServiceError
@@ -33,7 +33,7 @@ class KeyRequest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     body: bytes
 
 
-def via_service_name(region: Region) -> str:
+def format_via_service_name(region: Region) -> str:
     """Return the storage service's ``kms:ViaService`` value, which is the same as Amazon S3's."""
     return f"s3.{region}.amazonaws.com"
 
@@ -48,21 +48,23 @@ def build_key_requests(
     their number is wrong.
     """
     use, target, source = request.operation.key_use, request.target, request.source
-    if use is KeyNeed.PARTS:
-        use = KeyNeed.READ if _needs_manifest(request) else KeyNeed.NONE
-    if bucket is None or use is KeyNeed.NONE or not (stored or use is KeyNeed.NEW):
+    if use is KmsKeyRequirement.PARTS:
+        use = KmsKeyRequirement.READ if _needs_manifest(request) else KmsKeyRequirement.NONE
+    if bucket is None or use is KmsKeyRequirement.NONE or not (stored or use is KmsKeyRequirement.NEW):
         return ()
-    objects = [name for name in (source, target) if name is not None] if use is KeyNeed.READ else [source or target]
-    if len(stored) != (0 if use is KeyNeed.NEW else len(objects)):
+    objects = (
+        [name for name in (source, target) if name is not None] if use is KmsKeyRequirement.READ else [source or target]
+    )
+    if len(stored) != (0 if use is KmsKeyRequirement.NEW else len(objects)):
         raise ServiceError("InvalidRequest", "The number of data keys does not match the operation.")
     key = request.key_id or bucket.key
-    if use is KeyNeed.NEW:
+    if use is KmsKeyRequirement.NEW:
         return (
             _build_request(
                 "GenerateDataKey", KeyId=key, KeySpec="AES_256", EncryptionContext=_build_encryption_context(target)
             ),
         )
-    if use is KeyNeed.READ:
+    if use is KmsKeyRequirement.READ:
         return tuple(build_decrypt_request(name, data_key) for name, data_key in zip(objects, stored, strict=True))
     if source is None:  # the same object, whose key changes only if the request says so
         key = request.key_id or stored[0].key_arn
@@ -99,7 +101,7 @@ def build_default_key_policy(bucket: Bucket) -> str:
     All principals of the account may use the key through the storage service. The account's IAM policies decide who
     manages it.
     """
-    through_service = {"kms:ViaService": via_service_name(bucket.region), "kms:CallerAccount": bucket.account}
+    through_service = {"kms:ViaService": format_via_service_name(bucket.region), "kms:CallerAccount": bucket.account}
     statements = [
         {
             "Sid": "Allow access through the storage service for all principals in the account",

@@ -44,15 +44,15 @@ def count_segments(size: int) -> int:
     return 1 + max(0, -((FIRST_SEGMENT_PLAINTEXT_BYTES - size) // SEGMENT_PLAINTEXT_BYTES))
 
 
-def stream_size(size: int) -> int:
+def compute_encrypted_stream_size(size: int) -> int:
     """Return the size of the encrypted stream for a plaintext of this size."""
     return STREAM_HEADER_BYTES + size + AUTH_TAG_BYTES * count_segments(size)
 
 
-def plain_size_of_stream(stored: int) -> int:
+def compute_stream_plaintext_size(stored: int) -> int:
     """Return the size of a stream's plaintext; raises FormatError if no stream has this size."""
     size = stored - STREAM_HEADER_BYTES - AUTH_TAG_BYTES * max(1, -(-stored // SEGMENT_BYTES))
-    if size < 0 or stream_size(size) != stored:
+    if size < 0 or compute_encrypted_stream_size(size) != stored:
         raise FormatError("the size is not valid for an encrypted stream")
     return size
 
@@ -102,7 +102,9 @@ def encode_manifest(parts: Sequence[Part]) -> bytes:
 
 def build_trailer(parts: Sequence[Part], manifest: bytes) -> bytes:
     """Return the bytes that follow the streams of the parts: zeros, the sealed manifest, and its length."""
-    zeros = object_size(sum(part.size for part in parts)) - sum(stream_size(part.size) for part in parts)
+    zeros = object_size(sum(part.size for part in parts)) - sum(
+        compute_encrypted_stream_size(part.size) for part in parts
+    )
     return (
         bytes(zeros - len(manifest) - MANIFEST_LENGTH_FIELD.size) + manifest + MANIFEST_LENGTH_FIELD.pack(len(manifest))
     )
@@ -147,7 +149,7 @@ class ReadPlan(msgspec.Struct, frozen=True, gc=False):
 def plan_read(parts: Sequence[Part], start: int, end: int) -> ReadPlan:
     """Return the read plan for the plaintext from ``start`` up to ``end``, which must lie within the object."""
     plain_starts = [0, *accumulate(part.size for part in parts)]
-    stored_starts = [0, *accumulate(stream_size(part.size) for part in parts)]
+    stored_starts = [0, *accumulate(compute_encrypted_stream_size(part.size) for part in parts)]
     index = min(bisect_right(plain_starts, start) - 1, len(parts) - 1)
     pieces: list[SegmentRange] = []
     first_index = index
@@ -155,7 +157,7 @@ def plan_read(parts: Sequence[Part], start: int, end: int) -> ReadPlan:
         part, offset = parts[index], plain_starts[index]
         begins, ends = max(0, start - offset), min(part.size, end - offset)
         first, last = find_segment(begins), find_segment(max(begins, ends - 1))
-        pieces.append(SegmentRange(part, first, last, begins - segment_plaintext_offset(first), ends - begins))
+        pieces.append(SegmentRange(part, first, last, begins - compute_segment_plaintext_offset(first), ends - begins))
         index += 1
         if index == len(parts) or plain_starts[index] >= end:
             break
@@ -170,6 +172,6 @@ def find_segment(offset: int) -> int:
     return (offset + STREAM_HEADER_BYTES) // SEGMENT_PLAINTEXT_BYTES
 
 
-def segment_plaintext_offset(segment: int) -> int:
+def compute_segment_plaintext_offset(segment: int) -> int:
     """Return the offset of a segment's plaintext."""
     return max(0, segment * SEGMENT_PLAINTEXT_BYTES - STREAM_HEADER_BYTES)

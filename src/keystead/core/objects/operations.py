@@ -15,7 +15,7 @@ from keystead.errors import ServiceError
 Scope: TypeAlias = Literal["service", "bucket", "object"]
 
 
-class KeyNeed(Enum):
+class KmsKeyRequirement(Enum):
     """How an operation uses the KMS key."""
 
     NONE = "none"
@@ -31,14 +31,14 @@ class ObjectOperation(msgspec.Struct, frozen=True, gc=False):
     name: str
     permission: str
     """The IAM action that it needs."""
-    key_use: KeyNeed = KeyNeed.NONE
+    key_use: KmsKeyRequirement = KmsKeyRequirement.NONE
     parameters: frozenset[str] = frozenset()
     """The query parameters that it accepts besides the subresource."""
     version_permission: str = ""
     """The IAM action if the request names a version; by default the same as ``permission``."""
 
 
-_NEW, _READ, _COPY = KeyNeed.NEW, KeyNeed.READ, KeyNeed.COPY
+_NEW, _READ, _COPY = KmsKeyRequirement.NEW, KmsKeyRequirement.READ, KmsKeyRequirement.COPY
 _LISTING_PARAMETERS: Final = frozenset({"prefix", "delimiter", "encoding-type"})
 _VERSION_PARAMETERS: Final = frozenset({"versionId"})
 _RESPONSE_OVERRIDE_PARAMETERS: Final = frozenset(
@@ -58,13 +58,13 @@ _IGNORED_PARAMETERS: Final = frozenset({"x-id"})
 
 
 def _define_operation(
-    name: str, permission: str = "", key_use: KeyNeed = KeyNeed.NONE, *parameters: str
+    name: str, permission: str = "", key_use: KmsKeyRequirement = KmsKeyRequirement.NONE, *parameters: str
 ) -> ObjectOperation:
     return ObjectOperation(name, f"s3:{permission or name}", key_use, frozenset(parameters))
 
 
 def _define_versioned_operation(
-    name: str, key_use: KeyNeed = KeyNeed.NONE, extra_parameters: Collection[str] = ()
+    name: str, key_use: KmsKeyRequirement = KmsKeyRequirement.NONE, extra_parameters: Collection[str] = ()
 ) -> ObjectOperation:
     """Define an S3 object operation that accepts a version ID."""
     base_name = name.removesuffix("Tagging").removesuffix("Attributes")
@@ -74,7 +74,7 @@ def _define_versioned_operation(
 
 OPERATIONS: Final[Mapping[tuple[Scope, str, str], ObjectOperation]] = {
     ("service", "GET", ""): _define_operation(
-        "ListBuckets", "ListAllMyBuckets", KeyNeed.NONE, *("prefix", "max-buckets", "continuation-token")
+        "ListBuckets", "ListAllMyBuckets", KmsKeyRequirement.NONE, *("prefix", "max-buckets", "continuation-token")
     ),
     ("bucket", "PUT", ""): _define_operation("CreateBucket"),
     ("bucket", "HEAD", ""): _define_operation("HeadBucket", "ListBucket"),
@@ -82,21 +82,21 @@ OPERATIONS: Final[Mapping[tuple[Scope, str, str], ObjectOperation]] = {
     ("bucket", "GET", ""): _define_operation(
         "ListObjects",
         "ListBucket",
-        KeyNeed.NONE,
+        KmsKeyRequirement.NONE,
         *_LISTING_PARAMETERS,
         *("marker", "max-keys", "list-type", "continuation-token", "start-after", "fetch-owner"),
     ),
     ("bucket", "GET", "versions"): _define_operation(
         "ListObjectVersions",
         "ListBucketVersions",
-        KeyNeed.NONE,
+        KmsKeyRequirement.NONE,
         *_LISTING_PARAMETERS,
         *("key-marker", "version-id-marker", "max-keys"),
     ),
     ("bucket", "GET", "uploads"): _define_operation(
         "ListMultipartUploads",
         "ListBucketMultipartUploads",
-        KeyNeed.NONE,
+        KmsKeyRequirement.NONE,
         *_LISTING_PARAMETERS,
         *("key-marker", "upload-id-marker", "max-uploads"),
     ),
@@ -133,28 +133,36 @@ OPERATIONS: Final[Mapping[tuple[Scope, str, str], ObjectOperation]] = {
     ("object", "HEAD", ""): ObjectOperation(
         "HeadObject",
         "s3:GetObject",
-        KeyNeed.PARTS,
+        KmsKeyRequirement.PARTS,
         _VERSION_PARAMETERS | _RESPONSE_OVERRIDE_PARAMETERS | {"partNumber"},
         "s3:GetObjectVersion",
     ),
     ("object", "PUT", ""): _define_operation("PutObject", "", _NEW),
     ("object", "PUT", "copy"): _define_operation("CopyObject", "PutObject", _COPY),
     ("object", "DELETE", ""): _define_versioned_operation("DeleteObject"),
-    ("object", "GET", "attributes"): _define_versioned_operation("GetObjectAttributes", KeyNeed.PARTS),
+    ("object", "GET", "attributes"): _define_versioned_operation("GetObjectAttributes", KmsKeyRequirement.PARTS),
     ("object", "GET", "tagging"): _define_versioned_operation("GetObjectTagging"),
     ("object", "PUT", "tagging"): _define_versioned_operation("PutObjectTagging"),
     ("object", "DELETE", "tagging"): _define_versioned_operation("DeleteObjectTagging"),
-    ("object", "GET", "retention"): _define_operation("GetObjectRetention", "", KeyNeed.NONE, *_VERSION_PARAMETERS),
-    ("object", "PUT", "retention"): _define_operation("PutObjectRetention", "", KeyNeed.NONE, *_VERSION_PARAMETERS),
-    ("object", "GET", "legal-hold"): _define_operation("GetObjectLegalHold", "", KeyNeed.NONE, *_VERSION_PARAMETERS),
-    ("object", "PUT", "legal-hold"): _define_operation("PutObjectLegalHold", "", KeyNeed.NONE, *_VERSION_PARAMETERS),
+    ("object", "GET", "retention"): _define_operation(
+        "GetObjectRetention", "", KmsKeyRequirement.NONE, *_VERSION_PARAMETERS
+    ),
+    ("object", "PUT", "retention"): _define_operation(
+        "PutObjectRetention", "", KmsKeyRequirement.NONE, *_VERSION_PARAMETERS
+    ),
+    ("object", "GET", "legal-hold"): _define_operation(
+        "GetObjectLegalHold", "", KmsKeyRequirement.NONE, *_VERSION_PARAMETERS
+    ),
+    ("object", "PUT", "legal-hold"): _define_operation(
+        "PutObjectLegalHold", "", KmsKeyRequirement.NONE, *_VERSION_PARAMETERS
+    ),
     ("object", "POST", "uploads"): _define_operation("CreateMultipartUpload", "PutObject", _NEW),
     ("object", "PUT", "uploadId"): _define_operation("UploadPart", "PutObject", _READ, "partNumber"),
     ("object", "PUT", "copy part"): _define_operation("UploadPartCopy", "PutObject", _READ, "partNumber"),
     ("object", "POST", "uploadId"): _define_operation("CompleteMultipartUpload", "PutObject", _READ),
     ("object", "DELETE", "uploadId"): _define_operation("AbortMultipartUpload"),
     ("object", "GET", "uploadId"): _define_operation(
-        "ListParts", "ListMultipartUploadParts", KeyNeed.NONE, "max-parts", "part-number-marker"
+        "ListParts", "ListMultipartUploadParts", KmsKeyRequirement.NONE, "max-parts", "part-number-marker"
     ),
     ("object", "POST", "rewrap"): ObjectOperation(
         "RewrapObject", "keystead:RewrapObject", _COPY, _VERSION_PARAMETERS, "keystead:RewrapObject"

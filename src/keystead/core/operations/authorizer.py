@@ -5,7 +5,7 @@ from typing import Final, TypeVar
 
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.keys.record import GRANTS_ATTACHMENT, POLICY_ATTACHMENT, OpenedKey
-from keystead.core.operations.access.grant_index import GRANT_BYTES_PER_STEP, GrantIndex
+from keystead.core.operations.access.grant_index import GRANT_BYTES_PER_BUDGET_STEP, GrantIndex
 from keystead.core.operations.authorization_cache import AuthorizationCache, SizeLimitedCache
 from keystead.core.operations.conditions import (
     format_boolean,
@@ -207,7 +207,7 @@ class PolicyAuthorizer:
 
 
 def _build_grant_index(encoded: bytes, budget: Budget) -> GrantIndex:
-    budget.spend(len(encoded) // GRANT_BYTES_PER_STEP)
+    budget.spend(len(encoded) // GRANT_BYTES_PER_BUDGET_STEP)
     return GrantIndex(encoded)
 
 

@@ -144,7 +144,7 @@ def get_tag_key_conditions(keys: Iterable[str]) -> ConditionKeys:
     return {"aws:tagkeys": names} if names else {}
 
 
-def get_no_conditions(_inputs: ConditionInputs[Any]) -> ConditionKeys:
+def get_empty_conditions(_inputs: ConditionInputs[Any]) -> ConditionKeys:
     """Return an empty result, for operations that have no condition keys of their own."""
     return {}
 

@@ -16,7 +16,7 @@ from keystead.core.keys.vault import Vault
 from keystead.core.operations.key_store_port import KeyStores, NoKeyStores
 from keystead.core.operations.lookup import Lookup
 from keystead.core.operations.quotas import build_throttling_error
-from keystead.core.operations.recipients import AttestedRecipient, NoTrustedRoots, RecipientVerifier
+from keystead.core.operations.recipients import AttestedRecipient, RecipientVerifier, UnconfiguredAttestationVerifier
 from keystead.core.operations.required_permissions import RequiredPermissions
 from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.grants import Grant, NewGrant
@@ -24,8 +24,8 @@ from keystead.core.policy.request import RequestContext
 from keystead.core.protocols.aws_json.extension import END_KEY_MATERIAL, HAND_OVER_KEY, SHRED_KEY, SUSPEND_KEY
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.event_lookup import EventPage
-from keystead.core.protocols.proof import AttachedClaims, Claims
-from keystead.core.replication.message import Replication
+from keystead.core.protocols.proof import Claims, IdentityPolicyClaims
+from keystead.core.replication.message import ReplicationMessenger
 from keystead.errors import ProofReplayed, ServiceError
 from keystead.identifiers import AccountId, AliasName, KeyId, Region
 
@@ -72,7 +72,7 @@ class AuthorizationRequest(msgspec.Struct, frozen=True, gc=False):
     principal: str
     account: str
     region: str
-    attached: AttachedClaims | None
+    attached: IdentityPolicyClaims | None
     account_policies: tuple[str, ...]
 
 
@@ -145,7 +145,7 @@ class BatchPart(msgspec.Struct, frozen=True, gc=False):
     """Returns whether the time for this part, multiplied by the argument, has run out."""
 
 
-WHOLE_BATCH: Final = BatchPart()
+WHOLE_BATCH_PART: Final = BatchPart()
 
 
 class KeyUse(msgspec.Struct, frozen=True, gc=False):
@@ -168,10 +168,10 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     authorizer: Authorizer
     domain: DomainState
     """The installed domain state, from which the progress of shredding and suspension is computed."""
-    replication: Replication
+    replication: ReplicationMessenger
     names: tuple[AliasName, ...] = ()
     """The alias names of a page of aliases, in the order of its keys."""
-    attestation: RecipientVerifier = NoTrustedRoots()
+    attestation: RecipientVerifier = UnconfiguredAttestationVerifier()
     recipient: AttestedRecipient | None = None
     """The attested recipient of the secret in the response; None if the secret goes to the caller."""
     key_stores: KeyStores = NoKeyStores()
@@ -179,7 +179,7 @@ class OperationContext(msgspec.Struct, frozen=True, gc=False):
     """The responses of custom key stores to the key store requests that a module made for this request."""
     replication_message: bytes = b""
     """The other region's message about this request; empty in the first round."""
-    part: BatchPart = WHOLE_BATCH
+    part: BatchPart = WHOLE_BATCH_PART
     permit_events: EventPermitIssuer = lambda _page, _expires: b""
 
     @property

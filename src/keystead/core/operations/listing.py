@@ -14,7 +14,7 @@ from keystead.core.operations.access.grant_index import load_grants, normalize_g
 from keystead.core.operations.access.grant_tokens import is_grant_id
 from keystead.core.operations.access.grants import build_grant_entry, require_principal_arn
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.lookup import AliasesPage, KeyLookup, KeysPage, RequiredKeys, RetirableGrantsPage
+from keystead.core.operations.lookup import AliasesPage, KeyLookup, KeysPage, RequiredKeysLookup, RetirableGrantsPage
 from keystead.core.operations.paging import decode_marker, encode_marker, get_page_size, paginate
 from keystead.core.operations.references import parse_key_id_reference, require_alias
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
@@ -30,24 +30,24 @@ _LIST_RETIRABLE_GRANTS: Final = "ListRetirableGrants"
 
 def plan_list_keys_lookup(
     request: shapes.ListKeysRequest, account: AccountId, region: Region
-) -> RequiredKeys | KeysPage:
+) -> RequiredKeysLookup | KeysPage:
     """Return the lookup for a page of the account's keys; empty if only keys shared by others are requested."""
     limit = get_page_size("ListKeys", request.limit)
     after = decode_marker("ListKeys", request.marker)
     if after and not is_key_id(after):
         raise ServiceError("InvalidMarkerException")
     if request.resource_owners is not None and OWNER_SELF not in request.resource_owners:
-        return RequiredKeys()
+        return RequiredKeysLookup()
     return KeysPage(account, region, KeyId(after), limit)
 
 
 def plan_list_aliases_lookup(
     request: shapes.ListAliasesRequest, account: AccountId, region: Region
-) -> RequiredKeys | AliasesPage:
+) -> RequiredKeysLookup | AliasesPage:
     """Return the lookup for one key, or for a page of the account's aliases."""
     limit = get_page_size("ListAliases", request.limit)
     if request.key_id is not None:
-        return RequiredKeys((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
+        return RequiredKeysLookup((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
     after = decode_marker("ListAliases", request.marker)
     if after and not is_alias_name(after):
         raise ServiceError("InvalidMarkerException")

@@ -56,7 +56,7 @@ class KeyLookup(msgspec.Struct, frozen=True, gc=False):
                 return {held: tokens[held]} if held in tokens else {}
 
 
-class RequiredKeys(msgspec.Struct, frozen=True, gc=False):
+class RequiredKeysLookup(msgspec.Struct, frozen=True, gc=False):
     """A lookup of keys that must all exist, in this order. Empty for operations that need no key."""
 
     lookups: tuple[KeyLookup, ...] = ()
@@ -70,13 +70,13 @@ class RequiredKeys(msgspec.Struct, frozen=True, gc=False):
         return sorted(enumerate(self.lookups), key=lambda entry: not is_in_account(entry[1].reference, account))
 
 
-class OptionalKeys(msgspec.Struct, frozen=True, gc=False):
+class OptionalKeysLookup(msgspec.Struct, frozen=True, gc=False):
     """A lookup that returns those of these keys that exist, in order. Only the items that need a missing key fail."""
 
     lookups: tuple[KeyLookup, ...]
 
 
-class OptionalKey(msgspec.Struct, frozen=True, gc=False):
+class OptionalKeyLookup(msgspec.Struct, frozen=True, gc=False):
     """A lookup of one key in any state, without tokens. It returns no record if the id or alias does not exist."""
 
     reference: KeyIdReference | AliasReference
@@ -143,7 +143,13 @@ class RetirableGrantsPage(msgspec.Struct, frozen=True, gc=False):
 
 
 Lookup: TypeAlias = (
-    RequiredKeys | OptionalKeys | OptionalKey | KeysPage | AliasesPage | RetirableGrantsPage | SearchPage
+    RequiredKeysLookup
+    | OptionalKeysLookup
+    | OptionalKeyLookup
+    | KeysPage
+    | AliasesPage
+    | RetirableGrantsPage
+    | SearchPage
 )
 
 
@@ -156,15 +162,15 @@ def verify_lookup(lookup: Lookup, keys: tuple[OpenedKey, ...], names: tuple[Alia
     Raises:
         RecordError: a wrong key, a wrong order, or a wrong number of keys.
     """
-    if isinstance(lookup, RequiredKeys):
+    if isinstance(lookup, RequiredKeysLookup):
         if len(lookup.lookups) != len(keys):
             raise RecordError("the number of records does not match the number of keys in the request")
         for key_lookup, key in zip(lookup.lookups, keys, strict=True):
             verify_reference(key_lookup.reference, key)
-    elif isinstance(lookup, OptionalKeys):
+    elif isinstance(lookup, OptionalKeysLookup):
         _verify_optional_keys(lookup, keys)
-    elif isinstance(lookup, OptionalKey):
-        verify_lookup(RequiredKeys((KeyLookup(lookup.reference, "none"),)[: len(keys)]), keys, names)
+    elif isinstance(lookup, OptionalKeyLookup):
+        verify_lookup(RequiredKeysLookup((KeyLookup(lookup.reference, "none"),)[: len(keys)]), keys, names)
     else:
         _verify_list_lookup(lookup, keys, names)
 
@@ -180,12 +186,12 @@ def _verify_list_lookup(
         case SearchPage():
             _verify_search_page(lookup, keys, names)
         case RetirableGrantsPage():
-            _verify_retirable(lookup, [key.metadata for key in keys])
+            _verify_retirable_grants_page(lookup, [key.metadata for key in keys])
         case AliasesPage():
             _verify_aliases(lookup, keys, names)
 
 
-def _verify_optional_keys(lookup: OptionalKeys, keys: tuple[OpenedKey, ...]) -> None:
+def _verify_optional_keys(lookup: OptionalKeysLookup, keys: tuple[OpenedKey, ...]) -> None:
     rest = iter(keys)
     key, has_moved = next(rest, None), False
     for key_lookup in lookup.lookups:
@@ -222,7 +228,7 @@ def _verify_page(
         raise RecordError("the listed key records are not in order")
 
 
-def _verify_retirable(page: RetirableGrantsPage, listed: list[KeyMetadata]) -> None:
+def _verify_retirable_grants_page(page: RetirableGrantsPage, listed: list[KeyMetadata]) -> None:
     if any(metadata.region != page.region for metadata in listed):
         raise RecordError("a listed key belongs to a different region")
     order = [metadata.key_id for metadata in listed]

@@ -19,9 +19,9 @@ from msgspec import structs
 
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import OpenedKey
-from keystead.core.keys.states import RejectingStates, check_key_state, has_ended, has_static_state
+from keystead.core.keys.states import RejectingStates, check_key_state, has_ended, is_state_determined_by_metadata
 from keystead.core.operations.access.grant_tokens import validate_grant_tokens
-from keystead.core.operations.conditions import ConditionBuilder, ConditionInputs, ConditionKeys, get_no_conditions
+from keystead.core.operations.conditions import ConditionBuilder, ConditionInputs, ConditionKeys, get_empty_conditions
 from keystead.core.operations.context import (
     AuthorizationRequest,
     ConstraintInputs,
@@ -32,7 +32,7 @@ from keystead.core.operations.context import (
 from keystead.core.operations.grant_constraints import get_encryption_context, get_requested_grant
 from keystead.core.operations.key_stores import is_key_store_connected
 from keystead.core.operations.lifecycle.last_usage import TRACKED_OPERATIONS, record_last_use
-from keystead.core.operations.lookup import Lookup, RequiredKeys, verify_lookup
+from keystead.core.operations.lookup import Lookup, RequiredKeysLookup, verify_lookup
 from keystead.core.operations.preconditions import build_dry_run_error
 from keystead.core.operations.quotas import QuotaSelector
 from keystead.core.operations.recipients import verify_recipient
@@ -91,7 +91,7 @@ class Operation:
     effect: OperationEffect
     states: RejectingStates | None
     """The key states that reject the operation; None if it has no key, or its steps check their own states."""
-    conditions: ConditionBuilder = get_no_conditions
+    conditions: ConditionBuilder = get_empty_conditions
     state_checked: tuple[int, ...] = (0,)
     """Indexes of the keys whose state must allow the operation."""
     cross_account: bool = False
@@ -167,7 +167,7 @@ class Operation:
         """Return the error for a request whose key at this index does not exist."""
         actions = {permission.key: permission.action for permission in reversed(self.permissions(request))}
         lookup = self.lookup(request, AccountId(caller.account), caller.target_region)
-        if isinstance(lookup, RequiredKeys):
+        if isinstance(lookup, RequiredKeysLookup):
             foreign = [
                 actions[index]
                 for index, key_lookup in enumerate(lookup.lookups)
@@ -300,7 +300,7 @@ def _authorize_uncached(
     """
     lookup, keys = authorization.lookup, authorization.keys
     verify_lookup(lookup, keys, context.names)
-    if isinstance(lookup, RequiredKeys):
+    if isinstance(lookup, RequiredKeysLookup):
         _require_accessible(operation, context, request, lookup, keys)
     try:
         validate_grant_tokens(request)
@@ -319,7 +319,7 @@ def _authorize_uncached(
             _require_state(operation.states, context, keys[key_index].metadata)
     if (
         request_context is not None
-        and isinstance(lookup, RequiredKeys)
+        and isinstance(lookup, RequiredKeysLookup)
         and all(_is_key_cacheable(key.metadata) for key in keys)
     ):
         context.authorizer.cache_allowed(authorization, request_context)
@@ -334,12 +334,12 @@ def _select_keys_needing_signature(
     Reading a key's stored data needs no signature. A composite operation has no ``RequiredKeys`` of its own; its steps
     check their keys.
     """
-    return keys if operation.effect != "reading" and isinstance(lookup, RequiredKeys) else ()
+    return keys if operation.effect != "reading" and isinstance(lookup, RequiredKeysLookup) else ()
 
 
 def _is_key_cacheable(metadata: KeyMetadata) -> bool:
     """Whether decisions about this key can be cached, because neither a signature nor the time affects them."""
-    return not metadata.signers and has_static_state(metadata)
+    return not metadata.signers and is_state_determined_by_metadata(metadata)
 
 
 def _authorize_all(
@@ -355,14 +355,18 @@ def _authorize_all(
                 )
             )
         except AccessDenied as denied:
-            by_ciphertext = _is_named_by_ciphertext(authorization.lookup, permission.key)
+            by_ciphertext = _is_key_identified_by_ciphertext(authorization.lookup, permission.key)
             raise (denied.hide_foreign_key_arn() if by_ciphertext else denied) from None
     without_constraints = [context for context in contexts if context is not None]
     return without_constraints if len(without_constraints) == len(contexts) else None
 
 
 def _require_accessible(
-    operation: Operation, context: OperationContext, request: Shape, lookup: RequiredKeys, keys: tuple[OpenedKey, ...]
+    operation: Operation,
+    context: OperationContext,
+    request: Shape,
+    lookup: RequiredKeysLookup,
+    keys: tuple[OpenedKey, ...],
 ) -> None:
     """Report a key as not found if it was deleted or shredded, or if cross-account access is not supported."""
     if len(keys) > 1:
@@ -378,10 +382,10 @@ def _require_accessible(
             )
 
 
-def _is_named_by_ciphertext(lookup: Lookup, key_index: int | None) -> bool:
+def _is_key_identified_by_ciphertext(lookup: Lookup, key_index: int | None) -> bool:
     """Whether the request identifies the key only through its ciphertext, without a KeyId."""
     return (
-        isinstance(lookup, RequiredKeys)
+        isinstance(lookup, RequiredKeysLookup)
         and key_index is not None
         and isinstance(lookup.lookups[key_index].reference, CiphertextReference)
     )

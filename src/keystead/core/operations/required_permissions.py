@@ -27,40 +27,42 @@ PermissionsGetter: TypeAlias = Callable[[Any], RequiredPermissions]
 """Returns the permissions that a request requires."""
 
 
-def require_on_key(operation: str) -> PermissionsGetter:
+def require_permission_on_key(operation: str) -> PermissionsGetter:
     """Require the permission that is named after the operation, on the request's only key."""
-    return _require_fixed(RequiredPermission(f"kms:{operation}", 0))
+    return _require_fixed_permissions(RequiredPermission(f"kms:{operation}", 0))
 
 
-def require_without_resource(operation: str) -> PermissionsGetter:
+def require_permission_without_resource(operation: str) -> PermissionsGetter:
     """Require the permission that is named after the operation, without a resource. Only identity policies apply."""
-    return _require_fixed(RequiredPermission(f"kms:{operation}"))
+    return _require_fixed_permissions(RequiredPermission(f"kms:{operation}"))
 
 
-def _require_fixed(*permissions: RequiredPermission) -> PermissionsGetter:
+def _require_fixed_permissions(*permissions: RequiredPermission) -> PermissionsGetter:
     return lambda _: permissions
 
 
-get_shred_key_permissions: Final = _require_fixed(RequiredPermission("keystead:ShredKey", 0))
+get_shred_key_permissions: Final = _require_fixed_permissions(RequiredPermission("keystead:ShredKey", 0))
 """ShredKey has its own permission, which ``kms:*`` does not include (ADR 0012)."""
-get_suspend_key_permissions: Final = _require_fixed(RequiredPermission("keystead:SuspendKey", 0))
+get_suspend_key_permissions: Final = _require_fixed_permissions(RequiredPermission("keystead:SuspendKey", 0))
 """SuspendKey has its own permission, because the KMS key is lost if the private key is lost."""
-get_reinstate_key_permissions: Final = _require_fixed(RequiredPermission("keystead:ReinstateKey", 0))
-get_delete_shredding_rule_permissions: Final = _require_fixed(RequiredPermission("kms:CancelKeyDeletion", 0))
+get_reinstate_key_permissions: Final = _require_fixed_permissions(RequiredPermission("keystead:ReinstateKey", 0))
+get_delete_shredding_rule_permissions: Final = _require_fixed_permissions(
+    RequiredPermission("kms:CancelKeyDeletion", 0)
+)
 """Anyone who may cancel a deletion may also delete a shredding rule."""
-get_describe_domain_permissions: Final = _require_fixed(RequiredPermission(DESCRIBE_DOMAIN_ACTION))
-get_lookup_events_permissions: Final = _require_fixed(RequiredPermission("keystead:LookupEvents"))
-get_search_keys_permissions: Final = _require_fixed(RequiredPermission("keystead:SearchKeys"))
+get_describe_domain_permissions: Final = _require_fixed_permissions(RequiredPermission(DESCRIBE_DOMAIN_ACTION))
+get_lookup_events_permissions: Final = _require_fixed_permissions(RequiredPermission("keystead:LookupEvents"))
+get_search_keys_permissions: Final = _require_fixed_permissions(RequiredPermission("keystead:SearchKeys"))
 """SearchKeys has its own permission, because it returns details that individual key policies could deny."""
-get_composite_permissions: Final = _require_fixed()
+get_composite_permissions: Final = _require_fixed_permissions()
 """No permissions: each step of a composite operation needs its own, or the operation only evaluates policies."""
-get_retire_grant_permissions: Final = _require_fixed()
+get_retire_grant_permissions: Final = _require_fixed_permissions()
 """No permissions: the grant itself determines who may retire it."""
-get_reencrypt_permissions: Final = _require_fixed(
+get_reencrypt_permissions: Final = _require_fixed_permissions(
     RequiredPermission("kms:ReEncryptFrom", 0), RequiredPermission("kms:ReEncryptTo", 1)
 )
 
-get_reencrypt_to_permissions: Final = _require_fixed(RequiredPermission("kms:ReEncryptTo", 1))
+get_reencrypt_to_permissions: Final = _require_fixed_permissions(RequiredPermission("kms:ReEncryptTo", 1))
 """For the second step of ReKey. The first step checks the permissions on the source key."""
 
 

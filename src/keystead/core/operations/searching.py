@@ -21,7 +21,7 @@ from keystead.identifiers import AccountId, KeyId, Region, is_key_id
 
 _ARN_PREFIX: Final = "arn:"
 _ALIAS_PREFIX: Final = "alias/"
-_STATE_FILTER_SCAN_KEYS: Final = 1_000
+_KEYS_SCANNED_PER_FILTERED_PAGE: Final = 1_000
 """The number of keys that a module opens per page to filter by key state, which the front end cannot see."""
 
 
@@ -33,7 +33,7 @@ def plan_search_lookup(request: extension.SearchKeysRequest, account: AccountId,
         raise ServiceError("InvalidMarkerException")
     words = tuple([_strip_prefixes(word) for word in (request.text or "").casefold().split()])
     return SearchPage(
-        account, region, KeyId(after), words, limit if request.key_state is None else _STATE_FILTER_SCAN_KEYS
+        account, region, KeyId(after), words, limit if request.key_state is None else _KEYS_SCANNED_PER_FILTERED_PAGE
     )
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from keystead.core.keys.metadata import MAX_SIGNERS
 from keystead.core.keys.record import OpenedKey
 from keystead.core.operations.context import OperationContext, ValidatedPolicy
-from keystead.core.operations.lookup import Lookup, RequiredKeys
+from keystead.core.operations.lookup import Lookup, RequiredKeysLookup
 from keystead.core.operations.references import AliasReference, parse_key_reference, require_alias
 from keystead.core.policy.decision import ON_THIS_RESOURCE
 from keystead.core.policy.malformed import build_malformed_policy_error
@@ -41,7 +41,7 @@ def require_signed_after_alias(context: OperationContext, lookup: Lookup, keys: 
     next five minutes.
     """
     signed = context.claims.signed
-    if signed is None or not isinstance(lookup, RequiredKeys):
+    if signed is None or not isinstance(lookup, RequiredKeysLookup):
         return
     for key_lookup, key in zip(lookup.lookups, keys, strict=True):
         reference = key_lookup.reference
@@ -55,7 +55,9 @@ def require_signed_after_alias(context: OperationContext, lookup: Lookup, keys: 
             )
 
 
-def require_signed_destination(context: OperationContext, source: OpenedKey, destination: OpenedKey, name: str) -> None:
+def reject_alias_to_less_protected_key(
+    context: OperationContext, source: OpenedKey, destination: OpenedKey, name: str
+) -> None:
     """Raise AccessDeniedException if data of a key with signers would go, via an alias, to a less protected key.
 
     The signature covers only the ``name`` of the destination. A compromised authentication service could point that

@@ -24,7 +24,7 @@ from keystead.core.operations.lifecycle import (
     suspension,
 )
 from keystead.core.operations.lifecycle import states as life_cycle
-from keystead.core.operations.lookup import KeyLookup, RequiredKeys, TokenSelector
+from keystead.core.operations.lookup import KeyLookup, RequiredKeysLookup, TokenSelector
 from keystead.core.operations.operation import (
     BatchHandlerFactory,
     Handler,
@@ -34,24 +34,24 @@ from keystead.core.operations.operation import (
     OtherRegionPart,
 )
 from keystead.core.operations.references import parse_key_id_reference, parse_key_reference
-from keystead.core.operations.required_permissions import require_on_key, require_without_resource
+from keystead.core.operations.required_permissions import require_permission_on_key, require_permission_without_resource
 from keystead.core.operations.use import agreement, batches, data_keys, encryption, rekeying, signing
 from keystead.core.protocols.aws_json import extension
 from keystead.errors import ServiceError
 
 
-def _look_up_no_key(_request: object, _account: object, _region: object) -> RequiredKeys:
-    return RequiredKeys()
+def _plan_empty_lookup(_request: object, _account: object, _region: object) -> RequiredKeysLookup:
+    return RequiredKeysLookup()
 
 
 def _look_up_by_id_or_alias(token: TokenSelector) -> LookupPlanner:
-    return lambda request, account, region: RequiredKeys(
+    return lambda request, account, region: RequiredKeysLookup(
         (KeyLookup(parse_key_reference(request.key_id, account, region), token),)
     )
 
 
 def _look_up_by_id(token: TokenSelector) -> LookupPlanner:
-    return lambda request, account, region: RequiredKeys(
+    return lambda request, account, region: RequiredKeysLookup(
         (KeyLookup(parse_key_id_reference(request.key_id, account, region), token),)
     )
 
@@ -68,7 +68,7 @@ def _define_crypto_operation(
     return Operation(
         name=name,
         lookup=_look_up_by_id_or_alias(needs),
-        permissions=require_on_key(name),
+        permissions=require_permission_on_key(name),
         conditions=condition_keys,
         handler=handler,
         effect="use",
@@ -89,7 +89,12 @@ def _define_management_operation(
     """Define an operation on one key of the caller's account, identified by key ID or ARN."""
     fields = {"lookup": _look_up_by_id("none")} | overrides
     return Operation(
-        name=name, permissions=require_on_key(name), handler=handler, effect=effect, states=refusals, **fields
+        name=name,
+        permissions=require_permission_on_key(name),
+        handler=handler,
+        effect=effect,
+        states=refusals,
+        **fields,
     )
 
 
@@ -97,8 +102,8 @@ def _define_key_store_operation(name: str, effect: OperationEffect) -> Operation
     """Define an operation that manages custom key stores."""
     return Operation(
         name=name,
-        lookup=_look_up_no_key,
-        permissions=require_without_resource(name),
+        lookup=_plan_empty_lookup,
+        permissions=require_permission_without_resource(name),
         handler=key_stores.manage_key_stores,
         effect=effect,
         states=None,
@@ -126,9 +131,9 @@ def _define_batch_operation(
     )
 
 
-_CREATE_KEY: Final = Operation(
+_CREATE_KEY_OPERATION: Final = Operation(
     name="CreateKey",
-    lookup=_look_up_no_key,
+    lookup=_plan_empty_lookup,
     permissions=authorization.get_create_key_permissions,
     conditions=conditions.get_create_key_conditions,
     handler=creation.create_key,
@@ -137,7 +142,7 @@ _CREATE_KEY: Final = Operation(
     rate=5.0,
     named_principals=policies.find_named_principals,
 )
-_CHECK_ALIAS: Final = Operation(
+_AUTHORIZE_ALIAS_OPERATION: Final = Operation(
     name="CreateAlias",
     lookup=aliases.plan_alias_target_lookup,
     permissions=authorization.get_create_alias_permissions,
@@ -146,10 +151,10 @@ _CHECK_ALIAS: Final = Operation(
     states=states.METADATA_CHANGE_RULE,
 )
 """Checks only that the caller may create an alias, on behalf of another operation that stores it."""
-_DECRYPT: Final = Operation(
+_DECRYPT_OPERATION: Final = Operation(
     name="Decrypt",
     lookup=encryption.plan_decrypt_lookup,
-    permissions=require_on_key("Decrypt"),
+    permissions=require_permission_on_key("Decrypt"),
     conditions=conditions.get_encrypt_decrypt_conditions,
     handler=encryption.decrypt,
     effect="use",
@@ -157,14 +162,14 @@ _DECRYPT: Final = Operation(
     cross_account=True,
     quota=quotas.select_quota_by_algorithm,
 )
-_ENCRYPT: Final = _define_crypto_operation(
+_ENCRYPT_OPERATION: Final = _define_crypto_operation(
     "Encrypt",
     encryption.encrypt,
     conditions.get_encrypt_decrypt_conditions,
     quotas.select_quota_by_algorithm,
     repeated=encryption.make_encrypt_handler,
 )
-_DESIGNATE_VERSION: Final = _define_management_operation(
+_ADD_NAMED_MATERIAL_OPERATION: Final = _define_management_operation(
     "RotateKeyOnDemand",
     named_material.add_named_material,
     "change",
@@ -172,13 +177,13 @@ _DESIGNATE_VERSION: Final = _define_management_operation(
     lookup=_look_up_by_id_or_alias("newest"),
     cross_account=False,
 )
-_GENERATE_DATA_KEY: Final = _define_crypto_operation(
+_GENERATE_DATA_KEY_OPERATION: Final = _define_crypto_operation(
     "GenerateDataKey",
     data_keys.generate_data_key,
     conditions.get_data_key_conditions,
     quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
 )
-_REKEY: Final = Operation(
+_REKEY_OPERATION: Final = Operation(
     name="ReEncrypt",
     lookup=rekeying.plan_rekey_lookup,
     permissions=authorization.get_composite_permissions,
@@ -205,15 +210,15 @@ _REKEY: Final = Operation(
             state_checked=(0, 1),
             cross_account=True,
         ),
-        _CREATE_KEY,
-        _CHECK_ALIAS,
+        _CREATE_KEY_OPERATION,
+        _AUTHORIZE_ALIAS_OPERATION,
     ),
     effect="change",
     states=None,
     cross_account=True,
 )
 """The ReKey operation, without recording the key's use."""
-_ROWS: Final = (
+_OPERATION_DEFINITIONS: Final = (
     _define_management_operation(
         "CancelKeyDeletion", life_cycle.cancel_key_deletion, "change", states.CANCEL_DELETION_RULE, rate=5.0
     ),
@@ -232,20 +237,20 @@ _ROWS: Final = (
         "CreateGrant",
         grants.create_grant,
         "change",
-        states.allow_only("Enabled", "Unavailable", "Updating"),
+        states.allow_only_in_states("Enabled", "Unavailable", "Updating"),
         rate=50.0,
         conditions=conditions.get_create_grant_conditions,
         named_principals=grants.find_named_principals,
         cross_account=True,
     ),
-    _CREATE_KEY,
+    _CREATE_KEY_OPERATION,
     _define_crypto_operation(
         "Decapsulate",
         agreement.decapsulate,
         conditions.get_encapsulation_conditions,
         quotas.select_fixed_quota(quotas.ML_KEM_QUOTA),
     ),
-    _DECRYPT,
+    _DECRYPT_OPERATION,
     Operation(
         name="DeleteAlias",
         lookup=aliases.plan_delete_alias_lookup,
@@ -260,7 +265,7 @@ _ROWS: Final = (
         "DeleteImportedKeyMaterial",
         imports.delete_imported_key_material,
         "change",
-        states.allow_only(
+        states.allow_only_in_states(
             "Enabled", "Disabled", "PendingDeletion", "PendingReplicaDeletion", "PendingImport", "Unavailable"
         ),
         rate=15.0,
@@ -275,7 +280,7 @@ _ROWS: Final = (
     Operation(
         name="DescribeKey",
         lookup=_look_up_by_id_or_alias("none"),
-        permissions=require_on_key("DescribeKey"),
+        permissions=require_permission_on_key("DescribeKey"),
         conditions=conditions.get_describe_key_conditions,
         handler=life_cycle.describe_key,
         effect="reading",
@@ -311,8 +316,8 @@ _ROWS: Final = (
         quotas.select_fixed_quota(quotas.ML_KEM_QUOTA),
         "none",
     ),
-    _ENCRYPT,
-    _GENERATE_DATA_KEY,
+    _ENCRYPT_OPERATION,
+    _GENERATE_DATA_KEY_OPERATION,
     _define_crypto_operation(
         "GenerateDataKeyPair",
         data_keys.generate_data_key_pair,
@@ -339,8 +344,8 @@ _ROWS: Final = (
     ),
     Operation(
         name="GenerateRandom",
-        lookup=_look_up_no_key,
-        permissions=require_without_resource("GenerateRandom"),
+        lookup=_plan_empty_lookup,
+        permissions=require_permission_without_resource("GenerateRandom"),
         handler=data_keys.generate_random,
         effect="use",
         states=None,
@@ -370,18 +375,18 @@ _ROWS: Final = (
         "GetParametersForImport",
         imports.get_parameters_for_import,
         "reading",
-        states.allow_only("Enabled", "Disabled", "PendingImport", "Unavailable"),
+        states.allow_only_in_states("Enabled", "Disabled", "PendingImport", "Unavailable"),
         rate=1.0,
         conditions=conditions.get_import_parameters_conditions,
     ),
     Operation(
         name="GetPublicKey",
         lookup=_look_up_by_id_or_alias("none"),
-        permissions=require_on_key("GetPublicKey"),
+        permissions=require_permission_on_key("GetPublicKey"),
         conditions=conditions.get_describe_key_conditions,
         handler=signing.get_public_key,
         effect="reading",
-        states=states.allow_only("Enabled", "PendingImport", "Unavailable", "Updating"),
+        states=states.allow_only_in_states("Enabled", "PendingImport", "Unavailable", "Updating"),
         rate=2_000.0,
         cross_account=True,
     ),
@@ -389,7 +394,7 @@ _ROWS: Final = (
         "ImportKeyMaterial",
         imports.import_key_material,
         "change",
-        states.allow_only("Enabled", "Disabled", "PendingImport", "Unavailable", "Updating"),
+        states.allow_only_in_states("Enabled", "Disabled", "PendingImport", "Unavailable", "Updating"),
         rate=15.0,
         conditions=conditions.get_import_conditions,
     ),
@@ -415,14 +420,19 @@ _ROWS: Final = (
         name=extension.CREATE_KEY,
         lookup=named_material.plan_named_key_lookup,
         permissions=authorization.get_composite_permissions,
-        handler=partial(named_material.create_named_key, _CREATE_KEY, _CHECK_ALIAS, _DESIGNATE_VERSION),
+        handler=partial(
+            named_material.create_named_key,
+            _CREATE_KEY_OPERATION,
+            _AUTHORIZE_ALIAS_OPERATION,
+            _ADD_NAMED_MATERIAL_OPERATION,
+        ),
         effect="change",
         states=None,
         quota=quotas.select_fixed_quota(quotas.CREATE_KEY_QUOTA),
         named_principals=policies.find_named_principals,
         creates_named_key=True,
     ),
-    _define_batch_operation(extension.DECRYPT_BATCH, _DECRYPT, batches.build_decrypt_requests),
+    _define_batch_operation(extension.DECRYPT_BATCH, _DECRYPT_OPERATION, batches.build_decrypt_requests),
     Operation(
         name=extension.DELETE_SHREDDING_RULE,
         lookup=_look_up_by_id("none"),
@@ -434,9 +444,9 @@ _ROWS: Final = (
     ),
     Operation(
         name=extension.DESCRIBE_DOMAIN,
-        lookup=_look_up_no_key,
+        lookup=_plan_empty_lookup,
         permissions=authorization.get_describe_domain_permissions,
-        handler=domain.permit_description,
+        handler=domain.permit_describe_domain,
         effect="reading",
         states=None,
         rate=2.0,
@@ -444,8 +454,8 @@ _ROWS: Final = (
     ),
     Operation(
         name=extension.DESCRIBE_PLACEMENT,
-        lookup=_look_up_no_key,
-        permissions=require_without_resource("ListKeys"),
+        lookup=_plan_empty_lookup,
+        permissions=require_permission_without_resource("ListKeys"),
         handler=placement.describe_placement,
         effect="reading",
         states=None,
@@ -454,7 +464,7 @@ _ROWS: Final = (
     Operation(
         name=extension.DESCRIBE_SHREDDING,
         lookup=_look_up_by_id("all"),
-        permissions=require_on_key("DescribeKey"),
+        permissions=require_permission_on_key("DescribeKey"),
         handler=shredding.describe_shredding,
         effect="reading",
         states=states.ANY_STATE_RULE,
@@ -464,7 +474,7 @@ _ROWS: Final = (
     Operation(
         name=extension.DESCRIBE_SUSPENSION,
         lookup=_look_up_by_id("none"),
-        permissions=require_on_key("DescribeKey"),
+        permissions=require_permission_on_key("DescribeKey"),
         handler=suspension.describe_suspension,
         effect="reading",
         states=states.ANY_STATE_RULE,
@@ -474,14 +484,14 @@ _ROWS: Final = (
         name=extension.ENCRYPT,
         lookup=named_material.plan_encrypt_lookup,
         permissions=authorization.get_composite_permissions,
-        handler=partial(named_material.encrypt_with_named_material, _ENCRYPT, _DESIGNATE_VERSION),
+        handler=partial(named_material.encrypt_with_named_material, _ENCRYPT_OPERATION, _ADD_NAMED_MATERIAL_OPERATION),
         first_action="kms:Encrypt",
         effect="change",
         states=None,
         cross_account=True,
         quota=quotas.select_fixed_quota(quotas.SYMMETRIC_QUOTA),
     ),
-    _define_batch_operation(extension.ENCRYPT_BATCH, _ENCRYPT, batches.build_encrypt_requests),
+    _define_batch_operation(extension.ENCRYPT_BATCH, _ENCRYPT_OPERATION, batches.build_encrypt_requests),
     Operation(
         name=extension.END_KEY_MATERIAL,
         lookup=_look_up_by_id("none"),
@@ -491,7 +501,9 @@ _ROWS: Final = (
         states=states.ANY_STATE_RULE,
         rate=5.0,
     ),
-    _define_batch_operation(extension.GENERATE_DATA_KEY_BATCH, _GENERATE_DATA_KEY, batches.build_data_key_requests),
+    _define_batch_operation(
+        extension.GENERATE_DATA_KEY_BATCH, _GENERATE_DATA_KEY_OPERATION, batches.build_data_key_requests
+    ),
     Operation(
         name=extension.HAND_OVER_KEY,
         lookup=_look_up_by_id("all"),
@@ -504,7 +516,7 @@ _ROWS: Final = (
     Operation(
         name=extension.LIST_KEY_MATERIALS,
         lookup=_look_up_by_id("none"),
-        permissions=require_on_key("ListKeyRotations"),
+        permissions=require_permission_on_key("ListKeyRotations"),
         handler=key_material.list_key_materials,
         effect="reading",
         states=states.ANY_STATE_RULE,
@@ -512,9 +524,9 @@ _ROWS: Final = (
     ),
     Operation(
         name=extension.LOOKUP_EVENTS,
-        lookup=_look_up_no_key,
+        lookup=_plan_empty_lookup,
         permissions=authorization.get_lookup_events_permissions,
-        handler=events.permit_lookup,
+        handler=events.issue_event_lookup_permit,
         effect="reading",
         states=None,
         rate=2.0,
@@ -533,7 +545,7 @@ _ROWS: Final = (
         name=extension.REKEY,
         lookup=rekeying.plan_rekey_lookup,
         permissions=authorization.get_composite_permissions,
-        handler=partial(rekeying.rekey_one, _REKEY),
+        handler=partial(rekeying.perform_single_rekey, _REKEY_OPERATION),
         effect="change",
         states=None,
         cross_account=True,
@@ -541,7 +553,7 @@ _ROWS: Final = (
         creates_named_key=True,
     ),
     _define_batch_operation(
-        extension.REKEY_BATCH, _REKEY, batches.build_rekey_requests, effect="change", creates_named_key=True
+        extension.REKEY_BATCH, _REKEY_OPERATION, batches.build_rekey_requests, effect="change", creates_named_key=True
     ),
     Operation(
         name=extension.REINSTATE_KEY,
@@ -584,7 +596,7 @@ _ROWS: Final = (
     Operation(
         name="ListAliases",
         lookup=listing.plan_list_aliases_lookup,
-        permissions=require_without_resource("ListAliases"),
+        permissions=require_permission_without_resource("ListAliases"),
         handler=listing.list_aliases,
         effect="reading",
         states=states.ANY_STATE_RULE,
@@ -611,7 +623,7 @@ _ROWS: Final = (
     Operation(
         name="ListKeys",
         lookup=listing.plan_list_keys_lookup,
-        permissions=require_without_resource("ListKeys"),
+        permissions=require_permission_without_resource("ListKeys"),
         handler=listing.list_keys,
         effect="reading",
         states=None,
@@ -656,11 +668,11 @@ _ROWS: Final = (
     Operation(
         name="ReplicateKey",
         lookup=_look_up_by_id("all"),
-        permissions=require_on_key("ReplicateKey"),
+        permissions=require_permission_on_key("ReplicateKey"),
         conditions=conditions.get_replicate_key_conditions,
         handler=replication.offer_replica,
         effect="change",
-        states=states.allow_only(
+        states=states.allow_only_in_states(
             "Enabled", "Creating"
         ),  # only replicas are ever being created; the handler rejects them
         rate=5.0,
@@ -674,7 +686,7 @@ _ROWS: Final = (
                 handler=partial(
                     replication.make_replica,
                     replace(
-                        _CREATE_KEY,
+                        _CREATE_KEY_OPERATION,
                         conditions=conditions.get_create_replica_conditions,
                         handler=lambda *_: OperationResult(None),
                     ),
@@ -764,7 +776,7 @@ _ROWS: Final = (
             lambda request: str(request.primary_region),
             _define_management_operation(
                 "UpdatePrimaryRegion",
-                replication.agree_to_be_primary,
+                replication.accept_promotion_to_primary,
                 "change",
                 states.KEY_USE_RULE,
                 lookup=replication.plan_related_key_lookup,
@@ -783,10 +795,10 @@ _ROWS: Final = (
     ),
 )
 
-OPERATIONS: Final[Mapping[str, Operation]] = MappingProxyType({row.name: row for row in _ROWS})
+OPERATIONS: Final[Mapping[str, Operation]] = MappingProxyType({row.name: row for row in _OPERATION_DEFINITIONS})
 """Every operation, by name."""
 REQUEST_QUOTAS: Final[Mapping[str, float]] = MappingProxyType(
-    {**quotas.SHARED_QUOTA_RATES, **{row.name: row.rate for row in _ROWS if row.rate is not None}}
+    {**quotas.SHARED_QUOTA_RATES, **{row.name: row.rate for row in _OPERATION_DEFINITIONS if row.rate is not None}}
 )
 """The requests per second that one account may make in one region, by the name of the quota."""
 

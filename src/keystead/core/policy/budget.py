@@ -12,13 +12,13 @@ from keystead.errors import ServiceError
 MAX_EVALUATION_STEPS: Final = 100_000
 """Limit for one decision, or for parsing one policy. A step takes 0.1 to 0.4 µs."""
 T = TypeVar("T")
-FREE_STEPS: Final = 2_000
+MAX_UNTHROTTLED_EVALUATION_STEPS: Final = 2_000
 """Work of up to this many steps is never throttled or charged. Nearly every policy needs fewer."""
-STEPS_PER_MS: Final = 1_000
+EVALUATION_STEPS_PER_MS: Final = 1_000
 """Sustained rate of steps that one account may use."""
 MAX_BURST_MS: Final = 250
 """How far an account may get ahead of its sustained rate before it is throttled."""
-_MAX_DEBT_MS: Final = MAX_BURST_MS + MAX_EVALUATION_STEPS // STEPS_PER_MS
+_MAX_EVALUATION_BACKLOG_MS: Final = MAX_BURST_MS + MAX_EVALUATION_STEPS // EVALUATION_STEPS_PER_MS
 
 
 class Budget:
@@ -72,18 +72,18 @@ class EvaluationThrottle:
                 ``FREE_STEPS``. Exceptions of ``work`` propagate.
         """
         debt_ms = self._get_debt_ms(account, now)
-        budget = Budget(FREE_STEPS) if debt_ms > MAX_BURST_MS else Budget()
+        budget = Budget(MAX_UNTHROTTLED_EVALUATION_STEPS) if debt_ms > MAX_BURST_MS else Budget()
         try:
             return work(budget)
         finally:
-            if budget.spent > FREE_STEPS:
+            if budget.spent > MAX_UNTHROTTLED_EVALUATION_STEPS:
                 self._debt_until = {
                     account: debt_until
                     for account, debt_until in self._debt_until.items()
                     if self._get_debt_ms(account, now)
                 }
-                self._debt_until[account] = now + debt_ms + budget.spent // STEPS_PER_MS
+                self._debt_until[account] = now + debt_ms + budget.spent // EVALUATION_STEPS_PER_MS
 
     def _get_debt_ms(self, account: str, now: int) -> int:
         debt_ms = self._debt_until.get(account, now) - now
-        return debt_ms if 0 < debt_ms <= _MAX_DEBT_MS else 0  # more than possible: the clock was set back
+        return debt_ms if 0 < debt_ms <= _MAX_EVALUATION_BACKLOG_MS else 0  # more than possible: the clock was set back

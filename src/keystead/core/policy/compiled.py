@@ -23,9 +23,9 @@ StatementMatch: TypeAlias = tuple[PrincipalMatch, MatchedStatement | None]
 StatementIndex: TypeAlias = Mapping[str, Mapping[str, Sequence["CompiledStatement"]]]
 """The statements that require a specific value of a condition key, by condition key and value."""
 
-_NOT: Final = PrincipalMatch.NOT
-_NO_MATCH: Final[StatementMatch] = (_NOT, None)
-_ACTION_PATTERN_STEPS: Final = 8
+_PRINCIPAL_NOT_MATCHED: Final = PrincipalMatch.NOT
+_NO_MATCH: Final[StatementMatch] = (_PRINCIPAL_NOT_MATCHED, None)
+_ACTION_PATTERN_COST_STEPS: Final = 8
 """Cost of compiling one action pattern."""
 
 
@@ -42,7 +42,9 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
     required_value: RequiredValue | None
     """A condition value that the request needs for the statement to match, if known."""
 
-    def match_request(self, request: EvaluationRequest, budget: Budget, above: PrincipalMatch = _NOT) -> PrincipalMatch:
+    def match_request(
+        self, request: EvaluationRequest, budget: Budget, above: PrincipalMatch = _PRINCIPAL_NOT_MATCHED
+    ) -> PrincipalMatch:
         """Return how directly the statement names the caller, or NOT if it does not match the request.
 
         The action must have been matched already. Resource and conditions are not tested unless the statement names the
@@ -53,12 +55,12 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
         """
         principal_match = self.match_principal(request.principal)
         if principal_match <= above or not self.covers_resource(request, budget):
-            return _NOT
+            return _PRINCIPAL_NOT_MATCHED
         if self.conditions:
             context = request.context
             for condition in self.conditions:
                 if not condition(context, budget):
-                    return _NOT
+                    return _PRINCIPAL_NOT_MATCHED
         return principal_match
 
 
@@ -94,11 +96,11 @@ class StatementSet:
             if self._unindexed
             else _NO_MATCH
         )
-        if self._indexed and best[0] < enough and self._may_match_better(request.principal, best[0]):
+        if self._indexed and best[0] < enough and self._may_match_caller_more_directly(request.principal, best[0]):
             return _find_most_direct_match(self._find_candidates(request), request, budget, enough, best)
         return best
 
-    def _may_match_better(self, caller: Principal, above: PrincipalMatch) -> bool:
+    def _may_match_caller_more_directly(self, caller: Principal, above: PrincipalMatch) -> bool:
         """Whether an indexed statement's Principal matches the caller more specifically than ``above``.
 
         If none does, no condition key is read, so the cached decision does not depend on one.
@@ -190,14 +192,14 @@ def covers_action(statement: Statement, action: str, budget: Budget) -> bool:
     if actions is None:
         return False
     lowered = action.lower()
-    budget.spend(_ACTION_PATTERN_STEPS * len(actions.texts))
+    budget.spend(_ACTION_PATTERN_COST_STEPS * len(actions.texts))
     return (
         any(compile_matcher(parse_pattern(text.lower()))(lowered, budget) for text in actions.texts)
         is not actions.negated
     )
 
 
-def allows_by_name(statement: Statement, action: str) -> bool:
+def allows_action_by_exact_name(statement: Statement, action: str) -> bool:
     """Whether the statement allows this action by its exact name rather than by a wildcard, ignoring case."""
     actions = statement.actions
     if statement.effect is not Effect.ALLOW or actions is None or actions.negated:

@@ -18,7 +18,7 @@ from typing import Final, TypeAlias
 
 from keystead.core.policy import decision
 from keystead.core.policy.budget import Budget
-from keystead.core.policy.compiled import CompiledPolicy, StatementSet, allows_by_name
+from keystead.core.policy.compiled import CompiledPolicy, StatementSet, allows_action_by_exact_name
 from keystead.core.policy.document import PolicyKind
 from keystead.core.policy.grants import Grant, get_grant_operation, match_grantee, permits_operation
 from keystead.core.policy.principals import PrincipalMatch
@@ -51,10 +51,10 @@ STORAGE_KEY_ALIAS: Final = "alias/aws/s3"
 _BUCKET_POLICY_ACTIONS: Final = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
 
 _NOT, _ACCOUNT, _, _DIRECT = PrincipalMatch  # faster than reading enum members
-_IDENTITY: Final = PolicyKind.IDENTITY
-_MANDATORY_LIMITS: Final = (PolicyKind.ACCOUNT,)
+_IDENTITY_POLICY_KIND: Final = PolicyKind.IDENTITY
+_MANDATORY_LIMITING_POLICY_KINDS: Final = (PolicyKind.ACCOUNT,)
 """Kinds of limiting policy that apply even if the key policy or a grant names the principal directly."""
-_ALL_LIMITS: Final = (*_MANDATORY_LIMITS, PolicyKind.BOUNDARY, PolicyKind.SESSION)
+_LIMITING_POLICY_KINDS: Final = (*_MANDATORY_LIMITING_POLICY_KINDS, PolicyKind.BOUNDARY, PolicyKind.SESSION)
 _ROOT_USER_ACCESS: Final = decision.RootUserAccess()
 
 
@@ -105,7 +105,7 @@ def evaluate_retirement(
         return decision.ImplicitDeny(PolicyKind.KEY)
     if caller_match is _ACCOUNT:
         return _evaluate_identity_policies(request, identity, (), budget)
-    return _apply_limiting_policies(_MANDATORY_LIMITS, request, identity, (), budget)
+    return _apply_limiting_policies(_MANDATORY_LIMITING_POLICY_KINDS, request, identity, (), budget)
 
 
 def evaluate_bucket(
@@ -135,7 +135,11 @@ def evaluate_bucket(
     if reason is None or caller_match is _ACCOUNT:
         return _evaluate_identity_policies(request, identity, (), budget)
     return _apply_limiting_policies(
-        _MANDATORY_LIMITS if caller_match is _DIRECT else _ALL_LIMITS, request, identity, (reason,), budget
+        _MANDATORY_LIMITING_POLICY_KINDS if caller_match is _DIRECT else _LIMITING_POLICY_KINDS,
+        request,
+        identity,
+        (reason,),
+        budget,
     )
 
 
@@ -150,7 +154,7 @@ def _is_granted_to_account(request: EvaluationRequest, identity: AttachedPolicie
     Wildcards do not count, because nearly every service control policy starts by allowing ``*``.
     """
     return any(
-        allows_by_name(statement.source, request.action) and statement.match_request(request, budget)
+        allows_action_by_exact_name(statement.source, request.action) and statement.match_request(request, budget)
         for policy in identity
         if policy.kind is PolicyKind.ACCOUNT
         for statement in policy.statements
@@ -186,10 +190,14 @@ def _evaluate_key_access(
     if caller_match is _ACCOUNT or request.principal.account != request.resource_account:
         return _evaluate_identity_policies(request, identity, (reason,), budget)
     result = _apply_limiting_policies(
-        _MANDATORY_LIMITS if caller_match is _DIRECT else _ALL_LIMITS, request, identity, (reason,), budget
+        _MANDATORY_LIMITING_POLICY_KINDS if caller_match is _DIRECT else _LIMITING_POLICY_KINDS,
+        request,
+        identity,
+        (reason,),
+        budget,
     )
     if isinstance(result, decision.ImplicitDeny) and _is_storage_key_use(request):
-        return _apply_limiting_policies(_MANDATORY_LIMITS, request, identity, (reason,), budget)
+        return _apply_limiting_policies(_MANDATORY_LIMITING_POLICY_KINDS, request, identity, (reason,), budget)
     return result
 
 
@@ -226,13 +234,13 @@ def _evaluate_identity_policies(
     request: EvaluationRequest, identity: AttachedPolicies, reasons: tuple[decision.DecisionReason, ...], budget: Budget
 ) -> decision.PolicyDecision:
     identity_reason = (
-        _find_allowing_statement(request, identity, _IDENTITY, budget)
+        _find_allowing_statement(request, identity, _IDENTITY_POLICY_KIND, budget)
         if request.principal.direct
         else _ROOT_USER_ACCESS
     )
     if identity_reason is None:
-        return decision.ImplicitDeny(_IDENTITY)
-    return _apply_limiting_policies(_ALL_LIMITS, request, identity, (*reasons, identity_reason), budget)
+        return decision.ImplicitDeny(_IDENTITY_POLICY_KIND)
+    return _apply_limiting_policies(_LIMITING_POLICY_KINDS, request, identity, (*reasons, identity_reason), budget)
 
 
 def _find_allowing_statement(

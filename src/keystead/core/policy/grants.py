@@ -105,10 +105,12 @@ def depends_on_request(grant: Grant, action: str) -> bool:
 
 def is_within_grant(new_grant: NewGrant, grant: Grant) -> bool:
     """Whether the new grant allows nothing that the existing one does not."""
-    return new_grant.operations <= grant.operations and _is_as_strict(new_grant.constraint, grant.constraint)
+    return new_grant.operations <= grant.operations and _is_constraint_at_least_as_strict(
+        new_grant.constraint, grant.constraint
+    )
 
 
-def _is_as_strict(new: ContextConstraint | None, old: ContextConstraint | None) -> bool:
+def _is_constraint_at_least_as_strict(new: ContextConstraint | None, old: ContextConstraint | None) -> bool:
     if old is None:
         return True
     if new is None or (old.kind == "Equals" and new.kind != "Equals"):

@@ -22,7 +22,7 @@ PrincipalRenamer: TypeAlias = Callable[[str], str]
 
 _string_decoder: Final = json.Decoder(str)
 _JSON_STRING_PATTERN: Final = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?')
-_MARKED_ID_START: Final = '"\\u0041'
+_ESCAPED_UNIQUE_ID_PREFIX: Final = '"\\u0041'
 """The letter A, which starts every unique id, written as a JSON escape. This marks an id without changing its value."""
 _NO_PRINCIPALS: Final[frozenset[str]] = frozenset()
 _PrincipalElement: TypeAlias = str | dict[str, str | list[str]] | None
@@ -35,7 +35,7 @@ def rename_in_policy(policy: str, rename: PrincipalRenamer) -> str:
     """
 
     def rewrite(literal: str, name: str) -> str:
-        new_name = name if literal.startswith(_MARKED_ID_START) else rename(name)
+        new_name = name if literal.startswith(_ESCAPED_UNIQUE_ID_PREFIX) else rename(name)
         return literal if new_name == name else json.encode(new_name).decode()
 
     return _rewrite_principals(policy, rewrite)
@@ -56,7 +56,7 @@ def replace_arns_by_ids(policy: str, kind: PolicyKind, existing: Mapping[str, st
     marked = policy
     if author is not None:
         marked = _rewrite_principals(
-            policy, lambda literal, name: f'{_MARKED_ID_START}{name[1:]}"' if name in foreign_ids else literal
+            policy, lambda literal, name: f'{_ESCAPED_UNIQUE_ID_PREFIX}{name[1:]}"' if name in foreign_ids else literal
         )
     stored = rename_in_policy(marked, lambda name: existing.get(name, name))
     if marked != policy:

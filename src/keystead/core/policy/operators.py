@@ -32,13 +32,13 @@ ValueTest: TypeAlias = Callable[[str, ConditionValues, Budget], bool]
 ComparisonCompiler: TypeAlias = Callable[[Sequence[Template]], ValueTest]
 """Compiles a policy's values to a test. Raises MalformedPolicyDocumentException for a value of the wrong type."""
 
-_SUBSTITUTION_STEPS: Final = 8
+_SUBSTITUTION_COST_STEPS: Final = 8
 """Base cost of substituting policy variables in a string."""
-_CHARACTERS_PER_STEP: Final = 64
+_CHARACTERS_PER_BUDGET_STEP: Final = 64
 """Number of characters of a substituted string that one step compares."""
-_PARSE_VALUE_STEPS: Final = 16
+_VALUE_PARSING_COST_STEPS: Final = 16
 """Cost of parsing a number, date or IP address in a request."""
-_COMPILE_PATTERN_STEPS: Final = 32
+_PATTERN_COMPILATION_COST_STEPS: Final = 32
 """Cost of compiling a pattern, charged once and again for each part. Each character costs one more step."""
 
 
@@ -53,12 +53,12 @@ class ConditionOperator(msgspec.Struct, frozen=True, gc=False):
     """Whether its values may contain policy variables."""
 
 
-def _substitute_to_string(value: Template, context: ConditionValues, budget: Budget) -> str | None:
+def _expand_variables_to_string(value: Template, context: ConditionValues, budget: Budget) -> str | None:
     parts = substitute_variables(value, context)
     if parts is None:
         return None
     text = "".join(part for part in parts if isinstance(part, str))
-    budget.spend(_SUBSTITUTION_STEPS + 2 * len(parts) + len(text) // _CHARACTERS_PER_STEP)
+    budget.spend(_SUBSTITUTION_COST_STEPS + 2 * len(parts) + len(text) // _CHARACTERS_PER_BUDGET_STEP)
     return text
 
 
@@ -74,7 +74,7 @@ def _build_equality_comparison(normalize: Callable[[str], str]) -> ComparisonCom
             requested = normalize(value)
             if requested in fixed:
                 return True
-            found = (_substitute_to_string(template, context, budget) for template in varying)
+            found = (_expand_variables_to_string(template, context, budget) for template in varying)
             return any(text is not None and normalize(text) == requested for text in found)
 
         return test
@@ -102,7 +102,8 @@ def _compile_pattern_test(value: Template) -> ValueTest:
         if parts is None:
             return False
         budget.spend(
-            _COMPILE_PATTERN_STEPS * (1 + len(parts)) + sum(len(part) for part in parts if isinstance(part, str))
+            _PATTERN_COMPILATION_COST_STEPS * (1 + len(parts))
+            + sum(len(part) for part in parts if isinstance(part, str))
         )
         return compile_matcher(parts)(text, budget)
 
@@ -155,7 +156,7 @@ def _build_typed_comparison(
         policy_values = _parse_values(values, parse, expected)
 
         def test(value: str, _context: ConditionValues, budget: Budget) -> bool:
-            budget.spend(_PARSE_VALUE_STEPS + len(policy_values))
+            budget.spend(_VALUE_PARSING_COST_STEPS + len(policy_values))
             requested = parse(value)
             return requested is not None and any(compare(requested, other) for other in policy_values)
 
@@ -169,7 +170,7 @@ def _compile_boolean_test(values: Sequence[Template]) -> ValueTest:
 
     def test(value: str, context: ConditionValues, budget: Budget) -> bool:
         requested = parse_boolean(value)
-        found = (_substitute_to_string(template, context, budget) for template in values)
+        found = (_expand_variables_to_string(template, context, budget) for template in values)
         return requested is not None and any(text is not None and parse_boolean(text) is requested for text in found)
 
     return test
@@ -179,14 +180,14 @@ def _compile_ip_address_test(values: Sequence[Template]) -> ValueTest:
     networks: list[IpRange] = _parse_values(values, parse_ip_range, "an IP address or CIDR range")
 
     def test(value: str, _context: ConditionValues, budget: Budget) -> bool:
-        budget.spend(_PARSE_VALUE_STEPS + len(networks))
+        budget.spend(_VALUE_PARSING_COST_STEPS + len(networks))
         requested = parse_ip_address(value)
         return requested is not None and any(network.contains_address(requested) for network in networks)
 
     return test
 
 
-def _keep_case(text: str) -> str:
+def _leave_case_unchanged(text: str) -> str:
     return text
 
 
@@ -204,7 +205,7 @@ def _build_ordering_operators(
     }
 
 
-_CASE_SENSITIVE_EQUALS: Final = _build_equality_comparison(_keep_case)
+_CASE_SENSITIVE_EQUALS: Final = _build_equality_comparison(_leave_case_unchanged)
 _CASE_INSENSITIVE_EQUALS: Final = _build_equality_comparison(fold_case)
 
 OPERATORS: Final[Mapping[str, ConditionOperator]] = {

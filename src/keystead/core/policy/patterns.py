@@ -12,9 +12,9 @@ from typing import Final, TypeAlias
 from keystead.core.policy.budget import Budget
 
 Matcher: TypeAlias = Callable[[str, Budget], bool]
-_CHARACTERS_PER_STEP: Final = 64
+_CHARACTERS_PER_BUDGET_STEP: Final = 64
 """Number of characters that a plain substring search scans in one step."""
-_BITS_PER_STEP: Final = 1024
+_BITS_PER_BUDGET_STEP: Final = 1024
 """Number of bits that integer arithmetic processes in one step."""
 
 
@@ -127,12 +127,12 @@ class _PatternPiece:
     def find(self, text: str, start: int, end: int, budget: Budget) -> int:
         """Return the leftmost position of this piece within ``text[start:end]``, or -1."""
         if self._literal is not None:
-            budget.spend(1 + (end - start) // _CHARACTERS_PER_STEP)
+            budget.spend(1 + (end - start) // _CHARACTERS_PER_BUDGET_STEP)
             return text.find(self._literal, start, end)
         if self._character_masks is None:
-            budget.spend(self.size * (1 + self.size // _BITS_PER_STEP))
+            budget.spend(self.size * (1 + self.size // _BITS_PER_BUDGET_STEP))
             self._character_masks = self._build_character_masks()
-        budget.spend((end - start) * (1 + self.size // _BITS_PER_STEP))
+        budget.spend((end - start) * (1 + self.size // _BITS_PER_BUDGET_STEP))
         seen, found = 0, 1 << (self.size - 1)
         for position in range(start, end):
             seen = (seen << 1 | 1) & (self._character_masks.get(text[position], 0) | self._wildcard_mask)

@@ -18,7 +18,7 @@ from keystead.core.policy.patterns import PatternPart, Wildcard
 
 ConditionTest: TypeAlias = Callable[[ConditionValues, Budget], bool]
 """Whether a condition or resource element matches the request."""
-_TOKEN_WITH_VARIABLES: Final = re.compile(
+_VARIABLE_TOKENIZER_PATTERN: Final = re.compile(
     r"\$\{(?P<itself>[*?$])\}"
     r"|\$\{(?P<key>[^{}$,'*?]+)(?:,\s*'(?P<default>[^']*)'\s*)?\}"
     r"|(?P<wild>[*?])"
@@ -31,9 +31,9 @@ _NAMED_VALUE_KEY_PREFIXES: Final = (
     "aws:principaltag/",
 )
 """Prefixes of condition keys that end in a case-sensitive name, such as a tag key."""
-_COMBINATION_STEPS: Final = 8
+_VALUE_COMBINATION_COST_STEPS: Final = 8
 """Cost of evaluating one combination of values, charged once and again for each condition key."""
-_TOKEN_WITHOUT_VARIABLES: Final = re.compile(r"(?P<wild>[*?])|(?P<literal>[^*?]+)")
+_PLAIN_TOKENIZER_PATTERN: Final = re.compile(r"(?P<wild>[*?])|(?P<literal>[^*?]+)")
 
 
 class Variable(msgspec.Struct, frozen=True, gc=False):
@@ -62,7 +62,7 @@ def parse_template(text: str, *, variables: bool, wildcards: bool) -> Template:
     Raises:
         ServiceError: MalformedPolicyDocumentException for an invalid variable.
     """
-    grammar = _TOKEN_WITH_VARIABLES if variables else _TOKEN_WITHOUT_VARIABLES
+    grammar = _VARIABLE_TOKENIZER_PATTERN if variables else _PLAIN_TOKENIZER_PATTERN
     parts: list[PatternPart | Variable] = []
     position = 0
     while position < len(text):
@@ -171,7 +171,7 @@ def _test_each_value(
         known = {key: context.get(key, ()) for key in keys}
 
         def holds_for(combination: tuple[str, ...]) -> bool:
-            budget.spend(_COMBINATION_STEPS * (1 + len(known)))
+            budget.spend(_VALUE_COMBINATION_COST_STEPS * (1 + len(known)))
             return holds(known | dict(zip(several, combination, strict=True)), budget)
 
         return combine(holds_for(combination) for combination in product(*several.values()))

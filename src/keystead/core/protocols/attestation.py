@@ -19,11 +19,11 @@ MAX_CLOCK_SKEW_MS: Final = 5 * 60 * 1000
 """Allowed difference between a document's timestamp and the local clock."""
 MAX_DOCUMENT_BYTES: Final = 18 * 1024
 """Size of a document whose members all have their maximum size. The service model allows 14 times as much."""
-_DESCRIPTION: Final = "an attestation document"
+_DOCUMENT_NAME_IN_ERRORS: Final = "an attestation document"
 _ES384_PROTECTED_HEADER: Final = bytes.fromhex("a1013822")
 """Protected header with the algorithm and nothing else."""
 _COSE_SIGN1_ITEM_COUNT: Final = 4
-_VALID_PCR_BYTES: Final = frozenset({32, 48, 64})
+_VALID_PCR_SIZES_BYTES: Final = frozenset({32, 48, 64})
 
 PcrIndex: TypeAlias = Annotated[int, Meta(ge=0, le=31)]
 PcrValues: TypeAlias = Annotated[dict[PcrIndex, bytes], Meta(min_length=1, max_length=32)]
@@ -69,8 +69,8 @@ def parse_attestation_document(document: bytes) -> AttestationDocument:
     if (
         len(document) > MAX_DOCUMENT_BYTES
     ):  # denial of service: parsing a larger document could block the module for 0.1 s
-        raise FormatError(f"longer than {_DESCRIPTION}")
-    parts = load_cbor(document, _DESCRIPTION)
+        raise FormatError(f"longer than {_DOCUMENT_NAME_IN_ERRORS}")
+    parts = load_cbor(document, _DOCUMENT_NAME_IN_ERRORS)
     if not isinstance(parts, list) or len(parts) != _COSE_SIGN1_ITEM_COUNT:
         raise FormatError("the attestation document is not a COSE_Sign1 structure")
     protected, unprotected, payload, signature = parts
@@ -86,16 +86,16 @@ def parse_attestation_document(document: bytes) -> AttestationDocument:
         )
     try:
         content = msgspec.convert(
-            load_cbor(payload, _DESCRIPTION, any_keys=True), type=_Payload, builtin_types=(bytes,)
+            load_cbor(payload, _DOCUMENT_NAME_IN_ERRORS, any_keys=True), type=_Payload, builtin_types=(bytes,)
         )
     except msgspec.ValidationError:
-        raise FormatError(f"not {_DESCRIPTION}") from None
+        raise FormatError(f"not {_DOCUMENT_NAME_IN_ERRORS}") from None
     if content.public_key is None:
         raise FormatError("the attestation document has no public key")
     registers = (content.pcrs or {}), (content.nitrotpm_pcrs or {})
     # Key policies test the measurements, so a document must not pass with missing or truncated ones.
     if not any(registers) or not all(
-        len(value) in _VALID_PCR_BYTES for register in registers for value in register.values()
+        len(value) in _VALID_PCR_SIZES_BYTES for register in registers for value in register.values()
     ):
         raise FormatError("the attestation document has no PCRs, or a PCR of the wrong size")
     return AttestationDocument(

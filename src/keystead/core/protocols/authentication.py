@@ -341,31 +341,31 @@ def encode(
     return _encoder.encode(message)
 
 
-def decode_at_service(message: Buffer) -> ToService:
+def decode_message_to_authentication_service(message: Buffer) -> ToService:
     """Decode a message sent to the authentication service; raises FormatError."""
     return _service_codec.decode(message)
 
 
-def decode_at_front_end(message: Buffer) -> ToFrontEnd:
+def decode_message_to_front_end(message: Buffer) -> ToFrontEnd:
     """Decode a message sent to a front end; raises FormatError."""
     return _front_end_codec.decode(message)
 
 
-def decode_at_other_service(message: Buffer) -> ToOtherService:
+def decode_message_to_peer_service(message: Buffer) -> ToOtherService:
     """Decode a message sent to an authentication service that requested the identity store; raises FormatError."""
     return _peer_codec.decode(message)
 
 
-def decode_at_storage_service(message: Buffer) -> ToStorageService:
+def decode_message_to_storage_service(message: Buffer) -> ToStorageService:
     """Decode a message sent to a storage service that requested resealing; raises FormatError."""
     return _storage_service_codec.decode(message)
 
 
-def decode_at_key_store_service(message: Buffer) -> ToKeyStoreService:
+def decode_message_to_key_store_service(message: Buffer) -> ToKeyStoreService:
     """Decode a message sent to a key store service; raises FormatError."""
     return _key_store_service_codec.decode(message)
 
 
-def decode_at_identity_service(message: Buffer) -> ToIdentityService:
+def decode_message_to_identity_service(message: Buffer) -> ToIdentityService:
     """Decode a message sent to an identity service; raises FormatError."""
     return _identity_service_codec.decode(message)

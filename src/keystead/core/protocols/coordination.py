@@ -111,22 +111,24 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
         return None if not self.rate else -(-self.left // self.rate)
 
 
-ORDER_CODEC: Final[encoding.StrictCodec[RotationOrder]] = encoding.StrictCodec(RotationOrder, "a rotation order")
+ROTATION_ORDER_CODEC: Final[encoding.StrictCodec[RotationOrder]] = encoding.StrictCodec(
+    RotationOrder, "a rotation order"
+)
 
 
-def sign_order(
+def sign_rotation_command(
     status: RotationStatus, action: RotationAction, operator: OperatorId, key: OperatorKey, limit: int = 0
 ) -> SubmitRotationOrder:
     """Sign a command that controls the domain key rotation in ``status``, or begins the next one."""
     number, orders = (status.number + 1, 0) if action is RotationAction.BEGIN else (status.number, status.orders)
-    written = ORDER_CODEC.encode(RotationOrder(1, status.domain, number, orders, action, limit))
+    written = ROTATION_ORDER_CODEC.encode(RotationOrder(1, status.domain, number, orders, action, limit))
     return SubmitRotationOrder(written, operator, key.sign(ROTATION_NAMESPACE, written))
 
 
-def verify_order(request: SubmitRotationOrder, public: OperatorPublicKey) -> RotationOrder:
+def verify_rotation_command(request: SubmitRotationOrder, public: OperatorPublicKey) -> RotationOrder:
     """Verify and decode a signed rotation command; raises SignatureError, FormatError."""
     verify_sshsig(public, ROTATION_NAMESPACE, request.order, request.signature)
-    return ORDER_CODEC.decode(request.order)
+    return ROTATION_ORDER_CODEC.decode(request.order)
 
 
 class InstallToken(msgspec.Struct, frozen=True, array_like=True, tag=1):

@@ -10,7 +10,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from keystead.core.audit.blocks import AccountEnd
+from keystead.core.audit.blocks import AccountChainEnd
 from keystead.core.encoding import Milliseconds, ModuleIdField, StrictCodec
 from keystead.core.protocols.signed import SignedCodec
 from keystead.errors import FormatError
@@ -63,7 +63,7 @@ class AccountStatement(msgspec.Struct, frozen=True, array_like=True, gc=False):
     module: ModuleIdField
     time: Milliseconds
     account: str
-    end: AccountEnd
+    end: AccountChainEnd
     since: Milliseconds
     """Events before this time predate format level 3 and are not in the chain; 0 if there are none."""
 
@@ -78,7 +78,7 @@ class TrailCursor(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The pagination position in one module's events, which are listed newest first."""
 
     module: ModuleIdField
-    end: AccountEnd
+    end: AccountChainEnd
     """The end of the account's hash chain without the events that were already returned."""
 
 

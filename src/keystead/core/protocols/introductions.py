@@ -11,7 +11,7 @@ from keystead.errors import FormatError, NotPermitted
 from keystead.primitives.labels import Label
 from keystead.primitives.pinned_certificates import require_subject
 
-SERVER_USER: Final = "keystead-database"
+SERVER_CERTIFICATE_COMMON_NAME: Final = "keystead-database"
 """Common name of the certificate of a host's etcd, Patroni and PostgreSQL."""
 CLIENT_USER: Final = "keystead"
 """Common name of the certificate of a host's services, and their database user."""
@@ -52,6 +52,6 @@ def verify_introduction(encoded: bytes, name: str, state: DomainState) -> Introd
     if (introduction.domain, introduction.name) != (state.domain, name):
         raise FormatError("the introduction is for another host or domain")
     # Stops a host from presenting certificates that impersonate another host or database user.
-    require_subject(introduction.server_certificate, introduction.signer.hex(), SERVER_USER)
+    require_subject(introduction.server_certificate, introduction.signer.hex(), SERVER_CERTIFICATE_COMMON_NAME)
     require_subject(introduction.client_certificate, introduction.signer.hex(), CLIENT_USER)
     return introduction

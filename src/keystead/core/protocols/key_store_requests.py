@@ -151,7 +151,7 @@ def is_idempotent(encoded: bytes) -> bool:
     return request.task != "place" and (request.task != "manage" or request.operation == "DescribeCustomKeyStores")
 
 
-def parse_next_bindings(encoded: bytes) -> tuple[KeyBinding, ...]:
+def parse_key_bindings_to_report(encoded: bytes) -> tuple[KeyBinding, ...]:
     """Return the key bindings to report on next, from the key store service's response to ``reconcile``.
 
     Does not verify the response's signature. The front end uses this to look up the records of these keys.

@@ -10,7 +10,7 @@ import msgspec
 from keystead.core.domain.state import Version
 from keystead.core.encoding import Bytes16, Bytes32, DomainIdField, StrictCodec
 
-MAX_OPENING_BYTES: Final = 96
+MAX_OPENING_MESSAGE_BYTES: Final = 96
 MAX_MEMBERS: Final = 1024
 """Limit on the members named in a request, and on the promises in a response."""
 MAX_HOSTS: Final = 256
@@ -89,5 +89,5 @@ class HostList(msgspec.Struct, frozen=True, array_like=True, tag=4):
 Opening: TypeAlias = OpenForwarding | OpenExchange
 Message: TypeAlias = NewestVersion | FetchVersion | VersionDocuments | HostList
 
-OPENING_CODEC: Final[StrictCodec[Opening]] = StrictCodec(Opening, "an opening of a link")
+OPENING_MESSAGE_CODEC: Final[StrictCodec[Opening]] = StrictCodec(Opening, "an opening of a link")
 MESSAGE_CODEC: Final[StrictCodec[Message]] = StrictCodec(Message, "a message of a link")

@@ -39,9 +39,9 @@ PROOF_LIFETIME_MS: Final = 30_000
 """Time from issue to expiry. Proofs with a longer lifetime are rejected."""
 MAX_CLOCK_SKEW_MS: Final = 5_000
 """How far the authentication service's clock may be ahead of the module's."""
-_HEADER: Final = Struct(">B16s32sQQ")
+_PROOF_HEADER_STRUCT: Final = Struct(">B16s32sQQ")
 """Version, proof id, digest of the body, time of issue, time of expiry."""
-_HEADER_BYTES: Final = _HEADER.size
+_HEADER_BYTES: Final = _PROOF_HEADER_STRUCT.size
 _ID_SLICE: Final = slice(1, 17)
 _SIGNATURE_LENGTH_BYTES: Final = 2
 """Size of the length prefix of the client's signature."""
@@ -51,9 +51,9 @@ _MAX_CACHED_CLAIMS_BYTES: Final = 2048
 """Shared claims of this size or more are not cached, which bounds the memory use."""
 
 
-VIA_SERVICE: Final = "kms:viaservice"
+VIA_SERVICE_CONDITION_KEY: Final = "kms:viaservice"
 """The condition key in ``SharedClaims.context`` that names the service acting on the customer's behalf."""
-SESSION_ORIGIN: Final = "session-origin"
+SESSION_ORIGIN_CONTEXT_KEY: Final = "session-origin"
 """The entry of ``SharedClaims.context`` that identifies who started the role chain.
 
 It is ``issuer|subject`` of a verified token, or the unique id of a user or role. Modules record it in the audit trail.
@@ -67,7 +67,7 @@ CREDENTIAL_CONDITION_KEYS: Final = frozenset(
         "aws:sourceidentity",
         "aws:tokenissuetime",
         "aws:userid",
-        VIA_SERVICE,
+        VIA_SERVICE_CONDITION_KEY,
     )
 )
 """Condition keys that only the authentication service knows. ``aws:principaltag/`` stands for all tag keys."""
@@ -81,7 +81,7 @@ MAX_PRINCIPAL_NAME_CHARACTERS: Final = 640
 PrincipalName: TypeAlias = Annotated[str, msgspec.Meta(max_length=MAX_PRINCIPAL_NAME_CHARACTERS)]
 
 
-class AttachedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class IdentityPolicyClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The unique id, role and JSON policies of a user or session. Root users have no such claims."""
 
     unique_id: str
@@ -109,7 +109,7 @@ class SharedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The front end that may use the proof."""
     context: dict[str, str]
     """Values of policy condition keys by lower-case key, such as ``aws:sourceip``."""
-    attached: AttachedClaims | None = None
+    attached: IdentityPolicyClaims | None = None
     """None for a root user."""
     chain: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=1)] = ()
     """If a service acts for the customer, the digest of the customer's signed request to that service."""
@@ -206,7 +206,7 @@ def decode_shared_claims(encoded: Buffer) -> SharedClaims:
     return _shared_claims_codec.decode(encoded)
 
 
-class Prover:
+class ProofIssuer:
     """Creates proofs under one proof key."""
 
     def __init__(self, key: Buffer) -> None:
@@ -223,7 +223,7 @@ class Prover:
         if signature:
             shared_claims = len(signature).to_bytes(_SIGNATURE_LENGTH_BYTES, "big") + signature + shared_claims
         version = SIGNED_PROOF_VERSION if signature else PROOF_VERSION
-        signed_content = _HEADER.pack(version, proof_id, body, issued, expires) + shared_claims
+        signed_content = _PROOF_HEADER_STRUCT.pack(version, proof_id, body, issued, expires) + shared_claims
         return signed_content + self._mac.compute_tag(signed_content)
 
 
@@ -270,7 +270,7 @@ def read_unverified_claims(proof: bytes) -> Claims:
     """Return the claims of a proof without verifying it, for processes that relay it; raises FormatError."""
     if len(proof) < _HEADER_BYTES + _TAG_BYTES or proof[0] not in (PROOF_VERSION, SIGNED_PROOF_VERSION):
         raise errors.FormatError("the proof is malformed or has an unsupported version")
-    _, proof_id, body, issued, expires = _HEADER.unpack_from(proof)
+    _, proof_id, body, issued, expires = _PROOF_HEADER_STRUCT.unpack_from(proof)
     shared_claims = get_encoded_shared_claims(proof)
     fields = (
         _decode_claim_fields_cached(shared_claims)

@@ -15,7 +15,7 @@ from keystead.primitives.labels import Label
 
 MAX_SEALED_BYTES: Final = 4096
 
-PublicKey = Annotated[bytes, msgspec.Meta(min_length=hpke.PUBLIC_SIZE, max_length=hpke.PUBLIC_SIZE)]
+PublicKey = Annotated[bytes, msgspec.Meta(min_length=hpke.PUBLIC_KEY_BYTES, max_length=hpke.PUBLIC_KEY_BYTES)]
 SealedSecrets = Annotated[bytes, msgspec.Meta(max_length=MAX_SEALED_BYTES)]
 
 

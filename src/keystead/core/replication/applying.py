@@ -81,12 +81,12 @@ def synchronize_versions(
     return VersionChanges(tokens, () if is_replaced else (PENDING_VERSION,), changes)
 
 
-def _get_material_id(version: KeyVersion | shared.SharedVersion) -> bytes:
+def _get_material_id(version: KeyVersion | shared.ReplicatedKeyVersion) -> bytes:
     return version.material_id
 
 
 def build_replicated_version(
-    vault: Vault, metadata: KeyMetadata, version: shared.SharedVersion, material: Mapping[int, PlaintextMaterial]
+    vault: Vault, metadata: KeyMetadata, version: shared.ReplicatedKeyVersion, material: Mapping[int, PlaintextMaterial]
 ) -> tuple[KeyVersion, TokenChange | None]:
     """Return a version and its key token from a message's material; no token if it must be imported here.
 
@@ -101,7 +101,7 @@ def build_replicated_version(
     return build_key_version(new, version.created, version.kind), new.change
 
 
-def _build_version_without_material(version: shared.SharedVersion, newest: DomainKeyId) -> KeyVersion:
+def _build_version_without_material(version: shared.ReplicatedKeyVersion, newest: DomainKeyId) -> KeyVersion:
     return KeyVersion(
         number=version.number,
         material_id=version.material_id,
@@ -145,7 +145,7 @@ def stop_awaiting_primary(vault: Vault, key: OpenedKey, is_excluded: Callable[[R
 
     This applies when the primary is in an excluded domain.
     """
-    related, primary_region = key.metadata.multi_region, shared.get_primary_unaware_of_end(key.metadata)
+    related, primary_region = key.metadata.multi_region, shared.get_primary_to_notify_of_deletion(key.metadata)
     if related is None or related.sent_until or primary_region is None or not is_excluded(primary_region):
         return None
     return Change((build_next_state(vault, key, multi_region=replace(related, sent_until=vault.newest_domain_key)),))
@@ -168,7 +168,7 @@ def apply_replication_message(
         raise RecordError("the replication message is for a different key")
     # Only the primary can change a replica, and only to a newer edition, so a replayed message rolls nothing back.
     if message.shared.edition > related.edition and message.sender.region == related.primary != key.metadata.region:
-        return _adopt_primary_edition(vault, key, related, message, material)
+        return _update_replica_from_primary(vault, key, related, message, material)
     updated = _apply_acknowledgement(key.metadata, related, message)
     if material and key.metadata.shredded and key.metadata.is_replica:
         # The primary was rolled back: it sends material although it had acknowledged the end of this key.
@@ -224,7 +224,7 @@ def _apply_acknowledgement(metadata: KeyMetadata, related: MultiRegion, message:
     if edition == related.edition or (edition > related.edition and metadata.is_replica):
         # A message from the primary counts only if the sender knows that it is the primary, and lists this key's end.
         if sender != related.primary or (
-            message.shared.primary == sender and not shared.get_primary_unaware_of_end(metadata)
+            message.shared.primary == sender and not shared.get_primary_to_notify_of_deletion(metadata)
         ):
             unacknowledged = (
                 _add_regions(related.unacknowledged, sender)
@@ -233,10 +233,10 @@ def _apply_acknowledgement(metadata: KeyMetadata, related: MultiRegion, message:
             )
             updated = replace(related, unacknowledged=unacknowledged)
         if message.ended:
-            updated = _remove_ended_sender(metadata, updated, message)
+            updated = _remove_region_of_deleted_key(metadata, updated, message)
     if message.ended and not metadata.is_replica and _is_replica_ahead(related, message):
         # Only a newer edition than its own acknowledges the sender's end.
-        listed = _remove_ended_sender(metadata, replace(related, edition=edition + 1), message)
+        listed = _remove_region_of_deleted_key(metadata, replace(related, edition=edition + 1), message)
         updated = replace(
             listed,
             former=_add_regions(listed.former, sender),
@@ -266,7 +266,7 @@ def _reports_missing_material(metadata: KeyMetadata, message: MessageContents) -
     return not (metadata.is_replica or metadata.pending is None or message.shared.pending or message.ended)
 
 
-def _remove_ended_sender(metadata: KeyMetadata, related: MultiRegion, message: MessageContents) -> MultiRegion:
+def _remove_region_of_deleted_key(metadata: KeyMetadata, related: MultiRegion, message: MessageContents) -> MultiRegion:
     """Return ``related`` updated for the deletion of the sender's key.
 
     If the sender was about to become the primary and had not acknowledged that, this key remains the primary.
@@ -301,7 +301,7 @@ def _add_regions(regions: tuple[Region, ...], *more: Region) -> tuple[Region, ..
     return tuple(sorted({*regions, *more}))
 
 
-def _adopt_primary_edition(
+def _update_replica_from_primary(
     vault: Vault,
     key: OpenedKey,
     related: MultiRegion,
@@ -329,7 +329,7 @@ def _adopt_primary_edition(
         edition=remote.edition if adopts_everything else remote.edition - 1,
         unacknowledged=unacknowledged if is_known else _add_regions(unacknowledged, primary),
         sent_until=vault.newest_domain_key
-        if is_known and shared.get_primary_unaware_of_end(metadata)
+        if is_known and shared.get_primary_to_notify_of_deletion(metadata)
         else related.sent_until,
     )
     if metadata.shredded or not adopts_everything:

@@ -222,7 +222,7 @@ class VerifiedMessage(msgspec.Struct, frozen=True, gc=False):
         self.wipe()
 
 
-class Replication(Protocol):
+class ReplicationMessenger(Protocol):
     """Writes and verifies replication messages as a member of the domain."""
 
     def write_message(self, key: OpenedKey, to: Region, about: AuthorizedRequest | None = None) -> bytes:

@@ -12,7 +12,7 @@ from keystead.core.protocols.aws_json.shapes import KeySpec, KeyUsageType, Origi
 from keystead.identifiers import Region
 
 
-class SharedVersion(msgspec.Struct, frozen=True, array_like=True):
+class ReplicatedKeyVersion(msgspec.Struct, frozen=True, array_like=True):
     """The properties of a key version that are the same in every region."""
 
     number: Annotated[int, msgspec.Meta(ge=0)]
@@ -21,7 +21,7 @@ class SharedVersion(msgspec.Struct, frozen=True, array_like=True):
     kind: Literal["CREATED", "AUTOMATIC", "ON_DEMAND"]
 
 
-Versions: TypeAlias = tuple[KeyVersion, ...] | tuple[SharedVersion, ...]
+Versions: TypeAlias = tuple[KeyVersion, ...] | tuple[ReplicatedKeyVersion, ...]
 """A key's versions, oldest first."""
 
 
@@ -38,8 +38,8 @@ class SharedProperties(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
     edition: Annotated[int, msgspec.Meta(ge=1)]
     rotation_period: Days
     rotation_due: TimestampMs
-    versions: tuple[SharedVersion, ...]
-    pending: SharedVersion | None
+    versions: tuple[ReplicatedKeyVersion, ...]
+    pending: ReplicatedKeyVersion | None
 
     @property
     def regions(self) -> frozenset[Region]:
@@ -86,13 +86,17 @@ def mark_for_replication(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata
     if before.is_replica and after.is_replica:
         if after.is_newly_shredded(before):
             # If this region is listed as former, that was an earlier replica: this one's end is not acknowledged yet.
-            return _add_unacknowledged(after, remove_former_region(after.region, related), {related.primary})
-        return _add_unacknowledged(after, related, {related.primary}) if _has_lost_pending(before, after) else after
+            return _add_unacknowledged_regions(after, remove_former_region(after.region, related), {related.primary})
+        return (
+            _add_unacknowledged_regions(after, related, {related.primary})
+            if _is_pending_material_removed(before, after)
+            else after
+        )
     if get_shared_properties(before) == get_shared_properties(after):
         return after
     departed = set() if before.is_replica else set(related.former) - set(before.multi_region.former)
     all_regions = {related.primary, *related.replicas, *departed}
-    return _add_unacknowledged(after, replace(related, edition=related.edition + 1), all_regions)
+    return _add_unacknowledged_regions(after, replace(related, edition=related.edition + 1), all_regions)
 
 
 def is_pending_material_missing(metadata: KeyMetadata) -> bool:
@@ -102,7 +106,7 @@ def is_pending_material_missing(metadata: KeyMetadata) -> bool:
     return bool(metadata.multi_region.unacknowledged) or not metadata.pending.has_material
 
 
-def get_primary_unaware_of_end(metadata: KeyMetadata) -> Region | None:
+def get_primary_to_notify_of_deletion(metadata: KeyMetadata) -> Region | None:
     """Return the primary's region if it has not yet acknowledged this replica's deletion; otherwise None.
 
     Until it does, the primary may still send the key's material to this region.
@@ -134,17 +138,19 @@ def lacks_pending_material(metadata: KeyMetadata) -> bool:
     return metadata.pending is not None and not metadata.pending.has_material and not metadata.shredded
 
 
-def _has_lost_pending(before: KeyMetadata, after: KeyMetadata) -> bool:
+def _is_pending_material_removed(before: KeyMetadata, after: KeyMetadata) -> bool:
     """Whether the change deletes the material of the pending version but keeps the version itself."""
     if before.pending is None or after.pending is None or before.pending.material_id != after.pending.material_id:
         return False
     return before.pending.has_material and not after.pending.has_material
 
 
-def _to_shared_version(version: KeyVersion) -> SharedVersion:
-    return SharedVersion(version.number, version.material_id, version.created, version.kind)
+def _to_shared_version(version: KeyVersion) -> ReplicatedKeyVersion:
+    return ReplicatedKeyVersion(version.number, version.material_id, version.created, version.kind)
 
 
-def _add_unacknowledged(metadata: KeyMetadata, related: MultiRegion, regions: AbstractSet[Region]) -> KeyMetadata:
+def _add_unacknowledged_regions(
+    metadata: KeyMetadata, related: MultiRegion, regions: AbstractSet[Region]
+) -> KeyMetadata:
     unacknowledged = {*regions, *related.unacknowledged} - {metadata.region}
     return replace(metadata, multi_region=replace(related, unacknowledged=tuple(sorted(unacknowledged))))

@@ -34,25 +34,25 @@ from keystead.errors import FormatError
 from keystead.identifiers import MULTI_REGION_PREFIX, KeyId, format_key_id
 from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES
 
-SINGLE_FORMAT: Final = 1
-OUTER_FORMAT: Final = 2
-SERIES_FORMAT: Final = 3
-_SERIES_FORMAT_BYTE: Final = bytes((SERIES_FORMAT,))
-_SINGLE_REGION_KEY_ID: Final = 0
+STANDALONE_BLOB_FORMAT: Final = 1
+KEY_STORE_BLOB_FORMAT: Final = 2
+SERIES_BLOB_FORMAT: Final = 3
+_SERIES_FORMAT_BYTE: Final = bytes((SERIES_BLOB_FORMAT,))
+_SINGLE_REGION_KEY_ID_TYPE: Final = 0
 """The key id is a UUID."""
-_MULTI_REGION_KEY_ID: Final = 1
+_MULTI_REGION_KEY_ID_TYPE: Final = 1
 """The key id is ``mrk-`` and 32 hexadecimal digits."""
-_KEY_ID_END: Final = 2 + 16
-_NONCE_START: Final = _KEY_ID_END + 4
-HEADER_BYTES: Final = _NONCE_START
+_KEY_ID_END_OFFSET: Final = 2 + 16
+_NONCE_START_OFFSET: Final = _KEY_ID_END_OFFSET + 4
+HEADER_BYTES: Final = _NONCE_START_OFFSET
 """Size of the header, which contains the format, the key id and the key version."""
-_NONCE_END: Final = _NONCE_START + NONCE_BYTES
+_NONCE_END_OFFSET: Final = _NONCE_START_OFFSET + NONCE_BYTES
 _SERIES_NUMBER_BYTES: Final = 2
-_MIN_BLOB_BYTES: Final = _NONCE_END + OVERHEAD_BYTES
-OUTER_TAG_BYTES: Final = 16
-OUTER_IV_SIZES: Final = (12, 16)
+_MIN_BLOB_BYTES: Final = _NONCE_END_OFFSET + OVERHEAD_BYTES
+KEY_STORE_AUTH_TAG_BYTES: Final = 16
+KEY_STORE_IV_SIZES_BYTES: Final = (12, 16)
 """Accepted sizes of the initialization vector, in bytes."""
-MAX_OUTER_METADATA_BYTES: Final = 20
+MAX_KEY_STORE_METADATA_BYTES: Final = 20
 _SERVICE_CONTEXT_MARKER: Final = b"by a service"
 
 
@@ -70,7 +70,7 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
 
     def encode(self) -> bytes:
         """Return the canonical encoding."""
-        number = b"" if self.number is None else encode_series_number(self.number)
+        number = b"" if self.number is None else encode_ciphertext_sequence_number(self.number)
         return b"".join((encode_header(self.key_id, self.version, self._format), self.nonce, number, self.sealed))
 
     @classmethod
@@ -78,16 +78,19 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
         """Parse a blob; raises FormatError."""
         if is_too_short(encoded):
             raise FormatError("too short to be a ciphertext")
-        if encoded[0] not in {SINGLE_FORMAT, SERIES_FORMAT}:
+        if encoded[0] not in {STANDALONE_BLOB_FORMAT, SERIES_BLOB_FORMAT}:
             raise FormatError("unknown ciphertext format")
-        version = int.from_bytes(encoded[_KEY_ID_END:_NONCE_START], "big")
+        version = int.from_bytes(encoded[_KEY_ID_END_OFFSET:_NONCE_START_OFFSET], "big")
         if version == 0:
             raise FormatError("the ciphertext has the invalid key version 0")
-        key_id, nonce = _decode_key_id(encoded[1], encoded[2:_KEY_ID_END]), encoded[_NONCE_START:_NONCE_END]
-        if encoded[0] == SINGLE_FORMAT:
-            return cls(key_id, version, nonce, encoded[_NONCE_END:])
-        begin = _NONCE_END + _SERIES_NUMBER_BYTES
-        return cls(key_id, version, nonce, encoded[begin:], int.from_bytes(encoded[_NONCE_END:begin], "big"))
+        key_id, nonce = (
+            _decode_key_id(encoded[1], encoded[2:_KEY_ID_END_OFFSET]),
+            encoded[_NONCE_START_OFFSET:_NONCE_END_OFFSET],
+        )
+        if encoded[0] == STANDALONE_BLOB_FORMAT:
+            return cls(key_id, version, nonce, encoded[_NONCE_END_OFFSET:])
+        begin = _NONCE_END_OFFSET + _SERIES_NUMBER_BYTES
+        return cls(key_id, version, nonce, encoded[begin:], int.from_bytes(encoded[_NONCE_END_OFFSET:begin], "big"))
 
     def build_aad(self, encryption_context: Mapping[str, str]) -> bytes:
         """Return the additional authenticated data."""
@@ -95,10 +98,10 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def _format(self) -> int:
-        return SINGLE_FORMAT if self.number is None else SERIES_FORMAT
+        return STANDALONE_BLOB_FORMAT if self.number is None else SERIES_BLOB_FORMAT
 
 
-class OuterBlob(msgspec.Struct, frozen=True, gc=False):
+class KeyStoreCiphertextBlob(msgspec.Struct, frozen=True, gc=False):
     """A ciphertext that a custom key store has to decrypt first."""
 
     key_id: KeyId
@@ -109,7 +112,7 @@ class OuterBlob(msgspec.Struct, frozen=True, gc=False):
 
     def encode(self) -> bytes:
         """Return the canonical encoding."""
-        return b"%c%b%b" % (OUTER_FORMAT, encode_header(self.key_id, self.version)[1:], self.layer)
+        return b"%c%b%b" % (KEY_STORE_BLOB_FORMAT, encode_header(self.key_id, self.version)[1:], self.layer)
 
 
 class ServiceContext(dict[str, str]):
@@ -122,13 +125,13 @@ class ServiceContext(dict[str, str]):
     __slots__ = ()
 
 
-def decode_any_blob(encoded: bytes) -> CiphertextBlob | OuterBlob:
+def decode_any_blob(encoded: bytes) -> CiphertextBlob | KeyStoreCiphertextBlob:
     """Parse a ciphertext of either format; raises FormatError."""
-    if not encoded or encoded[0] != OUTER_FORMAT:
+    if not encoded or encoded[0] != KEY_STORE_BLOB_FORMAT:
         return CiphertextBlob.decode(encoded)
     # Both formats share their header, and an outer layer is longer than the shortest blob: reuse the checks.
-    parsed = CiphertextBlob.decode(bytes((SINGLE_FORMAT,)) + encoded[1:])
-    return OuterBlob(parsed.key_id, parsed.version, encoded[_NONCE_START:])
+    parsed = CiphertextBlob.decode(bytes((STANDALONE_BLOB_FORMAT,)) + encoded[1:])
+    return KeyStoreCiphertextBlob(parsed.key_id, parsed.version, encoded[_NONCE_START_OFFSET:])
 
 
 def is_too_short(encoded: bytes) -> bool:
@@ -136,13 +139,13 @@ def is_too_short(encoded: bytes) -> bool:
     return len(encoded) < _MIN_BLOB_BYTES + (_SERIES_NUMBER_BYTES if encoded[:1] == _SERIES_FORMAT_BYTE else 0)
 
 
-def encode_series_number(number: int) -> bytes:
+def encode_ciphertext_sequence_number(number: int) -> bytes:
     """Encode a ciphertext's sequence number among those that share a message key, in big-endian order."""
     return number.to_bytes(_SERIES_NUMBER_BYTES, "big")
 
 
 def build_binding(
-    key_id: KeyId, version: int, encryption_context: Mapping[str, str], blob_format: int = SINGLE_FORMAT
+    key_id: KeyId, version: int, encryption_context: Mapping[str, str], blob_format: int = STANDALONE_BLOB_FORMAT
 ) -> bytes:
     """Return the data that a ciphertext is bound to: format, key id, key version and sorted encryption context."""
     head = encode_header(key_id, version, blob_format)
@@ -155,18 +158,18 @@ def build_binding(
 
 
 @lru_cache(maxsize=4096)
-def encode_header(key_id: KeyId, version: int, blob_format: int = SINGLE_FORMAT) -> bytes:
+def encode_header(key_id: KeyId, version: int, blob_format: int = STANDALONE_BLOB_FORMAT) -> bytes:
     """Return the first ``HEADER_BYTES`` of a ciphertext blob for this key version."""
-    kind = _MULTI_REGION_KEY_ID if key_id.startswith(MULTI_REGION_PREFIX) else _SINGLE_REGION_KEY_ID
+    kind = _MULTI_REGION_KEY_ID_TYPE if key_id.startswith(MULTI_REGION_PREFIX) else _SINGLE_REGION_KEY_ID_TYPE
     raw = bytes.fromhex(key_id.removeprefix(MULTI_REGION_PREFIX).replace("-", ""))
     return b"%c%c%b%b" % (blob_format, kind, raw, version.to_bytes(4, "big"))
 
 
 @lru_cache(maxsize=4096)
 def _decode_key_id(kind: int, raw: bytes) -> KeyId:
-    if kind not in {_SINGLE_REGION_KEY_ID, _MULTI_REGION_KEY_ID}:
+    if kind not in {_SINGLE_REGION_KEY_ID_TYPE, _MULTI_REGION_KEY_ID_TYPE}:
         raise FormatError("unknown kind of key id in a ciphertext")
-    return format_key_id(raw, multi_region=kind == _MULTI_REGION_KEY_ID)
+    return format_key_id(raw, multi_region=kind == _MULTI_REGION_KEY_ID_TYPE)
 
 
 class OuterLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -180,9 +183,9 @@ class OuterLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     def encode(self) -> bytes:
         """Return the canonical encoding; raises FormatError if a part has a wrong size."""
         if (
-            len(self.vector) not in OUTER_IV_SIZES
-            or len(self.tag) != OUTER_TAG_BYTES
-            or len(self.metadata) > MAX_OUTER_METADATA_BYTES
+            len(self.vector) not in KEY_STORE_IV_SIZES_BYTES
+            or len(self.tag) != KEY_STORE_AUTH_TAG_BYTES
+            or len(self.metadata) > MAX_KEY_STORE_METADATA_BYTES
         ):
             raise FormatError("a field of the ciphertext's key store encryption layer has the wrong size")
         vector, metadata = (bytes((len(part),)) + part for part in (self.vector, self.metadata))
@@ -193,7 +196,12 @@ class OuterLayer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         """Parse an outer layer; raises FormatError."""
         vector, rest = _split_length_prefixed(encoded)
         metadata, rest = _split_length_prefixed(rest)
-        layer = cls(vector=vector, metadata=metadata, tag=rest[:OUTER_TAG_BYTES], ciphertext=rest[OUTER_TAG_BYTES:])
+        layer = cls(
+            vector=vector,
+            metadata=metadata,
+            tag=rest[:KEY_STORE_AUTH_TAG_BYTES],
+            ciphertext=rest[KEY_STORE_AUTH_TAG_BYTES:],
+        )
         if layer.encode() != encoded:
             raise FormatError("the ciphertext's key store encryption layer is malformed")
         return layer

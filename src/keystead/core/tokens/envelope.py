@@ -20,13 +20,13 @@ from keystead.primitives.sealing import NONCE_BYTES, OVERHEAD_BYTES
 ENVELOPE_VERSION: Final = 1
 DOMAIN_KEY_ID_BYTES: Final = 16
 _HEADER_BYTES: Final = 2 + DOMAIN_KEY_ID_BYTES
-_NONCE_END: Final = _HEADER_BYTES + NONCE_BYTES
+_NONCE_END_OFFSET: Final = _HEADER_BYTES + NONCE_BYTES
 _PRECOMPUTED_LENGTH_COUNT: Final = 256
 _LENGTH_PREFIXES: Final = tuple(size.to_bytes(4, "big") for size in range(_PRECOMPUTED_LENGTH_COUNT))
 
 
 @unique
-class SealedClass(IntEnum):
+class SealedContentType(IntEnum):
     """Class of the sealed content. Numbers are never reused."""
 
     KEY_HEAD = 1
@@ -44,20 +44,20 @@ class SealedClass(IntEnum):
 
 
 _LABELS: Final = {
-    SealedClass.KEY_HEAD: Label.KEY_HEAD,
-    SealedClass.KEY_TOKEN: Label.KEY_TOKEN,
-    SealedClass.OPERATOR_KEY_TOKEN: Label.OPERATOR_KEY_TOKEN,
-    SealedClass.IMPORT_TOKEN: Label.IMPORT_TOKEN,
-    SealedClass.SUSPENDED_KEY_TOKEN: Label.SUSPENDED_KEY_TOKEN,
-    SealedClass.HANDED_OVER_KEY_TOKEN: Label.HANDED_OVER_KEY_TOKEN,
-    SealedClass.HSM_KEY_TOKEN: Label.HSM_KEY_TOKEN,
+    SealedContentType.KEY_HEAD: Label.KEY_HEAD,
+    SealedContentType.KEY_TOKEN: Label.KEY_TOKEN,
+    SealedContentType.OPERATOR_KEY_TOKEN: Label.OPERATOR_KEY_TOKEN,
+    SealedContentType.IMPORT_TOKEN: Label.IMPORT_TOKEN,
+    SealedContentType.SUSPENDED_KEY_TOKEN: Label.SUSPENDED_KEY_TOKEN,
+    SealedContentType.HANDED_OVER_KEY_TOKEN: Label.HANDED_OVER_KEY_TOKEN,
+    SealedContentType.HSM_KEY_TOKEN: Label.HSM_KEY_TOKEN,
 }
 
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):
     """A parsed envelope, not yet decrypted."""
 
-    sealed_class: SealedClass
+    sealed_class: SealedContentType
     domain_key: DomainKeyId
     nonce: bytes
     sealed: bytes
@@ -68,16 +68,19 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
         return b"".join((encode_header(self.sealed_class, self.domain_key), self.nonce, self.sealed))
 
     @classmethod
-    def decode(cls, encoded: bytes, expected: SealedClass) -> "Envelope":
+    def decode(cls, encoded: bytes, expected: SealedContentType) -> "Envelope":
         """Parse an envelope; raises FormatError for another class or version."""
-        if len(encoded) < _NONCE_END + OVERHEAD_BYTES:
+        if len(encoded) < _NONCE_END_OFFSET + OVERHEAD_BYTES:
             raise FormatError("the sealed envelope is too short")
         if encoded[0] != ENVELOPE_VERSION:
             raise FormatError("the sealed envelope has an unsupported format version")
         if encoded[1] != expected:
             raise FormatError("the envelope contains a different class of object")
         return cls(
-            expected, DomainKeyId(encoded[2:_HEADER_BYTES]), encoded[_HEADER_BYTES:_NONCE_END], encoded[_NONCE_END:]
+            expected,
+            DomainKeyId(encoded[2:_HEADER_BYTES]),
+            encoded[_HEADER_BYTES:_NONCE_END_OFFSET],
+            encoded[_NONCE_END_OFFSET:],
         )
 
     def build_aad(self, binding: bytes) -> bytes:
@@ -90,7 +93,7 @@ def read_domain_key_id(encoded: bytes) -> DomainKeyId:
     return DomainKeyId(encoded[2:_HEADER_BYTES])
 
 
-def encode_header(sealed_class: SealedClass, domain_key: DomainKeyId) -> bytes:
+def encode_header(sealed_class: SealedContentType, domain_key: DomainKeyId) -> bytes:
     """Return the authenticated header."""
     return b"%c%c%b" % (ENVELOPE_VERSION, sealed_class, domain_key)
 

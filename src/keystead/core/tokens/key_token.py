@@ -11,13 +11,13 @@ from keystead.primitives.digest import sha256
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import RemoteKey, derive
 
-SECRET_KEY_SIZES: Final[Mapping[str, int]] = MappingProxyType(
+SECRET_KEY_BYTES_BY_SPEC: Final[Mapping[str, int]] = MappingProxyType(
     {"SYMMETRIC_DEFAULT": 32, "HMAC_224": 28, "HMAC_256": 32, "HMAC_384": 48, "HMAC_512": 64}
 )
 """Size of generated material for symmetric and HMAC keys, in bytes."""
 MAX_HMAC_KEY_BYTES: Final = 128
 """Size limit for the imported material of HMAC keys."""
-PRIVATE_KEY_SIZES: Final[Mapping[str, range]] = MappingProxyType(
+PRIVATE_KEY_BYTE_RANGE_BY_SPEC: Final[Mapping[str, range]] = MappingProxyType(
     {
         "ECC_NIST_P256": range(32, 33),
         "ECC_NIST_P384": range(48, 49),
@@ -47,10 +47,10 @@ def build_binding(account: AccountId, region: Region, key_id: KeyId, version: in
 
 def get_material_sizes(spec: str) -> range:
     """Return the possible sizes of material for this key spec, in bytes."""
-    if spec in SECRET_KEY_SIZES:
-        size = SECRET_KEY_SIZES[spec]
+    if spec in SECRET_KEY_BYTES_BY_SPEC:
+        size = SECRET_KEY_BYTES_BY_SPEC[spec]
         return range(size, 1 + (MAX_HMAC_KEY_BYTES if spec.startswith("HMAC") else size))
-    return PRIVATE_KEY_SIZES[spec]
+    return PRIVATE_KEY_BYTE_RANGE_BY_SPEC[spec]
 
 
 def compute_material_id(key_id: KeyId, material: Buffer | RemoteKey, public_key: bytes) -> bytes:

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from keystead.host import service_names
 from keystead.host.config import production, schema
 
-SECOND_AUTHENTICATION: Final = f"{service_names.AUTHENTICATION}-1"
+STANDBY_AUTHENTICATION_SERVICE: Final = f"{service_names.AUTHENTICATION}-1"
 """The authentication service that responds while the first one is down. Both have the same files and operator."""
 LINK_SUFFIX: Final = ".link"
 """Appended to a service's name to name the configuration of the link in its pod."""
-AUTHENTICATION_SERVICES: Final = (service_names.AUTHENTICATION, SECOND_AUTHENTICATION)
+AUTHENTICATION_SERVICES: Final = (service_names.AUTHENTICATION, STANDBY_AUTHENTICATION_SERVICE)
 _CORES_PER_POD: Final = 1
 """A pod has no CPU limit, and would otherwise count all cores of its node. Scale by adding pods."""
 TLS_DIRECTORY: Final = "/etc/keystead-tls"

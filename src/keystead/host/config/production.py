@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from keystead.errors import NotFoundError
 from keystead.host import builtin_database, service_names
 from keystead.host.config import schema, service_table
-from keystead.host.config.service_table import SERVICES, SINGLE_SERVICES, HostSettings
+from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES, HostSettings
 
 CONFIGURATION_DIRECTORY: Final = Path("/etc/keystead")
 HOSTS_FILE: Final = CONFIGURATION_DIRECTORY / "hosts.toml"
@@ -37,21 +37,21 @@ DEVICE_PIN_FILE: Final = "pin"
 DEVICE_DOMAIN_FILE: Final = "domain"
 """File with the domain ID, in the directory of a device service."""
 CERTIFICATE: Final = CONFIGURATION_DIRECTORY / "tls.pem"
-CERTIFICATE_KEY: Final = STATE_DIRECTORY / service_names.CRYPTOGRAPHY / "tls.key"
-STORAGE_CERTIFICATE_KEY: Final = STATE_DIRECTORY / service_names.STORAGE / CERTIFICATE_KEY.name
+CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.CRYPTOGRAPHY / "tls.key"
+STORAGE_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.STORAGE / CERTIFICATE_KEY_FILE.name
 """A copy of the front end's TLS key for the storage service, which may not read the front end's files."""
-IDENTITY_CERTIFICATE: Final = CONFIGURATION_DIRECTORY / "identity.pem"
-IDENTITY_CERTIFICATE_KEY: Final = STATE_DIRECTORY / service_names.IDENTITY / CERTIFICATE_KEY.name
+IDENTITY_CERTIFICATE_FILE: Final = CONFIGURATION_DIRECTORY / "identity.pem"
+IDENTITY_CERTIFICATE_KEY_FILE: Final = STATE_DIRECTORY / service_names.IDENTITY / CERTIFICATE_KEY_FILE.name
 """A separate key, so that a compromised front end cannot impersonate the identity service."""
 ARCHIVER_SOCKET_DIRECTORY: Final = "archiver"
 """Holds the archiver's own sockets. The directory named ``audit`` is where modules offer their audit trails."""
 IDENTITY_AUDIT_SOCKET_DIRECTORY: Final = f"{service_names.AUDIT}-{service_names.AUTHENTICATION}"
 """Directory in which the authentication service offers its audit trail."""
-ARCHIVER_KEY: Final = CONFIGURATION_DIRECTORY / "audit.pub"
+ARCHIVER_PUBLIC_KEY_FILE: Final = CONFIGURATION_DIRECTORY / "audit.pub"
 """Public key of the archiver, for the modules."""
 KEY_STORE_BACKENDS_FILE: Final = CONFIGURATION_DIRECTORY / "key-stores.toml"
 """The operator's description of HSM clusters and proxies. The key store service's unit starts only if it exists."""
-KEY_STORES_KEY: Final = CONFIGURATION_DIRECTORY / "keystores.pub"
+KEY_STORE_SERVICE_PUBLIC_KEY_FILE: Final = CONFIGURATION_DIRECTORY / "keystores.pub"
 """Public key of the key store service, for the modules and the authentication service."""
 LINK_PORT: Final = 7601
 STORAGE_PORT: Final = 7680
@@ -67,7 +67,7 @@ class Layout(StrEnum):
     KUBERNETES = "kubernetes"
 
 
-CONTAINER_IDS: Final[Mapping[str, int]] = {
+CONTAINER_USER_AND_GROUP_IDS: Final[Mapping[str, int]] = {
     **{service.user: service.user_id for service in SERVICES.values() if service.user_id},
     **{service.group: service.socket_group_id for service in SERVICES.values() if service.socket_group_id},
     "keystead-to-repository": 7618,
@@ -149,7 +149,7 @@ def format_monitoring_address(service_name: str) -> str:
     return f"unix:{RUNTIME_DIRECTORY / directory / 'monitoring'}"
 
 
-_PATHS: Final = service_table.LayoutPaths(
+_PRODUCTION_LAYOUT_PATHS: Final = service_table.LayoutPaths(
     state=STATE_DIRECTORY,
     domain=DOMAIN_DIRECTORY,
     address=format_socket_address,
@@ -161,7 +161,7 @@ _PATHS: Final = service_table.LayoutPaths(
         / f"{service_name}.sock"
     ),
     audit_socket_pattern=RUNTIME_DIRECTORY / f"{service_names.AUDIT}*" / "*.sock",
-    archiver_key=ARCHIVER_KEY,
+    archiver_key=ARCHIVER_PUBLIC_KEY_FILE,
     storage_key=STATE_DIRECTORY / service_names.locate_operator_key(service_names.STORAGE),
     object_store_credentials=STATE_DIRECTORY / service_names.STORAGE / OBJECT_STORE_CREDENTIALS_FILE,
     has_separate_users=True,
@@ -251,7 +251,7 @@ def strip_credentials_from_url(url: str) -> str:
 
 def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struct]:
     """Return the configuration of each service of the host, by name."""
-    paths = replace(_PATHS, hosts=str(HOSTS_FILE)) if choices.name else _PATHS
+    paths = replace(_PRODUCTION_LAYOUT_PATHS, hosts=str(HOSTS_FILE)) if choices.name else _PRODUCTION_LAYOUT_PATHS
     region = schema.KeyRegionConfiguration(
         region=choices.region,
         domain_directory=str(DOMAIN_DIRECTORY),
@@ -262,7 +262,7 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
         events=format_socket_address(service_names.EVENTS) if choices.events else "",
     )
     database_url = "" if choices.database is None else choices.locate_repository(service_names.AUTHENTICATION)
-    key_stores = [str(KEY_STORES_KEY)] if choices.key_stores else []
+    key_stores = [str(KEY_STORE_SERVICE_PUBLIC_KEY_FILE)] if choices.key_stores else []
     by_name: dict[str, msgspec.Struct] = {
         name: replace(
             service_table.configure_module(name, _choose_root_slot(name, choices), choices, paths),
@@ -307,7 +307,7 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
         by_name[service_names.KEY_STORES] = service_table.configure_key_stores(
             choices, choices.key_stores, region, "", paths, authentication
         )
-    enabled = [service for service in SINGLE_SERVICES if service.is_enabled(choices)]
+    enabled = [service for service in SINGLE_INSTANCE_SERVICES if service.is_enabled(choices)]
     by_name |= {service.name: service.configure(choices, region, paths) for service in enabled if service.configure}
     processes = {
         name: format_monitoring_address(name) for name in (*choices.modules, *(service.name for service in enabled))
@@ -330,7 +330,7 @@ def _choose_root_slot(module: str, choices: ProductionSettings) -> Literal["file
 
 def _adapt_for_storage(choices: ProductionSettings) -> ProductionSettings:
     """Return the settings for the storage service, which has its own port and its own copy of the TLS key."""
-    key = STORAGE_CERTIFICATE_KEY if choices.tls_key == CERTIFICATE_KEY else choices.tls_key
+    key = STORAGE_CERTIFICATE_KEY_FILE if choices.tls_key == CERTIFICATE_KEY_FILE else choices.tls_key
     return replace(choices, port=STORAGE_PORT, tls_key=key)
 
 
@@ -346,7 +346,7 @@ def configure_link(
     Its peers are either given or listed in the file ``hosts``. ``public_address`` is where other links reach it.
     """
     return schema.LinkConfiguration(
-        operator_key=_PATHS.locate_operator_key(service_names.LINK),
+        operator_key=_PRODUCTION_LAYOUT_PATHS.locate_operator_key(service_names.LINK),
         domain_directory=str(DOMAIN_DIRECTORY),
         domain=domain,
         host="0.0.0.0",  # noqa: S104 - for other hosts, whose links it authenticates
@@ -365,5 +365,8 @@ def _configure_device(module: str, device: schema.HardwareSecurityModule) -> sch
     """Return the configuration of a device service, which has its own copies of the PIN and the domain ID."""
     directory = STATE_DIRECTORY / service_names.format_device_name(module)
     return service_table.configure_device(
-        module, replace(device, pin_file=str(directory / DEVICE_PIN_FILE)), directory / DEVICE_DOMAIN_FILE, _PATHS
+        module,
+        replace(device, pin_file=str(directory / DEVICE_PIN_FILE)),
+        directory / DEVICE_DOMAIN_FILE,
+        _PRODUCTION_LAYOUT_PATHS,
     )

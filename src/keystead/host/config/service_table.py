@@ -408,7 +408,7 @@ class Service(msgspec.Struct, frozen=True):
         return not self.enabled_by or bool(getattr(settings, self.enabled_by, None))
 
 
-_ROWS: Final = (
+_SERVICE_DEFINITIONS: Final = (
     Service(service_names.DEVICE, config_schema.DeviceConfiguration, user_id=7610, socket_group_id=7621),
     Service(service_names.MODULE, config_schema.ModuleConfiguration, user_id=7601, socket_group_id=7611),
     Service(
@@ -518,9 +518,9 @@ _ROWS: Final = (
     ),
     Service(service_names.METRICS, config_schema.MetricsConfiguration, enabled_by="metrics_port", user_id=7609),
 )
-SERVICES: Final[Mapping[str, Service]] = {service.name: service for service in _ROWS}
+SERVICES: Final[Mapping[str, Service]] = {service.name: service for service in _SERVICE_DEFINITIONS}
 """All services by name, in the order in which ``keystead up`` starts them."""
-SINGLE_SERVICES: Final = tuple(
-    service for service in _ROWS if service.name not in {service_names.MODULE, service_names.DEVICE}
+SINGLE_INSTANCE_SERVICES: Final = tuple(
+    service for service in _SERVICE_DEFINITIONS if service.name not in {service_names.MODULE, service_names.DEVICE}
 )
 """All but security modules and device services, of which a host has numbered instances such as ``module-1``."""

@@ -15,7 +15,7 @@ from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import schema, service_table
 from keystead.host.config.operator_edits import preserve_edits
-from keystead.host.config.service_table import SINGLE_SERVICES, Service
+from keystead.host.config.service_table import SINGLE_INSTANCE_SERVICES, Service
 from keystead.host.config.toml_io import Configuration, dump, load
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
@@ -32,7 +32,7 @@ from keystead.host.terminal import try_print_message
 
 _PARTNERS_FILE: Final = RUN_DIRECTORY / "partners.toml"
 """Lists the domains of the host's other regions, for a region's modules."""
-_PATHS: Final = service_table.LayoutPaths(
+_SUPERVISED_LAYOUT_PATHS: Final = service_table.LayoutPaths(
     state=Path(),
     domain=DOMAIN_DIRECTORY,
     address=service_names.format_socket_address,
@@ -86,7 +86,10 @@ def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> t
     """Write a security module's configuration, and return its process, preceded by any device service."""
     root_slot = service_names.detect_root_slot(location.directory / name)
     module = _prepare_process(
-        name, service_names.MODULE, service_table.configure_module(name, root_slot, plan, _PATHS), location
+        name,
+        service_names.MODULE,
+        service_table.configure_module(name, root_slot, plan, _SUPERVISED_LAYOUT_PATHS),
+        location,
     )
     return (prepare_device(name, location), module) if root_slot == "pkcs11" else (module,)
 
@@ -94,11 +97,13 @@ def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> t
 def prepare_device(module: str, location: RegionDirectory) -> ProcessSpec:
     """Write the configuration of a module's device service, and return its process."""
     device = load(location.directory / module / service_names.DEVICE_FILE, schema.HardwareSecurityModule)
-    configuration = service_table.configure_device(module, device, service_names.locate_domain_pin(module), _PATHS)
+    configuration = service_table.configure_device(
+        module, device, service_names.locate_domain_pin(module), _SUPERVISED_LAYOUT_PATHS
+    )
     return _prepare_process(service_names.format_device_name(module), service_names.DEVICE, configuration, location)
 
 
-def write_partners(regions: Sequence[RegionSpec]) -> None:
+def write_partner_domains_file(regions: Sequence[RegionSpec]) -> None:
     """Write the file that tells each region's modules which domains hold the keys of the other regions."""
     for region in regions:
         directory = region.location.directory
@@ -116,7 +121,7 @@ def write_partners(regions: Sequence[RegionSpec]) -> None:
 
 def prepare_coordinator(served: RegionSpec) -> ProcessSpec:
     """Write the configuration of a region's coordinator, and return its process."""
-    configuration = service_table.configure_coordinator(served.build_local_configuration(), _PATHS)
+    configuration = service_table.configure_coordinator(served.build_local_configuration(), _SUPERVISED_LAYOUT_PATHS)
     return _prepare_process(service_names.COORDINATOR, service_names.COORDINATOR, configuration, served.location)
 
 
@@ -126,14 +131,14 @@ def prepare_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[P
         _prepare_process(
             service.name, service.name, _configure_service(service, served, plan, regions), served.location
         )
-        for service, served in _list_enabled(plan, regions)
+        for service, served in _list_enabled_services(plan, regions)
         if service.name != service_names.COORDINATOR
     ]
 
 
-def _list_enabled(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[tuple[Service, RegionSpec]]:
+def _list_enabled_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[tuple[Service, RegionSpec]]:
     """Return each enabled service with the region in whose directory it runs, in start order."""
-    enabled = [service for service in SINGLE_SERVICES if service.is_enabled(plan)]
+    enabled = [service for service in SINGLE_INSTANCE_SERVICES if service.is_enabled(plan)]
     regional = [(service, served) for served in regions for service in enabled if service.is_per_region]
     return [*regional, *((service, regions[0]) for service in enabled if not service.is_per_region)]
 
@@ -150,25 +155,29 @@ def _configure_service(
     configuration: msgspec.Struct
     match service.name:
         case _ if service.configure is not None:
-            configuration = service.configure(plan, region, _PATHS)
+            configuration = service.configure(plan, region, _SUPERVISED_LAYOUT_PATHS)
         case service_names.AUTHENTICATION:
             key = f"{service_names.locate_operator_key(service_names.KEY_STORES)}.pub"
             keys = [str(other.location.directory / key) for other in regions if plan.key_stores is not None]
-            configuration = service_table.configure_authentication(plan, all_regions, database, _PATHS, keys)
+            configuration = service_table.configure_authentication(
+                plan, all_regions, database, _SUPERVISED_LAYOUT_PATHS, keys
+            )
         case service_names.CRYPTOGRAPHY:
-            configuration = service_table.configure_front_end(plan, all_regions, _PATHS, plan.listener)
+            configuration = service_table.configure_front_end(
+                plan, all_regions, _SUPERVISED_LAYOUT_PATHS, plan.listener
+            )
         case service_names.KEY_STORES if plan.key_stores is not None:
             authentication = (
                 f"unix:{relpath(RUN_DIRECTORY / service_names.AUTHENTICATION, served.location.directory)}.sock"
             )
             configuration = service_table.configure_key_stores(
-                plan, plan.key_stores, region, database, _PATHS, authentication
+                plan, plan.key_stores, region, database, _SUPERVISED_LAYOUT_PATHS, authentication
             )
         case service_names.STORAGE if plan.storage is not None and plan.object_store is not None:
             storage = service_table.configure_storage(
                 replace(plan, port=plan.storage.port),
                 all_regions,
-                _PATHS,
+                _SUPERVISED_LAYOUT_PATHS,
                 object_store=plan.object_store,
                 known_as=plan.known_as,
                 listener=plan.storage.listener,
@@ -176,10 +185,12 @@ def _configure_service(
             configuration = replace(storage, object_store_folder=str(OBJECT_STORE_DIRECTORY))
         case service_names.IDENTITY if plan.identity is not None:
             settings = replace(plan, port=plan.identity.port)
-            configuration = service_table.configure_identity(settings, region, _PATHS, plan.identity.listener)
+            configuration = service_table.configure_identity(
+                settings, region, _SUPERVISED_LAYOUT_PATHS, plan.identity.listener
+            )
         case service_names.METRICS if plan.metrics_port is not None:
             configuration = service_table.configure_metrics(
-                plan.metrics_port, _list_monitoring_addresses(plan, regions), _PATHS
+                plan.metrics_port, _list_monitoring_addresses(plan, regions), _SUPERVISED_LAYOUT_PATHS
             )
         case _:
             raise NotImplementedError(f"keystead up cannot configure the service {service.name}")
@@ -188,7 +199,7 @@ def _configure_service(
 
 def _list_monitoring_addresses(plan: StartupPlan, regions: Sequence[RegionSpec]) -> dict[str, str]:
     processes = [(name, served.location) for served in regions for name in served.modules]
-    processes += [(service.name, served.location) for service, served in _list_enabled(plan, regions)]
+    processes += [(service.name, served.location) for service, served in _list_enabled_services(plan, regions)]
     return {
         format_process_name(name, location): service_names.format_regional_address(location, f"{name}.monitoring")
         for name, location in processes

@@ -10,7 +10,7 @@ import msgspec
 from keystead.errors import OperatorError
 from keystead.host.config.toml_io import decode, format_fields
 
-_TABLE_HEADER: Final = re.compile(r"^[ \t]*\[", re.MULTILINE)
+_TABLE_HEADER_PATTERN: Final = re.compile(r"^[ \t]*\[", re.MULTILINE)
 
 
 def edit_text(text: str, before: msgspec.Struct, after: msgspec.Struct) -> str | None:
@@ -50,7 +50,7 @@ def _set_field(text: str, header: str, name: str, value: object) -> str:
         if header_match is None:
             return f"{text}\n{header}\n{format_fields({name: value})}"
         start = header_match.end()
-    following = _TABLE_HEADER.search(text, start)
+    following = _TABLE_HEADER_PATTERN.search(text, start)
     end = len(text) if following is None else following.start()
     lines = text[start:end].splitlines(keepends=True)
     existing = [index for index, line in enumerate(lines) if re.match(rf"[ \t]*{re.escape(name)}[ \t]*=", line)]

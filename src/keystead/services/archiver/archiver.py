@@ -70,7 +70,7 @@ class TrailCopy:
         """Verify and store every finished audit file that the archive lacks."""
         if not 0 < status.first <= status.last:
             return
-        self.missing_count = _count_missing(status, self.last_archived_part)
+        self.missing_count = _count_undelivered_files(status, self.last_archived_part)
         if self._module != status.module or self.last_archived_part > status.last:
             await self._find_position(status)
         self._module = None  # after any error, query the archive again
@@ -91,10 +91,10 @@ class TrailCopy:
         verified, reader = b"", None
         if self._reader is not None:
             with suppress(TrailBroken):
-                verified, reader = _verify_part(self._reader, content)
+                verified, reader = _verify_audit_file(self._reader, content)
         if not verified:
             self._begin_trail(module)
-            verified, reader = _verify_part(TrailReader(), content)
+            verified, reader = _verify_audit_file(TrailReader(), content)
         self._archive.store(self._trails[-1], part, verified)
         self.last_archived_part, self._reader = part, reader
         if reader is None:
@@ -125,7 +125,7 @@ class TrailCopy:
                 archived = await asyncio.to_thread(self._archive.read, trails[count - 1], parts[-1])
                 if await asyncio.to_thread(_is_same_trail, archived, on_disk, is_next=parts[-1] < status.first):
                     self._trails, self.last_archived_part = trails[:count], parts[-1]
-                    _, self._reader = await asyncio.to_thread(_verify_part, TrailReader(), archived)
+                    _, self._reader = await asyncio.to_thread(_verify_audit_file, TrailReader(), archived)
                     return
         self._trails, self.last_archived_part, self._reader = trails, 0, None
 
@@ -134,7 +134,7 @@ def _select_module_trails(module: bytes, trails: Iterable[str]) -> list[str]:
     return [trail for trail in select_trail_names(trails) if trail.startswith(module.hex())]
 
 
-def _verify_part(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader | None]:
+def _verify_audit_file(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader | None]:
     """Verify an audit file, and return it without any torn tail left by a crash, together with the reader.
 
     The reader is None if the file is damaged. Raises TrailBroken if the file does not follow the previous one.
@@ -154,8 +154,8 @@ def _verify_part(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader |
 def _is_same_trail(archived: bytes, on_disk: bytes, *, is_next: bool) -> bool:
     """Return whether a file on the module's disk equals the archived one or, with ``is_next``, follows it."""
     if not is_next:
-        return _verify_part(TrailReader(), on_disk)[0] == archived
-    _, reader = _verify_part(TrailReader(), archived)
+        return _verify_audit_file(TrailReader(), on_disk)[0] == archived
+    _, reader = _verify_audit_file(TrailReader(), archived)
     with suppress(FormatError):
         return reader is not None and read_header(on_disk).previous == reader.digest
     return False
@@ -182,7 +182,7 @@ class RemovalAcknowledger:
             status = await self._source.fetch_status()
 
 
-def _count_missing(status: archiving.TrailStatus, last: int) -> int:
+def _count_undelivered_files(status: archiving.TrailStatus, last: int) -> int:
     """Return how many finished audit files a destination has not received yet."""
     return max(status.last - max(last, status.first - 1), 0)
 
@@ -190,7 +190,7 @@ def _count_missing(status: archiving.TrailStatus, last: int) -> int:
 def _read_back_digest(copy: TrailCopy, part: int) -> bytes:
     """Read back and verify an archived audit file, and return the digest of its last block; raises TrailBroken."""
     archived = copy.read(part)
-    _, reader = (b"", None) if archived is None else _verify_part(TrailReader(), archived)
+    _, reader = (b"", None) if archived is None else _verify_audit_file(TrailReader(), archived)
     if reader is None or reader.part != part:
         raise TrailBroken(f"audit file {part} is missing or damaged in the archive {copy.name}")
     return reader.digest
@@ -220,7 +220,7 @@ class EventDelivery:
         position = start if stored is None else _POSITION_CODEC.decode(stored)
         if position.part > status.last:
             position = start
-        while missing := _count_missing(status, position.part):
+        while missing := _count_undelivered_files(status, position.part):
             self.missing_count = missing
             content = await self._read(position.part + 1, status)
             if content is None or position.digest not in (b"", read_header(content).previous):

@@ -51,7 +51,7 @@ class DirectoryArchive:
 
     def list_parts(self, trail: str, first: int = 0) -> list[int]:
         """Return the numbers of a trail's audit files in ascending order, starting at ``first``."""
-        return parse_part_numbers((path.name for path in (self._directory / trail).iterdir()), first)
+        return parse_audit_file_numbers((path.name for path in (self._directory / trail).iterdir()), first)
 
     def has_part(self, trail: str, part: int) -> bool:
         """Return whether the archive has an audit file."""
@@ -90,7 +90,7 @@ def select_trail_names(names: Iterable[str]) -> list[str]:
     return [name for _, _, name in sorted(parsed)]
 
 
-def parse_part_numbers(names: Iterable[str], first: int) -> list[int]:
+def parse_audit_file_numbers(names: Iterable[str], first: int) -> list[int]:
     """Return the numbers in these audit file names in ascending order, starting at ``first``."""
     numbers = (int(match[1]) for match in map(_PART_NAME_PATTERN.fullmatch, names) if match)
     return sorted(number for number in numbers if number >= first)

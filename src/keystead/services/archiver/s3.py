@@ -16,7 +16,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from keystead.errors import FormatError, PeerUnavailable
 from keystead.services.archiver import archives
 
-_CONFIG: Final = Config(connect_timeout=5, read_timeout=30, retries={"mode": "standard", "max_attempts": 3})
+_S3_CLIENT_CONFIG: Final = Config(connect_timeout=5, read_timeout=30, retries={"mode": "standard", "max_attempts": 3})
 
 
 class BucketArchive:
@@ -31,7 +31,7 @@ class BucketArchive:
         self._bucket = parts.netloc
         self._prefix = f"{directory}/" if (directory := parts.path.strip("/")) else ""
         with _translate_errors():
-            self._client: Any = boto3.client("s3", config=_CONFIG)  # its methods are made at run time
+            self._client: Any = boto3.client("s3", config=_S3_CLIENT_CONFIG)  # its methods are made at run time
 
     def list_trails(self) -> list[str]:
         """Return the names of all audit trails."""
@@ -47,7 +47,7 @@ class BucketArchive:
         directory = f"{self._prefix}{trail}/"
         after = directory + archives.format_part_name(first - 1) if first > 0 else directory
         names = (entry["Key"] for page in self._list_pages(directory, after) for entry in page.get("Contents", ()))
-        return archives.parse_part_numbers((name.removeprefix(directory) for name in names), first)
+        return archives.parse_audit_file_numbers((name.removeprefix(directory) for name in names), first)
 
     def has_part(self, trail: str, part: int) -> bool:
         """Return whether the archive has an audit file."""

@@ -8,20 +8,20 @@ from keystead.primitives.secret import Secret
 
 _BASE32_ALPHABET: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _BASE64_ALPHABET: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-_ID_CHARACTERS: Final = 16
-_SECRET_CHARACTERS: Final = 40
+_RANDOM_ID_CHARACTER_COUNT: Final = 16
+_SECRET_KEY_CHARACTER_COUNT: Final = 40
 
 
 def generate_access_key(prefix: str, randomness: Randomness) -> AccessKey:
     """Return a random access key with the prefix ``AKIA`` (long-term) or ``ASIA`` (session)."""
-    with Secret.random(_SECRET_CHARACTERS, randomness) as random_bytes:
+    with Secret.random(_SECRET_KEY_CHARACTER_COUNT, randomness) as random_bytes:
         secret = _map_to_alphabet(random_bytes.view, _BASE64_ALPHABET).encode("ascii")
     return AccessKey(generate_id(prefix, randomness), secret)
 
 
 def generate_id(prefix: str, randomness: Randomness) -> str:
     """Return a random unique id with this prefix."""
-    return prefix + _map_to_alphabet(randomness.token(_ID_CHARACTERS), _BASE32_ALPHABET)
+    return prefix + _map_to_alphabet(randomness.token(_RANDOM_ID_CHARACTER_COUNT), _BASE32_ALPHABET)
 
 
 def _map_to_alphabet(random_bytes: bytes | memoryview, alphabet: str) -> str:

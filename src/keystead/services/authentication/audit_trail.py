@@ -23,7 +23,7 @@ from keystead.core.domain.state import derive_operator_id
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.entry_fields import record_version
 from keystead.core.identities.history import HISTORY_FORMAT_LEVEL
-from keystead.core.identities.store import IdentityStore, TrailEnd, set_trail_end
+from keystead.core.identities.store import AuditTrailPosition, IdentityStore, set_trail_end
 from keystead.core.ports import AppendOnlyLog, Clock, LockedDisk, LogUsage
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.primitives.digest import sha256
@@ -40,7 +40,7 @@ _REVOKING_ACTIONS: Final = ("iam:Delete", "iam:Detach", "iam:UpdateAccessKey")
 """Prefixes of the actions that may use half of the reserve."""
 
 
-def _compute_reserve(event: IdentityAuditEvent, disk_size: int) -> float:
+def _compute_required_free_bytes(event: IdentityAuditEvent, disk_size: int) -> float:
     """Return how many bytes must be free for this event to be recorded."""
     if event.standing.principal.startswith(HOST_USER_PREFIX):
         return 0
@@ -75,7 +75,7 @@ class IdentityTrail:
         """Write and sign events durably; raises NotWrittenDown, also if they may not use the remaining disk space."""
         with self._lock_and_catch_up() as trail:
             usage = self._log.usage()
-            if any(usage.free < _compute_reserve(event, usage.disk) for event in events):
+            if any(usage.free < _compute_required_free_bytes(event, usage.disk) for event in events):
                 raise NotWrittenDown(f"the last {usage.free} bytes of the disk are reserved for revocations")
             trail.record(build_identity_block(events, self._clock.now()))
             trail.sign()
@@ -86,11 +86,11 @@ class IdentityTrail:
             return after
         return record_version(before, after, self.operator, self._clock.now())
 
-    def read_end(self) -> TrailEnd | None:
+    def read_end(self) -> AuditTrailPosition | None:
         """Return the end of the trail, or None if it is empty; raises NotWrittenDown if it cannot be appended to."""
         with self._lock_and_catch_up() as trail:
             uses, digest = trail.end
-            return TrailEnd(self.operator, uses, digest) if uses else None
+            return AuditTrailPosition(self.operator, uses, digest) if uses else None
 
     @contextmanager
     def _lock_and_catch_up(self) -> Iterator[SharedTrail]:

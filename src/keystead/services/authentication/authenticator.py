@@ -14,12 +14,12 @@ from keystead.core.protocols.authentication import AuthenticationRequest, Authen
 from keystead.core.protocols.aws_json.model import DEFAULT_KEY_OPERATIONS, get_operation_name
 from keystead.core.protocols.proof import (
     PROOF_LIFETIME_MS,
-    Prover,
+    ProofIssuer,
     SharedClaims,
     decode_shared_claims,
     encode_shared_claims,
 )
-from keystead.core.protocols.sigv4.authorization import ALGORITHM, Authorization, unrecognized_client_error
+from keystead.core.protocols.sigv4.authorization import ALGORITHM, Authorization, build_unrecognized_client_error
 from keystead.core.protocols.sigv4.canonical import derive_signing_key
 from keystead.core.protocols.sigv4.client_signature import CLIENT_SIGNATURE_CODEC, extract_client_signature
 from keystead.core.protocols.sigv4.verification import (
@@ -53,7 +53,7 @@ UNAVAILABLE_VERDICT: Final = DenialVerdict(
 class Voucher(msgspec.Struct, frozen=True):
     """The current proof key and token for one region."""
 
-    prover: Prover
+    prover: ProofIssuer
     token: bytes
     """The operator key token by which the region's modules derive the proof key."""
     index: int
@@ -75,7 +75,7 @@ class ProofContext(msgspec.Struct, frozen=True, gc=False):
     other_region: str
 
 
-AUTHENTIC: Final = "authentic"
+AUTHENTIC_VERDICT: Final = "authentic"
 
 
 class SignatureVerifier:
@@ -88,7 +88,7 @@ class SignatureVerifier:
         """Return the credential; raises ServiceError UnrecognizedClientException or ExpiredTokenException."""
         credential = self._credentials.find(access_key_id, token)
         if credential is None or credential.valid_from > now + _MAX_CLOCK_SKEW_MS:
-            raise unrecognized_client_error()
+            raise build_unrecognized_client_error()
         if credential.expires is not None and credential.expires <= now:
             raise ServiceError("ExpiredTokenException", "The security token included in the request is expired")
         return credential

@@ -8,7 +8,7 @@ from typing import Final
 
 from keystead.core.ports import LockedDisk, Randomness
 from keystead.errors import ConflictError
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.sealed_file import MAX_GENERATION, SealedFile
 from keystead.persistence.shared_store import IDENTITY_STORE_NAME, SharedStore, fetch_sealed_store
 from keystead.services.authentication.audit_trail import ChangeRecorder
@@ -94,19 +94,19 @@ def _skip_publishing(_sealed: bytes, _generation: int) -> None:
 
 async def _read_shared_generation(url: str, file: SealedFile) -> int:
     """Return the store's generation in the database, or 0 if the counter is close to its maximum."""
-    async with open_and_close(url) as database:
+    async with open_database_context(url) as database:
         claimed = file.parse_generation(await fetch_sealed_store(database, IDENTITY_STORE_NAME))
     return claimed if claimed < MAX_GENERATION // 2 else 0
 
 
 async def _synchronize(url: str, reconciler: StoreReconciler) -> None:
-    async with open_and_close(url) as database:
+    async with open_database_context(url) as database:
         await reconciler.connect(database).synchronize()
 
 
 def _publish(url: str, file: SealedFile, sealed: bytes, generation: int, *, force: bool = False) -> None:
     async def publish() -> None:
-        async with open_and_close(url) as database:
+        async with open_database_context(url) as database:
             await SharedStore(database, IDENTITY_STORE_NAME, file).publish(sealed, generation, force=force)
 
     asyncio.run(publish())

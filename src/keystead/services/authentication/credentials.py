@@ -9,9 +9,9 @@ from typing import Final, Protocol
 from msgspec.structs import replace
 
 from keystead.core.identities.principals import AccessKey, Identities, Identity, add_access_key, put_identity
-from keystead.core.identities.revocations import add_revocation, revoke_revived_sessions
+from keystead.core.identities.revocations import add_revocation, revoke_old_sessions_on_reactivation
 from keystead.core.identities.session import StsSession
-from keystead.core.identities.store import IdentityStore, KeyHolders, SealingKeyPurpose, needs_new_session_key
+from keystead.core.identities.store import IdentityStore, SealingKeyHolders, SealingKeyPurpose, needs_new_session_key
 from keystead.core.identities.store_index import StoreIndex
 from keystead.core.ports import Disk, Randomness
 from keystead.errors import FormatError, SealError
@@ -24,7 +24,7 @@ from keystead.services.authentication.snapshot import Credential, CredentialSnap
 from keystead.services.authentication.store_codec import StoreCodec
 from keystead.services.authentication.store_file import IdentityStoreFile
 
-MAX_EXTRA_READS: Final = 32
+MAX_CACHE_MISS_FILE_READS: Final = 32
 """Limit for file reads caused by unknown credentials between two refreshes, so that bogus ones stay cheap."""
 
 
@@ -90,7 +90,7 @@ class CredentialStore(CredentialReader):
         self._read_file_stamp = read_file_stamp
         self._loaded_stamp = None if read_file_stamp is None else read_file_stamp()
         self._loading = threading.Lock()
-        self._extra_reads = MAX_EXTRA_READS
+        self._extra_reads = MAX_CACHE_MISS_FILE_READS
         self._snapshot = self._open_snapshot(self.file.read_sealed())
         self.has_missed_change = False
 
@@ -139,7 +139,7 @@ class CredentialStore(CredentialReader):
         """Set a function that adds the final fields to each version before it is stored."""
         self._store_file.finalize = finalize
 
-    def read_key_holders(self, sealed: bytes) -> KeyHolders | None:
+    def read_key_holders(self, sealed: bytes) -> SealingKeyHolders | None:
         """Return the key holders that a sealed store lists; None if its format has no such list."""
         return self.open_sealed(sealed).holders if self.file.is_keyed(sealed) else None
 
@@ -153,7 +153,7 @@ class CredentialStore(CredentialReader):
 
         Raises SealError or FormatError if the file was tampered with. The loaded version then stays in use.
         """
-        self._extra_reads = MAX_EXTRA_READS
+        self._extra_reads = MAX_CACHE_MISS_FILE_READS
         return self._load_if_changed()
 
     async def load_newest(self) -> None:
@@ -207,7 +207,7 @@ class CredentialStore(CredentialReader):
         The new version gets new sealing keys and a generation above ``after``.
         """
         present = self.current
-        ended = revoke_revived_sessions(present.ended, present.identities, older.identities, now)
+        ended = revoke_old_sessions_on_reactivation(present.ended, present.identities, older.identities, now)
         stored = replace(present, identities=older.identities, policies=older.policies, ended=ended)
         self._store_file.replace_keys(stored, SealingKeyPurpose, now, after=after)
         self._load_if_changed()

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from typing import Protocol
 
 from keystead.core.domain.state import DomainState, Permission
-from keystead.core.identities.store import SEALING_KEYS_CODEC, IdentityStore, KeyHolders
+from keystead.core.identities.store import SEALING_KEYS_CODEC, IdentityStore, SealingKeyHolders
 from keystead.core.protocols import authentication
 from keystead.errors import NotPermitted, UnknownOperator
 from keystead.identifiers import OperatorId
@@ -18,7 +18,7 @@ from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import verify_ed25519
 
 
-class LocalStore(Protocol):
+class LocalIdentityStore(Protocol):
     """This host's identity store."""
 
     @property
@@ -29,7 +29,7 @@ class LocalStore(Protocol):
     def without_identities(self) -> IdentityStore:
         """All fields of the store except the identities."""
 
-    def read_key_holders(self, sealed: bytes) -> KeyHolders | None:
+    def read_key_holders(self, sealed: bytes) -> SealingKeyHolders | None:
         """Return the key holders that a sealed store lists; None if its format has no such list."""
 
 
@@ -38,7 +38,7 @@ class StoreHandover:
 
     def __init__(
         self,
-        store: LocalStore,
+        store: LocalIdentityStore,
         state: Callable[[], DomainState],
         operator: OperatorId,
         key: OperatorKey,

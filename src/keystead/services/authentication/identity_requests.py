@@ -58,7 +58,11 @@ from keystead.errors import (
 from keystead.identifiers import AccountId, OperatorId, Region
 from keystead.primitives.digest import sha256
 from keystead.services.authentication.audit_trail import ChangeRecorder, IdentityTrail, TrailQueue
-from keystead.services.authentication.authenticator import AUTHENTIC, SignatureVerifier, build_connection_conditions
+from keystead.services.authentication.authenticator import (
+    AUTHENTIC_VERDICT,
+    SignatureVerifier,
+    build_connection_conditions,
+)
 from keystead.services.authentication.credentials import CredentialStore
 
 T = TypeVar("T")
@@ -131,13 +135,13 @@ class IdentityRequestHandler:
         try:
             form = decoding.decode(request.body)
             service = form.service
-            _reject_query_and_target(request.signed)
+            _reject_query_string_and_target_header(request.signed)
             await self._credentials.load_newest()
             quota_charge = QuotaCharge(self._limiter)
             result = await self._run_with_key_refresh(form, request.signed, request_id, now, quota_charge)
             body = rendering.render_response(service, form.action, self._render_result(result), text_id)
             quota_charge.charge_response(len(body))
-            self.verdict_counts[AUTHENTIC] += 1
+            self.verdict_counts[AUTHENTIC_VERDICT] += 1
             return IdentityResponse(request.number, HTTPStatus.OK.value, request_id, body)
         except ServiceError as error:
             name, message = rendering.translate_error_code(error.code), error.message
@@ -330,7 +334,7 @@ class IdentityRequestHandler:
             if policy is None and request.resource_account != request.principal.account:
                 require_allowed(ImplicitDeny(PolicyKind.KEY), request)
             attached = () if caller is None else list_attached_policies(caller.attached, caller.account_policies)
-            identity = tuple([_compile_cached(text, kind) for kind, text in attached])
+            identity = tuple([_compile_policy_cached(text, kind) for kind, text in attached])
             # A federated principal has no account, so the role's account is charged for evaluating its trust policy.
             account = request.principal.account or request.resource_account
             decision = self._throttle.run(
@@ -359,7 +363,7 @@ async def _skip_key_refresh(_: str) -> bool:
     return False
 
 
-def _reject_query_and_target(signed: AuthenticationRequest) -> None:
+def _reject_query_string_and_target_header(signed: AuthenticationRequest) -> None:
     """Raise ServiceError if the request has a query string or an X-Amz-Target header.
 
     Query parameters might be meant to restrict the request. With a target, the signature would be valid for KMS.
@@ -488,5 +492,5 @@ def _get_api_version(form: decoding.QueryForm) -> str:
 
 
 @lru_cache(_MAX_CACHED_POLICIES)
-def _compile_cached(policy: str, kind: PolicyKind) -> CompiledPolicy:
+def _compile_policy_cached(policy: str, kind: PolicyKind) -> CompiledPolicy:
     return compile_policy(parse_policy(policy, kind))

@@ -21,7 +21,7 @@ from keystead.core.identities.principals import Identities
 from keystead.core.ports import LockedDisk
 from keystead.errors import FormatError, OperatorError, RepositoryError
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.shared_last_uses import read_last_uses, replace_last_uses
 
 DIRECTORY_NAME: Final = "last-used"
@@ -51,7 +51,7 @@ class LastUseStore:
     async def run(self, database_url: str) -> None:
         """Synchronize until cancelled; ``database_url`` is empty if this host shares no database."""
         async with AsyncExitStack() as stack:
-            database = await stack.enter_async_context(open_and_close(database_url)) if database_url else None
+            database = await stack.enter_async_context(open_database_context(database_url)) if database_url else None
             while True:
                 await self.synchronize_file()
                 if database is not None:

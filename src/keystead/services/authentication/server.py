@@ -13,13 +13,18 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler, Clock, Randomne
 from keystead.core.protocols import authentication
 from keystead.core.protocols.authentication import DenialVerdict
 from keystead.core.protocols.module_session.handshake import Session
-from keystead.core.protocols.proof import Prover, derive_proof_key
+from keystead.core.protocols.proof import ProofIssuer, derive_proof_key
 from keystead.errors import NotPermitted, Refusal, SessionError, UnknownOperator
 from keystead.identifiers import OperatorId, Region
 from keystead.primitives.labels import Label
 from keystead.primitives.secret import Secret
 from keystead.primitives.signatures import verify_ed25519
-from keystead.services.authentication.authenticator import AUTHENTIC, UNAVAILABLE_VERDICT, Authenticator, Voucher
+from keystead.services.authentication.authenticator import (
+    AUTHENTIC_VERDICT,
+    UNAVAILABLE_VERDICT,
+    Authenticator,
+    Voucher,
+)
 from keystead.services.authentication.handover import StoreHandover
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
 from keystead.services.authentication.storage_requests import StorageAuthorizer
@@ -70,7 +75,7 @@ class SessionVoucherSource:
 def _derive_voucher(session: Session, index: int) -> Voucher:
     with Secret.zeros(32) as key:
         derive_proof_key(session.key.view, key.view)
-        return Voucher(Prover(key.view), session.operator_key_token, index)
+        return Voucher(ProofIssuer(key.view), session.operator_key_token, index)
 
 
 class VoucherSource(Protocol):
@@ -122,7 +127,7 @@ class ClientConnection(ChannelHandler):
         if channel is None:
             return
         try:
-            decoded = authentication.decode_at_service(message)
+            decoded = authentication.decode_message_to_authentication_service(message)
             if isinstance(decoded, authentication.Introduction):
                 self._verify_introduction(decoded)
             elif isinstance(decoded, authentication.IdentityRequest):
@@ -260,4 +265,4 @@ class ClientConnection(ChannelHandler):
 
 
 def _get_verdict_label(verdict: object) -> str:
-    return verdict.code if isinstance(verdict, DenialVerdict) else AUTHENTIC
+    return verdict.code if isinstance(verdict, DenialVerdict) else AUTHENTIC_VERDICT

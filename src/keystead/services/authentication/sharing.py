@@ -17,7 +17,7 @@ from keystead.core.ports import Clock, LockedDisk
 from keystead.errors import ConflictError, OperatorError, PeerUnavailable, Refusal, UnknownSealingKey
 from keystead.identifiers import OperatorId
 from keystead.persistence.database import Database
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.sealed_file import compute_fingerprint, derive_key_id
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.error_reporting import report_errors
@@ -63,7 +63,7 @@ class StoreSynchronizer:
             tasks.create_task(self._poll_peers(peers))
 
     async def _poll_database(self, url: str) -> None:
-        async with open_and_close(url) as database:
+        async with open_database_context(url) as database:
             while True:
                 await asyncio.sleep(_DATABASE_POLL_INTERVAL_SECONDS)
                 await self.synchronize_with_database(database)
@@ -188,7 +188,7 @@ def update_key_state(
     if not credentials.has_own_keys or is_key_state_current(before, own_operator, state, storage_generations, now):
         return False
     after = compute_key_state(before, state, storage_generations, now)
-    has_lost_holder = store.has_lost_holder(before.holders, after.holders)
+    has_lost_holder = store.was_key_holder_removed(before.holders, after.holders)
     credentials.store_key_state(after, now, replace_all=has_lost_holder)
     return has_lost_holder
 

@@ -22,7 +22,7 @@ from keystead.core.identities.session import (
 from keystead.core.identities.splice import find_splice
 from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.store_index import StoreIndex
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import FormatError, SealError
 from keystead.identifiers import AccountId, PrincipalArn
 from keystead.primitives.digest import Mac
@@ -38,7 +38,7 @@ class AccessKeyHolder(msgspec.Struct, frozen=True, eq=False):
 
     principal: PrincipalArn
     account: AccountId
-    attached: AttachedClaims | None
+    attached: IdentityPolicyClaims | None
     context: Mapping[str, str]
     """Policy condition keys that depend on the credential."""
     account_policies: tuple[str, ...]

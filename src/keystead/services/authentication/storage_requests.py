@@ -33,13 +33,23 @@ from keystead.core.policy.named_principals import (
 from keystead.core.policy.request import EvaluationRequest, get_principal_conditions, get_time_conditions
 from keystead.core.ports import Randomness
 from keystead.core.protocols.authentication import DenialVerdict, PermittedRequest, ProvenKeyRequest, StorageRequest
-from keystead.core.protocols.proof import PROOF_LIFETIME_MS, VIA_SERVICE, SharedClaims, encode_shared_claims
+from keystead.core.protocols.proof import (
+    PROOF_LIFETIME_MS,
+    VIA_SERVICE_CONDITION_KEY,
+    SharedClaims,
+    encode_shared_claims,
+)
 from keystead.core.protocols.sigv4 import s3
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, OperatorId, Region, root_arn
 from keystead.primitives.digest import sha256
-from keystead.services.authentication.authenticator import AUTHENTIC, UNAVAILABLE_VERDICT, SignatureVerifier, Voucher
+from keystead.services.authentication.authenticator import (
+    AUTHENTIC_VERDICT,
+    UNAVAILABLE_VERDICT,
+    SignatureVerifier,
+    Voucher,
+)
 from keystead.services.authentication.credentials import CredentialReader
 from keystead.services.authentication.record_resealing import RecordResealer
 from keystead.services.authentication.snapshot import Credential
@@ -134,7 +144,7 @@ class StorageAuthorizer:
             verdict = DenialVerdict("InternalError", "The record of the bucket is damaged.")
         except Exception:  # noqa: BLE001 - one request must not fail the others in its batch
             verdict = DenialVerdict("InternalError", "We encountered an internal error. Please try again.")
-        self.verdict_counts[verdict.code if isinstance(verdict, DenialVerdict) else AUTHENTIC] += 1
+        self.verdict_counts[verdict.code if isinstance(verdict, DenialVerdict) else AUTHENTIC_VERDICT] += 1
         return verdict
 
     def _verify_and_authorize(self, request: StorageRequest, now: int) -> _VerifiedRequest:
@@ -191,7 +201,7 @@ class StorageAuthorizer:
         )
         if verified.new_bucket.tags:
             accesses = (*accesses, access.ObjectAccess("s3:PutBucketTagging", verified.parsed.target))
-        decide = self._prepare_decisions(verified)
+        decide = self._make_access_evaluator(verified)
         for needed in accesses:
             evaluation, decision = decide(
                 needed, access.list_inherited_conditions(verified.parsed, needed, verified.request.data_keys)
@@ -199,24 +209,24 @@ class StorageAuthorizer:
             if not isinstance(decision, Allow) and (needed.needs_allow or isinstance(decision, ExplicitDeny)):
                 raise ServiceError("AccessDenied", _describe_denial(decision, evaluation))
 
-    def _may_learn_of_absence(self, verified: _VerifiedRequest) -> bool:
+    def _may_reveal_missing_object(self, verified: _VerifiedRequest) -> bool:
         """Whether the caller may be told that the requested object does not exist."""
         name = missing_objects.find_required_object(verified.parsed)
         if name is None or verified.request.data_keys:  # an object with a data key exists
             return True
-        decide = self._prepare_decisions(verified)
+        decide = self._make_access_evaluator(verified)
         # A caller who may list with the object's name as the prefix could find out anyway.
         with_prefix: list[dict[str, ConditionValue]] = [{conditions.CONDITION_KEY_BY_PARAMETER["prefix"]: name.key}]
-        accesses = missing_objects.list_listing_accesses(verified.parsed, name)
+        accesses = missing_objects.list_permissions_to_reveal_missing_object(verified.parsed, name)
         return any(isinstance(decide(needed, with_prefix)[1], Allow) for needed in accesses)
 
-    def _prepare_decisions(self, verified: _VerifiedRequest) -> _AccessEvaluator:
+    def _make_access_evaluator(self, verified: _VerifiedRequest) -> _AccessEvaluator:
         """Return a function that evaluates one access of this request; it raises ServiceError."""
         holder = verified.credential.holder
         caller = build_caller_principal(holder.principal, holder.attached)
         identity = tuple(
             [
-                _compile_cached(text, kind)
+                _compile_policy_cached(text, kind)
                 for kind, text in list_attached_policies(holder.attached, holder.account_policies)
             ]
         )
@@ -247,8 +257,10 @@ class StorageAuthorizer:
                 context=context,
             )
             others = (replace(evaluation, context=context | values) for values in alternatives)
-            policy = _compile_cached(bucket.policy, PolicyKind.KEY) if bucket is not None and bucket.policy else None
-            evaluate = partial(_evaluate_any, evaluation, others, policy, identity)
+            policy = (
+                _compile_policy_cached(bucket.policy, PolicyKind.KEY) if bucket is not None and bucket.policy else None
+            )
+            evaluate = partial(_evaluate_with_alternatives, evaluation, others, policy, identity)
             return evaluation, self._throttle.run(holder.account, verified.now, evaluate)
 
         return decide
@@ -261,8 +273,8 @@ class StorageAuthorizer:
         changed = self._update_bucket_record(verified)
         content = (
             self._read_bucket_setting(verified)
-            if self._may_learn_of_absence(verified)
-            else missing_objects.MAY_NOT_LIST
+            if self._may_reveal_missing_object(verified)
+            else missing_objects.LISTING_DENIED_MARKER
         )
         caller = SharedClaims(
             principal=holder.principal,
@@ -270,7 +282,10 @@ class StorageAuthorizer:
             region=verified.region,
             action="",
             audience=audience,
-            context={**_build_condition_values(verified), VIA_SERVICE: key_requests.via_service_name(verified.region)},
+            context={
+                **_build_condition_values(verified),
+                VIA_SERVICE_CONDITION_KEY: key_requests.format_via_service_name(verified.region),
+            },
             attached=holder.attached,
             chain=(sha256(verified.claims.string_to_sign),),
             account_policies=holder.account_policies,
@@ -295,7 +310,7 @@ class StorageAuthorizer:
             verified.region,
             tuple(
                 [
-                    self._prove_key_request(shared_claims, key_request, voucher, verified.now)
+                    self._create_key_request_proof(shared_claims, key_request, voucher, verified.now)
                     for shared_claims, key_request in needed
                 ]
             ),
@@ -305,7 +320,7 @@ class StorageAuthorizer:
             content,
         )
 
-    def _prove_key_request(
+    def _create_key_request_proof(
         self, shared_claims: SharedClaims, request: key_requests.KeyRequest, voucher: Voucher, now: int
     ) -> ProvenKeyRequest:
         claims = encode_shared_claims(replace(shared_claims, action=request.action))
@@ -367,7 +382,7 @@ class StorageAuthorizer:
         return self._credentials.find_existing_principals(tuple(find_policy_principals(policy)))
 
 
-def _evaluate_any(
+def _evaluate_with_alternatives(
     evaluation: EvaluationRequest,
     alternatives: Iterable[EvaluationRequest],
     policy: CompiledPolicy | None,
@@ -432,5 +447,5 @@ def _require_signed_body(request: StorageRequest, claims: s3.SignatureClaims) ->
 
 
 @lru_cache(_MAX_CACHED_POLICIES)
-def _compile_cached(policy: str, kind: PolicyKind) -> CompiledPolicy:
+def _compile_policy_cached(policy: str, kind: PolicyKind) -> CompiledPolicy:
     return compile_policy(conditions.restrict_unknown_keys(parse_policy(policy, kind)))

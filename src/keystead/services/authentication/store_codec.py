@@ -13,7 +13,7 @@ from msgspec.structs import asdict, replace
 from keystead.core.encoding import StrictCodec, build_trimming_encoder
 from keystead.core.identities.managed_policies import ManagedPolicy
 from keystead.core.identities.principals import Identity
-from keystead.core.identities.splice import Splice, find_splice
+from keystead.core.identities.splice import RangeReplacement, find_splice
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import FormatError
 
@@ -91,7 +91,9 @@ class _EntryCodec(Generic[EntryType]):
         known, encodings = self._latest
         changed = find_splice(known, entries)
         added = tuple([_encoder.encode(entry) for entry in changed.added])
-        encoded = Splice(changed.start, encodings[changed.start : changed.start + len(changed.removed)], added)
+        encoded = RangeReplacement(
+            changed.start, encodings[changed.start : changed.start + len(changed.removed)], added
+        )
         latest = self._latest = encoded.apply_to_tuple(known, self._decode), encoded.apply_to_tuple(encodings, bytes)
         return latest
 

@@ -10,10 +10,10 @@ from keystead.core.audit.archiving import is_disk_space_low
 from keystead.core.protocols.coordination import DomainStatus
 from keystead.core.protocols.module_session.messages import DiskSpace, ReadDiskSpace
 from keystead.errors import PeerUnavailable, Refusal
-from keystead.services.coordinator.key_maintenance import ModuleControl
+from keystead.services.coordinator.key_maintenance import ModuleControlConnection
 
 POLL_INTERVAL_SECONDS: Final = 30.0
-_NEXT_STEP: Final = "archive the audit trail, or enlarge the disk: see docs/how-to/audit-trail.md"
+_LOW_DISK_SPACE_ADVICE: Final = "archive the audit trail, or enlarge the disk: see docs/how-to/audit-trail.md"
 
 
 class LowDiskSpaceNotice(msgspec.Struct, frozen=True):
@@ -35,7 +35,7 @@ class DiskSpaceMonitor:
 
     def __init__(
         self,
-        modules: Iterable[ModuleControl],
+        modules: Iterable[ModuleControlConnection],
         status: Callable[[], DomainStatus],
         publish: Callable[[LowDiskSpaceNotice], None],
     ) -> None:
@@ -52,7 +52,7 @@ class DiskSpaceMonitor:
             await asyncio.gather(*(self._read_space(module) for module in self._modules))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    async def _read_space(self, module: ModuleControl) -> None:
+    async def _read_space(self, module: ModuleControlConnection) -> None:
         try:
             response = await module.control(ReadDiskSpace())
         except (PeerUnavailable, Refusal):
@@ -68,6 +68,6 @@ class DiskSpaceMonitor:
             self._reported[space.module] = space.free
             name = next((module.name for module in self._status().modules if module.module == space.module), "")
             notice = LowDiskSpaceNotice(
-                "audit_disk_short", name, space.module.hex(), space.trail, space.free, _NEXT_STEP
+                "audit_disk_short", name, space.module.hex(), space.trail, space.free, _LOW_DISK_SPACE_ADVICE
             )
             self._publish(notice)

@@ -24,14 +24,14 @@ from keystead.core.protocols.module_session.messages import (
 from keystead.errors import FormatError, NeedsHigherLevel, PeerUnavailable, ProcessesTooOld, Refusal, RepositoryError
 from keystead.identifiers import ModuleId, OperatorId
 from keystead.persistence.domain_directory import publish_format_level
-from keystead.services.coordinator.installation.coordinator import Reporter
+from keystead.services.coordinator.installation.coordinator import EventLogger
 from keystead.services.coordinator.installation.ledger import Ledger
 
 SYNC_INTERVAL_SECONDS: Final = 1.0
 """A restarted module rejects some rare requests until it has been sent the format level."""
 
 
-class LevelRepository(Protocol):
+class FormatLevelRepository(Protocol):
     """Stores the format level."""
 
     async def level(self) -> int:
@@ -52,7 +52,7 @@ class ConnectedModule(Protocol):
         """Send a request and return the response; raises the module's Refusal, or PeerUnavailable."""
 
 
-async def keep_level_file_updated(repository: LevelRepository, disk: Disk) -> None:
+async def keep_level_file_updated(repository: FormatLevelRepository, disk: Disk) -> None:
     """Keep this host's format level file up to date, whether or not its coordinator is the leader."""
     while True:
         with suppress(RepositoryError, OSError):  # processes that need a higher level wait for the next round
@@ -72,7 +72,7 @@ class FormatLevelManager:
     """Tracks the current format level and the levels that modules can read. Used on the event loop."""
 
     def __init__(
-        self, repository: LevelRepository, modules: Iterable[ConnectedModule], ledger: Ledger, report: Reporter
+        self, repository: FormatLevelRepository, modules: Iterable[ConnectedModule], ledger: Ledger, report: EventLogger
     ) -> None:
         """``modules`` has the current modules."""
         self._repository = repository

@@ -24,7 +24,7 @@ from keystead.errors import (
 from keystead.primitives.labels import Label
 from keystead.primitives.signatures import verify_ed25519
 from keystead.services.coordinator.format_levels import ConnectedModule
-from keystead.services.coordinator.installation.coordinator import Reporter
+from keystead.services.coordinator.installation.coordinator import EventLogger
 
 POLL_INTERVAL_SECONDS: Final = 0.5
 """An account's first stored object waits for one poll."""
@@ -41,7 +41,7 @@ class ForwardedChangeWriter:
         modules: Iterable[ConnectedModule],
         newest_level: Callable[[ConnectedModule], int],
         members: Callable[[], Iterable[Member]],
-        report: Reporter,
+        report: EventLogger,
     ) -> None:
         """``modules`` yields the current modules; ``newest_level`` returns the newest format level of one.
 

@@ -14,13 +14,13 @@ from keystead.errors import InstallationDenied, KeysteadError
 from keystead.persistence.database import Database
 from keystead.persistence.journal import SqlJournal
 from keystead.persistence.journal_copy import JournalCopy
-from keystead.persistence.lost_changes import LossSummary, Verdict, check_evidence, summarize_losses
-from keystead.persistence.schema import SqlLevelRepository
+from keystead.persistence.lost_changes import LossSummary, Verdict, compare_with_journal_copy, summarize_losses
+from keystead.persistence.schema import SqlFormatLevelRepository
 
 POLL_INTERVAL_SECONDS: Final = 0.25
 """A change that the database loses sooner than this after its commit may go unnoticed."""
 PRUNE_INTERVAL_SECONDS: Final = 2.0
-ALLOWED_AFTER_LOSS: Final = (
+DOMAIN_CHANGES_ALLOWED_AFTER_DATA_LOSS: Final = (
     change_request.RemoveHost,
     change_request.RemoveMember,
     change_request.RemoveOperator,
@@ -29,7 +29,7 @@ ALLOWED_AFTER_LOSS: Final = (
     change_request.ReinstateDomainKey,
 )
 """Changes of the domain that take access away, or that a recovery may need."""
-NEXT_STEP: Final = "run keystead repository losses, and see docs/how-to/recover-lost-changes.md"
+LOST_CHANGES_ADVICE: Final = "run keystead repository losses, and see docs/how-to/recover-lost-changes.md"
 
 
 class ThrottledLog(Protocol):
@@ -96,16 +96,18 @@ class JournalKeeper:
 
         Raises InstallationDenied or RepositoryError.
         """
-        if isinstance(change, ALLOWED_AFTER_LOSS):
+        if isinstance(change, DOMAIN_CHANGES_ALLOWED_AFTER_DATA_LOSS):
             return
         if isinstance(change, change_request.DropDomainKey):
             await self.update()  # a drop cannot be undone, so it does not rely on the last round
         if await summarize_losses(self._database) is not None:
-            raise InstallationDenied(f"the database has lost changes, so hosts can only be removed: {NEXT_STEP}")
+            raise InstallationDenied(
+                f"the database has lost changes, so hosts can only be removed: {LOST_CHANGES_ADVICE}"
+            )
 
     async def _sequence(self) -> bool:
         is_in_use = await self._journal.read_newest() is not None
-        if is_in_use or await SqlLevelRepository(self._database).level() >= journal.MIN_FORMAT_LEVEL:
+        if is_in_use or await SqlFormatLevelRepository(self._database).level() >= journal.MIN_FORMAT_LEVEL:
             return await self._journal.sequence(self._clock.now())
         # Going back to the earlier version drops the tables. A copy would then look like evidence of a loss.
         await self._journal.discard_pending()
@@ -131,7 +133,7 @@ class JournalKeeper:
         if not await self._is_member():
             self._report("warning", "journal_copy_ignored", reason="the domain does not list this coordinator")
             return False
-        verdict, common_position = await check_evidence(self._database, copy, self._host)
+        verdict, common_position = await compare_with_journal_copy(self._database, copy, self._host)
         self._has_reported = verdict is Verdict.ROLLED_BACK
         if verdict is Verdict.ROLLED_BACK:
             await self._read_losses()
@@ -154,7 +156,7 @@ class JournalKeeper:
             first_time=losses.first_time,
             last_time=losses.last_time,
             reported_by=losses.reporters,
-            next_step=NEXT_STEP,
+            next_step=LOST_CHANGES_ADVICE,
         )
 
     async def _prune(self) -> bool:

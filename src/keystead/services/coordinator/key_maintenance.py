@@ -13,34 +13,34 @@ from typing import Final, Protocol
 from keystead.core.domain.change_request import DamagedKey, DiscardDamagedKeys
 from keystead.core.domain.succession import verify_approved_change
 from keystead.core.keys.record import ALIASES_ATTACHMENT, GRANTS_ATTACHMENT, Change
-from keystead.core.keys.repository import HeadReader, KeyWriter
+from keystead.core.keys.repository import KeyWriter, SealedMetadataReader
 from keystead.core.ports import Clock
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, KeysteadError, PeerUnavailable, Refusal, RepositoryError
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
-from keystead.services.coordinator.installation.coordinator import Reporter
+from keystead.services.coordinator.installation.coordinator import EventLogger
 from keystead.services.coordinator.installation.ledger import Ledger
 
 SWEEP_INTERVAL_SECONDS: Final = 3600.0
 """Time between the starts of two sweeps, unless a sweep takes longer."""
 KEYS_PER_PAGE: Final = 64
-PAGE_DELAY_FACTOR: Final = 2.0
+DELAY_TO_PAGE_TIME_RATIO: Final = 2.0
 """Delay after each page, as a multiple of the time that the page took. Ten million keys take about an hour."""
 _MIN_KEY_ID: Final = KeyId("")
-_UNEXPECTED_RESPONSE: Final = "the module sent an unexpected response"
+_UNEXPECTED_RESPONSE_MESSAGE: Final = "the module sent an unexpected response"
 
 
-class ModuleControl(Protocol):
+class ModuleControlConnection(Protocol):
     """A connection to a module."""
 
     async def control(self, request: messages.Request) -> messages.Response:
         """Send a request and return the response; raises the module's Refusal, or PeerUnavailable."""
 
 
-async def call_first_available(
-    modules: Iterable[ModuleControl], request: messages.Request
-) -> tuple[ModuleControl, messages.Response]:
+async def call_first_available_module(
+    modules: Iterable[ModuleControlConnection], request: messages.Request
+) -> tuple[ModuleControlConnection, messages.Response]:
     """Try the modules in turn; return the first that succeeds and its response, or raise the last error."""
     failure: KeysteadError = PeerUnavailable("no module is configured")
     for module in modules:
@@ -55,7 +55,11 @@ class KeySweeper:
     """Finds keys that are due for deletion or rotation. Used on the event loop."""
 
     def __init__(
-        self, reader: HeadReader, writer: KeyWriter, modules: Iterable[ModuleControl], report: Reporter
+        self,
+        reader: SealedMetadataReader,
+        writer: KeyWriter,
+        modules: Iterable[ModuleControlConnection],
+        report: EventLogger,
     ) -> None:
         """``modules`` has the current modules."""
         self._reader = reader
@@ -80,34 +84,34 @@ class KeySweeper:
         after, deleted, rotated, began = _MIN_KEY_ID, 0, 0, now()
         while page := await self._reader.list_heads(after, KEYS_PER_PAGE):
             after = page[-1][0]
-            deleted += await self._delete_page(page)
-            rotated += await self._rotate_page(page)
-            await asyncio.sleep(PAGE_DELAY_FACTOR * (now() - began))
+            deleted += await self._delete_due_keys_in_page(page)
+            rotated += await self._rotate_due_keys_in_page(page)
+            await asyncio.sleep(DELAY_TO_PAGE_TIME_RATIO * (now() - began))
             began = now()
         for event, count in (("keys_ended", deleted), ("keys_rotated", rotated)):
             if count:
                 self._report(event, count=count)
         return deleted + rotated
 
-    async def _delete_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
+    async def _delete_due_keys_in_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
         """Delete the due keys in one page of keys, and return how many were deleted."""
         heads = tuple(head for _, head in page)
-        witness, response = await call_first_available(self._modules, messages.AttestDue(heads))
+        witness, response = await call_first_available_module(self._modules, messages.AttestDue(heads))
         if not isinstance(response, messages.ExpiryStatementsResponse) or len(response.statements) != len(heads):
-            raise FormatError(_UNEXPECTED_RESPONSE)
+            raise FormatError(_UNEXPECTED_RESPONSE_MESSAGE)
         due = [
             (key_id, head, statement)
             for (key_id, head), statement in zip(page, response.statements, strict=True)
             if statement
         ]
-        return sum([await self._delete_due(witness, *key) for key in due])
+        return sum([await self._delete_due_key(witness, *key) for key in due])
 
-    async def _rotate_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
+    async def _rotate_due_keys_in_page(self, page: Sequence[tuple[KeyId, bytes]]) -> int:
         """Rotate the due keys in one page of keys, and return how many were rotated."""
         heads = tuple(head for _, head in page)
-        _, response = await call_first_available(self._modules, messages.RotateDue(heads))
+        _, response = await call_first_available_module(self._modules, messages.RotateDue(heads))
         if not isinstance(response, messages.ScheduledRotationResponse) or len(response.changes) != len(heads):
-            raise FormatError(_UNEXPECTED_RESPONSE)
+            raise FormatError(_UNEXPECTED_RESPONSE_MESSAGE)
         due = [(key, change) for (key, _), change in zip(page, response.changes, strict=True) if change]
         return sum([await self._store_rotation(*key) for key in due])
 
@@ -120,7 +124,9 @@ class KeySweeper:
             return False
         return True
 
-    async def _delete_due(self, witness: ModuleControl, key_id: KeyId, head: bytes, statement: bytes) -> bool:
+    async def _delete_due_key(
+        self, witness: ModuleControlConnection, key_id: KeyId, head: bytes, statement: bytes
+    ) -> bool:
         """Delete a key that is due; return whether that succeeded. The next sweep retries it."""
         record = await self._reader.get_record(key_id)
         if record is None or sha256(record.head) != sha256(head):
@@ -157,11 +163,11 @@ class DamageDiscarder:
     def __init__(
         self,
         ledger: Ledger,
-        reader: HeadReader,
+        reader: SealedMetadataReader,
         writer: RecordWriter,
-        modules: Iterable[ModuleControl],
+        modules: Iterable[ModuleControlConnection],
         clock: Clock,
-        report: Reporter,
+        report: EventLogger,
     ) -> None:
         """``modules`` has the current modules."""
         self._ledger = ledger
@@ -187,7 +193,9 @@ class DamageDiscarder:
         record = await self._reader.get_record(damaged.key_id)
         if record is None:
             return  # already removed
-        _, response = await call_first_available(self._modules, messages.DiscardDamage(approved, damaged.key, record))
+        _, response = await call_first_available_module(
+            self._modules, messages.DiscardDamage(approved, damaged.key, record)
+        )
         result = messages.expect_response(messages.DiscardDamageResponse, response)
         if result.change is not None:
             await self._writer.apply(result.change)

@@ -18,10 +18,10 @@ from keystead.persistence.database import Database
 from keystead.persistence.rewrapping import list_metadata_domain_keys
 from keystead.persistence.rotations import read_last_backup
 from keystead.services.coordinator.disk_space import DiskSpaceMonitor, LowDiskSpaceNotice
-from keystead.services.coordinator.installation.coordinator import Reporter
+from keystead.services.coordinator.installation.coordinator import EventLogger
 from keystead.services.coordinator.installation.delay_monitor import DelayMonitor, DelayNotice
 from keystead.services.coordinator.installation.ledger import Ledger
-from keystead.services.coordinator.key_maintenance import ModuleControl
+from keystead.services.coordinator.key_maintenance import ModuleControlConnection
 
 if TYPE_CHECKING:
     from keystead.transport.http.webhook import Webhook
@@ -69,7 +69,7 @@ class AlarmMonitor:
 
     def __init__(
         self,
-        modules: Iterable[ModuleControl],
+        modules: Iterable[ModuleControlConnection],
         status: Callable[[], DomainStatus],
         publish: Callable[[AlteredRecordsNotice], None],
         meter: AlarmMeter,
@@ -87,7 +87,7 @@ class AlarmMonitor:
             await asyncio.gather(*(self._read_alarm(module) for module in self._modules))
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    async def _read_alarm(self, module: ModuleControl) -> None:
+    async def _read_alarm(self, module: ModuleControlConnection) -> None:
         try:
             response = await module.control(ReadAlarm())
         except (PeerUnavailable, Refusal):
@@ -106,7 +106,7 @@ class AlarmMonitor:
 
 
 def publish_notice(
-    notice: DelayNotice | AlteredRecordsNotice | LowDiskSpaceNotice, report: Reporter, webhooks: "Iterable[Webhook]"
+    notice: DelayNotice | AlteredRecordsNotice | LowDiskSpaceNotice, report: EventLogger, webhooks: "Iterable[Webhook]"
 ) -> None:
     """Log a notice, and post it to the webhooks as JSON."""
     fields = msgspec.to_builtins(notice)
@@ -142,9 +142,9 @@ class DomainMetrics:
         yield metrics.INSTALLATION_DELAYED.sample(self._delayed)
         for module in status.modules:
             if module.name:
-                yield metrics.MEMBER_WAITED_FOR.sample(module.waited_for, module.name)
+                yield metrics.MEMBER_BLOCKING_INSTALL_GAUGE.sample(module.waited_for, module.name)
                 yield metrics.MEMBER_REACHABLE.sample(module.reachable, module.name)
-                yield metrics.RECORDS_ALTERED.sample(self._altered.get(module.name, 0), module.name)
+                yield metrics.ALTERED_RECORDS_METRIC.sample(self._altered.get(module.name, 0), module.name)
 
 
 class DomainMonitor:
@@ -155,9 +155,9 @@ class DomainMonitor:
         webhooks: "Sequence[Webhook]",
         delay_threshold_ms: int,
         status: Callable[[], DomainStatus],
-        modules: Iterable[ModuleControl],
+        modules: Iterable[ModuleControlConnection],
         clock: Clock,
-        report: Reporter,
+        report: EventLogger,
     ) -> None:
         """An installation counts as delayed after ``delay_threshold_ms``."""
         self._webhooks = webhooks
@@ -199,7 +199,7 @@ async def read_backup_samples(database: Database, ledger: Ledger) -> list[metric
     return [metrics.LAST_BACKUP_TIME.sample(taken / 1000), metrics.BACKUP_RESTORABLE.sample(is_restorable)]
 
 
-def create_webhooks(urls: Sequence[str], randomness: Randomness, report: Reporter) -> "list[Webhook]":
+def create_webhooks(urls: Sequence[str], randomness: Randomness, report: EventLogger) -> "list[Webhook]":
     """Return the webhooks at these URLs; raises OperatorError unless they use HTTPS or are on this host."""
     if not urls:
         return []

@@ -98,7 +98,7 @@ class ClientCertificates:
 
     def is_active(self) -> bool:
         """Return whether this host's services use their own certificates. That is never undone."""
-        return self._public.read(service_users.ACTIVE_MARKER) is not None
+        return self._public.read(service_users.USERS_ACTIVE_MARKER_FILE) is not None
 
     def activate_if_admitted(self, serving: Collection[Introduction]) -> None:
         """Switch this host's services to their own certificates, if every serving host accepts all of them."""
@@ -107,7 +107,7 @@ class ClientCertificates:
             return
         records = [self._records.get(host.signer.hex()) for host in serving]
         if all(record is not None and own_record.digest in record.admitted for record in records):
-            self._public.write(service_users.ACTIVE_MARKER, b"")
+            self._public.write(service_users.USERS_ACTIVE_MARKER_FILE, b"")
             self._log.info("service_users_activated")
 
     def _merge_records(self, published: Mapping[str, bytes], hosts: Sequence[Introduction]) -> dict[str, ClientRecord]:

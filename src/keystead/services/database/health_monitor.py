@@ -43,13 +43,13 @@ class HealthMonitor:
     def list_samples(self) -> Iterator[metrics.Sample]:
         """Return the metrics, from which ``keystead status`` also learns the state of the database."""
         for host, standing in self.standings.items():
-            yield metrics.DATABASE_SERVER.sample(1, host, standing)
+            yield metrics.DATABASE_SERVER_METRIC.sample(1, host, standing)
         for host, status in self.statuses.items():
             version = status.patroni.version
-            yield metrics.DATABASE_PATRONI_SAFE.sample(database_health.is_safe_patroni(version), host, version)
+            yield metrics.DATABASE_PATRONI_SAFE_METRIC.sample(database_health.is_safe_patroni(version), host, version)
         for host, disk in self._disks.items():
             yield metrics.DATABASE_DISK_FREE.sample(disk.free_bytes, host)
-            yield metrics.DATABASE_FORMER_COPIES.sample(disk.former_copies, host)
+            yield metrics.OLD_DATA_DIRECTORIES_GAUGE.sample(disk.former_copies, host)
 
     def measure_disk(self) -> DiskStatus:
         """Return the state of this host's disk."""

@@ -10,7 +10,7 @@ import msgspec
 
 from keystead.core.database_health import ServerStatus, Tags
 from keystead.core.database_hosts import LOCAL_ETCD_PORT, PATRONI_PORT, POSTGRESQL_PORT
-from keystead.core.protocols.introductions import CLIENT_USER, SERVER_USER, Introduction
+from keystead.core.protocols.introductions import CLIENT_USER, SERVER_CERTIFICATE_COMMON_NAME, Introduction
 from keystead.errors import PeerUnavailable
 from keystead.persistence import service_users
 from keystead.services.database.files import CLIENTS, DATA, Directories
@@ -153,7 +153,9 @@ def _build_postgresql_section(own: Introduction, folders: Directories) -> dict[s
             f"hostssl all {SUPERUSER},{_REPLICATION_USER} all cert map=servers",
             f"hostssl replication {_REPLICATION_USER} all cert map=servers",
         ],
-        "pg_ident": [f"servers {SERVER_USER} {user}" for user in (SUPERUSER, _REPLICATION_USER, READER_USER)],
+        "pg_ident": [
+            f"servers {SERVER_CERTIFICATE_COMMON_NAME} {user}" for user in (SUPERUSER, _REPLICATION_USER, READER_USER)
+        ],
         "parameters": {
             "unix_socket_directories": str(folders.sockets),
             "ssl": "on",

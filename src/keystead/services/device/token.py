@@ -306,11 +306,11 @@ def _create_with_accepted_template(make: Callable[[Template], Any]) -> KeyObject
     """
     for variant in _TEMPLATE_VARIANTS[:-1]:
         with suppress(*_TEMPLATE_ERRORS):
-            return _require_mac_only(make(variant))
-    return _require_mac_only(make(_TEMPLATE_VARIANTS[-1]))
+            return _require_key_restricted_to_mac(make(variant))
+    return _require_key_restricted_to_mac(make(_TEMPLATE_VARIANTS[-1]))
 
 
-def _require_mac_only(key: Any) -> KeyObject:  # noqa: ANN401 - its class depends on its attributes
+def _require_key_restricted_to_mac(key: Any) -> KeyObject:  # noqa: ANN401 - its class depends on its attributes
     """Return the secret, or destroy it and raise AttributeValueInvalid if the device allows any other use of it."""
     if any(key.get_attributes(_FORBIDDEN_USES).values()):
         key.destroy()

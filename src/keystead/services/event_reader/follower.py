@@ -8,9 +8,9 @@ from keystead.core.audit.accounts import AccountChains
 from keystead.core.audit.archiving import AccountEndResponse, LivePartContent, ReadAccountEnd, ReadLivePart
 from keystead.core.audit.blocks import (
     DIGEST_BYTES,
-    FIRST_DIGEST,
+    INITIAL_CHAIN_DIGEST,
     AccountBlock,
-    AccountEnds,
+    AccountChainEndsBlock,
     PartHeader,
     RecordBlock,
     read_block,
@@ -112,7 +112,7 @@ class TrailFollower:
     def _index_blocks(self, response: LivePartContent, written: bytes) -> None:
         """Index the complete blocks that follow the position."""
         position, view = self._position, memoryview(written)
-        end, digest = 0, position.digest if position.end else FIRST_DIGEST
+        end, digest = 0, position.digest if position.end else INITIAL_CHAIN_DIGEST
         records: list[bytes] = []
         has_earlier = self._is_indexed = False
         while (found := read_block(view, end, digest)) is not None:
@@ -123,7 +123,7 @@ class TrailFollower:
                         self._restart_indexing(response)
                         return
                     has_earlier = block.uses > 0
-                case AccountEnds():
+                case AccountChainEndsBlock():
                     self._check_account_ends(response.module, block)
                 case AccountBlock():
                     records += block.accounts
@@ -143,7 +143,7 @@ class TrailFollower:
         self._accounts.commit_block(0)
         return block.accounts if isinstance(block, AccountBlock) else ()
 
-    def _check_account_ends(self, module: ModuleId, listed: AccountEnds) -> None:
+    def _check_account_ends(self, module: ModuleId, listed: AccountChainEndsBlock) -> None:
         """Drop the locally split events if their per-account hash chains differ from the module's.
 
         A difference means that the module had a different set of version 1 audit files.

@@ -14,7 +14,7 @@ from keystead.key_requests.admission import AdmissionController, AdmittedRequest
 from keystead.key_requests.execution import ExecutedRequest, RequestExecutor
 from keystead.services.frontend import caller_identity
 from keystead.services.frontend.health import HealthCheck
-from keystead.services.frontend.ports import Authenticator, PermittedStage
+from keystead.services.frontend.ports import Authenticator, PostAuthorizationStage
 from keystead.services.frontend.request_meter import CALLER_IDENTITY_OPERATION, UNKNOWN_LABEL, RequestMeter
 from keystead.services.frontend.stages.cross_region import CrossRegionStage
 from keystead.services.frontend.stages.principals import replace_ids_with_arns, resolve_named_principals
@@ -41,7 +41,7 @@ class KmsApplication:
         request_ids: RequestIdGenerator,
         report: Reporter,
         meter: RequestMeter | None = None,
-        permitted_stages: Mapping[tuple[Region, str], PermittedStage] = MappingProxyType({}),
+        permitted_stages: Mapping[tuple[Region, str], PostAuthorizationStage] = MappingProxyType({}),
     ) -> None:
         """Serve the regions in ``executors``; ``report`` logs internal errors, and ``meter`` counts requests.
 
@@ -61,15 +61,15 @@ class KmsApplication:
     def __call__(self, request: HttpRequest, client: Responder) -> None:
         """Respond to one request, immediately or later. Never raises."""
         if request.names.target is None:
-            self._serve_without_target(request, client)
+            self._serve_without_target_header(request, client)
         else:
             run_without_task(self._serve(request, client))
 
-    def _serve_without_target(self, request: HttpRequest, client: Responder) -> None:
+    def _serve_without_target_header(self, request: HttpRequest, client: Responder) -> None:
         """Serve the few requests that have no ``X-Amz-Target``: health, GetCallerIdentity, CORS preflight."""
-        if request.path in health.READINESS_PATHS and request.method in health.METHODS:
+        if request.path in health.READINESS_PATHS and request.method in health.HEALTH_CHECK_METHODS:
             run_without_task(self._serve_health(client))
-        elif request.path == health.LIVENESS_PATH and request.method in health.METHODS:
+        elif request.path == health.LIVENESS_PATH and request.method in health.HEALTH_CHECK_METHODS:
             client.respond(health.build_response({}, is_healthy=True))
         elif caller_identity.is_query_request(request):
             run_without_task(self._serve_caller_identity(request, client))
@@ -110,7 +110,7 @@ class KmsApplication:
         if executed.outcome.replication_message:
             executed = await self._cross_region_stage.complete(signed, admitted, executed)
         if admitted.operation.is_permit:
-            executed = await self._get_permitted_stage(admitted).complete(admitted, executed)
+            executed = await self._get_post_authorization_stage(admitted).complete(admitted, executed)
         await wait_for_next_signature_time(admitted, executed)
         return await replace_ids_with_arns(signed, admitted, executed, self._authentication)
 
@@ -137,7 +137,7 @@ class KmsApplication:
             raise PeerUnavailable("this front end is not configured for the requested region")
         return executor
 
-    def _get_permitted_stage(self, admitted: AdmittedRequest) -> PermittedStage:
+    def _get_post_authorization_stage(self, admitted: AdmittedRequest) -> PostAuthorizationStage:
         stage = self._permitted_stages.get((admitted.authenticated.region, admitted.operation.name))
         if stage is None:
             raise PeerUnavailable("this front end cannot complete the operation in the region")

@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from keystead.core.keys.repository import HeadReader
-from keystead.core.protocols.key_store_requests import KeyBinding, parse_next_bindings
+from keystead.core.keys.repository import SealedMetadataReader
+from keystead.core.protocols.key_store_requests import KeyBinding, parse_key_bindings_to_report
 from keystead.core.protocols.module_session.messages import (
     BoundKeysReport,
     ReportBoundKeys,
@@ -25,7 +25,7 @@ from keystead.key_requests.ports import KeyStoreService
 PAGE_INTERVAL_SECONDS: Final = 1.0
 
 
-class ModuleCalls(Protocol):
+class RegionModuleClient(Protocol):
     """The modules of one region."""
 
     async def control(self, request: Request) -> Response:
@@ -36,7 +36,11 @@ class BoundKeyReporter:
     """Reports the states of one region's keys that are bound to custom key stores."""
 
     def __init__(
-        self, reader: HeadReader, modules: ModuleCalls, key_stores: KeyStoreService, report: Callable[[str], None]
+        self,
+        reader: SealedMetadataReader,
+        modules: RegionModuleClient,
+        key_stores: KeyStoreService,
+        report: Callable[[str], None],
     ) -> None:
         """``report`` logs failures."""
         self._reader = reader
@@ -65,7 +69,7 @@ class BoundKeyReporter:
         """
         call = ReportBoundKeys(tuple([(binding, await self._read_metadata_record(binding)) for binding in bindings]))
         request = expect_response(BoundKeysReport, await self._modules.control(call)).request
-        return parse_next_bindings(await self._key_stores.send_request(request))
+        return parse_key_bindings_to_report(await self._key_stores.send_request(request))
 
     async def _read_metadata_record(self, binding: KeyBinding) -> bytes:
         """Return the sealed metadata record of a key; empty if there is no such key."""

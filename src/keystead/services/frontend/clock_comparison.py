@@ -88,7 +88,7 @@ class ClockMonitor:
             report = await read_report(self._network, address)
         except PeerUnavailable:  # version 0.2.0 does not report its time either
             return None
-        time = report.get_timestamp(metrics.HOST_TIME)
+        time = report.get_timestamp(metrics.HOST_TIME_METRIC)
         if time is None:
             return None
         ahead = self._compute_offset(sent_at_ms, started, round(time * 1000))

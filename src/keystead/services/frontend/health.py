@@ -11,10 +11,10 @@ from keystead.core.keys.repository import KeyReader
 from keystead.core.ports import Clock
 from keystead.errors import RecordError, RepositoryError
 from keystead.identifiers import KeyId
-from keystead.key_requests.ports import Standbys
+from keystead.key_requests.ports import StandbyDatabases
 from keystead.transport.http.health import RESULT_CACHE_SECONDS
 
-_NO_KEY: Final = KeyId("")
+_EMPTY_KEY_ID: Final = KeyId("")
 
 
 class Health(msgspec.Struct, frozen=True):
@@ -50,7 +50,7 @@ class HealthCheck:
         readers: Sequence[KeyReader],
         clock: Clock,
         is_clock_right: Callable[[], bool] = lambda: True,
-        standbys: Sequence[Standbys] = (),
+        standbys: Sequence[StandbyDatabases] = (),
     ) -> None:
         """``modules`` and ``readers`` have one entry per region.
 
@@ -93,7 +93,7 @@ class HealthCheck:
 
     async def _can_read(self, reader: KeyReader) -> bool:
         try:
-            await reader.get_record(_NO_KEY)
+            await reader.get_record(_EMPTY_KEY_ID)
         except (RepositoryError, RecordError):
             return False
         return True

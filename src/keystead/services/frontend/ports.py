@@ -18,7 +18,7 @@ class Authenticator(Protocol):
         """
 
 
-class PermittedStage(Protocol):
+class PostAuthorizationStage(Protocol):
     """Produces the response to an operation that modules only authorize and do not execute."""
 
     async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:

@@ -15,7 +15,7 @@ import msgspec
 
 from keystead.core.backoff import Backoff
 from keystead.core.keys.record import Change
-from keystead.core.keys.repository import HeadReader, KeyWriter
+from keystead.core.keys.repository import KeyWriter, SealedMetadataReader
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, KeysteadError, PeerUnavailable
 from keystead.identifiers import MULTI_REGION_PREFIX, KeyId, Region
@@ -29,7 +29,7 @@ RETRY_INTERVAL_SECONDS: Final = 1.0
 REPLICA_WAIT_TIMEOUT_SECONDS: Final = 1.0
 """How long the creation of a replica waits for the primary key to list it."""
 PAGE_SIZE: Final = 256
-MAX_ROUNDS: Final = 16
+MAX_REPLICATION_ROUNDS: Final = 16
 """Limits the messages in one exchange and the rounds for one key, because a compromised module could loop forever."""
 
 
@@ -43,10 +43,10 @@ class RegionModules(Protocol):
         """Send newly written metadata records to all modules."""
 
 
-class RegionAccess(msgspec.Struct, frozen=True):
+class RegionResources(msgspec.Struct, frozen=True):
     """The repository and modules of one region, as replication uses them."""
 
-    reader: HeadReader
+    reader: SealedMetadataReader
     writer: KeyWriter
     modules: RegionModules
     on_change: Callable[[Change], None]
@@ -56,7 +56,7 @@ class RegionAccess(msgspec.Struct, frozen=True):
 class Replicator:
     """Replicates multi-Region keys. Owned by the event loop that runs ``run``."""
 
-    def __init__(self, regions: Mapping[Region, RegionAccess], report: Callable[[str], None]) -> None:
+    def __init__(self, regions: Mapping[Region, RegionResources], report: Callable[[str], None]) -> None:
         """``report`` logs failures, once for each cause."""
         self._regions = regions
         self._report = report
@@ -108,7 +108,7 @@ class Replicator:
         """Mark keys with pending replication as due; return False if a region could not be polled."""
         return None not in [await self._try_step(self._find_in_region(access)) for access in self._regions.values()]
 
-    async def _find_in_region(self, access: RegionAccess) -> bool:
+    async def _find_in_region(self, access: RegionResources) -> bool:
         """Schedule replication for those of a region's pending keys that a module confirms need it."""
         after = KeyId("")
         while page := await access.reader.list_heads_pending_replication(after, PAGE_SIZE):
@@ -142,7 +142,7 @@ class Replicator:
         """Replicate a key until nothing changes; return False if a step failed."""
         awaited = self._attempt_events.pop(key_id, None)
         try:
-            for _ in range(MAX_ROUNDS):
+            for _ in range(MAX_REPLICATION_ROUNDS):
                 results = [
                     replicated for region in self._regions for replicated in await self._replicate_from(region, key_id)
                 ]
@@ -191,7 +191,7 @@ class Replicator:
     async def _exchange(self, key_id: KeyId, replication_message: bytes, sender: Region, recipient: Region) -> bool:
         """Deliver a message and the replies to it; return whether a key changed."""
         changed = False
-        for _ in range(MAX_ROUNDS):
+        for _ in range(MAX_REPLICATION_ROUNDS):
             access = self._regions.get(recipient)
             if access is None:
                 raise PeerUnavailable(f"no modules are configured for region {recipient}")
@@ -211,7 +211,7 @@ class Replicator:
         raise FormatError("the modules of two regions exchanged too many replication messages")
 
 
-async def _write_change(access: RegionAccess, change: Change) -> None:
+async def _write_change(access: RegionResources, change: Change) -> None:
     try:
         await access.writer.apply(change)
         access.modules.announce([key.head for key in change.keys])

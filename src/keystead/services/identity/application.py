@@ -23,7 +23,7 @@ HTTP_REJECTIONS: Final = build_rejection_responses(
     lambda code, message: rendering.render_error(decoding.STS, code.removesuffix("Exception"), message, ""),
 )
 """The responses to requests that violate the HTTP protocol."""
-_PATH: Final = b"/"
+_API_PATH: Final = b"/"
 _CONTENT_TYPE: Final = decoding.CONTENT_TYPE.encode()
 _HEALTH_PROBE_BODY: Final = b"Action=GetCallerIdentity&Version=2011-06-15"
 _HEALTH_PROBE_REQUEST: Final = AuthenticationRequest(b"", b"", (), sha256(_HEALTH_PROBE_BODY), "", False)  # noqa: FBT003 - not TLS
@@ -70,9 +70,9 @@ class Application:
 
     def __call__(self, request: HttpRequest, client: Responder) -> None:
         """Respond to one request, immediately or from a task. Never raises."""
-        if request.path in health.READINESS_PATHS and request.method in health.METHODS:
+        if request.path in health.READINESS_PATHS and request.method in health.HEALTH_CHECK_METHODS:
             run_without_task(self._serve_health(client))
-        elif request.path == health.LIVENESS_PATH and request.method in health.METHODS:
+        elif request.path == health.LIVENESS_PATH and request.method in health.HEALTH_CHECK_METHODS:
             client.respond(health.build_response({}, is_healthy=True))
         elif cross_origin.is_preflight(request):
             client.respond(cross_origin.build_preflight_response(request, self._request_ids.generate()))
@@ -147,4 +147,4 @@ def _normalize_host(host: bytes) -> bytes:
 
 def _is_form_post(request: HttpRequest) -> bool:
     content_type = request.get_header(request.names.content_type).partition(b";")[0].strip().lower()
-    return content_type == _CONTENT_TYPE and request.method == b"POST" and request.path == _PATH
+    return content_type == _CONTENT_TYPE and request.method == b"POST" and request.path == _API_PATH

@@ -16,7 +16,7 @@ from pkcs11 import Attribute, KeyType, Mechanism, MechanismFlag, ObjectClass, Se
 
 from keystead.core.key_stores.store import KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.protocols.key_store_requests import KeyStoreRequest
-from keystead.core.tokens.ciphertext_blob import OUTER_IV_SIZES, OUTER_TAG_BYTES, OuterLayer
+from keystead.core.tokens.ciphertext_blob import KEY_STORE_AUTH_TAG_BYTES, KEY_STORE_IV_SIZES_BYTES, OuterLayer
 from keystead.errors import FormatError, ServiceError
 from keystead.services.key_stores.ports import KeyStoreBackend
 from keystead.transport.pkcs11_errors import SESSION_LOST_ERRORS, TRANSIENT_ERRORS, is_session_lost
@@ -32,7 +32,7 @@ _LOGIN_FAILURES: Final = {
     exceptions.UserPinNotInitialized: KeyStoreFailure.NO_USER,
 }
 """HSMs lock a user out after a few of these, so there is no retry until the customer reconnects the key store."""
-_FAILURES: Final = {
+_FAILURE_BY_PKCS11_ERROR: Final = {
     **_LOGIN_FAILURES,
     exceptions.NoSuchKey: KeyStoreFailure.NO_HSM_KEY,
     exceptions.NoSuchToken: KeyStoreFailure.NO_TOKEN,
@@ -41,7 +41,7 @@ _INVALID_CIPHERTEXT_ERRORS: Final = (exceptions.EncryptedDataInvalid, exceptions
 
 OPERATION_TIMEOUT_SECONDS: Final = 3.0
 _KEY_BITS: Final = 256
-_IV_BYTES: Final = OUTER_IV_SIZES[0]
+_IV_BYTES: Final = KEY_STORE_IV_SIZES_BYTES[0]
 
 
 class ClusterConfig(NamedTuple):
@@ -157,9 +157,11 @@ class HsmBackend(KeyStoreBackend):
         generates_ivs = self._clusters[store.cluster].generates_ivs
         iv = bytearray(_IV_BYTES) if generates_ivs else bytearray(session.generate_random(_IV_BYTES * 8))
         sealed = _get_key(session, request.key).encrypt(content, **_build_gcm_parameters(iv, request))
-        if not any(iv) or len(sealed) != len(content) + OUTER_TAG_BYTES:
+        if not any(iv) or len(sealed) != len(content) + KEY_STORE_AUTH_TAG_BYTES:
             raise KeyStoreError(KeyStoreFailure.HSM_FAILED)
-        return OuterLayer(vector=bytes(iv), ciphertext=sealed[:-OUTER_TAG_BYTES], tag=sealed[-OUTER_TAG_BYTES:])
+        return OuterLayer(
+            vector=bytes(iv), ciphertext=sealed[:-KEY_STORE_AUTH_TAG_BYTES], tag=sealed[-KEY_STORE_AUTH_TAG_BYTES:]
+        )
 
     def _decrypt_in_session(
         self, session: Session, store: KeyStore, request: KeyStoreRequest, parts: OuterLayer
@@ -247,7 +249,9 @@ class HsmBackend(KeyStoreBackend):
 
 def _classify_error(error: exceptions.PKCS11Error) -> KeyStoreFailure:
     unavailable = isinstance(error, TRANSIENT_ERRORS) or is_session_lost(error)
-    return _FAILURES.get(type(error), KeyStoreFailure.HSM_UNAVAILABLE if unavailable else KeyStoreFailure.HSM_FAILED)
+    return _FAILURE_BY_PKCS11_ERROR.get(
+        type(error), KeyStoreFailure.HSM_UNAVAILABLE if unavailable else KeyStoreFailure.HSM_FAILED
+    )
 
 
 def _make_invalid_ciphertext_error() -> ServiceError:
@@ -264,5 +268,5 @@ def _decrypt_outer_layer(key: Any, request: KeyStoreRequest, parts: OuterLayer) 
 
 def _build_gcm_parameters(iv: bytes | bytearray, request: KeyStoreRequest) -> dict[str, Any]:
     """Return the AES-256-GCM parameters (NIST SP 800-38D), with the customer's key ARN as authenticated data."""
-    parameters = pkcs11.GCMParams(iv, request.resource.encode(), OUTER_TAG_BYTES * 8)  # type: ignore[arg-type] # may be written
+    parameters = pkcs11.GCMParams(iv, request.resource.encode(), KEY_STORE_AUTH_TAG_BYTES * 8)  # type: ignore[arg-type] # may be written
     return {"mechanism": Mechanism.AES_GCM, "mechanism_param": parameters}

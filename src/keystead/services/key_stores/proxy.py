@@ -96,7 +96,7 @@ class XksBackend(KeyStoreBackend):
 
     async def disconnect(self, store: KeyStore) -> None:
         """Close the idle connections. Other key stores with the same endpoint will reconnect."""
-        self._close_idle(store.endpoint)
+        self._close_idle_connections(store.endpoint)
 
     async def provision_key(self, store: KeyStore, request: KeyStoreRequest) -> str:
         """Return the id of the external key, if it exists and is suitable."""
@@ -176,11 +176,11 @@ class XksBackend(KeyStoreBackend):
         If an idle connection times out, its host may have vanished without closing any connection. All idle connections
         are then closed, because each would otherwise fail another request.
         """
-        if (idle := self._take_idle(endpoint)) is not None:
+        if (idle := self._take_idle_connection(endpoint)) is not None:
             try:
                 return self._exchange(endpoint, idle, proxy_request)
             except TimeoutError:
-                self._close_idle(endpoint)
+                self._close_idle_connections(endpoint)
                 raise
             except (ConnectionError, ssl.SSLError):
                 pass
@@ -188,11 +188,11 @@ class XksBackend(KeyStoreBackend):
             endpoint, ProxyConnection(proxy_request.host, address, self._tls, self._timeout), proxy_request
         )
 
-    def _close_idle(self, endpoint: str) -> None:
+    def _close_idle_connections(self, endpoint: str) -> None:
         for connection in self._idle.pop(endpoint, []):
             connection.close()
 
-    def _take_idle(self, endpoint: str) -> ProxyConnection | None:
+    def _take_idle_connection(self, endpoint: str) -> ProxyConnection | None:
         """Return an open idle connection, or None; discard closed ones."""
         with suppress(IndexError):
             while True:

@@ -63,7 +63,7 @@ class Peer:
             raise PeerUnavailable(str(refusal)) from None
         if end.transport is not None:
             enable_dead_peer_detection(end.transport.get_extra_info("socket"))
-        message = links.OPENING_CODEC.encode(opening)
+        message = links.OPENING_MESSAGE_CODEC.encode(opening)
         end.write(len(message).to_bytes(4, "big") + message)
         return end
 

@@ -26,7 +26,7 @@ class ReadinessTracker:
     async def build_report(self) -> MonitoringReport:
         """Return the report for other hosts: time, readiness, and the earliest certificate expiry."""
         problem = "" if self._ready else "no front end can serve requests"
-        samples = [metrics.HOST_TIME.sample(self._clock.now() / 1000)]
+        samples = [metrics.HOST_TIME_METRIC.sample(self._clock.now() / 1000)]
         if expiries := [
             front_end.certificate_expires for front_end in self._ready if front_end.certificate_expires is not None
         ]:

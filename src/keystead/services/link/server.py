@@ -70,7 +70,7 @@ class LinkServer:
     def serve(self, end: "IncomingEnd", host: str, encoded: bytes) -> None:
         """Act on a connection's first message, or close the connection if that is not possible."""
         try:
-            opening = links.OPENING_CODEC.decode(encoded)
+            opening = links.OPENING_MESSAGE_CODEC.decode(encoded)
         except Refusal as refusal:
             self._log.log_throttled("warning", "link_refused", host=host, reason=str(refusal))
             end.abort()
@@ -134,7 +134,7 @@ class IncomingEnd(ForwardingEnd):
         size = _LENGTH_PREFIX_BYTES + int.from_bytes(self.early_data[:_LENGTH_PREFIX_BYTES], "big")
         if len(self.early_data) < _LENGTH_PREFIX_BYTES:
             return
-        if size > _LENGTH_PREFIX_BYTES + links.MAX_OPENING_BYTES:
+        if size > _LENGTH_PREFIX_BYTES + links.MAX_OPENING_MESSAGE_BYTES:
             self.abort()
         elif len(self.early_data) >= size:
             host, self._host = self._host, None

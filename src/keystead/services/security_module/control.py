@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from keystead.core.format_level import NEWEST_LEVEL, parse_level_from_nonce
 from keystead.core.protocols.module_session import handshake, messages
-from keystead.core.protocols.module_session.connection import ModuleEnd
+from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.messages import Request, Response
 from keystead.identifiers import OperatorId
 from keystead.primitives.labels import Label
@@ -32,7 +32,7 @@ _KEY_RECORD_MESSAGES: Final = (
 """Messages about key records. A module that is out of service cannot open records, and would report nothing as due."""
 
 
-def handle_message(module: SecurityModule, connection: ModuleEnd, request: Request, now: int) -> Response:
+def handle_message(module: SecurityModule, connection: ModuleSideConnection, request: Request, now: int) -> Response:
     """Handle a control message and return the response. If this raises a Refusal, nothing has changed."""
     match request:
         case messages.Negotiate(hello):
@@ -53,17 +53,19 @@ def handle_message(module: SecurityModule, connection: ModuleEnd, request: Reque
             return _HANDLERS[type(request)](module, request, now)
 
 
-def _negotiate(module: SecurityModule, connection: ModuleEnd, hello: bytes, now: int) -> messages.SessionResponse:
+def _negotiate(
+    module: SecurityModule, connection: ModuleSideConnection, hello: bytes, now: int
+) -> messages.SessionResponse:
     # Only an operator that the domain lists gets a session, and only with a hello signed for this connection (M8).
     admitted = handshake.verify_hello(hello, connection.greeting, module.operators, now)
     grant = module.sessions.grant(admitted, now)
     with grant.session_key:
-        accepted = handshake.create_accept(admitted, grant, module.identity.id, module.identity.signing)
+        accepted = handshake.create_accept_message(admitted, grant, module.identity.id, module.identity.signing)
     module.event_log.log("session granted", operator=admitted.operator.hex(), expires=grant.expires)
     return messages.SessionResponse(accepted)
 
 
-def _identify(module: SecurityModule, _request: messages.Identify, _now: int) -> Response:
+def _get_public_identity(module: SecurityModule, _request: messages.Identify, _now: int) -> Response:
     identity = module.identity
     public, sealing = identity.signing.public, identity.encode_public_sealing_key(identity.sealing)
     return messages.PublicIdentity(public.ed25519, public.mldsa65, sealing, identity.slot, identity.fingerprint)
@@ -75,23 +77,23 @@ def _sign_genesis(module: SecurityModule, request: messages.SignGenesis, _now: i
 
 def _adopt_genesis(module: SecurityModule, request: messages.AdoptGenesis, _now: int) -> Response:
     module.membership.adopt_genesis(request.genesis)
-    return _build_ingested_response(module)
+    return _build_installation_response(module)
 
 
 def _propose(module: SecurityModule, request: messages.Propose, now: int) -> Response:
     return messages.TokenResponse(module.membership.propose(request.approved, now))
 
 
-def _promise_successor(module: SecurityModule, request: messages.PromiseSuccessor, now: int) -> Response:
+def _promise_domain_token(module: SecurityModule, request: messages.PromiseSuccessor, now: int) -> Response:
     return messages.PromiseResponse(module.membership.promise(request.token, request.abandonment_proof, now))
 
 
-def _ingest(module: SecurityModule, request: messages.Ingest, now: int) -> Response:
+def _install_domain_token(module: SecurityModule, request: messages.Ingest, now: int) -> Response:
     module.membership.ingest(request.token, request.promises, request.statement, now)
-    return _build_ingested_response(module)
+    return _build_installation_response(module)
 
 
-def _release_successor(module: SecurityModule, request: messages.ReleaseSuccessor, now: int) -> Response:
+def _release_promise(module: SecurityModule, request: messages.ReleaseSuccessor, now: int) -> Response:
     return messages.ReleaseResponse(module.membership.release(request.approved, now))
 
 
@@ -107,17 +109,17 @@ def _sign_receipt(module: SecurityModule, request: messages.SignReceipt, _now: i
     return key_maintenance.sign_receipt(module, request)
 
 
-def _attest_due(module: SecurityModule, request: messages.AttestDue, now: int) -> Response:
+def _attest_key_expiry(module: SecurityModule, request: messages.AttestDue, now: int) -> Response:
     return messages.ExpiryStatementsResponse(
         tuple(key_maintenance.attest_expiry(module, head, now) for head in request.heads)
     )
 
 
-def _end_due(module: SecurityModule, request: messages.EndDue, now: int) -> Response:
-    return messages.ScheduledDeletionResponse(key_maintenance.end_due_key(module, request, now))
+def _apply_scheduled_deletion(module: SecurityModule, request: messages.EndDue, now: int) -> Response:
+    return messages.ScheduledDeletionResponse(key_maintenance.apply_scheduled_deletion(module, request, now))
 
 
-def _rotate_due(module: SecurityModule, request: messages.RotateDue, now: int) -> Response:
+def _rotate_due_keys(module: SecurityModule, request: messages.RotateDue, now: int) -> Response:
     return messages.ScheduledRotationResponse(key_maintenance.rotate_due_keys(module, request.heads, now))
 
 
@@ -152,18 +154,18 @@ def _export_random_key(module: SecurityModule, request: messages.ExportRandomKey
 
 def _import_random_key(module: SecurityModule, request: messages.ImportRandomKey, _now: int) -> Response:
     module.membership.import_random_key(request.sealed)
-    return _build_ingested_response(module)
+    return _build_installation_response(module)
 
 
 def _find_pending_replication(module: SecurityModule, request: messages.FindPendingReplication, _now: int) -> Response:
     return messages.PendingReplicationResponse(key_maintenance.find_pending_replication(module, request.heads))
 
 
-def _write_replication(module: SecurityModule, request: messages.WriteReplication, now: int) -> Response:
-    return key_maintenance.write_replication(module, request, now)
+def _prepare_replication_step(module: SecurityModule, request: messages.WriteReplication, now: int) -> Response:
+    return key_maintenance.prepare_replication_step(module, request, now)
 
 
-def _apply_replication(module: SecurityModule, request: messages.ApplyReplication, _now: int) -> Response:
+def _apply_replication_message(module: SecurityModule, request: messages.ApplyReplication, _now: int) -> Response:
     return key_maintenance.apply_replication(module, request)
 
 
@@ -183,7 +185,7 @@ def _use_format_level(module: SecurityModule, request: messages.UseFormatLevel, 
     return messages.FormatLevelResponse(NEWEST_LEVEL, clients)
 
 
-def _build_ingested_response(module: SecurityModule) -> messages.InstallationResponse:
+def _build_installation_response(module: SecurityModule) -> messages.InstallationResponse:
     current = module.membership.installed_domain
     return messages.InstallationResponse(
         current.state.version, current.hash, module.membership.sign_installation_statement()
@@ -191,19 +193,19 @@ def _build_ingested_response(module: SecurityModule) -> messages.InstallationRes
 
 
 _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Response]]] = {
-    messages.Identify: _identify,
+    messages.Identify: _get_public_identity,
     messages.SignGenesis: _sign_genesis,
     messages.AdoptGenesis: _adopt_genesis,
     messages.Propose: _propose,
-    messages.PromiseSuccessor: _promise_successor,
-    messages.Ingest: _ingest,
-    messages.ReleaseSuccessor: _release_successor,
+    messages.PromiseSuccessor: _promise_domain_token,
+    messages.Ingest: _install_domain_token,
+    messages.ReleaseSuccessor: _release_promise,
     messages.MakeOffer: _make_offer,
     messages.AttestDestruction: _attest_destruction,
     messages.SignReceipt: _sign_receipt,
-    messages.AttestDue: _attest_due,
-    messages.EndDue: _end_due,
-    messages.RotateDue: _rotate_due,
+    messages.AttestDue: _attest_key_expiry,
+    messages.EndDue: _apply_scheduled_deletion,
+    messages.RotateDue: _rotate_due_keys,
     messages.ReadAlarm: _read_alarm,
     messages.ReadForwardedChanges: _read_forwarded_changes,
     messages.ReadPromised: _read_promised_token,
@@ -211,8 +213,8 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.ExportRandomKey: _export_random_key,
     messages.ImportRandomKey: _import_random_key,
     messages.FindPendingReplication: _find_pending_replication,
-    messages.WriteReplication: _write_replication,
-    messages.ApplyReplication: _apply_replication,
+    messages.WriteReplication: _prepare_replication_step,
+    messages.ApplyReplication: _apply_replication_message,
     messages.ReportBoundKeys: _report_bound_keys,
     messages.FindDamage: _find_damage,
     messages.DiscardDamage: damaged_keys.discard_damage,

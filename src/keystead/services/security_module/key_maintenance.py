@@ -24,7 +24,7 @@ from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import verify_sshsig
 from keystead.services.security_module.module import SecurityModule
 
-_NOT_DUE: Final = b""
+_EMPTY_EXPIRY_STATEMENT: Final = b""
 
 
 def find_pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -> tuple[bool, ...]:
@@ -35,7 +35,7 @@ def find_pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -
     return tuple([_has_pending_replication(module, head) for head in heads])
 
 
-def write_replication(
+def prepare_replication_step(
     module: SecurityModule, request: messages.WriteReplication, now: int
 ) -> messages.WriteReplicationResponse:
     """Return the key's next local change if it has one, and otherwise its messages to the configured regions.
@@ -173,14 +173,14 @@ def attest_expiry(module: SecurityModule, head: bytes, now: int) -> bytes:
     domain = module.membership.installed_domain.state.domain
     try:
         key = module.vault.open_record(KeyRecord(head, {}, {}))
-        statement = scheduled_deletion.sign_due_statement(domain, key, now, identity.id, identity.signing)
+        statement = scheduled_deletion.sign_expiry_statement(domain, key, now, identity.id, identity.signing)
         module.executor.require_newest(key.metadata, now)
     except (EndNotDue, RecordError):
-        return _NOT_DUE
+        return _EMPTY_EXPIRY_STATEMENT
     return statement
 
 
-def end_due_key(module: SecurityModule, request: messages.EndDue, now: int) -> Change:
+def apply_scheduled_deletion(module: SecurityModule, request: messages.EndDue, now: int) -> Change:
     """Return the change that deletes or shreds a due key, or removes its expired material.
 
     Raises EndNotDue; NotAgreed if the statement of another member is missing; RecordError if the record does not
@@ -189,9 +189,9 @@ def end_due_key(module: SecurityModule, request: messages.EndDue, now: int) -> C
     key = module.vault.open_record(KeyRecord(request.head, {}, request.attachments))
     state = module.membership.installed_domain.state
     # A second member must agree, so that one module with a wrong clock cannot destroy a key early (L21).
-    due_date = scheduled_deletion.verify_due_statement(state, key, request.statement, module.identity.id, now)
+    due_date = scheduled_deletion.verify_expiry_statement(state, key, request.statement, module.identity.id, now)
     module.executor.require_newest(key.metadata, now)
-    change = scheduled_deletion.build_end_change(module.vault, key, due_date, now)
+    change = scheduled_deletion.build_deletion_or_expiry_change(module.vault, key, due_date, now)
     event = "material removed" if change.keys[0].removed else "key ended"
     module.event_log.log(event, key=key.metadata.key_id, account=key.metadata.account, due=due_date)
     return change

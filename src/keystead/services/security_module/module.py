@@ -10,11 +10,11 @@ from keystead.core.audit import accounts
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import Permission
 from keystead.core.operations.key_store_port import NoKeyStores
-from keystead.core.operations.recipients import NoTrustedRoots, RecipientVerifier
+from keystead.core.operations.recipients import RecipientVerifier, UnconfiguredAttestationVerifier
 from keystead.core.ports import AppendOnlyLog, Buffer, Clock, Randomness
 from keystead.core.protocols.event_lookup import PERMIT_CODEC, EventPage, Permit
-from keystead.core.protocols.module_session.connection import ModuleEnd
-from keystead.core.protocols.module_session.messages import NONCE_SIZE, Greeting
+from keystead.core.protocols.module_session.connection import ModuleSideConnection
+from keystead.core.protocols.module_session.messages import NONCE_BYTES, Greeting
 from keystead.core.protocols.module_session.rewrapping import (
     DomainKeyUsage,
     decode_usage_request,
@@ -29,10 +29,14 @@ from keystead.services.security_module.key_stores import SignedKeyStoreRequests
 from keystead.services.security_module.membership.domain_keys import DomainKeys
 from keystead.services.security_module.membership.membership import Membership
 from keystead.services.security_module.membership.tokens import InstalledDomain, wipe_all
-from keystead.services.security_module.replication import NoPartners, PartnerDomainSource, ReplicationMessages
+from keystead.services.security_module.replication import (
+    EmptyPartnerDomainSource,
+    PartnerDomainSource,
+    ReplicationMessages,
+)
 from keystead.services.security_module.requests.frame import RequestExecutor
 from keystead.services.security_module.requests.rewrapping import RecordRewrapper
-from keystead.services.security_module.requests.sessions import Sessions
+from keystead.services.security_module.requests.sessions import SessionManager
 from keystead.services.security_module.requests.stages import RequestPeers
 from keystead.services.security_module.state.store import ModuleIdentity, StateStore
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
@@ -43,11 +47,11 @@ from keystead.services.security_module.vault.vault import DomainVault
 class TrustAnchors(msgspec.Struct, frozen=True, kw_only=True):
     """The parties outside its domain that the module trusts. Only its own configuration can add to them."""
 
-    attestation: RecipientVerifier = NoTrustedRoots()
+    attestation: RecipientVerifier = UnconfiguredAttestationVerifier()
     """Verifies the attestation documents of recipients."""
     key_stores: tuple[OperatorPublicKey, ...] = ()
     """Public keys of key store services."""
-    partners: PartnerDomainSource = NoPartners()
+    partners: PartnerDomainSource = EmptyPartnerDomainSource()
     """Domains of other regions."""
 
 
@@ -83,11 +87,11 @@ class SecurityModule:
         self.randomness = randomness = host.randomness
         self.event_log = event_log
         self.halt = host.halt
-        self.incarnation = randomness.token(NONCE_SIZE)
+        self.incarnation = randomness.token(NONCE_BYTES)
         self.domain_keys = DomainKeys(randomness)
         self.hsm_keys = HsmKeys(self.domain_keys, self.identity.device, self.identity.id)
         self.vault = DomainVault(self.domain_keys, randomness, rsa_keys or RsaKeyPool(), self.hsm_keys)
-        self.sessions = Sessions(self.domain_keys, randomness)
+        self.sessions = SessionManager(self.domain_keys, randomness)
         services = trust_anchors.key_stores
         key_stores = (
             SignedKeyStoreRequests(self.identity.id, self.identity.signing, services) if services else NoKeyStores()
@@ -109,7 +113,7 @@ class SecurityModule:
         """Operators with the SERVE permission, which may submit customers' requests."""
         self.carry_operators: frozenset[OperatorId] = frozenset()
         """Operators with the CARRY permission, which may have records rewrapped."""
-        self.client_levels: dict[ModuleEnd, tuple[OperatorId, int]] = {}
+        self.client_levels: dict[ModuleSideConnection, tuple[OperatorId, int]] = {}
         """The operator of each attached connection, and the newest format level that its process reads."""
         self._is_serving_member = False
         """Whether the module is an active member and holds domain keys."""
@@ -185,7 +189,7 @@ class SecurityModule:
         return Greeting(
             module=self.identity.id,
             incarnation=self.incarnation,
-            connection_nonce=self.randomness.token(NONCE_SIZE),
+            connection_nonce=self.randomness.token(NONCE_BYTES),
             domain=None if current is None else current.state.domain_id,
             version=0 if current is None else current.state.version,
             token_hash=None if current is None else current.hash,

@@ -26,8 +26,8 @@ def _collect_samples(module: SecurityModule) -> Iterator[Sample]:
     for kind, count in executor.refusal_counts.items():
         yield metrics.MODULE_REFUSALS.sample(count, kind)
     for cache, size in executor.cached_bytes.items():
-        yield metrics.MODULE_CACHE.sample(size, cache)
-    yield metrics.SECRET_MEMORY.sample(get_arena().mapped_bytes)
+        yield metrics.MODULE_CACHE_METRIC.sample(size, cache)
+    yield metrics.SECRET_MEMORY_METRIC.sample(get_arena().mapped_bytes)
     usage = module.trail.usage()
     yield metrics.AUDIT_TRAIL_BYTES.sample(usage.size)
     yield metrics.AUDIT_TRAIL_FREE_BYTES.sample(usage.free)

@@ -37,7 +37,7 @@ class PartnerDomainSource(Protocol):
         """Whether the configuration is loaded and lists no trusted domain for the region."""
 
 
-class NoPartners:
+class EmptyPartnerDomainSource:
     """The ``PartnerDomainSource`` of a module that has no other regions."""
 
     def state(self, region: Region) -> DomainState | None:  # noqa: ARG002, required by the protocol

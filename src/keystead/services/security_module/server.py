@@ -6,10 +6,10 @@ dispatches. A rejected frame or a malformed message closes the connection. A rej
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.connection import ModuleEnd
-from keystead.core.protocols.module_session.messages import FRAME_KIND, UNSOLICITED_CALL_NUMBER, Call
-from keystead.core.protocols.module_session.rewrapping import REWRAP_KIND, USAGE_KIND
-from keystead.core.protocols.module_session.work import WORK_KIND, get_content_kind
+from keystead.core.protocols.module_session.connection import ModuleSideConnection
+from keystead.core.protocols.module_session.messages import FRAME_MESSAGE_TYPE, UNSOLICITED_CALL_NUMBER, Call
+from keystead.core.protocols.module_session.rewrapping import REWRAP_FRAME_TYPE, USAGE_FRAME_TYPE
+from keystead.core.protocols.module_session.work import WORK_FRAME_TYPE, get_content_kind
 from keystead.errors import DeviceUnavailable, FormatError, MayNotRewrap, NotPermitted, Refusal
 from keystead.identifiers import OperatorId
 from keystead.primitives.secret import wipe
@@ -23,7 +23,7 @@ class ModuleHandler(ChannelHandler):
     def __init__(self, module: SecurityModule) -> None:
         """Serve connections of this module."""
         self._module = module
-        self._connection = ModuleEnd(module.make_greeting())
+        self._connection = ModuleSideConnection(module.make_greeting())
         self._channel: Channel | None = None
 
     def opened(self, channel: Channel) -> None:
@@ -37,7 +37,7 @@ class ModuleHandler(ChannelHandler):
         if channel is None:
             return
         try:
-            if messages.get_message_kind(message) == FRAME_KIND:
+            if messages.get_message_kind(message) == FRAME_MESSAGE_TYPE:
                 channel.send(self._handle_frame(message))
             else:
                 channel.send(self._handle_control_message(messages.decode_call(message)))
@@ -77,19 +77,19 @@ class ModuleHandler(ChannelHandler):
         module = self._module
         module.require_in_service()
         kind = get_content_kind(content)
-        if kind == WORK_KIND:
+        if kind == WORK_FRAME_TYPE:
             # Stops any other operator with a session, such as the coordinator or a link, from submitting requests.
             if operator not in module.serve_operators:
                 raise NotPermitted("the operator lacks the 'serve' permission")
             return module.executor.execute_frame(content, operator, now)
-        if kind not in {REWRAP_KIND, USAGE_KIND}:
+        if kind not in {REWRAP_FRAME_TYPE, USAGE_FRAME_TYPE}:
             raise FormatError("the frame contains an unknown kind of content")
         # Stops a front end (T3) from rewrapping an old record, which would let a shredded key survive a rotation (L8).
         if operator not in module.carry_operators:
             raise MayNotRewrap("the operator lacks the 'carry' permission")
         return (
             module.rewrapping.rewrap_frame(content, module.executor.request_count)
-            if kind == REWRAP_KIND
+            if kind == REWRAP_FRAME_TYPE
             else module.report_domain_key_usage(content)
         )
 

@@ -11,9 +11,9 @@ from typing import Final, TypeAlias
 from keystead.core.objects.amendments import (
     AMENDMENTS_FORMAT_LEVEL,
     Amendment,
-    amendment_marker_path,
-    amendment_path,
-    amendment_path_prefix,
+    build_amendment_marker_path,
+    build_amendment_path,
+    build_amendment_path_prefix,
     decode_amendment,
     encode_amendment,
 )
@@ -64,7 +64,7 @@ class AmendmentStore:
         """
         if not await self.may_exist(name.bucket):
             return None, ""
-        content, etag = await self._store.get(amendment_path(name, envelope))
+        content, etag = await self._store.get(build_amendment_path(name, envelope))
         if not content and not etag:
             return None, ""
         try:
@@ -78,8 +78,8 @@ class AmendmentStore:
     async def may_exist(self, bucket: str, /) -> bool:
         """Whether a bucket has amendments, or is about to get its first one."""
         # The marker alone is not enough: if it were lost, all objects would fall back to their original keys and tags.
-        return bool(await self._cache.read(amendment_marker_path(bucket))) or await self._cache.has_objects(
-            amendment_path_prefix(ObjectName(bucket, ""))
+        return bool(await self._cache.read(build_amendment_marker_path(bucket))) or await self._cache.has_objects(
+            build_amendment_path_prefix(ObjectName(bucket, ""))
         )
 
     async def enable_for_bucket(self, bucket: str) -> None:
@@ -87,7 +87,7 @@ class AmendmentStore:
 
         Services skip the lookup in other buckets, because it costs one more object store request per client request.
         """
-        marker = amendment_marker_path(bucket)
+        marker = build_amendment_marker_path(bucket)
         content, _ = await self._store.get(marker)
         if content == _MARKER_ACTIVE:
             return
@@ -99,7 +99,7 @@ class AmendmentStore:
     async def write(self, name: ObjectName, envelope: str, amendment: Amendment, expected_etag: str) -> bool:
         """Replace the amendment that has the expected ETag, or create it if that is empty; False on a conflict."""
         condition = {"if-match": expected_etag} if expected_etag else {"if-none-match": "*"}
-        path, content = amendment_path(name, envelope), encode_amendment(amendment)
+        path, content = build_amendment_path(name, envelope), encode_amendment(amendment)
         try:
             return await self._store.put(path, content, condition)
         except ServiceError as error:
@@ -115,7 +115,7 @@ class AmendmentStore:
         """Return the paths of all amendments for an object key, or for the whole bucket if the key is empty."""
         if not await self.may_exist(name.bucket):
             return ()
-        prefix = quote_name(amendment_path_prefix(name).partition("/")[2])
+        prefix = quote_name(build_amendment_path_prefix(name).partition("/")[2])
         return tuple(
             [
                 f"{SYSTEM_BUCKET}/{entry.text}"

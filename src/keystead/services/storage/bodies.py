@@ -14,7 +14,7 @@ from aiohttp import StreamReader
 from aiohttp.http_exceptions import LineTooLong
 from aiohttp.web import BaseRequest
 
-from keystead.core.protocols.sigv4.authorization import SIGNATURE_LENGTH
+from keystead.core.protocols.sigv4.authorization import SIGNATURE_HEX_DIGITS
 from keystead.core.protocols.sigv4.s3 import MAX_CHUNKS_PER_BATCH, PAYLOAD_HASH_HEADER, UNSIGNED_PAYLOAD, SignedChunks
 from keystead.errors import ServiceError
 from keystead.services.storage.checksums import (
@@ -78,7 +78,7 @@ class RequestBody:
         self._is_chunked = self._payload in (_UNSIGNED_CHUNKED_PAYLOAD, *_SIGNED_CHUNKED_PAYLOADS)
         self._signatures: ChunkSignatureVerifier | None = None
         if self._payload in _SIGNED_CHUNKED_PAYLOADS and verify is not None:
-            self._signatures = ChunkSignatureVerifier(verify, headers.get("authorization", "")[-SIGNATURE_LENGTH:])
+            self._signatures = ChunkSignatureVerifier(verify, headers.get("authorization", "")[-SIGNATURE_HEX_DIGITS:])
         elif self._payload.startswith("STREAMING-") and self._payload != _UNSIGNED_CHUNKED_PAYLOAD:
             raise ServiceError("NotImplemented", "The storage service does not support this payload signing method.")
         self.size = _parse_length(headers, "x-amz-decoded-content-length" if self._is_chunked else "content-length")
@@ -126,7 +126,7 @@ class RequestBody:
                 digest.update(data)
             yield data
         if remaining:
-            raise _incomplete_body_error()
+            raise _build_incomplete_body_error()
         for name, (digest, value) in self._expected_checksums.items():
             if b64encode(digest.digest()).decode() != value:
                 code = "XAmzContentSHA256Mismatch" if name == PAYLOAD_HASH_HEADER else "BadDigest"
@@ -162,7 +162,7 @@ class RequestBody:
             while remaining:
                 data = await content.read(remaining)
                 if not data:
-                    raise _incomplete_body_error()
+                    raise _build_incomplete_body_error()
                 remaining -= len(data)
                 if signatures is not None:
                     digest.update(data)
@@ -170,7 +170,7 @@ class RequestBody:
             if signatures is not None:
                 await signatures.add(digest.digest(), signature)
             if size and await _read_line(content):
-                raise _malformed_chunk_error()
+                raise _build_malformed_chunk_error()
         if signatures is not None:
             await signatures.flush()
         await self._read_trailers()
@@ -192,7 +192,7 @@ class RequestBody:
         while line := await self._read_trailer_line(signed):
             size += len(line)
             if size > _MAX_LINE_BYTES:
-                raise _malformed_chunk_error()
+                raise _build_malformed_chunk_error()
             name, _, value = (part.strip() for part in line.decode("latin-1").partition(":"))
             if name.lower() == _TRAILER_SIGNATURE_HEADER:
                 if self._signatures is not None:
@@ -236,7 +236,7 @@ async def _read_line(content: StreamReader) -> bytes:
     try:
         line = await content.readuntil(b"\n", max_size=_MAX_LINE_BYTES)
     except LineTooLong:
-        raise _malformed_chunk_error() from None
+        raise _build_malformed_chunk_error() from None
     return line.removesuffix(b"\n").removesuffix(b"\r")
 
 
@@ -244,15 +244,15 @@ def _parse_chunk_header(line: bytes) -> tuple[int, str]:
     """Return the size of a chunk, and its signature if it has one."""
     size, _, extension = line.partition(b";")
     if _CHUNK_SIZE_PATTERN.fullmatch(size) is None:  # ``int`` takes signs, spaces and underscores too
-        raise _malformed_chunk_error()
+        raise _build_malformed_chunk_error()
     return int(size, _HEX_BASE), extension.decode("latin-1").strip().removeprefix("chunk-signature=")
 
 
-def _incomplete_body_error() -> ServiceError:
+def _build_incomplete_body_error() -> ServiceError:
     return ServiceError(
         "IncompleteBody", "You did not provide the number of bytes specified by the Content-Length HTTP header"
     )
 
 
-def _malformed_chunk_error() -> ServiceError:
+def _build_malformed_chunk_error() -> ServiceError:
     return ServiceError("InvalidChunkSizeError", "The body is not in the aws-chunked encoding.")

@@ -54,23 +54,23 @@ class BucketRecordStore:
 
     async def read_cached(self, bucket: str) -> bytes:
         """Return the record of a bucket, which may be half a second old; empty if there is none."""
-        return await self._cache.read(_record_path(bucket))
+        return await self._cache.read(_build_record_path(bucket))
 
     async def read_fresh(self, bucket: str) -> tuple[bytes, str]:
         """Return a bucket record from the object store, bypassing the cache, and the ETag needed to replace it."""
-        self._cache.invalidate(_record_path(bucket))
-        return await self._store.get(_record_path(bucket))
+        self._cache.invalidate(_build_record_path(bucket))
+        return await self._store.get(_build_record_path(bucket))
 
     async def add(self, bucket: str, record: bytes) -> bool:
         """Store the record of a new bucket; return False if the name is taken."""
         await self.ensure_system_bucket()
-        self._cache.invalidate(_record_path(bucket))
-        return await self._store.put(_record_path(bucket), record, {"if-none-match": "*"})
+        self._cache.invalidate(_build_record_path(bucket))
+        return await self._store.put(_build_record_path(bucket), record, {"if-none-match": "*"})
 
     async def replace(self, bucket: str, record: bytes, etag: str) -> None:
         """Replace a record; raises ServiceError OperationAborted if it has changed meanwhile."""
-        self._cache.invalidate(_record_path(bucket))
-        if not await self._store.put(_record_path(bucket), record, {"if-match": etag}):
+        self._cache.invalidate(_build_record_path(bucket))
+        if not await self._store.put(_build_record_path(bucket), record, {"if-match": etag}):
             raise ServiceError(
                 "OperationAborted",
                 "A conflicting conditional operation is currently in progress against this resource. Try again.",
@@ -78,9 +78,9 @@ class BucketRecordStore:
 
     async def remove(self, bucket: str) -> None:
         """Delete a record."""
-        self._cache.invalidate(_record_path(bucket))
-        require_success(*await self._store.read("DELETE", _record_path(bucket)))
+        self._cache.invalidate(_build_record_path(bucket))
+        require_success(*await self._store.read("DELETE", _build_record_path(bucket)))
 
 
-def _record_path(bucket: str) -> str:
+def _build_record_path(bucket: str) -> str:
     return f"{SYSTEM_BUCKET}/{BUCKET_RECORDS_PREFIX}{bucket}"

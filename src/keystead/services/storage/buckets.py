@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp.web import BaseRequest, Response
 
-from keystead.core.objects.amendments import amendment_marker_path
+from keystead.core.objects.amendments import build_amendment_marker_path
 from keystead.core.objects.bucket_creation import (
     GLOBAL_REGION,
     CreateBucketConfiguration,
@@ -27,7 +27,12 @@ from keystead.services.storage.data_key_provider import DataKeyProvider, Receive
 from keystead.services.storage.lifecycle_tags import put_lifecycle_rules
 from keystead.services.storage.listings import decode_continuation_token, encode_continuation_token, parse_page_size
 from keystead.services.storage.null_versions import wait_after_suspending
-from keystead.services.storage.object_store import ObjectStore, quote_name, require_success, store_unavailable_error
+from keystead.services.storage.object_store import (
+    ObjectStore,
+    build_store_unavailable_error,
+    quote_name,
+    require_success,
+)
 from keystead.services.storage.objects import select_headers
 from keystead.services.storage.responses import XML_CONTENT_TYPE, build_xml_response, extract_object_headers
 from keystead.services.storage.stored_listings import list_pages
@@ -73,7 +78,7 @@ class BucketHandler:
             )
         if decision.record:
             await self._reserve_name(bucket, decision.record)
-        await self._store.put(_ownership_record_path(decision.account, bucket), b"", {"if-none-match": "*"})
+        await self._store.put(_build_ownership_record_path(decision.account, bucket), b"", {"if-none-match": "*"})
         try:
             is_new = await self._store.make_bucket(
                 bucket, select_headers(received.parsed.headers, (_OBJECT_LOCK_HEADER,))
@@ -110,7 +115,7 @@ class BucketHandler:
 
     async def _release_name(self, account: AccountId, bucket: str) -> None:
         """Delete the ownership records of a bucket that does not exist in the object store."""
-        await self._store.read("DELETE", _ownership_record_path(account, bucket))
+        await self._store.read("DELETE", _build_ownership_record_path(account, bucket))
         await self._records.remove(bucket)
 
     async def delete(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
@@ -131,8 +136,8 @@ class BucketHandler:
         if response.status != HTTPStatus.NOT_FOUND:  # the first attempt may have ended halfway
             require_success(response, content)
         if not await self._is_missing(bucket):  # one wrong response must not cost the amendments of live objects
-            raise store_unavailable_error()
-        await self._amendments.delete((*amendment_paths, amendment_marker_path(bucket)))
+            raise build_store_unavailable_error()
+        await self._amendments.delete((*amendment_paths, build_amendment_marker_path(bucket)))
         for digest in uploads:
             await delete_upload_records(self._store, digest)
         await self._release_name(decision.account, bucket)
@@ -154,7 +159,7 @@ class BucketHandler:
             decode_continuation_token(parameters),
         )
         await self._records.ensure_system_bucket()
-        owner_prefix = _ownership_record_path(account, "").partition("/")[2]
+        owner_prefix = _build_ownership_record_path(account, "").partition("/")[2]
         query = f"list-type=2&prefix={quote_name(owner_prefix + parameters.get('prefix', ''))}"
         query += f"&start-after={quote_name(owner_prefix + after)}" if after else ""
         found = [
@@ -228,6 +233,6 @@ def _get_success_status(received: ReceivedRequest) -> int:
     return HTTPStatus.NO_CONTENT if name.startswith("Delete") or name in _NO_CONTENT_OPERATIONS else HTTPStatus.OK
 
 
-def _ownership_record_path(account: AccountId, bucket: str) -> str:
+def _build_ownership_record_path(account: AccountId, bucket: str) -> str:
     """Return the path of the index record through which ListBuckets finds this bucket of an account."""
     return f"{SYSTEM_BUCKET}/accounts/{account}/{bucket}"

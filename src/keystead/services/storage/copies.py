@@ -17,7 +17,7 @@ from keystead.core.objects.data_keys import ENVELOPE_HEADER, EnvelopeMetadata
 from keystead.core.objects.descriptions import (
     TAGGING_HEADER,
     format_tagging_header,
-    is_kept_by_stores,
+    is_persistent_header,
     list_empty_metadata,
     merge_copy_description,
     parse_description,
@@ -33,7 +33,7 @@ from keystead.services.storage import streams
 from keystead.services.storage.data_key_provider import ReceivedRequest
 from keystead.services.storage.lifecycle_tags import LifecycleConflict
 from keystead.services.storage.object_handler import ObjectHandlerBase
-from keystead.services.storage.object_store import StoreError, store_unavailable_error
+from keystead.services.storage.object_store import StoreError, build_store_unavailable_error
 from keystead.services.storage.objects import select_headers
 from keystead.services.storage.responses import (
     build_encryption_headers,
@@ -44,7 +44,7 @@ from keystead.services.storage.responses import (
 )
 from keystead.services.storage.stored_objects import Replaced, StoredObject, object_path, retry_on_conflict
 from keystead.services.storage.versions import NULL_VERSION, VERSION_HEADER, read_versioning
-from keystead.services.storage.writes import WRITE_CONDITIONS, honors_conditions, write_object
+from keystead.services.storage.writes import WRITE_CONDITIONS, supports_conditional_put, write_object
 
 
 class _SourceIsKept(Exception):
@@ -109,7 +109,7 @@ class CopyHandler(ObjectHandlerBase):
         self._store.require_capacity(source_object.stored_size)
         conditions = select_headers(parsed.headers, WRITE_CONDITIONS)
         # Without a condition, the old content would undo a write that ends while the copy runs.
-        is_guarded = replaces_source and not conditions and await honors_conditions(self._store, parsed.target)
+        is_guarded = replaces_source and not conditions and await supports_conditional_put(self._store, parsed.target)
         headers = (
             _build_put_headers(state)
             | _select_lock_headers(parsed.headers)
@@ -168,7 +168,7 @@ def _build_put_headers(state: Amendment) -> dict[str, str]:
     """
     described = state.description or {}
     for name in described:
-        if not is_kept_by_stores(name):
+        if not is_persistent_header(name):
             raise ServiceError(
                 "InvalidRequest", f"The source has the header {name}, which a copy cannot keep. Replace its metadata."
             )
@@ -182,7 +182,7 @@ async def _stream_body(source: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
         async for chunk in source.content.iter_any():
             yield chunk
     except (aiohttp.ClientError, TimeoutError, OSError):
-        raise store_unavailable_error() from None
+        raise build_store_unavailable_error() from None
 
 
 def _is_null_version(response: aiohttp.ClientResponse) -> bool:

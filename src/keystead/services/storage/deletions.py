@@ -26,7 +26,7 @@ from keystead.services.storage.stored_objects import build_version_query, object
 from keystead.services.storage.versions import DELETE_MARKER_HEADER, NULL_VERSION, VERSION_HEADER, read_versioning
 
 _ALLOWED_ELEMENTS: Final = frozenset(("Key", "VersionId", "ETag"))
-_EMPTY_STACK: Final = VersionStack()
+_EMPTY_VERSION_STACK: Final = VersionStack()
 
 
 class Deletion(msgspec.Struct, frozen=True, gc=False):
@@ -89,7 +89,7 @@ async def delete_object(store: ObjectStore, deletion: Deletion, headers: Mapping
     for _, error in plan.rejected:
         raise error
     (accepted,) = plan.accepted
-    name, stack = accepted.name, plan.stacks.get(accepted.name.key, _EMPTY_STACK)
+    name, stack = accepted.name, plan.stacks.get(accepted.name.key, _EMPTY_VERSION_STACK)
     result: Mapping[str, str]
     if stack.is_null_current and name.version not in ("", NULL_VERSION):
         # Unlike DeleteObject, SeaweedFS's DeleteObjects leaves the version null current.
@@ -103,7 +103,7 @@ async def delete_object(store: ObjectStore, deletion: Deletion, headers: Mapping
         )
         require_success(response, body)
         result = extract_object_headers(response)
-    await _finish_null_deletions(store, plan)
+    await _finish_null_version_deletions(store, plan)
     return result
 
 
@@ -122,7 +122,7 @@ async def delete_objects(
     result = parse_document(encode_document("DeleteResult", errors))
     if plan.accepted:
         result.extend(await _send_delete_objects(store, plan.accepted, headers, is_quiet=is_quiet))
-        await _finish_null_deletions(store, plan)
+        await _finish_null_version_deletions(store, plan)
     return result
 
 
@@ -136,33 +136,33 @@ async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion]) -> 
     reads = [partial(null_versions.read_version_stack, store, ObjectName(bucket, key)) for key in version_ids]
     plan.stacks = dict(zip(version_ids, await gather_in_batches(reads), strict=True))
     for deletion in deletions:
-        name, stack = deletion.name, plan.stacks.get(deletion.name.key, _EMPTY_STACK)
+        name, stack = deletion.name, plan.stacks.get(deletion.name.key, _EMPTY_VERSION_STACK)
         try:
             if deletion.etag and store.product is StoreProduct.CEPH:
                 raise ServiceError("NotImplemented", "The object store (Ceph) ignores conditions on deletions.")
             stack.check_deletion(name.version, version_ids[name.key])
             is_suspended = versioning == "Suspended" and not name.version
-            plan.accepted.append(_avoid_null_marker(deletion, stack) if is_suspended else deletion)
+            plan.accepted.append(_plan_deletion_without_null_marker(deletion, stack) if is_suspended else deletion)
         except ServiceError as error:
             plan.rejected.append((name, error))
     return plan
 
 
-def _avoid_null_marker(deletion: Deletion, stack: VersionStack) -> Deletion:
+def _plan_deletion_without_null_marker(deletion: Deletion, stack: VersionStack) -> Deletion:
     """Return a deletion that removes an object while versioning is suspended, without a delete marker ``null``."""
     if deletion.etag and not stack.is_null_current and not stack.needs_delete_marker:
         raise ServiceError("PreconditionFailed", "At least one of the pre-conditions you specified did not hold")
     if stack.has_null_marker:
         return deletion
     if stack.needs_delete_marker:
-        raise null_versions.null_marker_error()
+        raise null_versions.build_null_delete_marker_error()
     return replace(deletion, name=replace(deletion.name, version=NULL_VERSION))
 
 
-async def _finish_null_deletions(store: ObjectStore, plan: _DeletionPlan) -> None:
+async def _finish_null_version_deletions(store: ObjectStore, plan: _DeletionPlan) -> None:
     for name in (deletion.name for deletion in plan.accepted):
         if name.version == NULL_VERSION and name.key in plan.stacks:
-            await null_versions.finish_null_deletion(store, name, plan.stacks[name.key])
+            await null_versions.finish_null_version_deletion(store, name, plan.stacks[name.key])
 
 
 async def _send_delete_objects(

@@ -14,7 +14,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.1
 _MAX_POLLS: Final = 100
 
 
-class WaitingKeyWriter(KeyWriter):
+class PollingKeyWriter(KeyWriter):
     """Waits until a coordinator has stored a new key. Owned by one event loop."""
 
     def __init__(self, reader: KeyReader) -> None:

@@ -13,7 +13,7 @@ from hashlib import md5
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import amendment_path_prefix
+from keystead.core.objects.amendments import build_amendment_path_prefix
 from keystead.core.objects.data_keys import parse_tagging_document
 from keystead.core.objects.documents import get_local_name
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
@@ -73,7 +73,7 @@ async def _check_bucket(store: ObjectStore, amendments: AmendmentStore, bucket: 
     reader = ObjectReader(store, amendments)
     for prefix in sorted({tag_filter.prefix for tag_filter in filters}):
         async for name in _list_versions(store, bucket, prefix):
-            if amendment_path_prefix(name) in amended:
+            if build_amendment_path_prefix(name) in amended:
                 await _check_listed_version(store, reader, filters, name)
 
 

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
-from keystead.core.objects.missing_objects import MAY_NOT_LIST, find_required_object
+from keystead.core.objects.missing_objects import LISTING_DENIED_MARKER, find_required_object
 from keystead.errors import ServiceError
 from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 
@@ -19,6 +19,6 @@ async def hide_missing_object(key_provider: DataKeyProvider, received: ReceivedR
     except ServiceError as error:
         if error.code in _MISSING_OBJECT_CODES and find_required_object(received.parsed) is not None:
             permitted = await key_provider.permit(received)
-            if permitted.request.content == MAY_NOT_LIST:
+            if permitted.request.content == LISTING_DENIED_MARKER:
                 raise ServiceError("AccessDenied", "Access Denied") from None
         raise

@@ -32,7 +32,7 @@ from keystead.services.storage.versions import (
 )
 
 _TIME_RESOLUTION_SECONDS: Final = 1.0
-_NULL_QUERY: Final = f"versionId={NULL_VERSION}"
+_NULL_VERSION_QUERY_STRING: Final = f"versionId={NULL_VERSION}"
 
 
 class VersionStack(msgspec.Struct, frozen=True, gc=False):
@@ -64,9 +64,9 @@ class VersionStack(msgspec.Struct, frozen=True, gc=False):
         if (
             version_id == NULL_VERSION
             and self.has_null_marker
-            and len({_sorts_oldest_first(v.id) for v in remaining}) > 1
+            and len({_is_ascending_version_id(v.id) for v in remaining}) > 1
         ):
-            raise _unsupported_error(
+            raise _build_unsupported_error(
                 "remove this delete marker while it hides versions that were written after it",
                 "Save those versions, delete them by their ids, and try again.",
             )
@@ -74,25 +74,25 @@ class VersionStack(msgspec.Struct, frozen=True, gc=False):
         null_modified = None if NULL_VERSION in deleted_together else self.null_modified
         # Equal times mean that the version null is the older one: see wait_after_suspending.
         if is_current and remaining and null_modified is not None and null_modified > remaining[0].modified:
-            raise _unsupported_error(
+            raise _build_unsupported_error(
                 "make the version null current again while there are older versions",
                 "Copy the version null onto its key to restore it, or first delete it or the older versions.",
             )
 
 
-def null_marker_error() -> ServiceError:
+def build_null_delete_marker_error() -> ServiceError:
     """Return the error for a deletion that needs a delete marker ``null``."""
-    return _unsupported_error(
+    return _build_unsupported_error(
         "delete an object that has versions while versioning is suspended",
         "Enable versioning for the deletion, or delete the versions by their ids.",
     )
 
 
-def _unsupported_error(action: str, remedy: str) -> ServiceError:
+def _build_unsupported_error(action: str, remedy: str) -> ServiceError:
     return ServiceError("NotImplemented", f"The object store (SeaweedFS) cannot {action}. {remedy}")
 
 
-def _sorts_oldest_first(version_id: str) -> bool:
+def _is_ascending_version_id(version_id: str) -> bool:
     """Whether a SeaweedFS version ID sorts oldest first, as those created after a ``null`` delete marker do.
 
     Such an ID begins with its timestamp instead of the inverted timestamp.
@@ -102,18 +102,18 @@ def _sorts_oldest_first(version_id: str) -> bool:
 
 async def read_version_stack(store: ObjectStore, name: ObjectName) -> VersionStack:
     """Return the versions of an object."""
-    response, body = await store.read("HEAD", object_path(name), _NULL_QUERY)
+    response, body = await store.read("HEAD", object_path(name), _NULL_VERSION_QUERY_STRING)
     if response.status == HTTPStatus.NOT_FOUND:
         return VersionStack(await list_versions(store, name))
     require_success(response, body)
     return VersionStack(await list_versions(store, name), parsedate_to_datetime(response.headers["Last-Modified"]))
 
 
-async def finish_null_deletion(store: ObjectStore, name: ObjectName, stack: VersionStack) -> None:
+async def finish_null_version_deletion(store: ObjectStore, name: ObjectName, stack: VersionStack) -> None:
     """Complete a deletion of the version ``null``, which SeaweedFS leaves unfinished."""
     if stack.has_null_marker:
         marker = f"{object_path(name)}{SEAWEEDFS_VERSIONS_SUFFIX}/v_{NULL_VERSION}"
-        require_success(*await store.read("DELETE", marker, _NULL_QUERY))
+        require_success(*await store.read("DELETE", marker, _NULL_VERSION_QUERY_STRING))
     if stack.versions:
         await store.read("HEAD", object_path(name))  # until the object is read, listings show no version as the latest
 
@@ -126,15 +126,15 @@ async def can_evaluate_conditions(store: ObjectStore, name: ObjectName) -> bool:
     return stack.is_null_current or (stack.null_modified is None and not stack.needs_delete_marker)
 
 
-async def require_visible(store: ObjectStore, name: ObjectName, version_id: str) -> None:
+async def require_new_version_visible(store: ObjectStore, name: ObjectName, version_id: str) -> None:
     """Remove a version that was just written and raise ServiceError, if a delete marker ``null`` hides it."""
-    if store.product is not StoreProduct.SEAWEEDFS or not version_id or not _sorts_oldest_first(version_id):
+    if store.product is not StoreProduct.SEAWEEDFS or not version_id or not _is_ascending_version_id(version_id):
         return
     if VersionStack(await list_versions(store, name)).has_null_marker:
         await store.read(
             "DELETE", object_path(name), build_version_query(ObjectName(name.bucket, name.key, version_id))
         )
-        raise _unsupported_error(
+        raise _build_unsupported_error(
             "write an object that was deleted while versioning was suspended",
             "Delete its delete marker with the version id null, and try again.",
         )

@@ -18,7 +18,7 @@ from keystead.primitives.digest import sha256
 from keystead.services.storage.store_products import StoreProduct, recognize_product
 
 _READ_TIMEOUT_SECONDS: Final = 30.0
-_MAX_SHORT_CONNECTIONS: Final = 512
+_MAX_CONCURRENT_SHORT_REQUESTS: Final = 512
 """Limit on concurrent requests whose duration depends only on the object store."""
 _READ_BUFFER_BYTES: Final = 128 * 1024
 """Above this size, a slow client causes backpressure on the object store. The buffer can reach twice the size."""
@@ -84,7 +84,7 @@ class ObjectStore:
 
     async def start(self) -> None:
         """Open the connection pools."""
-        self._short_pool, self._streaming_pool = self._open_pool(_MAX_SHORT_CONNECTIONS), self._open_pool(0)
+        self._short_pool, self._streaming_pool = self._open_pool(_MAX_CONCURRENT_SHORT_REQUESTS), self._open_pool(0)
 
     def _open_pool(self, max_connections: int) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
@@ -162,7 +162,7 @@ class ObjectStore:
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             if isinstance(error.__cause__, ServiceError):  # raised while reading the client's body
                 raise error.__cause__ from None
-            raise store_unavailable_error() from None
+            raise build_store_unavailable_error() from None
         if self.product is StoreProduct.OTHER:
             self.product = recognize_product(response.headers)
         return response
@@ -257,13 +257,13 @@ async def read_body(response: aiohttp.ClientResponse) -> bytes:
         async for chunk in response.content.iter_any():
             body += chunk
             if len(body) > MAX_RESPONSE_BYTES:
-                raise store_unavailable_error()
+                raise build_store_unavailable_error()
     except (aiohttp.ClientError, TimeoutError, OSError):
-        raise store_unavailable_error() from None
+        raise build_store_unavailable_error() from None
     return bytes(body)
 
 
-def store_unavailable_error() -> ServiceError:
+def build_store_unavailable_error() -> ServiceError:
     """Return the error for an object store that is unreachable, slow or broken. Clients retry it."""
     return ServiceError("ServiceUnavailable", "The object store is unavailable. Try again.")
 
@@ -286,7 +286,7 @@ def require_success(response: aiohttp.ClientResponse, body: bytes = b"") -> None
     """Raise StoreError, or ServiceError for a failure of the store itself, unless the request succeeded."""
     # NotImplemented is the only permanent server error, so clients must not be told to retry it.
     if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR and response.status != HTTPStatus.NOT_IMPLEMENTED:
-        raise store_unavailable_error()
+        raise build_store_unavailable_error()
     if response.status >= HTTPStatus.MULTIPLE_CHOICES:
         error = StoreError(response.status, body, response.headers)
-        raise store_unavailable_error() if error.code in _CREDENTIAL_ERROR_CODES else error
+        raise build_store_unavailable_error() if error.code in _CREDENTIAL_ERROR_CODES else error

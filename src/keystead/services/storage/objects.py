@@ -24,9 +24,9 @@ from keystead.services.storage.deletions import Deletion, delete_object
 from keystead.services.storage.object_handler import ObjectHandlerBase
 from keystead.services.storage.object_store import StoreError
 from keystead.services.storage.responses import (
+    build_damaged_object_error,
     build_encryption_headers,
     build_xml_response,
-    damaged_object_error,
     extract_object_headers,
     to_client_etag,
 )
@@ -126,7 +126,7 @@ class ObjectHandler(ObjectHandlerBase):
         try:
             return await self._reader.read_parts(stored_object, key)
         except (SealError, FormatError):
-            raise damaged_object_error() from None
+            raise build_damaged_object_error() from None
 
     async def get(self, received: ReceivedRequest, http: BaseRequest) -> StreamResponse:
         """Send an object, or a range or part of it."""

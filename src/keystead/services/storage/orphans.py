@@ -15,7 +15,7 @@ from contextlib import aclosing
 from http import HTTPStatus
 from typing import Final
 
-from keystead.core.objects.amendments import amendment_path, amendment_path_prefix
+from keystead.core.objects.amendments import build_amendment_path, build_amendment_path_prefix
 from keystead.core.objects.data_keys import ENVELOPE_HEADER
 from keystead.core.objects.documents import get_local_name
 from keystead.core.objects.key_encoding import decode_object_key, encode_object_key
@@ -25,7 +25,7 @@ from keystead.services.storage.object_store import ObjectStore, StoreError
 from keystead.services.storage.stored_listings import OBJECT_LISTING, VERSION_LISTING, ListingKind, StoredListing
 from keystead.services.storage.stored_objects import build_version_query, object_path
 
-_REQUIRED_LISTINGS: Final = (VERSION_LISTING, OBJECT_LISTING, VERSION_LISTING)
+_ORPHAN_CHECK_LISTING_KINDS: Final = (VERSION_LISTING, OBJECT_LISTING, VERSION_LISTING)
 """Two kinds, because stores implement them separately. Versions twice, because only that kind shows noncurrent ones."""
 _UNLISTABLE_CHARACTERS: Final = re.compile("[\x00-\x1f\ufffd-\uffff]")
 """SeaweedFS cannot write these characters into a listing of versions, and may skip the entries that follow."""
@@ -44,15 +44,17 @@ async def find_orphans(store: ObjectStore, scope: ObjectName, amendments: Collec
     """
     candidates = set(amendments)
     try:
-        for kind in _REQUIRED_LISTINGS:
+        for kind in _ORPHAN_CHECK_LISTING_KINDS:
             if candidates:
-                candidates -= await _find_owned(store, scope, kind, candidates)
+                candidates -= await _find_amendments_in_use(store, scope, kind, candidates)
     except (_Inconclusive, ServiceError, FormatError):
         return set()
     return candidates
 
 
-async def _find_owned(store: ObjectStore, scope: ObjectName, kind: ListingKind, amendments: set[str]) -> set[str]:
+async def _find_amendments_in_use(
+    store: ObjectStore, scope: ObjectName, kind: ListingKind, amendments: set[str]
+) -> set[str]:
     """Return the amendments that belong, or might belong, to an object in one listing."""
     by_key_prefix: defaultdict[str, set[str]] = defaultdict(set)
     for name in amendments:
@@ -62,29 +64,29 @@ async def _find_owned(store: ObjectStore, scope: ObjectName, kind: ListingKind, 
     try:
         async with aclosing(_list_objects(store, scope, kind)) as objects:
             async for listed in objects:
-                undecided = by_key_prefix.get(amendment_path_prefix(listed), set()) - owned
+                undecided = by_key_prefix.get(build_amendment_path_prefix(listed), set()) - owned
                 if undecided:
                     inspected += 1
                     if scope.key and inspected > _MAX_VERSIONS_PER_REQUEST:
                         raise _Inconclusive
-                    owned |= await _select_owned(store, listed, undecided)
+                    owned |= await _select_amendments_of_object(store, listed, undecided)
                 if len(owned) == len(amendments):
                     break
     except StoreError as error:
         if error.status == HTTPStatus.NOT_IMPLEMENTED and kind is VERSION_LISTING:  # a store without versions
-            return await _find_owned(store, scope, OBJECT_LISTING, amendments)
+            return await _find_amendments_in_use(store, scope, OBJECT_LISTING, amendments)
         raise
     return owned
 
 
-async def _select_owned(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
+async def _select_amendments_of_object(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
     """Return the amendment of a listed object, or all amendments of its key if the store does not identify it."""
     response = await store.send("HEAD", object_path(listed), build_version_query(listed))
     response.close()
     metadata = response.headers.get(ENVELOPE_HEADER)
     if response.status != HTTPStatus.OK or not metadata:
         return amendments
-    return amendments & {amendment_path(listed, metadata)}
+    return amendments & {build_amendment_path(listed, metadata)}
 
 
 async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingKind) -> AsyncGenerator[ObjectName, None]:

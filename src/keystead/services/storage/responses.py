@@ -172,6 +172,6 @@ def build_error_response(error: Exception, request_id: bytes, resource: str, *, 
     return Response(status=status, body=body, headers=headers, content_type=XML_CONTENT_TYPE)
 
 
-def damaged_object_error() -> ServiceError:
+def build_damaged_object_error() -> ServiceError:
     """Return the error for an object that was corrupted or tampered with in the object store."""
     return ServiceError("InternalError", "This object is damaged or was modified in the object store.")

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import Final
 
-_CEPH_REQUEST_ID: Final = re.compile(r"tx[0-9a-f]{21}-[0-9a-f]{10}-.+")
+_CEPH_REQUEST_ID_PATTERN: Final = re.compile(r"tx[0-9a-f]{21}-[0-9a-f]{10}-.+")
 """OpenStack Swift's request IDs begin the same way, but have no zone suffix."""
 
 
@@ -23,6 +23,6 @@ def recognize_product(headers: Mapping[str, str]) -> StoreProduct:
     if headers.get("Server", "").startswith("SeaweedFS"):
         return StoreProduct.SEAWEEDFS
     # Ceph 16 sends no Server header.
-    if _CEPH_REQUEST_ID.fullmatch(headers.get("x-amz-request-id", "")):
+    if _CEPH_REQUEST_ID_PATTERN.fullmatch(headers.get("x-amz-request-id", "")):
         return StoreProduct.CEPH
     return StoreProduct.OTHER

@@ -10,7 +10,12 @@ import msgspec
 
 from keystead.core.objects.documents import get_local_name, parse_document
 from keystead.services.storage.name_resolution import NameResolver
-from keystead.services.storage.object_store import ObjectStore, quote_name, require_success, store_unavailable_error
+from keystead.services.storage.object_store import (
+    ObjectStore,
+    build_store_unavailable_error,
+    quote_name,
+    require_success,
+)
 from keystead.services.storage.store_products import StoreProduct
 
 MAX_PAGE_SIZE: Final = 1_000
@@ -89,7 +94,7 @@ class StoredListing:
         start = name, identifier
         if identifier == "null" and self._store.product is StoreProduct.CEPH:
             # Ceph can take this marker for the end of the key, and would skip the key's older versions.
-            for entry in await self._list_versions_after_null(name) if name.startswith(prefix) else ():
+            for entry in await self._list_versions_older_than_null_version(name) if name.startswith(prefix) else ():
                 yield name, entry
             identifier = ""
         async for listed, entry in self._read_complete_page(prefix, name, identifier):
@@ -97,7 +102,7 @@ class StoredListing:
                 name, identifier = listed, entry.findtext("{*}VersionId", "")
                 yield name, entry
         if self.has_more and (name, identifier) == start:
-            raise store_unavailable_error()
+            raise build_store_unavailable_error()
 
     async def list_uploads(self, prefix: str) -> AsyncIterator[tuple[str, Element]]:
         """Yield all uploads with their names. SeaweedFS orders them by ID, and accepts only its own markers."""
@@ -122,7 +127,9 @@ class StoredListing:
             )
 
         last = await resolve_name(entries[-1]) if entries and self.has_more else ""
-        deferred_names = [item for item in _find_deferred_names(last) if item.startswith(prefix) and item >= name]
+        deferred_names = [
+            item for item in _find_names_listed_out_of_order(last) if item.startswith(prefix) and item >= name
+        ]
         fetched: set[tuple[str | None, ...]] = set()
         for entry in entries:
             listed = last if last and entry is entries[-1] else await resolve_name(entry)
@@ -135,7 +142,7 @@ class StoredListing:
             if not fetched or _identify_entry(entry) not in fetched:
                 yield listed, entry
 
-    async def _list_versions_after_null(self, name: str) -> list[Element]:
+    async def _list_versions_older_than_null_version(self, name: str) -> list[Element]:
         """Return the versions of one object that are older than its version ``null``, or all if that is gone."""
         versions: dict[str, Element] = {}
         marker = ""
@@ -148,7 +155,7 @@ class StoredListing:
                 break
             next_marker = next((version for version in reversed(versions) if version != "null"), "")
             if next_marker == marker:
-                raise store_unavailable_error()
+                raise build_store_unavailable_error()
             marker = next_marker
         start = list(versions).index("null") + 1 if "null" in versions else 0
         return list(versions.values())[start:]
@@ -192,7 +199,7 @@ def _decode_listed_name(entry: Element) -> str:
     return unquote_plus(_get_listed_name(entry))
 
 
-def _find_deferred_names(name: str) -> Iterator[str]:
+def _find_names_listed_out_of_order(name: str) -> Iterator[str]:
     """Yield the names that sort before this one but that SeaweedFS would list after it, shortest first.
 
     This happens when their directories sort after this name's directory.

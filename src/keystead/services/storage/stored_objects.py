@@ -30,7 +30,7 @@ from keystead.services.storage import streams
 from keystead.services.storage.amendments import AmendmentStore, DamagedAmendment
 from keystead.services.storage.data_key_provider import DataKeyProvider, ReceivedRequest
 from keystead.services.storage.object_store import ObjectStore, StoreError, quote_name, read_body, require_success
-from keystead.services.storage.responses import damaged_object_error, extract_object_headers
+from keystead.services.storage.responses import build_damaged_object_error, extract_object_headers
 
 T = TypeVar("T")
 _TAG_COUNT_HEADER: Final = "x-amz-tagging-count"
@@ -86,7 +86,7 @@ class StoredObject(msgspec.Struct, frozen=True, gc=False):
             try:
                 streams.verify_description(self.description, sealed, key.view)
             except SealError:
-                raise (damaged_object_error() if self.state.description is None else DamagedAmendment()) from None
+                raise (build_damaged_object_error() if self.state.description is None else DamagedAmendment()) from None
 
     @property
     def etag(self) -> str:
@@ -120,12 +120,12 @@ class ObjectReader:
         response = await self._store.send(method, object_path(name), build_version_query(name), conditions)
         if response.status != HTTPStatus.OK:
             require_success(response, await read_body(response))
-            raise damaged_object_error()
+            raise build_damaged_object_error()
         try:
             return await self._build_stored_object(name, response)
         except FormatError:
             response.close()
-            raise damaged_object_error() from None
+            raise build_damaged_object_error() from None
         except BaseException:
             response.close()
             raise
@@ -201,7 +201,7 @@ class ObjectReader:
                 ):
                     yield piece
         except (SealError, FormatError):
-            raise damaged_object_error() from None
+            raise build_damaged_object_error() from None
 
     async def read_parts(self, stored_object: StoredObject, key: Secret) -> tuple[layout.Part, ...]:
         """Return the parts in the manifest at the end of an object; raises SealError, FormatError, Replaced."""
@@ -235,7 +235,7 @@ class ObjectReader:
             if response.status in (HTTPStatus.NOT_FOUND, HTTPStatus.PRECONDITION_FAILED):
                 raise Replaced
             require_success(response, body)
-            raise damaged_object_error()
+            raise build_damaged_object_error()
         return response
 
     async def _read_range(self, stored_object: StoredObject, start: int, end: int) -> bytes:

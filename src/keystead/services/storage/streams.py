@@ -14,15 +14,15 @@ from keystead.core.objects.layout import (
     STREAM_HEADER_BYTES,
     Part,
     ReadPlan,
+    compute_encrypted_stream_size,
     count_segments,
-    stream_size,
 )
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.primitives.labels import Label
 from keystead.primitives.sealing import NONCE_BYTES, seal, unseal
 from keystead.primitives.secret import Buffer, RandomSource
-from keystead.primitives.segment_cipher import SegmentCipher, new_header
+from keystead.primitives.segment_cipher import SegmentCipher, generate_stream_header
 
 
 class ByteReader(Protocol):
@@ -40,8 +40,8 @@ async def encrypt_stream(
     The last segment is yielded only after the body has ended without an error, so a rejected body is never stored
     completely.
     """
-    header = new_header(randomness)
-    cipher = SegmentCipher(key, header, _build_purpose(label, part))
+    header = generate_stream_header(randomness)
+    cipher = SegmentCipher(key, header, _build_part_label(label, part))
     yield header
     last, number, buffer, segment_capacity = (
         count_segments(part.size) - 1,
@@ -69,10 +69,10 @@ async def decrypt_stream(
     for modified content, before any byte of the affected segment is yielded.
     """
     for piece in plan.pieces:
-        size, last = stream_size(piece.part.size), count_segments(piece.part.size) - 1
+        size, last = compute_encrypted_stream_size(piece.part.size), count_segments(piece.part.size) - 1
         if piece.first == 0:
             header = await _read_exactly(content, STREAM_HEADER_BYTES)
-        cipher = SegmentCipher(key, header, _build_purpose(label, piece.part))
+        cipher = SegmentCipher(key, header, _build_part_label(label, piece.part))
         skip, remaining = piece.skip, piece.size
         for number in range(piece.first, piece.last + 1):
             stored = min(SEGMENT_BYTES, size - number * SEGMENT_BYTES) - (0 if number else STREAM_HEADER_BYTES)
@@ -92,13 +92,13 @@ async def _read_exactly(content: ByteReader, size: int) -> bytes:
         raise FormatError("the object store stopped sending") from None
 
 
-def _build_purpose(label: Label, part: Part) -> bytes:
+def _build_part_label(label: Label, part: Part) -> bytes:
     return label + part.number.to_bytes(2, "big")
 
 
 def seal_manifest(content: bytes, key: Buffer, randomness: RandomSource) -> bytes:
     """Return the sealed manifest of an object's parts."""
-    header = new_header(randomness)
+    header = generate_stream_header(randomness)
     return header + SegmentCipher(key, header, Label.OBJECT_MANIFEST).encrypt(0, content, last=True)
 
 

@@ -21,7 +21,7 @@ from keystead.services.storage.orphans import find_orphans
 from keystead.services.storage.stored_listings import list_pages
 from keystead.services.storage.upload_records import UPLOADS_PREFIX, list_upload_digests
 
-FIRST_DELAY_SECONDS: Final = 3_600
+FIRST_SWEEP_DELAY_SECONDS: Final = 3_600
 INTERVAL_SECONDS: Final = 86_400
 MIN_AGE_MS: Final = 86_400_000
 """Younger records stay: their request may still run, or an operator may be restoring their objects from a copy."""
@@ -40,7 +40,7 @@ class Sweeper:
 
     async def run(self, report: Callable[[str], object]) -> None:
         """Sweep until cancelled."""
-        await asyncio.sleep(FIRST_DELAY_SECONDS)
+        await asyncio.sleep(FIRST_SWEEP_DELAY_SECONDS)
         while True:
             for sweep in (self.sweep_amendments, self.sweep_uploads):
                 try:
@@ -108,7 +108,7 @@ class Sweeper:
             keys += [
                 entry.findtext("{*}Key", "")
                 for entry in page.iterfind("{*}Contents")
-                if _is_before(entry.findtext("{*}LastModified", ""), newest)
+                if _is_timestamp_before(entry.findtext("{*}LastModified", ""), newest)
             ]
             if len(keys) >= MAX_RECORDS_PER_SWEEP:
                 self._start_after[prefix] = keys[-1]
@@ -116,7 +116,7 @@ class Sweeper:
         return keys
 
 
-def _is_before(timestamp: str, limit_ms: int) -> bool:
+def _is_timestamp_before(timestamp: str, limit_ms: int) -> bool:
     try:
         return datetime.fromisoformat(timestamp).timestamp() * 1000 < limit_ms
     except ValueError:

@@ -5,7 +5,7 @@ from typing import Final
 
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.primitives.digest import sha256
-from keystead.services.storage.object_store import ObjectStore, quote_name, store_unavailable_error
+from keystead.services.storage.object_store import ObjectStore, build_store_unavailable_error, quote_name
 from keystead.services.storage.part_records import gather_in_batches
 from keystead.services.storage.stored_listings import UPLOAD_LISTING, StoredListing, list_pages
 
@@ -29,7 +29,7 @@ async def list_upload_digests(store: ObjectStore, bucket: str) -> set[str]:
         async for name, entry in listing.list_uploads("")
     }
     if listing.name_resolver.is_budget_low:  # some names with control characters may not have been resolved
-        raise store_unavailable_error()
+        raise build_store_unavailable_error()
     return digests
 
 

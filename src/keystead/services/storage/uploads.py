@@ -36,16 +36,16 @@ from keystead.services.storage.object_store import ObjectStore, quote_name, requ
 from keystead.services.storage.objects import MAX_UPLOAD_BYTES, select_headers
 from keystead.services.storage.part_records import PartChecksumStore
 from keystead.services.storage.responses import (
+    build_damaged_object_error,
     build_encryption_headers,
     build_xml_response,
-    damaged_object_error,
     extract_object_headers,
     to_xml_timestamp,
 )
 from keystead.services.storage.stored_objects import ClientObjectReader, object_path, retry_on_conflict
 from keystead.services.storage.transfers import TransferLimiter
 from keystead.services.storage.upload_records import UPLOADS_PREFIX, delete_upload_records, hash_upload
-from keystead.services.storage.writes import check_completion, check_new_upload, require_stored
+from keystead.services.storage.writes import check_completion, check_new_upload, require_successful_write
 
 _MAX_CACHED_UPLOADS: Final = 1_024
 _CHECKSUMS_SUFFIX: Final = "-checksums"
@@ -158,7 +158,7 @@ class MultipartUploadHandler:
         body: AsyncIterator[bytes] | bytes = stream
         if part.size < layout.MIN_PART_BYTES:
             body = b"".join([piece async for piece in stream])
-        headers = {"content-length": str(layout.stream_size(part.size))}
+        headers = {"content-length": str(layout.compute_encrypted_stream_size(part.size))}
         query = f"partNumber={part.number}&uploadId={quote_name(upload)}"
         response, response_body = await self._store.read("PUT", object_path(target), query, headers, body)
         require_success(response, response_body)
@@ -236,7 +236,7 @@ class MultipartUploadHandler:
                     key, checksum_records, checksums, extract_checksums(received.parsed.headers)
                 )
             except (SealError, FormatError):
-                raise damaged_object_error() from None
+                raise build_damaged_object_error() from None
         manifest = streams.seal_manifest(layout.encode_manifest(parts), key.view, self._randomness)
         last = ListedPart(parts[-1].number + (0 if short_part else 1), "")
         query = f"partNumber={last.number}&uploadId={quote_name(upload)}"
@@ -251,7 +251,7 @@ class MultipartUploadHandler:
         response, response_body = await self._store.read(
             "POST", object_path(target), f"uploadId={quote_name(upload)}", conditions, complete
         )
-        await require_stored(self._store, target, conditions, response, response_body)
+        await require_successful_write(self._store, target, conditions, response, response_body)
         etag = parse_document(response_body).findtext("{*}ETag")
         if etag is None:  # a failure after the headers were sent
             raise ServiceError("InternalError", "The object store did not complete the upload. Try again.")
@@ -269,7 +269,7 @@ class MultipartUploadHandler:
             await self._delete_records(received.parsed.target, upload)
         require_success(response, response_body)
         if not state:
-            raise _no_such_upload_error()
+            raise _build_no_such_upload_error()
         return Response(status=HTTPStatus.NO_CONTENT)
 
     async def list_parts(self, received: ReceivedRequest, _http: BaseRequest) -> Response:
@@ -290,7 +290,7 @@ class MultipartUploadHandler:
                     "PartNumber": str(part.number),
                     "LastModified": modified,
                     "ETag": part.etag,
-                    "Size": layout.plain_size_of_stream(size),
+                    "Size": layout.compute_stream_plaintext_size(size),
                 },
             )
             for part, size, modified in _parse_list_parts_response(response_body)
@@ -301,7 +301,7 @@ class MultipartUploadHandler:
         """Return the body of the object store's ListParts response; raises ServiceError."""
         response, body = await self._store.read("GET", object_path(target), query)
         if response.status == HTTPStatus.NOT_FOUND:  # Ceph reports a missing upload as NoSuchKey
-            raise _no_such_upload_error()
+            raise _build_no_such_upload_error()
         require_success(response, body)
         return body
 
@@ -313,7 +313,7 @@ class MultipartUploadHandler:
             return found
         state, _ = await self._store.get(name)
         if not state:
-            raise _no_such_upload_error()
+            raise _build_no_such_upload_error()
         found = self._envelope_cache[name] = decode_envelope(state)
         if len(self._envelope_cache) > _MAX_CACHED_UPLOADS:
             self._envelope_cache.popitem(last=False)
@@ -363,11 +363,11 @@ def _part_record_path(target: ObjectName, upload: str, part: ListedPart, suffix:
 def _require_upload_id(received: ReceivedRequest) -> str:
     upload = received.parsed.parameters["uploadId"]
     if _UPLOAD_ID_PATTERN.fullmatch(upload) is None:
-        raise _no_such_upload_error()
+        raise _build_no_such_upload_error()
     return upload
 
 
-def _no_such_upload_error() -> ServiceError:
+def _build_no_such_upload_error() -> ServiceError:
     return ServiceError("NoSuchUpload", "The specified upload does not exist.")
 
 
@@ -447,9 +447,9 @@ def _validate_listed_parts(listed: list[ListedPart], sizes: Mapping[ListedPart, 
     if any(part not in sizes for part in listed):
         raise ServiceError("InvalidPart", "One or more of the specified parts could not be found.")
     try:
-        parts = [layout.Part(part.number, layout.plain_size_of_stream(sizes[part])) for part in listed]
+        parts = [layout.Part(part.number, layout.compute_stream_plaintext_size(sizes[part])) for part in listed]
     except FormatError:
-        raise damaged_object_error() from None
+        raise build_damaged_object_error() from None
     if any(part.size < layout.MIN_PART_BYTES for part in parts[:-1]):
         raise ServiceError("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size")
     return parts

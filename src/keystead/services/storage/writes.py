@@ -8,7 +8,7 @@ from aiohttp import ClientResponse
 from keystead.core.objects.descriptions import TAGGING_HEADER
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import ServiceError
-from keystead.services.storage.null_versions import can_evaluate_conditions, require_visible
+from keystead.services.storage.null_versions import can_evaluate_conditions, require_new_version_visible
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.stored_objects import object_path
@@ -22,28 +22,28 @@ async def write_object(
 ) -> ClientResponse:
     """Store ciphertext with PutObject, and return the response; raises ServiceError."""
     _check_metadata(store, headers)
-    if _has_condition(headers) and not await honors_conditions(store, name):
+    if _has_condition(headers) and not await supports_conditional_put(store, name):
         if store.product is StoreProduct.CEPH:
-            raise _unsupported_error(
+            raise _build_unsupported_error(
                 store, "ignores conditions in a bucket with versions", "Use a bucket without versions."
             )
-        raise _unsupported_error(
+        raise _build_unsupported_error(
             store, "evaluates conditions on this object incorrectly while versioning is suspended", "Enable versioning."
         )
     response, body = await store.read("PUT", object_path(name), "", headers, content)
-    await require_stored(store, name, headers, response, body)
+    await require_successful_write(store, name, headers, response, body)
     return response
 
 
-async def require_stored(
+async def require_successful_write(
     store: ObjectStore, name: ObjectName, headers: Mapping[str, str], response: ClientResponse, body: bytes
 ) -> None:
     """Raise ServiceError unless the response shows a successful write that readers will see."""
     await store.require_written(object_path(name), headers, response, body)
-    await require_visible(store, name, response.headers.get(VERSION_HEADER, ""))
+    await require_new_version_visible(store, name, response.headers.get(VERSION_HEADER, ""))
 
 
-async def honors_conditions(store: ObjectStore, name: ObjectName) -> bool:
+async def supports_conditional_put(store: ObjectStore, name: ObjectName) -> bool:
     """Whether the object store evaluates a conditional PutObject of this object correctly."""
     if store.product is StoreProduct.SEAWEEDFS:
         return await can_evaluate_conditions(store, name)
@@ -56,7 +56,7 @@ def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
     if store.product is StoreProduct.CEPH and any(
         name.startswith((TAGGING_HEADER, "x-amz-object-lock-")) for name in headers
     ):
-        raise _unsupported_error(
+        raise _build_unsupported_error(
             store, "loses the tags and locks of a multipart upload", "Put them on the object when it is complete."
         )
 
@@ -64,13 +64,15 @@ def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
 def check_completion(store: ObjectStore, headers: Mapping[str, str]) -> None:
     """Raise ServiceError NotImplemented if the store would ignore a condition of CompleteMultipartUpload."""
     if store.product is StoreProduct.CEPH and _has_condition(headers):
-        raise _unsupported_error(store, "ignores If-Match and If-None-Match of a multipart upload", "Use PutObject.")
+        raise _build_unsupported_error(
+            store, "ignores If-Match and If-None-Match of a multipart upload", "Use PutObject."
+        )
 
 
 def _check_metadata(store: ObjectStore, headers: Mapping[str, str]) -> None:
     # The names are sealed with the object, so it would be unreadable if the store changed them.
     if store.product is StoreProduct.CEPH and (names := [name for name in headers if "_" in name]):
-        raise _unsupported_error(
+        raise _build_unsupported_error(
             store, f"changes the underscores in {names[0]}", "Use hyphens in the names of metadata."
         )
 
@@ -79,5 +81,5 @@ def _has_condition(headers: Mapping[str, str]) -> bool:
     return any(name in headers for name in WRITE_CONDITIONS)
 
 
-def _unsupported_error(store: ObjectStore, fault: str, remedy: str) -> ServiceError:
+def _build_unsupported_error(store: ObjectStore, fault: str, remedy: str) -> ServiceError:
     return ServiceError("NotImplemented", f"The object store ({store.product.value}) {fault}. {remedy}")

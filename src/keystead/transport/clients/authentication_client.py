@@ -32,7 +32,7 @@ from keystead.core.protocols.authentication import (
     StorageBatch,
     StorageRequest,
     VerdictBatch,
-    decode_at_front_end,
+    decode_message_to_front_end,
     encode,
 )
 from keystead.errors import FormatError, PeerUnavailable, ServiceError
@@ -45,7 +45,7 @@ from keystead.transport.replies import PendingReply
 MAX_BATCH_REQUESTS: Final = 64
 PIPELINE_THRESHOLD_REQUESTS: Final = 16
 """This many waiting requests are sent immediately, even while another batch is in flight."""
-MAX_GATHERED_REQUESTS: Final = 8
+BATCH_FLUSH_THRESHOLD_REQUESTS: Final = 8
 """Once this many requests are waiting, the batch is sent without waiting for more to arrive."""
 REQUEST_TIMEOUT_SECONDS: Final = 2.0
 _TICK_INTERVAL_SECONDS: Final = 0.25
@@ -54,7 +54,7 @@ _REQUEST_TIMEOUT_TICKS: Final = round(REQUEST_TIMEOUT_SECONDS / _TICK_INTERVAL_S
 """One extra tick, because the first may come immediately after the request."""
 _FAILOVER_TIMEOUT_SECONDS: Final = 0.5
 """A batch that is unanswered for this long is resent to another service at the next tick."""
-_TICKS_PER_PROBE: Final = 4
+_HEALTH_PROBE_INTERVAL_TICKS: Final = 4
 """If there are several services, idle ones are probed with an empty batch at this interval."""
 _CONNECT_TIMEOUT_SECONDS: Final = 1.0
 """Includes the wait for the service's challenge."""
@@ -161,7 +161,7 @@ class AuthenticationClient:
 
     async def run(self) -> None:
         """Keep the services connected until cancelled, then fail the pending requests."""
-        self._tick()
+        self._enforce_timeouts()
         try:
             async with asyncio.TaskGroup() as tasks:
                 self._tasks = tasks
@@ -209,7 +209,7 @@ class AuthenticationClient:
         if sent:
             self._batch_metrics.count_completed(len(sent), asyncio.get_running_loop().time() - sent_at)
         can_vouch = b"" not in verdicts.vouchers
-        if can_vouch is not service.can_vouch and self._update_can_vouch(service, can_vouch=can_vouch):
+        if can_vouch is not service.can_vouch and self._update_service_readiness(service, can_vouch=can_vouch):
             self._requeue(sent)
             return
         if self._waiting:
@@ -258,7 +258,7 @@ class AuthenticationClient:
             self._channel, self._in_flight = chosen.channel, chosen.in_flight
         self._flush_soon()
 
-    def _update_can_vouch(self, service: "_ServiceConnection", *, can_vouch: bool) -> bool:
+    def _update_service_readiness(self, service: "_ServiceConnection", *, can_vouch: bool) -> bool:
         """Record whether a service has sessions in all regions; return True if it was replaced for lacking one."""
         service.can_vouch = can_vouch
         self._choose_service()
@@ -280,7 +280,7 @@ class AuthenticationClient:
 
         ``previous_count`` is the number that were waiting in the previous iteration.
         """
-        if previous_count < len(self._waiting) < MAX_GATHERED_REQUESTS:
+        if previous_count < len(self._waiting) < BATCH_FLUSH_THRESHOLD_REQUESTS:
             asyncio.get_running_loop().call_soon(self._gather_requests, len(self._waiting))
         else:
             self._flush()
@@ -308,14 +308,14 @@ class AuthenticationClient:
         if len(self._addresses) > 1 and service.channel is not None and not service.in_flight:
             self._send(service.channel, service.in_flight, [])
 
-    def _tick(self) -> None:
+    def _enforce_timeouts(self) -> None:
         """Disconnect from unresponsive services, and fail overdue requests."""
         self._ticks += 1
-        self._ticker = asyncio.get_running_loop().call_later(_TICK_INTERVAL_SECONDS, self._tick)
+        self._ticker = asyncio.get_running_loop().call_later(_TICK_INTERVAL_SECONDS, self._enforce_timeouts)
         for service in list(self._ready.values()):
             if service.in_flight and self._is_unresponsive(service):
                 service.close()
-            elif self._ticks % _TICKS_PER_PROBE == 0:
+            elif self._ticks % _HEALTH_PROBE_INTERVAL_TICKS == 0:
                 self._probe(service)
         while self._waiting and self._waiting[0].deadline_tick <= self._ticks:
             _fail_request(self._waiting.popleft())
@@ -372,7 +372,7 @@ class _ServiceConnection(ChannelHandler):
         if channel is None:
             return
         try:
-            decoded = decode_at_front_end(message)
+            decoded = decode_message_to_front_end(message)
             if isinstance(decoded, Challenge):
                 self._owner.answer_challenge(self, channel, decoded)
                 self.challenged.set()

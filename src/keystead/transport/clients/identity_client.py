@@ -15,7 +15,7 @@ from keystead.core.protocols.authentication import (
     IdentityRequest,
     IdentityResponse,
     Introduction,
-    decode_at_identity_service,
+    decode_message_to_identity_service,
     encode,
 )
 from keystead.errors import FormatError, PeerUnavailable
@@ -127,7 +127,7 @@ class _Connection(ChannelHandler):
     def received(self, message: Buffer) -> None:
         """Answer the challenge, or resolve a request; close the channel after anything else."""
         try:
-            match decode_at_identity_service(message):
+            match decode_message_to_identity_service(message):
                 case Challenge(nonce) if not self.introduced.done() and self._channel is not None:
                     signature = self._identity.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, nonce)
                     self._channel.send(encode(Introduction(self._identity.operator, signature)))

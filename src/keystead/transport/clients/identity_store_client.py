@@ -82,7 +82,7 @@ class IdentityStoreClient:
         self._connection = None
 
     async def _connect(self) -> AuthenticationConnection:
-        self._connection = AuthenticationConnection(authentication.decode_at_other_service)
+        self._connection = AuthenticationConnection(authentication.decode_message_to_peer_service)
         self._challenge = await self._connection.connect(self._network, self._address)
         return self._connection
 

@@ -18,7 +18,7 @@ async def renew_records(
 
     Each call uses a new connection, because a service of version 0.2 closes the connection on this request.
     """
-    connection = AuthenticationConnection(authentication.decode_at_storage_service)
+    connection = AuthenticationConnection(authentication.decode_message_to_storage_service)
     try:
         async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
             challenge = await connection.connect(network, address)

@@ -43,7 +43,7 @@ class RegistryKeysClient:
         this operator. Raises Refusal if the response is invalid.
         """
         recipient = RecipientKey.generate(self._randomness)
-        connection = AuthenticationConnection(authentication.decode_at_key_store_service)
+        connection = AuthenticationConnection(authentication.decode_message_to_key_store_service)
         try:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                 challenge = await connection.connect(self._network, self._address)

@@ -14,7 +14,7 @@ CORS_HEADERS: Final = (
     b"Access-Control-Expose-Headers: x-amzn-RequestId,x-amzn-ErrorType,x-amzn-ErrorMessage,Date\r\n"
 )
 """Headers of every response to a request with ``Origin``."""
-_PREFLIGHT_HEAD: Final = encode_response_head(
+_PREFLIGHT_RESPONSE_HEAD: Final = encode_response_head(
     HTTPStatus.OK.value, {"Access-Control-Allow-Methods": "POST", "Access-Control-Max-Age": "172800"}
 )
 
@@ -29,7 +29,7 @@ def build_preflight_response(request: HttpRequest, request_id: bytes) -> HttpRes
     headers = dict(zip(request.names.text.split(b";"), request.values, strict=True))
     requested_headers = headers.get(b"access-control-request-headers", b"")
     head = b"%bAccess-Control-Allow-Headers: %b\r\nx-amzn-RequestId: %b\r\n" % (
-        _PREFLIGHT_HEAD,
+        _PREFLIGHT_RESPONSE_HEAD,
         requested_headers,
         format_request_id(request_id),
     )

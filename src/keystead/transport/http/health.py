@@ -11,8 +11,8 @@ READINESS_PATHS: Final = frozenset((b"/healthz", b"/readyz"))
 """These report whether requests can be served now."""
 LIVENESS_PATH: Final = b"/livez"
 """Reports whether this process works, regardless of other services. A restart helps only if this check fails."""
-PATHS: Final = READINESS_PATHS | {LIVENESS_PATH}
-METHODS: Final = frozenset((b"GET", b"HEAD"))
+HEALTH_CHECK_PATHS: Final = READINESS_PATHS | {LIVENESS_PATH}
+HEALTH_CHECK_METHODS: Final = frozenset((b"GET", b"HEAD"))
 RESULT_CACHE_SECONDS: Final = 0.1
 """Results are cached because anyone can send health checks, and each check costs other processes time."""
 

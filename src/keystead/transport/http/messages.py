@@ -9,7 +9,7 @@ import msgspec
 
 from keystead.core.ports import Buffer
 
-_HEADER_NAMES_CACHE_SIZE: Final = 64
+_HEADER_NAMES_CACHE_ENTRIES: Final = 64
 """Clients repeat the same list of header names. The cache is small because a list can be long."""
 
 _UNREPEATABLE_HEADERS: Final = (b"content-length", b"host", b"transfer-encoding")
@@ -80,7 +80,7 @@ HttpApplication: TypeAlias = Callable[[HttpRequest, Responder], None]
 """Responds to a request, immediately or later. Never raises."""
 
 
-@lru_cache(_HEADER_NAMES_CACHE_SIZE)
+@lru_cache(_HEADER_NAMES_CACHE_ENTRIES)
 def parse_header_names(text: bytes) -> HeaderNames:
     """Parse header names that are joined by semicolons, ignoring case."""
     text = text.lower()

@@ -24,7 +24,7 @@ _HEADER_DELIMITER_BYTES: Final = 4
 """Colon, space and CRLF."""
 _HEADER_MEMORY_OVERHEAD_BYTES: Final = 64
 """Memory that a header uses besides its text. The request itself uses twice this much."""
-_MAX_UNCOUNTED_HEAD_BYTES: Final = 64
+_REQUEST_HEAD_OVERHEAD_BYTES: Final = 64
 """The method, version and final line endings do not count toward the size limit of the head."""
 _LINE_ENDS: Final = b"\r\n"
 _WHITESPACE: Final = b" \t"
@@ -127,7 +127,7 @@ class RequestRejected(Exception):
         self.reason = reason
 
 
-class BufferedBytes:
+class RequestMemoryCounter:
     """Total memory used by the requests of all connections. Owned by one event loop."""
 
     __slots__ = ("size",)
@@ -144,7 +144,7 @@ class RequestReader:
     I/O and has no clock: the server sets a new deadline whenever ``steps`` changes.
     """
 
-    def __init__(self, limits: HttpLimits, buffered: BufferedBytes, source: str, *, secure: bool) -> None:
+    def __init__(self, limits: HttpLimits, buffered: RequestMemoryCounter, source: str, *, secure: bool) -> None:
         """``source`` is the client's IP address."""
         self.requests: deque[HttpRequest] = deque()
         """Complete requests that the server has not taken yet."""
@@ -159,7 +159,7 @@ class RequestReader:
         self.steps = 0
         """Incremented whenever a head or body begins or ends, because each has its own deadline."""
         self._limits = limits
-        self._head_limit = limits.max_head_bytes + _MAX_UNCOUNTED_HEAD_BYTES
+        self._head_limit = limits.max_head_bytes + _REQUEST_HEAD_OVERHEAD_BYTES
         self._unchecked_chunk_bytes = limits.max_head_bytes // 2
         self._started_count = 0
         """Number of requests that began in the most recent chunk of data."""
@@ -205,7 +205,7 @@ class RequestReader:
 
     def _count_incomplete_bytes(self, data: bytes) -> int:
         """Return how many bytes at the end of a chunk belong to an incomplete request."""
-        reader = RequestReader(self._limits, BufferedBytes(), self._source, secure=self._secure)
+        reader = RequestReader(self._limits, RequestMemoryCounter(), self._source, secure=self._secure)
         reader._parse_with_limits(data)
         received = reader._received_bytes
         reader.close()
@@ -364,7 +364,10 @@ class RequestReader:
 
     def _is_health_check(self) -> bool:
         """Return whether this is a health check, which load balancers send over HTTP/1.1 without ``Host``."""
-        return self._parser.get_method() in health.METHODS and self._url.partition(b"?")[0] in health.PATHS
+        return (
+            self._parser.get_method() in health.HEALTH_CHECK_METHODS
+            and self._url.partition(b"?")[0] in health.HEALTH_CHECK_PATHS
+        )
 
     def _parse(self, data: bytes) -> None:
         """Parse the data with llhttp, ignoring requests to upgrade to another protocol.

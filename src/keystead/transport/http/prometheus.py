@@ -16,7 +16,7 @@ from keystead.errors import OperatorError
 from keystead.transport.monitoring import REPORT_TIMEOUT_SECONDS
 
 LOOPBACK: Final = "127.0.0.1"
-_BUCKETS: Final = (*map(floatToGoString, BUCKET_BOUNDS_SECONDS), "+Inf")
+_HISTOGRAM_BUCKET_LABELS: Final = (*map(floatToGoString, BUCKET_BOUNDS_SECONDS), "+Inf")
 
 Reports = Mapping[str, MonitoringReport | None]
 """Reports by process name; None for a process that did not respond. An empty name omits the ``process`` label."""
@@ -84,7 +84,7 @@ def build_metric_families(reports: Reports) -> Iterator[Family]:
 
 
 def _matches_definition(sample: Sample, metric: Metric) -> bool:
-    counts = {"histogram": len(_BUCKETS), "summary": 1}.get(metric.kind, 0)
+    counts = {"histogram": len(_HISTOGRAM_BUCKET_LABELS), "summary": 1}.get(metric.kind, 0)
     return len(sample.labels) == len(metric.labels) and len(sample.counts) == counts
 
 
@@ -93,7 +93,7 @@ def _add_sample(family: Family, name: str, labels: dict[str, str], sample: Sampl
         family.add_sample(name, labels, sample.value)
         return
     if family.type == "histogram":
-        for bound, count in zip(_BUCKETS, accumulate(sample.counts), strict=True):
+        for bound, count in zip(_HISTOGRAM_BUCKET_LABELS, accumulate(sample.counts), strict=True):
             family.add_sample(f"{name}_bucket", labels | {"le": bound}, count)
     family.add_sample(f"{name}_count", labels, sum(sample.counts))
     family.add_sample(f"{name}_sum", labels, sample.value)

@@ -34,7 +34,7 @@ DRAIN_TIMEOUT_SECONDS: Final = 10
 _LISTEN_BACKLOG: Final = 2048
 
 
-class SharedState:
+class SharedServerState:
     """State that the connections of one server share. Owned by its event loop."""
 
     def __init__(
@@ -50,7 +50,7 @@ class SharedState:
         self.balancer: Final = balancer
         self.application = application
         self.limits = limits
-        self.buffered = parsing.BufferedBytes()
+        self.buffered = parsing.RequestMemoryCounter()
         self.connections: set[Connection] = set()
         self.rejected_count = 0
         """Connections that were rejected and are about to close."""
@@ -94,7 +94,7 @@ class Connection(asyncio.Protocol, Responder):
     reschedules itself.
     """
 
-    def __init__(self, shared: SharedState) -> None:
+    def __init__(self, shared: SharedServerState) -> None:
         """Prepare to serve a client."""
         self._shared = shared
         self._limits = shared.limits
@@ -328,7 +328,7 @@ class HttpServer:
 
         ``balancer`` distributes clients among the processes that accept on the same socket.
         """
-        self._shared = SharedState(application, limits or parsing.HttpLimits(), clock, rejections, balancer)
+        self._shared = SharedServerState(application, limits or parsing.HttpLimits(), clock, rejections, balancer)
         self._tls = tls
         self._stopping = asyncio.Event()
 

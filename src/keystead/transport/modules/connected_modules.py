@@ -8,12 +8,12 @@ from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.errors import FormatError
 from keystead.identifiers import DomainId
-from keystead.transport.modules.module_client import ClientOwner, ModuleClient
+from keystead.transport.modules.module_client import ModuleClient, ModuleClientListener
 from keystead.transport.modules.module_connection import ModuleConnection
 from keystead.transport.modules.session_keeper import DomainView, OperatorIdentity, SessionKeeper
 
 
-class ConnectedModules(ClientOwner):
+class ConnectedModules(ModuleClientListener):
     """Base class for clients of all of a domain's modules. Owned by the event loop that runs ``run``."""
 
     def __init__(

@@ -21,7 +21,7 @@ STABLE_CONNECTION_SECONDS: Final = 1.0
 CALL_TIMEOUT_SECONDS: Final = 5.0
 
 
-class ClientOwner(Protocol):
+class ModuleClientListener(Protocol):
     """Sends frames over a module client's connections, and receives their events on the event loop."""
 
     @property
@@ -56,7 +56,7 @@ class ModuleClient:
         network: Network,
         address: str,
         randomness: Randomness,
-        owner: ClientOwner | None = None,
+        owner: ModuleClientListener | None = None,
         *,
         timeout_seconds: float | None = CALL_TIMEOUT_SECONDS,
     ) -> None:

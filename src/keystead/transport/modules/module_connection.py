@@ -13,7 +13,7 @@ from keystead.errors import FormatError, PeerUnavailable, Refusal
 from keystead.primitives.secret import wipe
 
 
-class ConnectionOwner(Protocol):
+class ModuleConnectionListener(Protocol):
     """Receives the events of a connection, on the event loop."""
 
     def on_response(self, connection: "ModuleConnection", content: bytearray) -> None:
@@ -38,14 +38,14 @@ class Frame(NamedTuple):
 class ModuleConnection(ChannelHandler):
     """Runs the session protocol over a channel. Owned by the event loop that created it."""
 
-    def __init__(self, owner: ConnectionOwner) -> None:
+    def __init__(self, owner: ModuleConnectionListener) -> None:
         """Set up the connection; ``opened`` starts the protocol."""
         self.in_flight: deque[Frame] = deque()
         """The frames in flight, oldest first."""
         self.greeting: asyncio.Future[Greeting] = asyncio.get_running_loop().create_future()
         self.close_reason: Refusal | PeerUnavailable = PeerUnavailable("the module closed the connection")
         self._owner = owner
-        self._protocol = operator_connection.OperatorEnd()
+        self._protocol = operator_connection.OperatorSideConnection()
         self._pending_calls: deque[asyncio.Future[Response]] = deque()
         self._channel: Channel | None = None
         self._draining = False

@@ -35,7 +35,7 @@ from keystead.core.protocols.module_session.work import (
     WorkItem,
     decode_outcomes,
     encode_work,
-    pack_work,
+    pack_requests_into_frame,
 )
 from keystead.errors import FormatError, KeysteadError, PeerUnavailable, Refusal, ServiceError
 from keystead.identifiers import ModuleId
@@ -66,7 +66,7 @@ def encode_frame(batch: Sequence[PendingItem], max_bytes: int) -> tuple[bytes, i
 
     The frame has as many items as fit into about ``max_bytes``, and at least one.
     """
-    work = pack_work([(pending.item, pending.voucher) for pending in batch], max_bytes)
+    work = pack_requests_into_frame([(pending.item, pending.voucher) for pending in batch], max_bytes)
     return encode_work(work), len(work.items)
 
 
@@ -109,7 +109,7 @@ _SWEEP_INTERVAL_SECONDS: Final = 0.1
 _ITEM_TIMEOUT_SWEEPS: Final = round(ITEM_TIMEOUT_SECONDS / _SWEEP_INTERVAL_SECONDS) + 1
 
 
-class _Penalty(msgspec.Struct, eq=False):
+class _SlowModulePenalty(msgspec.Struct, eq=False):
     """A period during which a slow module is ranked last."""
 
     seconds: float
@@ -147,7 +147,7 @@ class ModulePool(ConnectedModules):
         self._preferred_local_index = self._preferred_remote_index if local_index is None else local_index
         self._local_count = len(dict.fromkeys(addresses))
         """Number of modules on this host. They come first in the list of modules."""
-        self._penalties: dict[ModuleClient, _Penalty] = {}
+        self._penalties: dict[ModuleClient, _SlowModulePenalty] = {}
         self._tiers: tuple[tuple[ModuleClient, ...], ...] = ()
         """The modules in the order in which they get work."""
         self._rank_modules()
@@ -272,7 +272,7 @@ class ModulePool(ConnectedModules):
     def announce(self, heads: Sequence[bytes]) -> None:
         """Send written metadata records to every connected module, ahead of any later item."""
         content = encode_work(RequestFrame((), tuple([KeyRecord(head, {}, {}) for head in heads]), ()))
-        self._send_without_items([module.connection for module in self._modules.current], content)
+        self._broadcast_frame([module.connection for module in self._modules.current], content)
 
     async def control(self, request: Request) -> Response:
         """Try a control call on each connected module in turn, and return the first response.
@@ -342,8 +342,8 @@ class ModulePool(ConnectedModules):
         """Sort the modules into tiers, each beginning with the preferred module."""
         modules, local_count = self._modules.current, self._local_count
         ordered = [
-            *_rotate(modules[:local_count], self._preferred_local_index),
-            *_rotate(modules[local_count:], self._preferred_remote_index),
+            *_rotate_list_left(modules[:local_count], self._preferred_local_index),
+            *_rotate_list_left(modules[local_count:], self._preferred_remote_index),
         ]
         penalized = [module for module in ordered if module in self._penalties and not self._penalties[module].is_over]
         tiers = [
@@ -368,11 +368,11 @@ class ModulePool(ConnectedModules):
                     if previous and is_repeated
                     else INITIAL_PENALTY_SECONDS
                 )
-                self._penalties[module] = penalty = _Penalty(seconds, now + seconds)
+                self._penalties[module] = penalty = _SlowModulePenalty(seconds, now + seconds)
                 loop.call_at(penalty.end, self._end_penalty, penalty)
                 self._rank_modules()
 
-    def _end_penalty(self, penalty: _Penalty) -> None:
+    def _end_penalty(self, penalty: _SlowModulePenalty) -> None:
         penalty.is_over = True
         self._rank_modules()
 
@@ -382,11 +382,11 @@ class ModulePool(ConnectedModules):
         while True:
             await asyncio.sleep(REMOTE_PROBE_INTERVAL_SECONDS)
             connections = [module.connection for module in self._modules.current[self._local_count :]]
-            self._send_without_items(
+            self._broadcast_frame(
                 [connection for connection in connections if connection is not None and connection.is_idle], empty_frame
             )
 
-    def _send_without_items(self, connections: Iterable[ModuleConnection | None], content: bytes) -> None:
+    def _broadcast_frame(self, connections: Iterable[ModuleConnection | None], content: bytes) -> None:
         """Send a frame on each connection that accepts frames, without waiting for the responses."""
         loop = asyncio.get_running_loop()
         for connection in connections:
@@ -440,7 +440,7 @@ class ModulePool(ConnectedModules):
         self._close_unresponsive(loop.time())
         for connection in self._busy | self._watched:
             for frame in connection.in_flight:
-                _fail_overdue(frame.batch, self._sweeps)
+                _fail_overdue_items(frame.batch, self._sweeps)
         while self._waiting and self._waiting[0].deadline_sweep <= self._sweeps:
             _fail_item(self._waiting.popleft(), "no module answered in time")
         is_needed = self._waiting or self._busy or self._watched
@@ -473,7 +473,7 @@ async def _identify_module(connection: ModuleConnection) -> ModuleId | None:
     return ModuleId(connection.greeting.result().module)
 
 
-def _rotate(modules: Sequence[ModuleClient], offset: int) -> Sequence[ModuleClient]:
+def _rotate_list_left(modules: Sequence[ModuleClient], offset: int) -> Sequence[ModuleClient]:
     """Return the modules rotated left by ``offset``."""
     start = offset % len(modules) if modules else 0
     return (*modules[start:], *modules[:start])
@@ -511,7 +511,7 @@ def _find_connection_to_pipeline(modules: Sequence[ModuleClient]) -> ModuleConne
     return None
 
 
-def _fail_overdue(batch: Sequence[PendingItem], sweeps: int) -> None:
+def _fail_overdue_items(batch: Sequence[PendingItem], sweeps: int) -> None:
     for pending in batch:
         if pending.deadline_sweep <= sweeps:
             _fail_item(pending, "no module answered in time")

@@ -9,7 +9,7 @@ from keystead.core.backoff import Backoff
 from keystead.core.domain.state import DomainState
 from keystead.core.ports import Clock, Randomness
 from keystead.core.protocols.module_session.handshake import Session, create_hello
-from keystead.core.protocols.module_session.messages import NONCE_SIZE, Negotiate, SessionResponse, expect_response
+from keystead.core.protocols.module_session.messages import NONCE_BYTES, Negotiate, SessionResponse, expect_response
 from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import KeysteadError, PeerUnavailable, Refusal
 from keystead.identifiers import DomainId, OperatorId
@@ -119,7 +119,7 @@ class SessionKeeper:
             self._domain.domain,
             connection.greeting.result(),
             RecipientKey.generate(self._randomness),
-            self._randomness.token(NONCE_SIZE),
+            self._randomness.token(NONCE_BYTES),
             self._clock.now(),
         )
         response = expect_response(SessionResponse, await client.control(Negotiate(offered.hello)))

@@ -6,7 +6,7 @@ from itertools import count
 from mmap import mmap
 from typing import Final
 
-from keystead.core.balancing import Load, compute_accept_delay, count_surplus_connections
+from keystead.core.balancing import ProcessLoad, compute_accept_delay, count_surplus_connections
 from keystead.core.ports import Clock
 
 MEASUREMENT_INTERVAL_SECONDS: Final = 0.25
@@ -82,13 +82,13 @@ class LoadBalancer:
             self._surplus = count_surplus_connections(own, list(self._read_other_loads()))
             await asyncio.sleep(MEASUREMENT_INTERVAL_SECONDS)
 
-    def _get_own_load(self) -> Load:
-        return Load(self.count_connections(), self._demand, self._can_serve)
+    def _get_own_load(self) -> ProcessLoad:
+        return ProcessLoad(self.count_connections(), self._demand, self._can_serve)
 
-    def _read_other_loads(self) -> Iterator[Load]:
+    def _read_other_loads(self) -> Iterator[ProcessLoad]:
         """Yield the loads of the other processes that have reported recently."""
         oldest = self._clock.monotonic() - MAX_REPORT_AGE_SECONDS
         for start in self._other_offsets:
             connections, demand, can_serve, reported = self._fields[start : start + _FIELDS_PER_PROCESS]
             if reported > oldest:
-                yield Load(int(connections), demand, bool(can_serve))
+                yield ProcessLoad(int(connections), demand, bool(can_serve))

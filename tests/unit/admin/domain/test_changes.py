@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from keystead.admin.domain.changes import (
-    build_abandonment,
-    build_damage_discard,
+    build_abandon_token_change,
+    build_discard_damaged_change,
     build_domain_key_drop,
     build_member_removal,
     build_recovery_change,
@@ -147,16 +147,18 @@ def test_one_who_offers_can_be_parked_all_the_same(domain: ModuleDomain) -> None
 def test_what_is_abandoned_is_the_token_in_flight_or_the_named_one(domain: ModuleDomain) -> None:
     """Lost members are named, and listed once, in order."""
     peers, state = DomainPeers(domain), domain.state
-    assert build_abandonment(state, peers, None, []) == AbandonToken(bytes(32), ())
+    assert build_abandon_token_change(state, peers, None, []) == AbandonToken(bytes(32), ())
     first, second = state.members[:2]
-    asked = build_abandonment(state, peers, "ab" * 32, [second.name, first.name, first.id.hex()])
+    asked = build_abandon_token_change(state, peers, "ab" * 32, [second.name, first.name, first.id.hex()])
     assert asked == AbandonToken(b"\xab" * 32, (first.id, second.id))
-    assert build_abandonment(state, peers, None, ["ab" * 16]) == AbandonToken(bytes(32), (b"\xab" * 16,)), "a newcomer"
-    assert build_abandonment(state, peers, None, ["newcomer"]).lost == (b"\xab" * 16,)
+    assert build_abandon_token_change(state, peers, None, ["ab" * 16]) == AbandonToken(bytes(32), (b"\xab" * 16,)), (
+        "a newcomer"
+    )
+    assert build_abandon_token_change(state, peers, None, ["newcomer"]).lost == (b"\xab" * 16,)
     with pytest.raises(FormatError, match="not a hash"):
-        build_abandonment(state, peers, "a token", [])
+        build_abandon_token_change(state, peers, "a token", [])
     with pytest.raises(FormatError, match="no module"):
-        build_abandonment(state, peers, None, ["module-9"])
+        build_abandon_token_change(state, peers, None, ["module-9"])
 
 
 def test_a_recovery_names_the_complete_list(domain: ModuleDomain) -> None:
@@ -175,5 +177,5 @@ def test_a_recovery_names_the_complete_list(domain: ModuleDomain) -> None:
 
 def test_damaged_keys_are_named_once_and_in_order(domain: ModuleDomain) -> None:
     """The order on the command line does not matter."""
-    found = build_damage_discard(DomainPeers(domain), ["2", "1", "2"])
+    found = build_discard_damaged_change(DomainPeers(domain), ["2", "1", "2"])
     assert [one.key_id[-1] for one in found.keys] == ["1", "2"]

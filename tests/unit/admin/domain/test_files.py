@@ -45,7 +45,7 @@ def test_only_commands_with_the_option_advise_another_output(tmp_path: Path) -> 
 def test_what_is_no_request_is_refused(content: bytes, tmp_path: Path) -> None:
     """The error says what to do next."""
     (tmp_path / "file").write_bytes(content)
-    for read in (files.read_request, files.read_approved):
+    for read in (files.read_request, files.read_approved_request):
         with pytest.raises(OperatorError, match="is not"):
             read(tmp_path / "file")
     with pytest.raises(OperatorError, match="not a signature"):

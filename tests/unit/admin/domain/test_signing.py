@@ -98,7 +98,7 @@ def test_signatures_of_every_origin_make_one_quorum(
     for number, pair in enumerate(((by_file, by_agent), (by_agent, by_keygen), (by_file, by_keygen))):
         target = folder / f"{number}.approved"
         assert keystead("operator", "gather", request_file, *pair, *copied, "-o", target) == 0
-        verify_request(parties.state, parties.hash, files.read_approved(target), None)
+        verify_request(parties.state, parties.hash, files.read_approved_request(target), None)
 
 
 def test_one_signature_of_two_is_no_quorum_and_it_is_told_who_could_add_to_it(

@@ -339,7 +339,7 @@ def lives(runs: Path, *programs: str) -> str:
 def test_a_refused_supervisor_is_not_tried_again(tmp_path: Path) -> None:
     """The supervisor has reported the reason, and the watchdog returns its status."""
     told: list[str] = []
-    program = lives(tmp_path / "runs", f"say({watchdog.STARTUP_FAILED!r}); raise SystemExit(3)")
+    program = lives(tmp_path / "runs", f"say({watchdog.STARTUP_FAILED_STATUS_BYTE!r}); raise SystemExit(3)")
     assert Watchdog((program,), (), told.append).run() == 3
     assert told == []
 
@@ -354,8 +354,8 @@ def test_a_crash_is_no_refusal(tmp_path: Path) -> None:
 def test_a_service_that_was_ready_comes_back_whatever_it_is_refused(tmp_path: Path) -> None:
     """After the service was ready, the supervisor is restarted even after a refusal, and knows that clients wait."""
     told: list[str] = []
-    refused = f"say({watchdog.STARTUP_FAILED!r}); raise SystemExit(3)"
-    ready = f"assert sys.argv[2:] == []; say({watchdog.READY!r}); raise SystemExit(4)"
+    refused = f"say({watchdog.STARTUP_FAILED_STATUS_BYTE!r}); raise SystemExit(3)"
+    ready = f"assert sys.argv[2:] == []; say({watchdog.READY_STATUS_BYTE!r}); raise SystemExit(4)"
     back = f"assert sys.argv[2:] == [{watchdog.RESTART_ARGUMENT!r}]"
     program = lives(tmp_path / "runs", ready, refused, refused, back)
     assert Watchdog((program,), (), told.append).run() == 0

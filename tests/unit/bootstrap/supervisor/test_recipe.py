@@ -8,7 +8,7 @@ from keystead.bootstrap.supervisor import main
 from keystead.bootstrap.supervisor.main import format_ready_banner
 from keystead.host.endpoint import RootCredentials
 from keystead.host.plan import StartupPlan, StoragePlan
-from keystead.host.weed import WeedBuild
+from keystead.host.weed import SeaweedFsBuild
 
 PLAN = StartupPlan(
     data="/data",
@@ -45,7 +45,7 @@ def test_it_says_how_to_get_an_access_key_that_is_not_kept() -> None:
 
 def test_it_names_the_storage_service_if_there_is_one() -> None:
     plan = msgspec.structs.replace(
-        PLAN, storage=StoragePlan(port=7680, listener=4, object_store_ports=(8333,), weed=WeedBuild("weed"))
+        PLAN, storage=StoragePlan(port=7680, listener=4, object_store_ports=(8333,), weed=SeaweedFsBuild("weed"))
     )
     assert "  storage      http://127.0.0.1:7680\n" in format_ready_banner(
         plan, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from keystead.core.audit.accounts import AccountChains
 from keystead.core.audit.blocks import (
     ACCOUNT_RECORDS_CODEC,
-    EMPTY_ACCOUNT_END,
+    EMPTY_ACCOUNT_CHAIN_END,
     AccountBlock,
-    AccountEnd,
+    AccountChainEnd,
     AuditRecord,
     RecordBlock,
     compute_account_digest,
@@ -18,7 +18,7 @@ from keystead.core.audit.blocks import (
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.reading import TrailReader, is_self_contained, iter_entries
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.format_level import PermittedLevel
+from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.protocols.proof import decode_shared_claims
 from keystead.errors import NeedsHigherLevel, OperatorError
 from keystead.identifiers import key_arn
@@ -40,9 +40,9 @@ OTHER = "444455556666"
 THEIRS = key_arn(REGION, OTHER, "00000000-0000-4000-8000-000000000003")
 
 
-def permitted(level: int = 3) -> PermittedLevel:
+def permitted(level: int = 3) -> PermittedFormatLevel:
     """Return what a coordinator has told the module."""
-    found = PermittedLevel()
+    found = PermittedFormatLevel()
     found.raise_to(level)
     return found
 
@@ -72,7 +72,7 @@ def test_a_use_concerns_the_caller_and_who_owns_a_key() -> None:
     assert {account: end.uses for account, end in reader.accounts.items()} == {ACCOUNT: 4, OTHER: 2}
     assert (trail.get_account_end(OTHER), trail.get_account_end("000000000000")) == (
         reader.accounts[OTHER],
-        EMPTY_ACCOUNT_END,
+        EMPTY_ACCOUNT_CHAIN_END,
     )
 
 
@@ -111,11 +111,11 @@ def test_long_uses_are_split() -> None:
     uses = tuple([AuditRecord(bytes(16), 0, (0,), ({"": text},), "") for _ in range(300)])
     block = chains.build_block(RecordBlock(1, make_audit_block(1).standings, (KEY_ARN,), uses))
     assert isinstance(block, AccountBlock)
-    before = EMPTY_ACCOUNT_END
+    before = EMPTY_ACCOUNT_CHAIN_END
     for encoded in block.accounts:
         piece = ACCOUNT_RECORDS_CODEC.decode(encoded)
         assert (piece.before, len(encoded) <= 2**20) == (before, True)
-        before = AccountEnd(piece.last, compute_account_digest(encoded))
+        before = AccountChainEnd(piece.last, compute_account_digest(encoded))
     chains.commit_block(0)
     assert chains.get_end(ACCOUNT) == before
     assert before.uses == len(uses)
@@ -141,7 +141,7 @@ def test_a_trail_that_began_long_ago_says_since_when_accounts_are_apart() -> Non
     for number in (1, 2):
         AuditTrail(log, SIGNING, permitted(2)).record(make_audit_block(number, time=number))
     trail = started(log)
-    assert (trail.get_account_end(ACCOUNT), trail.accounts_since) == (EMPTY_ACCOUNT_END, 3)
+    assert (trail.get_account_end(ACCOUNT), trail.accounts_since) == (EMPTY_ACCOUNT_CHAIN_END, 3)
     trail.record(make_audit_block(3))
     assert (started(log).accounts_since, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
 

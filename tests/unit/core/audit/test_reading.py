@@ -2,7 +2,7 @@
 
 import pytest
 
-from keystead.core.audit.blocks import FIRST_DIGEST, PartHeader, RecordBlock, encode_block
+from keystead.core.audit.blocks import INITIAL_CHAIN_DIGEST, PartHeader, RecordBlock, encode_block
 from keystead.core.audit.reading import TrailReader
 from keystead.core.audit.writing import AuditTrail
 from keystead.errors import FormatError, TrailBroken
@@ -117,7 +117,7 @@ def test_complete_blocks_after_the_last_digest_are_refused(log: MemoryLog) -> No
         list(reader.read(log.read(2)))
 
 
-def begun(part: int = 1, previous: bytes = FIRST_DIGEST, by: str = "module-1") -> PartHeader:
+def begun(part: int = 1, previous: bytes = INITIAL_CHAIN_DIGEST, by: str = "module-1") -> PartHeader:
     """Return the header of a part without earlier uses."""
     public = module(by).signing.public
     return PartHeader(1, public.ed25519, public.mldsa65, part, 0, previous)
@@ -134,22 +134,22 @@ def begun(part: int = 1, previous: bytes = FIRST_DIGEST, by: str = "module-1") -
 )
 def test_invalid_blocks_are_refused(block: PartHeader | RecordBlock, why: str) -> None:
     """Even if they are linked and signed correctly."""
-    beginning, digest = encode_block(begun(), FIRST_DIGEST, OWN)
+    beginning, digest = encode_block(begun(), INITIAL_CHAIN_DIGEST, OWN)
     with pytest.raises(FormatError, match=why):
         list(TrailReader().read(beginning + encode_block(block, digest, OWN)[0]))
 
 
 def test_a_part_must_begin_with_a_header() -> None:
     """It identifies the module."""
-    for part in (b"", encode_block(make_audit_block(1), FIRST_DIGEST, OWN)[0]):
+    for part in (b"", encode_block(make_audit_block(1), INITIAL_CHAIN_DIGEST, OWN)[0]):
         with pytest.raises(FormatError, match="not a part"):
             list(TrailReader().read(part))
 
 
 def test_a_trail_belongs_to_one_module() -> None:
     """Parts of another module are refused, even if they continue the trail."""
-    first, digest = encode_block(begun(), FIRST_DIGEST, OWN)
-    second, _ = encode_block(begun(2, digest, "module-2"), FIRST_DIGEST, OWN)
+    first, digest = encode_block(begun(), INITIAL_CHAIN_DIGEST, OWN)
+    second, _ = encode_block(begun(2, digest, "module-2"), INITIAL_CHAIN_DIGEST, OWN)
     reader = TrailReader()
     list(reader.read(first))
     with pytest.raises(TrailBroken, match="another module"):

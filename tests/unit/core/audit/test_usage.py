@@ -6,12 +6,12 @@ from keystead.core.audit.blocks import AuditRecord
 from keystead.core.audit.reading import AuditEntry
 from keystead.core.audit.usage import HOUR_MS, UsageGroup, count_usage
 from keystead.core.protocols.aws_json.extension import ENCRYPT_BATCH
-from keystead.core.protocols.proof import VIA_SERVICE
+from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 from keystead.identifiers import ModuleId
 from tests.simulators.audit_trails import ACCOUNT, KEY_ARN, OTHER_KEY_ARN, ROOT_CLAIMS
 
 SERVICE = "s3.eu-central-1.amazonaws.com"
-THROUGH_SERVICE = replace(ROOT_CLAIMS, context={VIA_SERVICE: SERVICE}, action="Decrypt")
+THROUGH_SERVICE = replace(ROOT_CLAIMS, context={VIA_SERVICE_CONDITION_KEY: SERVICE}, action="Decrypt")
 
 
 def entry(time, standing=ROOT_CLAIMS, keys=(KEY_ARN,), contexts=({},), code=""):

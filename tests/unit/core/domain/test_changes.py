@@ -30,8 +30,8 @@ from keystead.core.domain.promise import get_required_promisers
 from keystead.core.domain.quorum import Rules
 from keystead.core.domain.state import (
     DEVICE_KEY_BYTES,
+    DomainKeyHolder,
     DomainKeyStatus,
-    Holder,
     HolderStatus,
     Member,
     MemberRole,
@@ -102,7 +102,7 @@ def offers_of(parties: Parties, *names: str) -> tuple[bytes, ...]:
     return tuple(offer_of(parties, name, dropping=dropping) for name in sorted(names, key=lambda name: module(name).id))
 
 
-def entries(parties: Parties, name: str) -> list[Holder]:
+def entries(parties: Parties, name: str) -> list[DomainKeyHolder]:
     """Return a module's holder entries."""
     return [one for one in parties.state.holders if one.module == module(name).id]
 
@@ -217,7 +217,7 @@ def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
     change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
     change(parties, RemoveMember(module("module-2").id))
     assert fates(parties, "module-2") == [HolderStatus.DESTROYED, HolderStatus.OUTSTANDING]
-    with pytest.raises(StateMismatch, match="destruction is unconfirmed"):
+    with pytest.raises(StateMismatch, match="outstanding"):
         change(parties, word)
 
 
@@ -413,7 +413,7 @@ def test_offers_and_attestations_need_the_modules_own_signature(parties: Parties
 def test_holders_name_sealing_keys_by_digest(parties: Parties) -> None:
     """Each entry has the key's SHA-256 and its slot."""
     (entry,) = entries(parties, "module-1")
-    assert entry == Holder(module("module-1").id, sha256(member("module-1").sealing), SlotKind.FILE, 0)
+    assert entry == DomainKeyHolder(module("module-1").id, sha256(member("module-1").sealing), SlotKind.FILE, 0)
 
 
 def in_devices(parties: Parties) -> None:

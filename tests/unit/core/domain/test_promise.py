@@ -7,7 +7,7 @@ from keystead.core.domain import promise
 from keystead.core.domain.change_request import AddDomainKey, AddMember, RemoveMember
 from keystead.core.domain.promise import require_promises
 from keystead.core.domain.quorum import Rules
-from keystead.core.domain.succession import Successor
+from keystead.core.domain.succession import VerifiedSuccessorToken
 from keystead.errors import FormatError, PromiseMissing, SignatureError
 from tests.simulators.parties import Parties, make_quorum_rule, member, module, person
 
@@ -17,12 +17,12 @@ PARTIES = Parties([ADA], NAMES, Rules(make_quorum_rule(1, ADA)))
 SUCCESSOR = PARTIES.verify_successor(PARTIES.token(PARTIES.request(AddDomainKey()), ADA))
 
 
-def promised(name: str, successor: Successor = SUCCESSOR) -> bytes:
+def promised(name: str, successor: VerifiedSuccessorToken = SUCCESSOR) -> bytes:
     """Return a module's promise."""
     return PARTIES.promised(name, successor.hash)
 
 
-def judge(*promises: bytes, successor: Successor = SUCCESSOR) -> None:
+def judge(*promises: bytes, successor: VerifiedSuccessorToken = SUCCESSOR) -> None:
     """Check whether these promises are sufficient."""
     require_promises(PARTIES.state, PARTIES.hash, successor, promises)
 

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.core.domain import quorum
 from keystead.core.domain.quorum import (
-    ROUTINE_KINDS,
+    ROUTINE_REQUEST_KINDS,
     KOfOperators,
     KOfRules,
     RequestKind,
@@ -116,7 +116,7 @@ def test_the_constitutional_rule_is_never_the_weaker_one(rule: Rule) -> None:
         check_rules(routine(RequestKind.ADD_DOMAIN_KEY, rule), frozenset(EVERYONE))
 
 
-@pytest.mark.parametrize("kind", sorted(set(RequestKind) - ROUTINE_KINDS))
+@pytest.mark.parametrize("kind", sorted(set(RequestKind) - ROUTINE_REQUEST_KINDS))
 def test_constitutional_kinds_cannot_have_their_own_rule(kind: RequestKind) -> None:
     """These are changes of members, operators and rules, drops, abandonment and recovery."""
     with pytest.raises(UnsatisfiableRule, match="routine"):
@@ -156,6 +156,6 @@ def test_redundant_nesting_is_unwrapped_once(monkeypatch: pytest.MonkeyPatch) ->
     rule: Rule = KOfOperators(5, tuple(EVERYONE))
     for _ in range(150):
         rule = KOfRules(1, (rule,))
-    kinds = tuple(RoutineRule(kind, rule) for kind in sorted(ROUTINE_KINDS))
+    kinds = tuple(RoutineRule(kind, rule) for kind in sorted(ROUTINE_REQUEST_KINDS))
     check_rules(Rules(rule, kinds), frozenset(EVERYONE))
     assert len(looked) == 1 + len(kinds)

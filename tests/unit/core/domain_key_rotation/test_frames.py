@@ -5,8 +5,8 @@ import pytest
 from keystead.core.protocols.module_session.rewrapping import MAX_RECORDS
 from keystead.services.coordinator.domain_key_rotation.rewrapping import (
     IDLE_THRESHOLD_SECONDS,
-    KEYS_WHILE_BUSY,
-    KEYS_WHILE_IDLE,
+    KEYS_PER_FRAME_WHILE_BUSY,
+    KEYS_PER_FRAME_WHILE_IDLE,
     choose_frame_size,
 )
 
@@ -14,10 +14,10 @@ from keystead.services.coordinator.domain_key_rotation.rewrapping import (
 @pytest.mark.parametrize(
     ("calm", "keys"),
     [
-        (0.0, KEYS_WHILE_BUSY),
-        (IDLE_THRESHOLD_SECONDS - 0.001, KEYS_WHILE_BUSY),
-        (IDLE_THRESHOLD_SECONDS, KEYS_WHILE_IDLE),
-        (1000 * IDLE_THRESHOLD_SECONDS, KEYS_WHILE_IDLE),
+        (0.0, KEYS_PER_FRAME_WHILE_BUSY),
+        (IDLE_THRESHOLD_SECONDS - 0.001, KEYS_PER_FRAME_WHILE_BUSY),
+        (IDLE_THRESHOLD_SECONDS, KEYS_PER_FRAME_WHILE_IDLE),
+        (1000 * IDLE_THRESHOLD_SECONDS, KEYS_PER_FRAME_WHILE_IDLE),
     ],
 )
 def test_frames_are_large_only_while_modules_are_idle(calm: float, keys: int) -> None:
@@ -27,4 +27,4 @@ def test_frames_are_large_only_while_modules_are_idle(calm: float, keys: int) ->
 
 def test_no_frame_exceeds_the_protocols_limit() -> None:
     """This holds for the largest frames."""
-    assert KEYS_WHILE_BUSY < KEYS_WHILE_IDLE <= MAX_RECORDS
+    assert KEYS_PER_FRAME_WHILE_BUSY < KEYS_PER_FRAME_WHILE_IDLE <= MAX_RECORDS

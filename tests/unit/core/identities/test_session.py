@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from keystead.core.identities.principals import AccessKey, Identity
 from keystead.core.identities.session import (
-    MAX_PACKED_BYTES,
+    MAX_POLICIES_AND_TAGS_BYTES,
     SESSION_CODEC,
     StsSession,
     build_credential_conditions,
@@ -62,11 +62,12 @@ def test_only_role_sessions_have_names_policies_and_tags(members: dict[str, Any]
 
 
 @pytest.mark.parametrize(
-    "members", [{"name": ""}, {"name": "a b"}, {"policies": ("x" * (MAX_PACKED_BYTES + 1),)}, {"tags": {"aws:a": ""}}]
+    "members",
+    [{"name": ""}, {"name": "a b"}, {"policies": ("x" * (MAX_POLICIES_AND_TAGS_BYTES + 1),)}, {"tags": {"aws:a": ""}}],
 )
 def test_role_sessions_have_valid_names_and_limits(members: dict[str, Any]) -> None:
     """Values at the limits are accepted."""
-    check_session(*session_of("role", policies=("x" * MAX_PACKED_BYTES,)))
+    check_session(*session_of("role", policies=("x" * MAX_POLICIES_AND_TAGS_BYTES,)))
     with pytest.raises(UsageError):
         check_session(*session_of("role", **members))
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from keystead.core.domain.state import DomainKeyEntry, DroppedKey
 from keystead.core.keys.metadata import MultiRegion
-from keystead.core.keys.shredding import find_exposing_domain_keys
+from keystead.core.keys.shredding import find_domain_keys_that_sealed_material
 from keystead.identifiers import DomainKeyId
 from tests.simulators.operations import REGION, SimulatedService, make_single_key_domain
 
@@ -40,4 +40,4 @@ def test_material_from_outside_counts_from_what_could_open_it_on_its_way(
     metadata = service.key_metadata(service.create())
     version = replace(metadata.newest_version, domain_key=THIRD)
     metadata = replace(metadata, versions=(version,), **fields)
-    assert [entry.id for entry in find_exposing_domain_keys(metadata, version, STATE, THIRD)] == expected
+    assert [entry.id for entry in find_domain_keys_that_sealed_material(metadata, version, STATE, THIRD)] == expected

@@ -11,10 +11,10 @@ from keystead.core.keys.states import (
     KEY_STATES,
     KEY_USE_RULE,
     SCHEDULE_DELETION_RULE,
-    allow_only,
+    allow_only_in_states,
     check_key_state,
     get_effective_state,
-    has_static_state,
+    is_state_determined_by_metadata,
 )
 from keystead.core.protocols.aws_json.shapes import KeyState
 from keystead.errors import ServiceError
@@ -50,10 +50,12 @@ def test_every_key_state_can_refuse() -> None:
 def test_only_the_named_states_allow_an_operation(enabled: KeyMetadata, state: KeyState) -> None:
     """All others refuse it."""
     metadata = msgspec.structs.replace(enabled, state=state)
-    check_key_state(metadata, allow_only(state), START_TIME_MS)
+    check_key_state(metadata, allow_only_in_states(state), START_TIME_MS)
     code, words = REFUSED[state]
     with refused(code, f"{metadata.arn} is {words}."):
-        check_key_state(metadata, allow_only(*(other for other in KEY_STATES if other != state)), START_TIME_MS)
+        check_key_state(
+            metadata, allow_only_in_states(*(other for other in KEY_STATES if other != state)), START_TIME_MS
+        )
 
 
 def test_a_replica_that_is_scheduled_again_is_pending_deletion(enabled: KeyMetadata) -> None:
@@ -83,14 +85,14 @@ def test_a_state_that_depends_on_time_or_a_key_store_is_not_steady(
     enabled: KeyMetadata, fields: dict[str, Any]
 ) -> None:
     """A key with an end date, or in a key store that may be disconnected."""
-    assert has_static_state(enabled)
-    assert not has_static_state(msgspec.structs.replace(enabled, **fields))
+    assert is_state_determined_by_metadata(enabled)
+    assert not is_state_determined_by_metadata(msgspec.structs.replace(enabled, **fields))
 
 
 def test_a_key_whose_material_expires_is_not_steady(enabled: KeyMetadata) -> None:
     """It becomes PendingImport then."""
     expiring = msgspec.structs.replace(enabled.newest_version, expires=START_TIME_MS + 1)
-    assert not has_static_state(msgspec.structs.replace(enabled, versions=(expiring,)))
+    assert not is_state_determined_by_metadata(msgspec.structs.replace(enabled, versions=(expiring,)))
 
 
 def test_a_suspended_key_counts_as_disabled(enabled: KeyMetadata) -> None:

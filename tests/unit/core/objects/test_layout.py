@@ -16,13 +16,13 @@ from keystead.core.objects.layout import (
     STREAM_HEADER_BYTES,
     Part,
     build_trailer,
+    compute_encrypted_stream_size,
+    compute_stream_plaintext_size,
     decode_manifest,
     encode_manifest,
     object_size,
     plain_size,
-    plain_size_of_stream,
     plan_read,
-    stream_size,
 )
 from keystead.errors import FormatError
 
@@ -44,7 +44,7 @@ LAST = st.one_of(st.integers(0, 3), st.integers(0, MIN_PART_BYTES))
 def test_the_size_of_the_plaintext_follows_from_that_of_the_object(size):
     """Listings need it, and know nothing else."""
     assert plain_size(object_size(size)) == size
-    assert plain_size_of_stream(stream_size(size)) == size
+    assert compute_stream_plaintext_size(compute_encrypted_stream_size(size)) == size
 
 
 def test_no_other_size_is_one_of_an_object():
@@ -66,7 +66,7 @@ def test_no_other_size_is_one_of_an_object():
 def test_no_stream_has_such_a_size(size):
     """Each segment has a tag, and only the first may be empty."""
     with pytest.raises(FormatError):
-        plain_size_of_stream(size)
+        compute_stream_plaintext_size(size)
 
 
 @given(st.lists(st.integers(MIN_PART_BYTES, 4 * MIN_PART_BYTES), max_size=300), LAST)
@@ -74,7 +74,7 @@ def test_there_is_room_for_the_manifest_of_any_parts(sizes, last):
     """So the size of an object does not tell into how many parts it was cut."""
     parts = [Part(number, size) for number, size in enumerate([*sizes, last], 1)]
     manifest = encode_manifest(parts)
-    stored = sum(stream_size(part.size) for part in parts)
+    stored = sum(compute_encrypted_stream_size(part.size) for part in parts)
     assert stored + len(build_trailer(parts, manifest)) == object_size(sum(part.size for part in parts))
     assert build_trailer(parts, manifest)[-MANIFEST_LENGTH_FIELD.size :] == MANIFEST_LENGTH_FIELD.pack(len(manifest))
     assert decode_manifest(manifest, sum(part.size for part in parts)) == tuple(parts)
@@ -111,7 +111,7 @@ def test_a_plan_reads_the_segments_of_a_range_and_no_others(drawn):
     places = {}
     for part in parts:
         places[part.number] = (offset, at)
-        offset, at = offset + part.size, at + stream_size(part.size)
+        offset, at = offset + part.size, at + compute_encrypted_stream_size(part.size)
     for piece in planned.pieces:
         plain, _ = places[piece.part.number]
         begins = plain + max(0, piece.first * SEGMENT_PLAINTEXT_BYTES - STREAM_HEADER_BYTES) + piece.skip
@@ -122,7 +122,9 @@ def test_a_plan_reads_the_segments_of_a_range_and_no_others(drawn):
     assert all(one[1] == following[0] for one, following in pairwise(found))
     first, last = planned.pieces[0], planned.pieces[-1]
     assert planned.start == places[first.part.number][1] + first.first * SEGMENT_BYTES
-    ends = places[last.part.number][1] + min((last.last + 1) * SEGMENT_BYTES, stream_size(last.part.size))
+    ends = places[last.part.number][1] + min(
+        (last.last + 1) * SEGMENT_BYTES, compute_encrypted_stream_size(last.part.size)
+    )
     assert planned.end == ends
     assert planned.header_offset == (places[first.part.number][1] if first.first else None)
 
@@ -130,4 +132,4 @@ def test_a_plan_reads_the_segments_of_a_range_and_no_others(drawn):
 def test_an_empty_object_has_one_segment_to_verify():
     """Its end is as authentic as that of others."""
     planned = plan_read([Part(0, 0)], 0, 0)
-    assert (planned.start, planned.end) == (0, stream_size(0))
+    assert (planned.start, planned.end) == (0, compute_encrypted_stream_size(0))

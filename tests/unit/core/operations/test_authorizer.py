@@ -22,7 +22,7 @@ from keystead.core.protocols.aws_json.shapes import (
     RecipientInfo,
     Tag,
 )
-from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_CONDITION_KEYS, AttachedClaims
+from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_CONDITION_KEYS, IdentityPolicyClaims
 from keystead.errors import FormatError, RecordError, ServiceError
 from keystead.identifiers import KeyId, PrincipalArn
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService, refused
@@ -247,7 +247,7 @@ def test_policies_can_test_the_new_key(
     """A conditional permission for CreateKey applies exactly if the condition matches."""
     for asked, may in ((value, True), ("another", False)):
         policy = _identity_policy("Allow", "kms:*", **{"ForAnyValue:StringEquals": {name: asked}})
-        attached = AttachedClaims("AIDA1", "", (policy,), "", ())
+        attached = IdentityPolicyClaims("AIDA1", "", (policy,), "", ())
         claims = msgspec.structs.replace(service.claims("CreateKey"), principal=PrincipalArn(USER), attached=attached)
         with nullcontext() if may else refused("AccessDeniedException"):
             service.answer("CreateKey", CreateKeyRequest(**members), claims)
@@ -549,7 +549,7 @@ def test_a_policy_stays_with_its_principal_when_the_arn_is_reused(service: Simul
     key_id = service.create(policy=_policy(statement))
     request = MODEL["DescribeKey"].input(key_id=key_id)
     for number, named in ((1, True), (2, False)):
-        attached = AttachedClaims(f"AIDAEXAMPLEEXAMPLE{number}", "", (), "", ())
+        attached = IdentityPolicyClaims(f"AIDAEXAMPLEEXAMPLE{number}", "", (), "", ())
         claims = msgspec.structs.replace(service.claims("DescribeKey"), principal=PrincipalArn(USER), attached=attached)
         with nullcontext() if named else refused("AccessDeniedException"):
             service.answer("DescribeKey", request, claims)
@@ -579,7 +579,7 @@ def test_the_cache_does_not_skip_checks_of_tokens_and_recipients(service: Simula
 
 def test_all_permissions_are_checked_despite_the_cache(service: SimulatedService) -> None:
     """CreateKey without tags does not cover CreateKey with tags."""
-    attached = AttachedClaims("AIDA1", "", (_identity_policy("Allow", "kms:CreateKey"),), "", ())
+    attached = IdentityPolicyClaims("AIDA1", "", (_identity_policy("Allow", "kms:CreateKey"),), "", ())
     claims = msgspec.structs.replace(service.claims("CreateKey"), principal=PrincipalArn(USER), attached=attached)
     service.answer("CreateKey", CreateKeyRequest(), claims)
     tagged = CreateKeyRequest(tags=[Tag(tag_key="team", tag_value="red")])
@@ -596,7 +596,7 @@ def test_tags_of_a_new_key_need_a_permission_on_all_keys(service: SimulatedServi
         _identity_policy("Allow", "kms:CreateKey" if may else "kms:*"),
         json.dumps({"Version": "2012-10-17", "Statement": statement}),
     )
-    attached = AttachedClaims("AIDA1", "", policies, "", ())
+    attached = IdentityPolicyClaims("AIDA1", "", policies, "", ())
     claims = msgspec.structs.replace(service.claims("CreateKey"), principal=PrincipalArn(USER), attached=attached)
     tagged = CreateKeyRequest(tags=[Tag(tag_key="team", tag_value="red")])
     if may:
@@ -613,7 +613,7 @@ def test_a_deny_on_all_multi_region_keys_applies_to_new_ones(
     """Their ids have a common prefix. It does not affect other new keys."""
     statement = {"Effect": "Deny", "Action": "kms:TagResource", "Resource": f"arn:aws:kms:*:{ACCOUNT}:key/mrk-*"}
     denial = json.dumps({"Version": "2012-10-17", "Statement": statement})
-    attached = AttachedClaims("AIDA1", "", (_identity_policy("Allow", "kms:*"), denial), "", ())
+    attached = IdentityPolicyClaims("AIDA1", "", (_identity_policy("Allow", "kms:*"), denial), "", ())
     claims = msgspec.structs.replace(service.claims("CreateKey"), principal=PrincipalArn(USER), attached=attached)
     tagged = CreateKeyRequest(multi_region=multi_region, tags=[Tag(tag_key="team", tag_value="red")])
     if may:
@@ -634,7 +634,7 @@ def test_not_principal_does_not_exempt_callers_with_a_boundary(service: Simulate
     everything = _identity_policy("Allow", "kms:*")
     request = MODEL["DescribeKey"].input(key_id=key_id)
     for boundary in ("", everything):
-        attached = AttachedClaims("AIDA1", "", (everything,), boundary, ())
+        attached = IdentityPolicyClaims("AIDA1", "", (everything,), boundary, ())
         claims = msgspec.structs.replace(service.claims("DescribeKey"), principal=PrincipalArn(USER), attached=attached)
         if boundary:
             with refused("AccessDeniedException"):
@@ -672,40 +672,44 @@ def _identity_policy(effect: str, *actions: str, **condition: Any) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statement})
 
 
-ATTACHED: dict[str, tuple[str, AttachedClaims | None, str]] = {
+ATTACHED: dict[str, tuple[str, IdentityPolicyClaims | None, str]] = {
     # description: caller, attached policies, and the kind of policy without an allow, or nothing
     "a user with an identity policy": (
         USER,
-        AttachedClaims("AIDA1", "", (_identity_policy("Allow", "kms:*"),), "", ()),
+        IdentityPolicyClaims("AIDA1", "", (_identity_policy("Allow", "kms:*"),), "", ()),
         "",
     ),
-    "a user without any": (USER, AttachedClaims("AIDA1", "", (), "", ()), "no identity-based policy"),
+    "a user without any": (USER, IdentityPolicyClaims("AIDA1", "", (), "", ()), "no identity-based policy"),
     "a user without attached policies": (USER, None, "no identity-based policy"),
     "a policy that denies": (
         USER,
-        AttachedClaims(
+        IdentityPolicyClaims(
             "AIDA1", "", (_identity_policy("Allow", "kms:*"), _identity_policy("Deny", "kms:Describe*")), "", ()
         ),
         "explicit deny in an identity-based policy",
     ),
     "a boundary that leaves it out": (
         USER,
-        AttachedClaims(
+        IdentityPolicyClaims(
             "AIDA1", "", (_identity_policy("Allow", "kms:*"),), _identity_policy("Allow", "kms:Encrypt"), ()
         ),
         "no permissions boundary",
     ),
-    "a session of a role": (SESSION, AttachedClaims("AROA1", ROLE, (_identity_policy("Allow", "kms:*"),), "", ()), ""),
+    "a session of a role": (
+        SESSION,
+        IdentityPolicyClaims("AROA1", ROLE, (_identity_policy("Allow", "kms:*"),), "", ()),
+        "",
+    ),
     "a session that was narrowed": (
         SESSION,
-        AttachedClaims(
+        IdentityPolicyClaims(
             "AROA1", ROLE, (_identity_policy("Allow", "kms:*"),), "", (_identity_policy("Allow", "kms:Encrypt"),)
         ),
         "no session policy",
     ),
     "a condition on a tag that the proof states": (
         USER,
-        AttachedClaims(
+        IdentityPolicyClaims(
             "AIDA1", "", (_identity_policy("Allow", "kms:*", StringEquals={"aws:PrincipalTag/team": "red"}),), "", ()
         ),
         "",
@@ -715,7 +719,7 @@ ATTACHED: dict[str, tuple[str, AttachedClaims | None, str]] = {
 
 @pytest.mark.parametrize(("who", "attached", "lacks"), ATTACHED.values(), ids=ATTACHED)
 def test_identity_policies_in_the_proof_apply(
-    service: SimulatedService, who: str, attached: AttachedClaims | None, lacks: str
+    service: SimulatedService, who: str, attached: IdentityPolicyClaims | None, lacks: str
 ) -> None:
     """If the key policy delegates to the account. A cached request gets the same decision."""
     key_id = service.create()
@@ -798,7 +802,7 @@ def test_service_control_policies_apply_to_the_whole_account(service: SimulatedS
     """Also to requests that were cached under others, and not to other accounts."""
     key_id = service.create(policy=_policy(_allow_all()))
     request = MODEL["DescribeKey"].input(key_id=service.key_metadata(key_id).arn)
-    own_policy = AttachedClaims("AIDA1", "", (_identity_policy("Allow", "kms:*"),), "", ())
+    own_policy = IdentityPolicyClaims("AIDA1", "", (_identity_policy("Allow", "kms:*"),), "", ())
     for policies, reason in [*LIMITED.values(), *reversed(LIMITED.values())] * 2:
         for who, attached in ((f"arn:aws:iam::{ACCOUNT}:root", None), (USER, None), (USER, own_policy)):
             service.proofs += 1
@@ -826,8 +830,8 @@ def test_a_proof_with_a_malformed_policy_is_refused(service: SimulatedService) -
     """So is one whose session belongs to another role."""
     key_id = service.create()
     for attached in (
-        AttachedClaims("AROA1", ROLE, ("no policy",), "", ()),
-        AttachedClaims("AROA1", f"{ROLE}2", (), "", ()),
+        IdentityPolicyClaims("AROA1", ROLE, ("no policy",), "", ()),
+        IdentityPolicyClaims("AROA1", f"{ROLE}2", (), "", ()),
     ):
         claims = msgspec.structs.replace(service.claims("DescribeKey"), principal=SESSION, attached=attached)
         with pytest.raises(FormatError):
@@ -839,7 +843,7 @@ def test_a_proof_with_a_malformed_policy_is_refused(service: SimulatedService) -
 
 def test_create_key_with_the_default_policy_needs_no_put_key_policy(service: SimulatedService) -> None:
     """With a policy in the request, the caller must be able to replace it."""
-    attached = AttachedClaims("AIDA1", "", (_identity_policy("Allow", "kms:CreateKey"),), "", ())
+    attached = IdentityPolicyClaims("AIDA1", "", (_identity_policy("Allow", "kms:CreateKey"),), "", ())
     claims = msgspec.structs.replace(service.claims("CreateKey"), principal=PrincipalArn(USER), attached=attached)
     service.answer("CreateKey", CreateKeyRequest(), claims)
     with refused("MalformedPolicyDocumentException", LOCKOUT):

@@ -12,7 +12,7 @@ from keystead.core.keys.metadata import DAY_MS, DOMAIN_HSM_STORE_ID, BackingKey
 from keystead.core.keys.record import KeyRecord
 from keystead.core.operations.key_store_port import NoKeyStores
 from keystead.core.protocols.key_store_requests import KeyStoreRequest, KeyStoreResponse, sign_response
-from keystead.core.tokens.ciphertext_blob import CiphertextBlob, OuterBlob, decode_any_blob
+from keystead.core.tokens.ciphertext_blob import CiphertextBlob, KeyStoreCiphertextBlob, decode_any_blob
 from keystead.errors import FormatError, NotAMember, ProofReplayed, Refusal, SignatureError
 from keystead.identifiers import KeyId
 from keystead.services.key_stores import reconciliation
@@ -76,7 +76,7 @@ def test_a_key_in_a_key_store_encrypts_twice(service: SimulatedService, stores: 
     assert service.decrypt(data_key.ciphertext_blob) == plaintext
     assert not any(secret in request.content for request in stores.carried for secret in (SECRET, plaintext))
     (inner,) = [request.content for request in stores.carried if request.operation == "Encrypt"]
-    assert isinstance(decode_any_blob(ciphertext), OuterBlob)
+    assert isinstance(decode_any_blob(ciphertext), KeyStoreCiphertextBlob)
     assert isinstance(decode_any_blob(inner), CiphertextBlob)
     with refused("InvalidCiphertextException", None):
         service.decrypt(inner, encryption_context={"a": "b"})

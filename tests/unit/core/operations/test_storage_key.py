@@ -7,14 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.objects.buckets import DEFAULT_KEY_ALIAS, Bucket
-from keystead.core.objects.key_requests import build_default_key_policy, via_service_name
+from keystead.core.objects.key_requests import build_default_key_policy, format_via_service_name
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.protocols.aws_json.extension import CREATE_KEY, CreateNamedKeyRequest
 from keystead.core.protocols.aws_json.shapes import GenerateDataKeyRequest
-from keystead.core.protocols.proof import VIA_SERVICE, AttachedClaims
+from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY, IdentityPolicyClaims
 from tests.simulators.operations import ACCOUNT, REGION, SimulatedService, refused
 
-FORWARDED = {"chain": (bytes(32),), "context": {VIA_SERVICE: via_service_name(REGION)}}
+FORWARDED = {"chain": (bytes(32),), "context": {VIA_SERVICE_CONDITION_KEY: format_via_service_name(REGION)}}
 DEFAULT_POLICY = build_default_key_policy(Bucket(name="bucket", account=ACCOUNT, region=REGION, created=1))
 S3_ONLY = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
 
@@ -36,7 +36,7 @@ def generate_data_key(
     service: SimulatedService, kind: str, limit: str, key: str = DEFAULT_KEY_ALIAS, **claims: Any
 ) -> None:
     """Request a data key as a user whom a policy of this kind limits."""
-    attached = AttachedClaims(
+    attached = IdentityPolicyClaims(
         "AIDAEXAMPLEEXAMPLE222", "", (), limit if kind == "boundary" else "", (limit,) if kind == "session" else ()
     )
     caller = replace(

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.protocols.aws_json import extension as own
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import MaterialLost, ServiceError
 from keystead.identifiers import KeyId, root_arn
 from keystead.primitives.digest import sha256
@@ -88,7 +88,7 @@ class Keys:
         account = OTHER_ACCOUNT if caller == "guest" else ACCOUNT
         claims = self.service.claims(name, account)
         if caller == "clerk":
-            claims = replace(claims, principal=USER, attached=AttachedClaims("AIDACLERK", "", (), "", ()))
+            claims = replace(claims, principal=USER, attached=IdentityPolicyClaims("AIDACLERK", "", (), "", ()))
         try:
             done = self.service.answer(name, MODEL[name].input(**members), claims)
         except ServiceError as error:

@@ -3,10 +3,10 @@
 import pytest
 
 from keystead.core.policy.budget import (
-    FREE_STEPS,
+    EVALUATION_STEPS_PER_MS,
     MAX_BURST_MS,
     MAX_EVALUATION_STEPS,
-    STEPS_PER_MS,
+    MAX_UNTHROTTLED_EVALUATION_STEPS,
     Budget,
     EvaluationThrottle,
 )
@@ -25,7 +25,7 @@ def _spend(shares: EvaluationThrottle, steps: int, now: int = NOW, account: str 
 
 def _exhausted() -> EvaluationThrottle:
     shares = EvaluationThrottle()
-    for _ in range(MAX_BURST_MS * STEPS_PER_MS // HALF + 1):
+    for _ in range(MAX_BURST_MS * EVALUATION_STEPS_PER_MS // HALF + 1):
         _spend(shares, HALF)
     return shares
 
@@ -34,10 +34,10 @@ def test_expensive_work_is_throttled_over_the_rate() -> None:
     """Cheap work and other accounts are not."""
     shares = _exhausted()
     with pytest.raises(ServiceError, match="exceeded its rate limit") as refused:
-        _spend(shares, FREE_STEPS + 1)
+        _spend(shares, MAX_UNTHROTTLED_EVALUATION_STEPS + 1)
     assert refused.value.code == "ThrottlingException"
     for _ in range(1_000):
-        _spend(shares, FREE_STEPS)
+        _spend(shares, MAX_UNTHROTTLED_EVALUATION_STEPS)
     _spend(shares, HALF, account="444455556666")
 
 
@@ -47,13 +47,13 @@ def test_throttling_ends_with_time() -> None:
     for _ in range(1_000):
         with pytest.raises(ServiceError):
             _spend(shares, HALF)
-    _spend(shares, HALF, NOW + HALF // STEPS_PER_MS)
+    _spend(shares, HALF, NOW + HALF // EVALUATION_STEPS_PER_MS)
 
 
 def test_work_over_budget_counts() -> None:
     """It kept the module busy as well."""
     shares = EvaluationThrottle()
-    for _ in range(MAX_BURST_MS * STEPS_PER_MS // MAX_EVALUATION_STEPS + 1):
+    for _ in range(MAX_BURST_MS * EVALUATION_STEPS_PER_MS // MAX_EVALUATION_STEPS + 1):
         with pytest.raises(ServiceError, match="too many steps"):
             _spend(shares, MAX_EVALUATION_STEPS + 1)
     with pytest.raises(ServiceError, match="exceeded its rate limit"):

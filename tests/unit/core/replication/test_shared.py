@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from keystead.core.keys.metadata import KeyMetadata, MultiRegion
 from keystead.core.replication.shared import (
-    get_primary_unaware_of_end,
+    get_primary_to_notify_of_deletion,
     is_pending_material_missing,
     mark_for_replication,
 )
@@ -39,7 +39,7 @@ def test_an_ended_replica_awaits_the_acknowledgement_of_its_primary(
     metadata: KeyMetadata, related: MultiRegion | None, shredded: int, awaited: Region | None
 ) -> None:
     """No other key may still send it material."""
-    assert get_primary_unaware_of_end(replace(metadata, multi_region=related, shredded=shredded)) == awaited
+    assert get_primary_to_notify_of_deletion(replace(metadata, multi_region=related, shredded=shredded)) == awaited
 
 
 def test_a_primary_notifies_all_regions_and_a_replica_only_its_primary(metadata: KeyMetadata) -> None:

@@ -61,7 +61,7 @@ def test_what_is_archived_can_go(trail: IdentityTrail, archived: ArchivedIdentit
     trail.record(AUDIT_EVENT)
     finish(archived)
     content = archived.read(1, 0, archiving.MAX_CHUNK_BYTES)
-    archived.remove(1, archiving.verify_part(content).digest)
+    archived.remove(1, archiving.verify_audit_file(content).digest)
     trail.record(AUDIT_EVENT)
     folder = tmp_path / format_trail_directory_name(SERVICE.operator.id)
     assert [path.name for path in folder.iterdir()] == ["2.log"]

@@ -16,7 +16,7 @@ from keystead.core.identities.principals import (
     find_identity,
     remove_access_key,
 )
-from keystead.core.identities.session import MAX_PACKED_BYTES
+from keystead.core.identities.session import MAX_POLICIES_AND_TAGS_BYTES
 from keystead.core.identities.trust import prepare_trust_policy
 from keystead.core.protocols import authentication
 from keystead.core.protocols.sigv4.canonical import sign_post_request
@@ -254,7 +254,7 @@ def test_session_policies_limit_what_a_session_can_do(service):
         service.take(alice, APP, Policy='{"Statement": {"Effect": "Allow"}}')
     with refused("MalformedPolicyDocument", "PolicyArns"):
         service.take(alice, APP, **{"PolicyArns.member.1.arn": f"{READ}er"})
-    long = json.dumps({"Id": "x" * MAX_PACKED_BYTES, "Statement": json.loads(TAKE)["Statement"]})
+    long = json.dumps({"Id": "x" * MAX_POLICIES_AND_TAGS_BYTES, "Statement": json.loads(TAKE)["Statement"]})
     with refused("PackedPolicyTooLarge", r"consumes 10\d%"):
         service.take(alice, APP, Policy=long)
 

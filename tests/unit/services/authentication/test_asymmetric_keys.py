@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from keystead.core.identities.principals import AccessKey, add_access_key
 from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticVerdict, DenialVerdict
-from keystead.core.protocols.proof import Prover, verify_proof
+from keystead.core.protocols.proof import ProofIssuer, verify_proof
 from keystead.errors import ServiceError, WrongBody, WrongSignature
 from keystead.identifiers import AccountId, OperatorId, Region, root_arn
 from keystead.primitives.client_key_derivation import derive_public_key
@@ -62,7 +62,7 @@ def signed(
 
 def judged(credentials: CredentialStore, request: AuthenticationRequest, now: int) -> AuthenticVerdict | DenialVerdict:
     """Return the verdict on a request."""
-    voucher = Voucher(Prover(PROOF_KEY), b"the operator key token", 0)
+    voucher = Voucher(ProofIssuer(PROOF_KEY), b"the operator key token", 0)
     verdict = Authenticator(credentials, frozenset({REGION}), SystemRandomness()).authenticate(
         request, FRONT_END, {REGION: voucher}, now
     )

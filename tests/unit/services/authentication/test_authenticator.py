@@ -16,9 +16,9 @@ from keystead.core.identities.session import StsSession
 from keystead.core.protocols.authentication import AuthenticationRequest, AuthenticVerdict, DenialVerdict
 from keystead.core.protocols.proof import (
     CONNECTION_CONDITION_KEYS,
-    AttachedClaims,
     Claims,
-    Prover,
+    IdentityPolicyClaims,
+    ProofIssuer,
     read_unverified_claims,
     verify_proof,
 )
@@ -72,7 +72,7 @@ def signed(
 
 def vouchers() -> dict[str, Voucher]:
     """Return the voucher of one region, with a known proof key."""
-    return {REGION: Voucher(Prover(PROOF_KEY), b"the operator key token", 3)}
+    return {REGION: Voucher(ProofIssuer(PROOF_KEY), b"the operator key token", 3)}
 
 
 def test_whoever_has_the_connection_decides_only_some_condition_keys() -> None:
@@ -121,7 +121,7 @@ def test_a_request_that_concerns_another_region_is_proven_there_too() -> None:
     request, now = signed(credentials, "TrentService.ReplicateKey")
     request = replace(request, other_region="us-west-2")
     assert authenticator.authenticate(request, FRONT_END, vouchers(), now) == UNAVAILABLE_VERDICT
-    both = vouchers() | {"us-west-2": Voucher(Prover(bytes(32)), b"the token of that region", 4)}
+    both = vouchers() | {"us-west-2": Voucher(ProofIssuer(bytes(32)), b"the token of that region", 4)}
     verdict = authenticator.authenticate(request, FRONT_END, both, now)
     assert isinstance(verdict, AuthenticVerdict)
     assert (verdict.voucher, verdict.region) == (4, "us-west-2")
@@ -222,7 +222,7 @@ def test_a_proof_is_made_with_the_voucher_of_the_region_that_was_signed_for() ->
     """A voucher of another region is never used; without one of its own, a region is unavailable."""
     authenticator, credentials = authenticator_of()
     request, now = signed(credentials)
-    other = Voucher(Prover(bytes(32)), b"of another region", 0)
+    other = Voucher(ProofIssuer(bytes(32)), b"of another region", 0)
     verdict = authenticator.authenticate(request, FRONT_END, {Region("eu-west-1"): other, **vouchers()}, now)
     assert isinstance(verdict, AuthenticVerdict)
     assert verdict.voucher == 3
@@ -281,7 +281,7 @@ def test_a_proof_says_what_a_user_has() -> None:
     store.replace_identities(add_access_key(store.identities, ALICE, key))
     claims = claims_of(verdict_on(store, Credentials(key.id, key.secret.decode())))
     assert (claims.principal, claims.account) == (ALICE, ACCOUNT)
-    assert claims.attached == AttachedClaims("AIDAALICEALICEALICE", "", (POLICY,), POLICY, ())
+    assert claims.attached == IdentityPolicyClaims("AIDAALICEALICEALICE", "", (POLICY,), POLICY, ())
     assert {name: value for name, value in claims.context.items() if "principal" in name or "user" in name} == {
         "aws:principaltag/team": "red",
         "aws:userid": "AIDAALICEALICEALICE",
@@ -350,7 +350,7 @@ def test_a_proof_says_which_role_a_session_is_of() -> None:
     session = session_of(store, APP, now, name="web", policies=(POLICY,), tags={"Team": "green"})
     claims = claims_of(verdict_on(store, session))
     assert claims.principal == f"arn:aws:sts::{ACCOUNT}:assumed-role/app/web"
-    assert claims.attached == AttachedClaims("AROAAPPAPPAPPAPP", APP, (POLICY,), "", (POLICY,))
+    assert claims.attached == IdentityPolicyClaims("AROAAPPAPPAPPAPP", APP, (POLICY,), "", (POLICY,))
     assert claims.context["aws:userid"] == "AROAAPPAPPAPPAPP:web"
     assert (claims.context["aws:principaltag/team"], claims.context["aws:principaltag/cost"]) == ("green", "7")
     assert claims.context["aws:tokenissuetime"] == f"{datetime.fromtimestamp(now // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"

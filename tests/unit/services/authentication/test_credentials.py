@@ -11,7 +11,7 @@ from keystead.identifiers import AccountId
 from keystead.persistence.sealed_file import SealedFile
 from keystead.primitives.labels import Label
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.authentication.credentials import MAX_EXTRA_READS, CredentialStore
+from keystead.services.authentication.credentials import MAX_CACHE_MISS_FILE_READS, CredentialStore
 from tests.simulators.simulated_host import DEFAULT_TIME_MS, MemoryDisk, SeededRandomness
 
 ACCOUNT = AccountId("123456789012")
@@ -162,7 +162,7 @@ def test_who_invents_access_keys_does_not_have_the_register_read_each_time() -> 
     before = disk.reads
     for number in range(1_000):
         assert store.find(f"AKIA{number:016}", None) is None
-    assert disk.reads - before == MAX_EXTRA_READS
+    assert disk.reads - before == MAX_CACHE_MISS_FILE_READS
     access_key_id, _ = CredentialStore(disk, SystemRandomness()).create_root(ACCOUNT)
     assert store.find(access_key_id, None) is None
     store.refresh()

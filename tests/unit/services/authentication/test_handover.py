@@ -85,7 +85,9 @@ def test_who_relays_a_request_cannot_change_it(what):
     def relayed(to, message):
         if to == "back":
             return message
-        return authentication.encode(replace(authentication.decode_at_service(message), **{what: changes[what]}))
+        return authentication.encode(
+            replace(authentication.decode_message_to_authentication_service(message), **{what: changes[what]})
+        )
 
     joining.wire.relayed = relayed
     assert joining.is_refused()
@@ -104,12 +106,12 @@ def test_who_relays_an_answer_cannot_change_or_repeat_it():
 
     def repeated(decoded):
         answers.append(authentication.encode(decoded))
-        return authentication.decode_at_other_service(answers[0])
+        return authentication.decode_message_to_peer_service(answers[0])
 
     for change in (changed, repeated):
 
         def relayed(to, message, change=change):
-            decoded = authentication.decode_at_other_service(message) if to == "back" else None
+            decoded = authentication.decode_message_to_peer_service(message) if to == "back" else None
             return authentication.encode(change(decoded)) if isinstance(decoded, StoreResponse) else message
 
         joining.wire.relayed = relayed
@@ -150,11 +152,11 @@ async def _asked_as_before(joining):
 
     recipient, identity = RecipientKey.generate(SEEDED_RANDOMNESS), joining.second.identity
     channel = await joining.wire.connect("a", Asking())
-    challenge = authentication.decode_at_other_service(received.pop())
+    challenge = authentication.decode_message_to_peer_service(received.pop())
     signature = identity.key.sign_ed25519(Label.REGISTER_KEY_REQUEST, challenge.nonce + recipient.public)
     channel.send(authentication.encode(authentication.StoreKeyRequest(identity.operator, recipient.public, signature)))
     if not received:
         return None
-    answer = authentication.decode_at_other_service(received.pop())
+    answer = authentication.decode_message_to_peer_service(received.pop())
     with recipient.open(Label.REGISTER_KEY.value, answer.sealed) as key:
         return bytes(key.view)

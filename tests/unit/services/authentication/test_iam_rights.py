@@ -11,7 +11,7 @@ from keystead.core.identities import size_quotas
 from keystead.core.identities.operations import policies
 from keystead.core.identities.operations.users_and_roles import list_account_identities
 from keystead.core.identities.principals import MAX_TOTAL_POLICY_BYTES, Identity, add_access_key, put_identity
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.transport.unix import MAX_MESSAGE_BYTES
 from tests.simulators.identity_clients import ACCOUNT, IdentityClients
 
@@ -193,7 +193,7 @@ def test_a_denied_caller_does_not_learn_who_exists(clients: IdentityClients) -> 
     assert "on resource: user NAME because no identity-based policy allows" in messages[0]
 
 
-def attached(clients: IdentityClients, arn: str) -> AttachedClaims:
+def attached(clients: IdentityClients, arn: str) -> IdentityPolicyClaims:
     """Return what proofs say of the policies of a user."""
     (key,) = next(identity.keys for identity in clients.credentials.identities if identity.arn == arn)
     found = clients.credentials.find(key.id, None)

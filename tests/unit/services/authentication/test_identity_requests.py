@@ -263,7 +263,7 @@ class Connection:
             nobody, nobody, nobody, lambda: state, nobody, SettableClock(), SeededRandomness(1, "a"), requests
         )
         self.served.opened(self)
-        challenge: Any = authentication.decode_at_identity_service(self.sent.pop())
+        challenge: Any = authentication.decode_message_to_identity_service(self.sent.pop())
         signature = one.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge.nonce)
         self.send_to_service(authentication.Introduction(one.operator.id, signature))
         self.answered.clear()
@@ -293,7 +293,7 @@ def test_only_identity_services_are_answered(service):
         identity = Connection(service.requests, Permission.IDENTIFY)
         identity.send_to_service(asking)
         await identity.answered.wait()
-        answer = authentication.decode_at_identity_service(identity.sent[0])
+        answer = authentication.decode_message_to_identity_service(identity.sent[0])
         assert isinstance(answer, authentication.IdentityResponse)
         assert (answer.number, answer.status) == (7, 403)
         identity.operators.clear()

@@ -120,7 +120,7 @@ def test_hosts_share_uses_and_repair_a_database_that_lost_them(tmp_path: Path) -
     async def share() -> None:
         repository = str(tmp_path / "keys.sqlite")
         await engine.upgrade(repository)
-        async with engine.open_and_close(repository) as database:
+        async with engine.open_database_context(repository) as database:
             for process in (first.use("ONE"), second.use("TWO"), first):
                 await process.store.synchronize_database(database)
             assert first.tracker.uses.keys() == second.tracker.uses.keys() == {"ONE", "TWO"}

@@ -14,7 +14,7 @@ from keystead.core.identities.principals import Identity, LongTermKey
 from keystead.core.identities.trust import prepare_trust_policy
 from keystead.core.protocols import authentication
 from keystead.primitives.labels import Label
-from keystead.services.authentication.authenticator import AUTHENTIC, Authenticator
+from keystead.services.authentication.authenticator import AUTHENTIC_VERDICT, Authenticator
 from keystead.services.authentication.changes import lock_for_change
 from keystead.services.authentication.credentials import CredentialStore, SnapshotCache
 from keystead.services.authentication.identity_requests import IdentityRequestHandler
@@ -156,13 +156,13 @@ def test_a_batch_with_a_new_access_key_waits_for_the_store_and_keeps_its_turn():
     async def send_batches():
         responses = asyncio.Queue()
         connection.opened(SimpleNamespace(send=responses.put_nowait))
-        challenge = authentication.decode_at_front_end(await responses.get())
+        challenge = authentication.decode_message_to_front_end(await responses.get())
         signature = front_end.key.sign_ed25519(Label.AUTHENTICATION_CHALLENGE, challenge.nonce)
         connection.received(authentication.encode(authentication.Introduction(front_end.operator.id, signature)))
         for number, request in enumerate((old, new, old)):
             connection.received(authentication.encode(authentication.AuthenticationBatch(number, (request,))))
         assert responses.qsize() == 1
-        return [authentication.decode_at_front_end(await responses.get()).number for _ in range(3)]
+        return [authentication.decode_message_to_front_end(await responses.get()).number for _ in range(3)]
 
     assert asyncio.run(send_batches()) == [0, 1, 2]
-    assert service.authenticator.verdict_counts == {AUTHENTIC: 3}
+    assert service.authenticator.verdict_counts == {AUTHENTIC_VERDICT: 3}

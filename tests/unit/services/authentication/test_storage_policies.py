@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.identities.principals import Identity, put_identity
-from keystead.core.objects.missing_objects import MAY_NOT_LIST
+from keystead.core.objects.missing_objects import LISTING_DENIED_MARKER
 from keystead.core.protocols.authentication import DenialVerdict, PermittedRequest
 from tests.unit.services.authentication.test_storage_requests import OWNER, STRANGER, Service, allow
 
@@ -88,7 +88,7 @@ def test_only_callers_who_may_list_learn_that_an_object_is_missing(
     def listing(prefix: str) -> object:
         return allow("s3:ListBucket", "arn:aws:s3:::bucket", Condition={"StringLike": {"s3:prefix": prefix}})
 
-    cases = [((), MAY_NOT_LIST), ((listing("b/*"),), MAY_NOT_LIST), ((listing("a/*"),), "")]
+    cases = [((), LISTING_DENIED_MARKER), ((listing("b/*"),), LISTING_DENIED_MARKER), ((listing("a/*"),), "")]
     for number, (policies, content) in enumerate([*cases, ((allow("s3:ListBucket", "*"),), "")]):
         user = service.user(f"user-{number}", objects, *policies)
         assert service.permitted(method, target, user, headers=headers, source_record=service.record).content == content

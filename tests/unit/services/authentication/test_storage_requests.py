@@ -16,7 +16,7 @@ from keystead.core.objects.buckets import open_bucket
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.documents import encode_document
 from keystead.core.protocols.authentication import DenialVerdict, PermittedRequest, StorageRequest
-from keystead.core.protocols.proof import Prover, verify_proof
+from keystead.core.protocols.proof import ProofIssuer, verify_proof
 from keystead.core.protocols.sigv4.canonical import derive_signing_key
 from keystead.core.protocols.sigv4.s3 import SignedChunks, extract_expected_region
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
@@ -32,7 +32,7 @@ OWNER, STRANGER = AccountId("111111111111"), AccountId("222222222222")
 REGION = "us-east-1"
 STORAGE = OperatorId(b"storage service!")
 PROOF_KEY = bytes(range(32))
-VOUCHERS = {REGION: Voucher(Prover(PROOF_KEY), b"token", 0)}
+VOUCHERS = {REGION: Voucher(ProofIssuer(PROOF_KEY), b"token", 0)}
 _BLOB = CiphertextBlob(KeyId("0123abcd-0123-4567-89ab-0123456789ab"), 1, bytes(16), bytes(80)).encode()
 ATTRIBUTES = "x-amz-object-attributes"
 DATA_KEY = StoredDataKey(version=1, has_parts=False, region=REGION, account=AccountId("333333333333"), encrypted=_BLOB)

@@ -16,7 +16,7 @@ from tests.unit.persistence.test_domain_directory import disk_of
 def run_on_database(folder, script):
     async def main():
         await engine.upgrade(str(folder / "repository.sqlite"))
-        async with engine.open_and_close(str(folder / "repository.sqlite")) as database:
+        async with engine.open_database_context(str(folder / "repository.sqlite")) as database:
             await script(database)
 
     asyncio.run(main())

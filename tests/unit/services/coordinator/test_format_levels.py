@@ -32,7 +32,7 @@ class EarlierModule(ModuleHandler):
 
     def received(self, message: Buffer) -> None:
         """Handle the message as that version does."""
-        asked = message[0] == messages.CONTROL_KIND and isinstance(
+        asked = message[0] == messages.CONTROL_MESSAGE_TYPE and isinstance(
             messages.decode_call(message).request, messages.UseFormatLevel
         )
         super().received(message[:2] if asked else message)

@@ -17,7 +17,7 @@ from keystead.core.keys.record import KeyRecord, apply_key_change
 from keystead.core.protocols import device
 from keystead.core.protocols.aws_json.extension import HAND_OVER_KEY, REKEY, SUSPEND_KEY
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.work import encode_work, pack_work
+from keystead.core.protocols.module_session.work import encode_work, pack_requests_into_frame
 from keystead.errors import DeviceUnavailable, NotExportable, NotInDevice, PeerUnavailable, SealError, StateMismatch
 from keystead.identifiers import AccountId, KeyId, root_arn
 from keystead.primitives.labels import Label
@@ -357,7 +357,9 @@ def test_a_module_that_joins_gets_customers_keys_with_the_next_rotation(domain: 
     join(domain, DeviceHost("module-3", domain, 9))
     newcomer = FrontEnd(domain, 2)
     body = b'{"KeyId":"%s","Plaintext":"AAAA"}' % key.encode()
-    work = pack_work([(newcomer.item("Encrypt", body, front_end.records[key]), newcomer.voucher.operator_key_token)])
+    work = pack_requests_into_frame(
+        [(newcomer.item("Encrypt", body, front_end.records[key]), newcomer.voucher.operator_key_token)]
+    )
     refused = newcomer.peer.exchange(newcomer.peer.connection.seal(encode_work(work)))
     assert isinstance(refused, messages.ErrorResponse)
     assert isinstance(refused.to_exception(), NotInDevice)

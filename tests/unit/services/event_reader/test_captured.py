@@ -8,7 +8,7 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, EMPTY_ACCOUNT_END, AccountRecords
+from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, EMPTY_ACCOUNT_CHAIN_END, AccountRecords
 from keystead.core.audit.event_pages import MAX_STATEMENT_AGE_MS
 from keystead.core.operations.access.events import EventsPermitResponse
 from keystead.core.protocols.event_lookup import (
@@ -81,7 +81,7 @@ def forged(lookup: EventLookupHost) -> dict[str, tuple[type[Refusal], bytes]]:
     now = lookup.domain.clock.now()
     page, stranger = EventPage(EventQuery(SECOND_ACCOUNT, 0, UNBOUNDED_END_MS), "", 50), module("stranger")
     statement = STATEMENT_CODEC.encode(
-        AccountStatement(host.id, now + 1000, SECOND_ACCOUNT, EMPTY_ACCOUNT_END, 0), host.signing.sign_ed25519
+        AccountStatement(host.id, now + 1000, SECOND_ACCOUNT, EMPTY_ACCOUNT_CHAIN_END, 0), host.signing.sign_ed25519
     )
     return {
         "altered": (SignatureError, own.replace(ACCOUNT.encode(), SECOND_ACCOUNT.encode())),

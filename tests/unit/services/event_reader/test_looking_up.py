@@ -11,7 +11,7 @@ import pytest
 from keystead.core.audit.archiving import Retention
 from keystead.core.format_level import NEWEST_LEVEL
 from keystead.core.protocols.aws_json.extension import LOOKUP_EVENTS
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import ServiceError
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
 from keystead.services.event_reader import server
@@ -143,7 +143,7 @@ def test_a_user_needs_a_permission_of_its_own(lookup: EventLookupHost, action: s
     policy = json.dumps({"Statement": [{"Effect": "Allow", "Action": action, "Resource": "*"}]})
     caller = {
         "principal": make_user_claims("ada").principal,
-        "attached": AttachedClaims("AIDAEXAMPLE", "", (policy,), "", ()),
+        "attached": IdentityPolicyClaims("AIDAEXAMPLE", "", (policy,), "", ()),
     }
     assert lookup.front_ends[0].single(LOOKUP_EVENTS, b"{}", **caller).code == code
 

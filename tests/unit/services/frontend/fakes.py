@@ -20,7 +20,7 @@ from keystead.identifiers import AccountId, DomainKeyId, KeyId, OperatorId, Regi
 from keystead.key_requests.admission import AdmissionController
 from keystead.key_requests.execution import KeyStoreRelay, RequestExecutor
 from keystead.key_requests.location import RecordLocator
-from keystead.key_requests.ports import Standbys
+from keystead.key_requests.ports import StandbyDatabases
 from keystead.key_requests.records_cache import RecordsCache
 from keystead.services.frontend.application import KmsApplication
 from keystead.services.frontend.health import HealthCheck
@@ -196,7 +196,7 @@ class FrontEnd:
     repository: WatchedRepository = field(default_factory=WatchedRepository)
     clock: SettableClock = field(default_factory=SettableClock)
     modules_answer: bool = True
-    standbys: Standbys | None = None
+    standbys: StandbyDatabases | None = None
     rates: Mapping[str, float] = field(default_factory=lambda: dict.fromkeys(REQUEST_QUOTAS, inf))
 
     def __post_init__(self) -> None:

@@ -12,7 +12,7 @@ from botocore.exceptions import ClientError
 from msgspec import structs
 
 from keystead.core.keys.record import ALIASES_ATTACHMENT, POLICY_ATTACHMENT, AliasChange, Change, KeyRecord, TokenChange
-from keystead.core.protocols.module_session.work import NOT_READY_CODE, OUTDATED_CODE, Outcome, WorkItem
+from keystead.core.protocols.module_session.work import NOT_READY_CODE, OUTDATED_RECORDS_CODE, Outcome, WorkItem
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.errors import (
     ConflictError,
@@ -588,7 +588,7 @@ def test_a_module_that_knows_a_newer_record_is_shown_what_is_stored_now() -> Non
     """Though the one that it refused was read for this very request."""
 
     async def script(front_end: FrontEnd) -> None:
-        answers = iter((OUTDATED_CODE, ""))
+        answers = iter((OUTDATED_RECORDS_CODE, ""))
         front_end.modules.answer = lambda item: make_failure(item, next(answers))
         assert (await front_end.call("Encrypt", ENCRYPT)).status == 200
         assert front_end.repository.reads == 2

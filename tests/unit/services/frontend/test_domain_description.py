@@ -17,9 +17,9 @@ from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, 
 from keystead.core.policy.document import PolicyKind
 from keystead.core.protocols.aws_json.extension import DESCRIBE_DOMAIN
 from keystead.key_requests.execution import ExecutedRequest
-from keystead.persistence.domain_progress import SqlDomainProgress
+from keystead.persistence.domain_progress import SqlDomainProgressReader
 from keystead.persistence.domain_tokens import SqlTokenRepository
-from keystead.persistence.engine import open_and_close
+from keystead.persistence.engine import open_database_context
 from keystead.persistence.key_writer import SqlDomainKeyFence
 from keystead.persistence.rotations import SqlRotationRepository
 from keystead.primitives.openssh import OperatorKey
@@ -84,7 +84,7 @@ async def described(domain, progress, policies=(OF_OPERATORS,)):
 @asynccontextmanager
 async def installed(name, domain):
     """Return a repository in which a coordinator has recorded the domain's first version."""
-    async with open_and_close(name) as stored:
+    async with open_database_context(name) as stored:
         tokens = SqlTokenRepository(stored)
         first = await accept(tokens, domain.tokens[0], 1, domain.state.domain)
         for host in domain.hosts:
@@ -115,7 +115,11 @@ def test_nothing_is_read_for_whom_a_module_refuses(domain):
 def test_an_installation_names_its_change_and_whom_it_waits_for(domain, repository):  # noqa: F811
     async def scenario():
         async with installed(repository, domain) as stored:
-            tokens, progress, one = SqlTokenRepository(stored), SqlDomainProgress(stored), domain.hosts[0].member.id
+            tokens, progress, one = (
+                SqlTokenRepository(stored),
+                SqlDomainProgressReader(stored),
+                domain.hosts[0].member.id,
+            )
             second = await accept(tokens, domain.propose(AddDomainKey()), 2, domain.hash)
             await tokens.save_promise(second, domain.hosts[1].member.id, b"promise")
             promising = await described(domain, progress)
@@ -144,7 +148,7 @@ def test_a_rotation_a_backup_and_a_damaged_token(domain, repository):  # noqa: F
             await SqlRotationRepository(stored).begin(rotation)
             backup = "INSERT INTO backups (id, taken, version, domain_keys) VALUES (?, 5000, 1, ?)"
             await stored.write(lambda transaction: transaction.execute(backup, (b"b" * 16, b"a key long gone.")))
-            return await described(domain, SqlDomainProgress(stored))
+            return await described(domain, SqlDomainProgressReader(stored))
 
     answer = asyncio.run(scenario())
     assert answer["Versions"][0]["Change"] == "unknown"

@@ -15,7 +15,7 @@ from keystead.core.protocols.module_session.messages import (
     WriteReplicationResponse,
 )
 from keystead.identifiers import Region
-from keystead.services.frontend.replicator import MAX_ROUNDS, RETRY_INTERVAL_SECONDS, Replicator
+from keystead.services.frontend.replicator import MAX_REPLICATION_ROUNDS, RETRY_INTERVAL_SECONDS, Replicator
 from tests.simulators.loop import simulate
 from tests.simulators.regions import FAR, NEAR, Regions
 
@@ -76,7 +76,7 @@ class Captured:
     async def control(self, request: Request) -> Response:
         """Always return a replication message."""
         self.asked += 1
-        assert self.asked < 10 * MAX_ROUNDS**2, "it goes on for ever"
+        assert self.asked < 10 * MAX_REPLICATION_ROUNDS**2, "it goes on for ever"
         return (
             WriteReplicationResponse(None, {self.reader: b"a letter"})
             if isinstance(request, WriteReplication)

@@ -285,7 +285,9 @@ def test_nobody_else_gets_the_keys():
         if to == "back":
             return message
         other = RecipientKey.generate(SEEDED_RANDOMNESS).public
-        return authentication.encode(replace(authentication.decode_at_service(message), recipient=other))
+        return authentication.encode(
+            replace(authentication.decode_message_to_authentication_service(message), recipient=other)
+        )
 
     hosts.wire.relayed = relayed
     is_refused(hosts.first.key_stores)

@@ -184,5 +184,5 @@ async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 
 def encode_opening(message: links.Opening) -> bytes:
     """Return the first message of a connection."""
-    encoded = links.OPENING_CODEC.encode(message)
+    encoded = links.OPENING_MESSAGE_CODEC.encode(message)
     return len(encoded).to_bytes(4, "big") + encoded

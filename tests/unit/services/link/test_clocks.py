@@ -137,7 +137,7 @@ def test_a_link_that_tells_no_time_is_not_believed(tmp_path: Path, time: float) 
     """Nor one of an older version, which closes the connection."""
 
     async def report() -> MonitoringReport:
-        return MonitoringReport("", (metrics.HOST_TIME.sample(time),))
+        return MonitoringReport("", (metrics.HOST_TIME_METRIC.sample(time),))
 
     async def main() -> None:
         address = f"unix:{tmp_path}/clock"

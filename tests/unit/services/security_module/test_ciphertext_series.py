@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from keystead.core.format_level import PermittedLevel
+from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.identifiers import KeyId
 from keystead.primitives.randomness import SystemRandomness
@@ -130,7 +130,7 @@ def test_a_single_request_makes_no_series(customer: Customer) -> None:
 
 def test_earlier_versions_get_ciphertexts_that_they_read(customer: Customer) -> None:
     """They serve beside newer ones until an upgrade is finished, and in other regions for longer."""
-    customer.vault.permitted_level = PermittedLevel()
+    customer.vault.permitted_level = PermittedFormatLevel()
     assert [CiphertextBlob.decode(blob).number for blob in customer.batch()] == [None] * 4
     customer.vault.permitted_level.raise_to(1)
     assert [CiphertextBlob.decode(blob).number for blob in customer.batch()] == [None] * 4

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from keystead.core.keys.attachments import KeyGrant, encode_grants
 from keystead.core.keys.metadata import decode_metadata, encode_metadata
 from keystead.core.keys.record import GRANTS_ATTACHMENT, KeyRecord, compute_attachment_digest
-from keystead.core.policy.budget import MAX_BURST_MS, MAX_EVALUATION_STEPS, STEPS_PER_MS, Budget
+from keystead.core.policy.budget import EVALUATION_STEPS_PER_MS, MAX_BURST_MS, MAX_EVALUATION_STEPS, Budget
 from keystead.core.policy.document import MAX_POLICY_BYTES
 from keystead.core.protocols.module_session.work import MAX_ITEMS_PER_FRAME
 from keystead.identifiers import KeyId, root_arn
@@ -18,7 +18,7 @@ from tests.simulators.modules import ACCOUNT, FrontEnd, ModuleDomain
 pytestmark = pytest.mark.slow
 
 OTHER = "444455556666"
-MOST = 2 * MAX_EVALUATION_STEPS + MAX_BURST_MS * STEPS_PER_MS
+MOST = 2 * MAX_EVALUATION_STEPS + MAX_BURST_MS * EVALUATION_STEPS_PER_MS
 """Steps of one account in a frame: its share, and what was begun before that was taken."""
 
 

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamagedKeys, RetireDomainKey
-from keystead.core.format_level import PermittedLevel
+from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.aws_json.extension import REINSTATE_KEY, SUSPEND_KEY
 from keystead.core.protocols.module_session.messages import (
@@ -135,7 +135,7 @@ def moved(keeping: Keeping) -> FrontEnd:
 
 def test_a_record_without_a_version_needs_a_new_format_level(keeping: Keeping) -> None:
     """Version 0.1.0 would take it for an altered record."""
-    keeping.domain.hosts[0].module.vault.permitted_level = before = PermittedLevel()
+    keeping.domain.hosts[0].module.vault.permitted_level = before = PermittedFormatLevel()
     before.raise_to(1)
     refused = keeping.discard(keeping.approved(1))
     assert isinstance(refused, ErrorResponse)

@@ -35,7 +35,7 @@ from keystead.core.domain.change_request import (
     RetireDomainKey,
 )
 from keystead.core.domain.placement import PartyAttributes, Placement
-from keystead.core.domain.quorum import ROUTINE_KINDS, KOfOperators, KOfRules, RequestKind, RoutineRule, Rules
+from keystead.core.domain.quorum import ROUTINE_REQUEST_KINDS, KOfOperators, KOfRules, RequestKind, RoutineRule, Rules
 from keystead.core.domain.state import Operator, Parameters, Permission
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.module_session import messages
@@ -101,7 +101,7 @@ class Commanded:
     def rules(self, routine: int) -> Rules:
         """Return a nested constitutional rule, and a count of officers for each routine change."""
         constitution = KOfRules(2, (self.k_of(2, OFFICERS), self.k_of(1, AUDITORS)))
-        own = tuple(RoutineRule(kind, self.k_of(routine, OFFICERS)) for kind in sorted(ROUTINE_KINDS))
+        own = tuple(RoutineRule(kind, self.k_of(routine, OFFICERS)) for kind in sorted(ROUTINE_REQUEST_KINDS))
         return Rules(constitution, own)
 
     def change_rules(self) -> None:
@@ -188,7 +188,7 @@ def commanded() -> Commanded:
 def suffices(kind: RequestKind, signers: frozenset[str]) -> bool:
     """Whether these signers suffice, calculated independently of the code under test."""
     officers, auditors = len(signers & set(OFFICERS)), len(signers & set(AUDITORS))
-    return officers >= 1 if kind in ROUTINE_KINDS else officers >= 2 and auditors >= 1
+    return officers >= 1 if kind in ROUTINE_REQUEST_KINDS else officers >= 2 and auditors >= 1
 
 
 def test_every_kind_of_change_is_tested() -> None:

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.x509 import ObjectIdentifier
 
 from keystead.core.domain.change_request import AddDomainKey, RetireDomainKey
-from keystead.core.format_level import PermittedLevel
+from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.metadata import KeyMetadata, decode_metadata
 from keystead.core.keys.record import Change, KeyRecord
 from keystead.core.protocols.module_session.messages import (
@@ -36,7 +36,7 @@ from keystead.errors import EndNotDue, FormatError, NotAgreed
 from keystead.identifiers import KeyId
 from keystead.primitives import private_keys
 from keystead.primitives.labels import Label
-from keystead.primitives.secret import Arena, get_arena
+from keystead.primitives.secret import ProtectedMemoryArena, get_arena
 from keystead.services.security_module.vault.vault import DomainVault, parse_imported_material
 from tests.simulators.fixed_rsa_keys import private_key
 from tests.simulators.key_import import HYBRID_256, OAEP_256, wrap_key_material
@@ -301,7 +301,7 @@ def test_no_secret_outlives_the_import(importing: Importing) -> None:
     assert not any(FIRST in bytes(piece) or SECOND in bytes(piece) for piece in free(arena))
 
 
-def free(arena: Arena) -> list[memoryview]:
+def free(arena: ProtectedMemoryArena) -> list[memoryview]:
     """Return the unused pieces of the arena."""
     return [piece for pieces in arena._free.values() for piece in pieces]  # noqa: SLF001
 
@@ -439,7 +439,7 @@ def test_metadata_keeps_the_form_that_earlier_versions_read(importing: Importing
     pending = importing.key_metadata().pending
     assert pending is not None
     delete = {"KeyMaterialId": pending.material_id.hex()}
-    importing.vault.permitted_level = PermittedLevel()
+    importing.vault.permitted_level = PermittedFormatLevel()
     assert importing.single("DeleteImportedKeyMaterial", delete).code == NOT_READY_CODE
     importing.vault.permitted_level.raise_to(1)
     refused = importing.single("DeleteImportedKeyMaterial", delete)
@@ -450,7 +450,7 @@ def test_metadata_keeps_the_form_that_earlier_versions_read(importing: Importing
     importing.vault.permitted_level.raise_to(2)
     importing.answer("DeleteImportedKeyMaterial", delete)
     assert importing.key_metadata().format == 2
-    importing.vault.permitted_level = PermittedLevel()  # the stored form proves that the level was raised
+    importing.vault.permitted_level = PermittedFormatLevel()  # the stored form proves that the level was raised
     importing.answer("UpdateKeyDescription", {"Description": "the second form"})
 
 

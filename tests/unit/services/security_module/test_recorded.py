@@ -10,7 +10,7 @@ import pytest
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.protocols.module_session.work import WorkItem
-from keystead.core.protocols.proof import AttachedClaims, get_proof_id
+from keystead.core.protocols.proof import IdentityPolicyClaims, get_proof_id
 from keystead.errors import KeyStoreRequired
 from keystead.identifiers import key_arn
 from keystead.primitives.digest import sha256
@@ -113,12 +113,12 @@ def test_what_another_region_refuses_names_the_key_there(recorded: Recorded) -> 
 def test_policies_and_tags_are_not_written_down(recorded: Recorded) -> None:
     """They may be long, and come with each request of a user."""
     policies = ('{"Statement": "secret thoughts"}',)
-    attached = AttachedClaims("AIDAEXAMPLE", "", policies, policies[0], policies)
+    attached = IdentityPolicyClaims("AIDAEXAMPLE", "", policies, policies[0], policies)
     context = {"aws:sourceip": "192.0.2.1", "aws:principaltag/team": "secret thoughts"}
     user = f"arn:aws:iam::{ACCOUNT}:user/ada"
     stated = {"principal": user, "attached": attached, "context": context, "account_policies": policies}
     (entry,) = recorded.ask(recorded.item("ListKeys", {}, **stated))
-    assert entry.standing.attached == AttachedClaims("AIDAEXAMPLE", "", (), "", ())
+    assert entry.standing.attached == IdentityPolicyClaims("AIDAEXAMPLE", "", (), "", ())
     assert entry.standing.account_policies == ()
     assert entry.standing.context == {"aws:sourceip": "192.0.2.1"}
     assert b"secret thoughts" not in recorded.domain.hosts[0].log.read(1)

@@ -6,12 +6,16 @@ from queue import SimpleQueue
 
 import pytest
 
-from keystead.core.tokens.key_token import PRIVATE_KEY_SIZES
+from keystead.core.tokens.key_token import PRIVATE_KEY_BYTE_RANGE_BY_SPEC
 from keystead.errors import FormatError, NotReady
 from keystead.primitives import private_keys
 from keystead.primitives.private_keys import derive_public_key
 from keystead.services.security_module.vault import rsa_keys
-from keystead.services.security_module.vault.rsa_keys import POOL_SIZES, BackgroundWorker, RsaKeyPool
+from keystead.services.security_module.vault.rsa_keys import (
+    PREGENERATED_KEY_COUNT_BY_SPEC,
+    BackgroundWorker,
+    RsaKeyPool,
+)
 from tests.simulators.fixed_rsa_keys import private_key
 
 
@@ -19,7 +23,7 @@ def test_without_a_background_keys_are_generated_on_demand() -> None:
     """Each key is different."""
     keys = RsaKeyPool()
     with keys.take_key("RSA_2048") as one, keys.take_key("RSA_2048") as other:
-        assert len(one) in PRIVATE_KEY_SIZES["RSA_2048"]
+        assert len(one) in PRIVATE_KEY_BYTE_RANGE_BY_SPEC["RSA_2048"]
         assert derive_public_key("RSA_2048", one.view) != derive_public_key("RSA_2048", other.view)
 
 
@@ -42,15 +46,15 @@ def test_a_missing_key_is_generated_for_the_caller() -> None:
     for _ in range(3):
         with pytest.raises(NotReady):
             keys.take_key("RSA_2048")
-    assert (len(jobs), len(awaited)) == (POOL_SIZES["RSA_2048"], 1)
+    assert (len(jobs), len(awaited)) == (PREGENERATED_KEY_COUNT_BY_SPEC["RSA_2048"], 1)
     awaited.pop()()
     with keys.take_key("RSA_2048") as material:
-        assert len(material) in PRIVATE_KEY_SIZES["RSA_2048"]
+        assert len(material) in PRIVATE_KEY_BYTE_RANGE_BY_SPEC["RSA_2048"]
         assert derive_public_key("RSA_2048", material.view)
-    assert (len(jobs), len(awaited)) == (POOL_SIZES["RSA_2048"], 0)
+    assert (len(jobs), len(awaited)) == (PREGENERATED_KEY_COUNT_BY_SPEC["RSA_2048"], 0)
     jobs.pop(0)()
     keys.take_key("RSA_2048").wipe()
-    assert len(jobs) == POOL_SIZES["RSA_2048"]
+    assert len(jobs) == PREGENERATED_KEY_COUNT_BY_SPEC["RSA_2048"]
 
 
 def test_checks_of_imported_keys_are_limited(

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from keystead.core.tokens.envelope import SealedClass
+from keystead.core.tokens.envelope import SealedContentType
 
 SPECIFICATION = Path(__file__).parents[4] / "spec" / "sealed-objects.md"
 
@@ -12,7 +12,7 @@ def test_the_specification_lists_every_class() -> None:
     """With number, name and lifetime, and no others."""
     rows = re.findall(r"^\| (\d+) \| ([a-z ]+) \|.*\| ([^|]+) \|$", SPECIFICATION.read_text(), re.MULTILINE)
     assert {int(number): name.upper().replace(" ", "_") for number, name, _ in rows} == {
-        member.value: member.name for member in SealedClass
+        member.value: member.name for member in SealedContentType
     }
     assert all(fate.strip() for _, _, fate in rows)
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from keystead.core.keys.record import KeyRecord
 from keystead.core.operations.table import OPERATIONS
 from keystead.core.protocols.module_session.work import Outcome, WorkItem
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.core.protocols.sigv4.client_signature import CLIENT_SIGNATURE_CODEC
 from keystead.core.protocols.sigv4.verification import MAX_REQUEST_TIME_SKEW_MS
 from keystead.identifiers import KeyId
@@ -211,7 +211,7 @@ def test_an_older_grant_does_not_pass_by_the_signers(captured: Captured) -> None
     friend = "arn:aws:iam::111122223333:user/friend"
     grant = {"KeyId": captured.key, "GranteePrincipal": friend, "Operations": ["Decrypt"]}
     captured.answer("CreateGrant", grant, OWNER)
-    attached = AttachedClaims("AIDAFRIEND", "", (), "", ())
+    attached = IdentityPolicyClaims("AIDAFRIEND", "", (), "", ())
     members = {"CiphertextBlob": captured.ciphertext}
     asked = [captured.ask("Decrypt", members, one, principal=friend, attached=attached) for one in (None, SPARE)]
     assert [outcome.code for outcome in asked] == ["AccessDeniedException", ""]

@@ -20,7 +20,7 @@ from keystead.core.protocols.module_session.messages import (
     ScheduledDeletionResponse,
 )
 from keystead.core.tokens import key_token
-from keystead.core.tokens.envelope import SealedClass, read_domain_key_id
+from keystead.core.tokens.envelope import SealedContentType, read_domain_key_id
 from keystead.errors import RecordError
 from keystead.identifiers import KeyId
 from keystead.primitives import private_keys, wrapping
@@ -95,7 +95,7 @@ class SuspendingLife(CopiedDomain):
             binding = key_token.build_binding(
                 metadata.account, metadata.region, metadata.key_id, version, metadata.usage
             )
-            with domain_keys.open(SealedClass.SUSPENDED_KEY_TOKEN, token, binding) as content:
+            with domain_keys.open(SealedContentType.SUSPENDED_KEY_TOKEN, token, binding) as content:
                 found[version] = bytes(content.view)
         return found
 

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.transport.http.messages import HttpRequest, HttpResponse, Responder, encode_response_head
-from keystead.transport.http.parsing import BufferedBytes, HttpLimits, RequestReader
+from keystead.transport.http.parsing import HttpLimits, RequestMemoryCounter, RequestReader
 from keystead.transport.http.server import Connection
 from tests.simulators.http_server import run_http_server
 
@@ -162,7 +162,7 @@ def test_what_is_no_acceptable_request_is_refused_and_the_connection_closed(
 
 def test_a_request_has_its_path_and_the_values_of_its_headers() -> None:
     """The path of a URL that has none, and values without the blanks around them (RFC 9110, sections 4.2.3 and 5.5)."""
-    reader = RequestReader(FRAME_WAIT, BufferedBytes(), "", secure=False)
+    reader = RequestReader(FRAME_WAIT, RequestMemoryCounter(), "", secure=False)
     reader.feed(b"GET http://localhost?a HTTP/1.1\r\nHost: localhost\r\nX:\t a  b \t\r\n\r\n")
     (request,) = reader.requests
     assert (request.path, request.query, request.values) == (b"/", b"a", (b"localhost", b"a  b"))

@@ -22,14 +22,14 @@ from keystead.errors import ServiceError
 from keystead.host.system import HostClock
 from keystead.services.storage.store_products import StoreProduct
 
-_CONCURRENT_WRITERS: Final = 8
-_RACE_ROUNDS: Final = 4
+_CONCURRENT_WRITER_COUNT: Final = 8
+_CONCURRENT_WRITE_ROUND_COUNT: Final = 4
 _RETENTION_PERIOD: Final = timedelta(minutes=5)
 """Short, and only in governance mode, so that an interrupted run leaves nothing that cannot be deleted."""
-_OTHER_ETAG: Final = '"00000000000000000000000000000000"'
+_MISMATCHED_ETAG: Final = '"00000000000000000000000000000000"'
 _CONDITION_FAILED_STATUSES: Final = (HTTPStatus.PRECONDITION_FAILED,)
 _DENIED_STATUSES: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN)
-_FAILING_CONDITIONS: Final = ({"if-none-match": "*"}, {"if-match": _OTHER_ETAG})
+_FAILING_PRECONDITION_HEADERS: Final = ({"if-none-match": "*"}, {"if-match": _MISMATCHED_ETAG})
 _SAMPLE_HEADERS: Final = {
     "content-type": "text/x-check; charset=utf-8",
     "content-disposition": 'attachment; filename="a b.txt"',
@@ -86,7 +86,7 @@ async def _check_consistency(bucket: ScratchBucket) -> None:
     expect(await bucket.read("fresh") is None and not await bucket.list_keys("fresh"), "a deleted object was there")
 
 
-async def _check_names(bucket: ScratchBucket) -> None:
+async def _check_unusual_object_names(bucket: ScratchBucket) -> None:
     names = sorted(
         [
             *(encode_object_key(f"n{key}") for key in ("/a", "//a", "/../a", " +%&?#", "\u00e4")),
@@ -99,7 +99,7 @@ async def _check_names(bucket: ScratchBucket) -> None:
     expect(await bucket.list_keys("n") == names, "a listing had other names, or another order")
 
 
-async def _check_description(bucket: ScratchBucket) -> None:
+async def _check_headers_preserved(bucket: ScratchBucket) -> None:
     await bucket.put("described", b"content", _SAMPLE_HEADERS)
     for method in ("HEAD", "GET"):
         _expect_headers(await bucket.request(method, "described"), _SAMPLE_HEADERS)
@@ -121,19 +121,19 @@ async def _check_ranges(bucket: ScratchBucket) -> None:
 
 async def _check_conditional_put(bucket: ScratchBucket) -> None:
     first = await bucket.put("conditional", b"first", {"if-none-match": "*"})
-    for condition in _FAILING_CONDITIONS:
+    for condition in _FAILING_PRECONDITION_HEADERS:
         await bucket.request("PUT", "conditional", "", condition, b"wrong", _CONDITION_FAILED_STATUSES)
         expect(await bucket.read("conditional") == b"first", f"{next(iter(condition))} was ignored")
     await bucket.put("conditional", b"second", {"if-match": first.etag})
 
 
-async def _check_races(bucket: ScratchBucket) -> None:
+async def _check_concurrent_conditional_puts(bucket: ScratchBucket) -> None:
     successes = 0
-    for number in range(_RACE_ROUNDS):
+    for number in range(_CONCURRENT_WRITE_ROUND_COUNT):
         path, etag = f"{bucket.name}/race-{number}", ""
         for step in range(2):
             condition = {"if-match": etag} if etag else {"if-none-match": "*"}
-            contents = [f"{step}-{writer}".encode() for writer in range(_CONCURRENT_WRITERS)]
+            contents = [f"{step}-{writer}".encode() for writer in range(_CONCURRENT_WRITER_COUNT)]
             results = await asyncio.gather(*[_try_put(bucket, path, content, condition) for content in contents])
             winners = [content for content, has_won in zip(contents, results, strict=True) if has_won]
             stored, etag = await bucket.store.get(path)
@@ -176,7 +176,7 @@ async def _check_lifecycle(bucket: ScratchBucket) -> None:
 
 async def _check_conditional_completion(bucket: ScratchBucket) -> None:
     await bucket.put("completed", b"first")
-    for condition in _FAILING_CONDITIONS:
+    for condition in _FAILING_PRECONDITION_HEADERS:
         upload = await bucket.begin_upload("completed")
         completion = await bucket.upload_parts("completed", upload, b"wrong")
         await bucket.request("POST", "completed", upload, condition, completion, _CONDITION_FAILED_STATUSES)
@@ -185,7 +185,7 @@ async def _check_conditional_completion(bucket: ScratchBucket) -> None:
 
 async def _check_conditional_delete(bucket: ScratchBucket) -> None:
     await bucket.put("deleted", b"first")
-    await bucket.request("DELETE", "deleted", "", {"if-match": _OTHER_ETAG}, tolerated=_CONDITION_FAILED_STATUSES)
+    await bucket.request("DELETE", "deleted", "", {"if-match": _MISMATCHED_ETAG}, tolerated=_CONDITION_FAILED_STATUSES)
     expect(await bucket.read("deleted") == b"first", "if-match was ignored")
 
 
@@ -195,7 +195,7 @@ async def _check_upload_tags(bucket: ScratchBucket) -> None:
     await _expect_tags(bucket, "parts", {"a": "1"})
 
 
-async def _check_underscores(bucket: ScratchBucket) -> None:
+async def _check_underscores_in_metadata_names(bucket: ScratchBucket) -> None:
     await bucket.put("described", b"content", {"x-amz-meta-a_b": "1"})
     _expect_headers(await bucket.request("HEAD", "described"), {"x-amz-meta-a_b": "1"})
 
@@ -218,7 +218,7 @@ async def _check_versioned_conditions(bucket: ScratchBucket) -> None:
     await _check_conditional_put(bucket)
 
 
-async def _check_null_marker(bucket: ScratchBucket) -> None:
+async def _check_null_delete_marker(bucket: ScratchBucket) -> None:
     await bucket.set_versioning("Enabled")
     await bucket.put("marked", b"first")
     await bucket.set_versioning("Suspended")
@@ -262,7 +262,7 @@ async def _check_retention(bucket: ScratchBucket) -> None:
     await _expect_locked(bucket, "retained", version_query)
 
 
-async def _check_locked_description(bucket: ScratchBucket) -> None:
+async def _check_legal_hold_preserves_headers(bucket: ScratchBucket) -> None:
     version_query = (await bucket.put("described", b"content", _SAMPLE_HEADERS)).version_query
     await bucket.set_legal_hold("described", version_query, "ON")
     _expect_headers(await bucket.request("HEAD", "described"), _SAMPLE_HEADERS)
@@ -271,23 +271,25 @@ async def _check_locked_description(bucket: ScratchBucket) -> None:
 _CEPH, _SEAWEEDFS = StoreProduct.CEPH, StoreProduct.SEAWEEDFS
 CHECKS: Final = (
     Check(Feature.OBJECTS, "reads and listings show a write at once", _check_consistency),
-    Check(Feature.OBJECTS, "names keep their characters, length and order", _check_names),
-    Check(Feature.OBJECTS, "content headers and 2 KB of metadata stay unchanged", _check_description),
+    Check(Feature.OBJECTS, "names keep their characters, length and order", _check_unusual_object_names),
+    Check(Feature.OBJECTS, "content headers and 2 KB of metadata stay unchanged", _check_headers_preserved),
     Check(Feature.OBJECTS, "tags are stored with an object", _check_tags),
     Check(Feature.OBJECTS, "ranges are read under If-Match", _check_ranges),
     Check(Feature.OBJECTS, "PutObject honours If-Match and If-None-Match", _check_conditional_put),
-    Check(Feature.OBJECTS, "only one of concurrent conditional writes succeeds", _check_races),
+    Check(Feature.OBJECTS, "only one of concurrent conditional writes succeeds", _check_concurrent_conditional_puts),
     Check(Feature.OBJECTS, "multipart uploads are listed, completed and aborted", _check_multipart),
     Check(Feature.OBJECTS, "a lifecycle rule is accepted", _check_lifecycle),
     Check(Feature.CONDITIONS, "CompleteMultipartUpload honours conditions", _check_conditional_completion, _CEPH),
     Check(Feature.CONDITIONS, "DeleteObject honours If-Match", _check_conditional_delete, _CEPH),
     Check(Feature.UPLOAD_TAGS, "the completed object has the upload's tags", _check_upload_tags, _CEPH),
-    Check(Feature.UNDERSCORES, "names of metadata keep their underscores", _check_underscores, _CEPH),
+    Check(Feature.UNDERSCORES, "names of metadata keep their underscores", _check_underscores_in_metadata_names, _CEPH),
     Check(Feature.VERSIONING, "versions and delete markers are kept in order", _check_versions),
     Check(Feature.VERSIONING, "PutObject honours conditions with versions", _check_versioned_conditions, _CEPH),
     Check(Feature.SUSPENSION, "the version null keeps its place", _check_null_version, _SEAWEEDFS),
-    Check(Feature.SUSPENSION, "the delete marker null hides only older versions", _check_null_marker, _SEAWEEDFS),
+    Check(
+        Feature.SUSPENSION, "the delete marker null hides only older versions", _check_null_delete_marker, _SEAWEEDFS
+    ),
     Check(Feature.LOCKS, "a legal hold prevents deletion", _check_legal_hold),
     Check(Feature.LOCKS, "a retention period prevents deletion", _check_retention),
-    Check(Feature.LOCKS, "locking keeps content headers and metadata", _check_locked_description, _SEAWEEDFS),
+    Check(Feature.LOCKS, "locking keeps content headers and metadata", _check_legal_hold_preserves_headers, _SEAWEEDFS),
 )

@@ -45,7 +45,7 @@ def expect(condition: object, problem: str) -> None:
         raise CheckFailed(problem)
 
 
-async def _stream(content: bytes) -> AsyncIterator[bytes]:
+async def _stream_content(content: bytes) -> AsyncIterator[bytes]:
     """Yield content, so that it is sent as the storage service sends ciphertext: without a signed digest."""
     yield content
 
@@ -109,7 +109,9 @@ class ScratchBucket:
         listed = []
         for number, part in enumerate(parts, 1):
             size = {"content-length": str(len(part))}
-            response = await self.request("PUT", key, f"partNumber={number}&{upload_query}", size, _stream(part))
+            response = await self.request(
+                "PUT", key, f"partNumber={number}&{upload_query}", size, _stream_content(part)
+            )
             listed.append(("Part", {"PartNumber": number, "ETag": response.etag}))
         return encode_document("CompleteMultipartUpload", listed)
 

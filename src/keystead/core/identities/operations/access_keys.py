@@ -15,7 +15,7 @@ from keystead.core.identities.operations.users_and_roles import (
     replace_identity,
 )
 from keystead.core.identities.principals import MAX_ACCESS_KEYS, Identity, LongTermKey
-from keystead.core.identities.revocations import revoke_revived_sessions
+from keystead.core.identities.revocations import revoke_old_sessions_on_reactivation
 from keystead.core.identities.session import format_iso_time
 from keystead.core.policy.decision import AccessDenied
 from keystead.core.protocols.aws_query import iam_shapes
@@ -71,7 +71,9 @@ def _update_access_key(context: IamRequestContext, request: iam_shapes.UpdateAcc
     keys = tuple([after if key is before else key for key in user.keys])
     stored = replace_identity(context.store, user, replace(user, keys=keys))
     if after.active and not before.active:
-        ended = revoke_revived_sessions(stored.ended, context.store.identities, stored.identities, context.now)
+        ended = revoke_old_sessions_on_reactivation(
+            stored.ended, context.store.identities, stored.identities, context.now
+        )
         stored = replace(stored, ended=ended)
     return IamResult(updated_store=stored)
 

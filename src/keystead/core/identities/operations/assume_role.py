@@ -46,7 +46,7 @@ def _assume_role(context: IamRequestContext, request: AssumeRoleRequest) -> IamR
         tags=tags,
         transitive=(*inherited, *(request.transitive_tag_keys or ())),
         source_identity=source_identity,
-        **_build_chain_fields(caller, caller.attached.unique_id, context.now),
+        **_build_role_chain_fields(caller, caller.attached.unique_id, context.now),
     )
 
 
@@ -59,7 +59,7 @@ def _reject_unsupported_parameters(request: AssumeRoleRequest) -> None:
         raise decoding.build_validation_error("ProvidedContexts and MinimumSessionTokenSize are not supported.")
 
 
-def _build_chain_fields(caller: Caller, unique_id: str, now: int) -> dict[str, object]:
+def _build_role_chain_fields(caller: Caller, unique_id: str, now: int) -> dict[str, object]:
     """Return the session fields that record the role chain. ``unique_id`` is the caller's."""
     parent = caller.session
     if parent is None:

@@ -20,7 +20,7 @@ from keystead.core.policy.condition_keys import ConditionValue
 from keystead.core.policy.principals import Principal
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_query.rendering import ResponseContent
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.identifiers import AccountId, PrincipalArn
 
 _NO_CONDITION_VALUES: Final[Mapping[str, ConditionValue]] = MappingProxyType({})
@@ -51,7 +51,7 @@ class Caller(msgspec.Struct, frozen=True, kw_only=True):
     principal: PrincipalArn
     account: AccountId
     access_key_id: str
-    attached: AttachedClaims | None
+    attached: IdentityPolicyClaims | None
     """The caller's unique id and policies; None for a root user."""
     account_policies: tuple[str, ...]
     context: Mapping[str, ConditionValue]

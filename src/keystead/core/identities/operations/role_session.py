@@ -8,7 +8,7 @@ import msgspec
 from keystead.core.identities.operations.operation import AuditDetails, IamRequestContext, IamResult
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.session import (
-    MAX_PACKED_BYTES,
+    MAX_POLICIES_AND_TAGS_BYTES,
     MIN_SESSION_SECONDS,
     StsSession,
     check_session,
@@ -82,7 +82,7 @@ def create_role_session(
         raise ServiceError("ExpiredToken", "An operator has revoked the sessions of this role chain. Log in again.")
     seconds = _choose_duration_seconds(request.duration_seconds, role, session)
     session = msgspec.structs.replace(session, expires=context.now + seconds * 1000)
-    if session.packed_bytes > MAX_PACKED_BYTES:
+    if session.packed_bytes > MAX_POLICIES_AND_TAGS_BYTES:
         raise ServiceError(
             "PackedPolicyTooLarge",
             f"Packed policy consumes {_compute_packed_size_percent(session)}% of allotted space, "
@@ -143,4 +143,4 @@ def _render_session(session: StsSession, role: Identity) -> dict[str, ResponseCo
 
 def _compute_packed_size_percent(session: StsSession) -> int:
     """Return how much of their size limit the session's policies and tags use, rounded up."""
-    return -(-session.packed_bytes * 100 // MAX_PACKED_BYTES)
+    return -(-session.packed_bytes * 100 // MAX_POLICIES_AND_TAGS_BYTES)

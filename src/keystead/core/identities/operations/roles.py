@@ -54,7 +54,7 @@ def _render_role(role: Identity, names: PrincipalNames, **extra_members: Respons
     }
 
 
-def _reject_sign_in_duration(seconds: int | None) -> None:
+def _reject_max_signin_session_duration(seconds: int | None) -> None:
     """Raise ServiceError InvalidInput if MaxSigninSessionDuration is set, because it would have no effect."""
     if seconds is not None:
         raise ServiceError(
@@ -63,7 +63,7 @@ def _reject_sign_in_duration(seconds: int | None) -> None:
 
 
 def _create_role(context: IamRequestContext, request: iam_shapes.CreateRoleRequest) -> IamResult:
-    _reject_sign_in_duration(request.max_signin_session_duration)
+    _reject_max_signin_session_duration(request.max_signin_session_duration)
     names = context.index.names
     role = replace(
         authorize_and_build_identity(ROLE, context, request),
@@ -95,7 +95,7 @@ def _list_roles(context: IamRequestContext, request: iam_shapes.ListRolesRequest
 def _update_role(context: IamRequestContext, request: iam_shapes.UpdateRoleRequest) -> IamResult:
     """Update a role. Omitting MaxSessionDuration resets it to one hour, as AWS IAM documents."""
     role = authorize_and_find_identity(ROLE, "iam:UpdateRole", context, request)
-    _reject_sign_in_duration(request.max_signin_session_duration)
+    _reject_max_signin_session_duration(request.max_signin_session_duration)
     description = role.description if request.description is None else request.description
     changed = replace(
         role, description=description, longest=request.max_session_duration or DEFAULT_MAX_SESSION_SECONDS

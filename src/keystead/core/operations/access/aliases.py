@@ -12,7 +12,7 @@ from keystead.core.keys.record import ALIASES_ATTACHMENT, AliasChange, Change, K
 from keystead.core.keys.specs import MaterialKind, get_material_kind
 from keystead.core.operations import references
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
-from keystead.core.operations.lookup import KeyLookup, RequiredKeys
+from keystead.core.operations.lookup import KeyLookup, RequiredKeysLookup
 from keystead.core.protocols.aws_json.shapes import CreateAliasRequest, DeleteAliasRequest, UpdateAliasRequest
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId, AliasName, Region, alias_arn
@@ -21,7 +21,7 @@ RESERVED_ALIAS_PREFIX: Final = "alias/aws/"
 MAX_ALIASES_PER_KEY: Final = 50
 
 
-def plan_create_alias_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeys:
+def plan_create_alias_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
     """Return the lookup for the target of a new alias; reject invalid and reserved alias names."""
     require_not_reserved(request.alias_name)
     return plan_alias_target_lookup(request, account, region)
@@ -34,23 +34,25 @@ def require_not_reserved(name: str) -> None:
         raise ServiceError("InvalidAliasNameException", f"Aliases beginning with {RESERVED_ALIAS_PREFIX} are reserved.")
 
 
-def plan_alias_target_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeys:
+def plan_alias_target_lookup(request: CreateAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
     """Return the lookup for the target of a new alias; reject invalid names, but allow reserved ones."""
     _require_alias_name(request.alias_name)
     if ":" in request.alias_name:  # the model's pattern allows it
         raise ServiceError("ValidationException", f"{request.alias_name} contains invalid characters for an alias")
-    return RequiredKeys((KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"),))
+    return RequiredKeysLookup((KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"),))
 
 
-def plan_update_alias_lookup(request: UpdateAliasRequest, account: AccountId, region: Region) -> RequiredKeys:
+def plan_update_alias_lookup(request: UpdateAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
     """Return the lookup for the alias's current key and its new key."""
     current = KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none")
-    return RequiredKeys((current, KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none")))
+    return RequiredKeysLookup(
+        (current, KeyLookup(_parse_target_reference(request.target_key_id, account, region), "none"))
+    )
 
 
-def plan_delete_alias_lookup(request: DeleteAliasRequest, account: AccountId, region: Region) -> RequiredKeys:
+def plan_delete_alias_lookup(request: DeleteAliasRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
     """Return the lookup for the alias's key."""
-    return RequiredKeys((KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none"),))
+    return RequiredKeysLookup((KeyLookup(_parse_alias_reference(request.alias_name, account, region), "none"),))
 
 
 def create_alias(

@@ -13,7 +13,7 @@ class DescriptionPermitted(Shape, frozen=True, kw_only=True):
     """The empty result that tells the front end that it may describe the domain."""
 
 
-def permit_description(
+def permit_describe_domain(
     _context: OperationContext, _request: DescribeDomainRequest, _keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
     """Authorize the front end to describe the domain. It queries no other service, so it needs no signed permit."""

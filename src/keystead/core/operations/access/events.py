@@ -41,7 +41,7 @@ def build_event_page(request: LookupEventsRequest, account: str) -> EventPage:
     return EventPage(query, request.next_token or "", request.max_results or MAX_EVENTS_PER_PAGE)
 
 
-def permit_lookup(
+def issue_event_lookup_permit(
     context: OperationContext, request: LookupEventsRequest, _keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
     """Issue a permit that lets its holder read the requested page of events until the request's proof expires."""

@@ -30,7 +30,7 @@ from keystead.core.operations.context import (
     record_signed_request,
 )
 from keystead.core.operations.grant_constraints import parse_grant_constraint
-from keystead.core.operations.lookup import KeyLookup, RequiredKeys
+from keystead.core.operations.lookup import KeyLookup, RequiredKeysLookup
 from keystead.core.operations.paging import paginate
 from keystead.core.operations.preconditions import build_validation_error
 from keystead.core.operations.references import KeyIdReference, parse_key_id_reference
@@ -67,18 +67,20 @@ _OPERATIONS_BY_KEY_USAGE: Final[Mapping[str, frozenset[str]]] = MappingProxyType
 _PRINCIPAL_MEMBERS: Final = frozenset({"GranteePrincipal", "RetiringPrincipal"})
 
 
-def plan_retire_grant_lookup(request: shapes.RetireGrantRequest, account: AccountId, region: Region) -> RequiredKeys:
+def plan_retire_grant_lookup(
+    request: shapes.RetireGrantRequest, account: AccountId, region: Region
+) -> RequiredKeysLookup:
     """Return the lookup for the key of a grant, which is identified by a grant token or by key id and grant id."""
     by_id = request.key_id is not None
     if by_id is (request.grant_token is not None) or by_id is (request.grant_id is None):
         raise ServiceError("ValidationException", "Specify either GrantToken, or KeyId and GrantId.")
     if request.key_id is not None:
         _require_grant_id(request.grant_id or "")
-        return RequiredKeys((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
+        return RequiredKeysLookup((KeyLookup(parse_key_id_reference(request.key_id, account, region), "none"),))
     token = decode_grant_token(request.grant_token or "")
     if token.region != region:
         raise ServiceError("InvalidGrantTokenException", "The grant token is for a different Region.")
-    return RequiredKeys((KeyLookup(KeyIdReference(token.account, token.region, token.key_id), "none"),))
+    return RequiredKeysLookup((KeyLookup(KeyIdReference(token.account, token.region, token.key_id), "none"),))
 
 
 def find_named_principals(

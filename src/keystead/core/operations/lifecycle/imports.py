@@ -21,9 +21,9 @@ from keystead.errors import FormatError, RetiredKey, SealError, ServiceError
 MAX_MATERIAL_VALIDITY_MS: Final = 365 * 86_400_000
 KEY_MATERIAL_EXPIRES: Final = "KEY_MATERIAL_EXPIRES"
 _RSA_OAEP_PREFIX: Final = "RSAES_OAEP"
-_TOO_LARGE_FOR_DIRECT_WRAPPING: Final = frozenset((("ECC_NIST_P521", "RSA_2048"),))
+_SPEC_PAIRS_TOO_LARGE_FOR_OAEP: Final = frozenset((("ECC_NIST_P521", "RSA_2048"),))
 """Pairs of key spec and wrapping key spec for which the material does not fit in one RSA-OAEP block."""
-_FIRST_VERSION: Final = 1
+_FIRST_KEY_VERSION: Final = 1
 
 ImportTarget: TypeAlias = tuple[int, KeyVersion | None]
 """The version number for the material, and the existing version if the material was imported before."""
@@ -107,7 +107,7 @@ def _build_import_claims(
         case _, "SM2":
             raise _build_unsupported_error("WrappingKeySpec SM2 is not supported.")
         case algorithm, spec:
-            large = metadata.spec.startswith("RSA") or (metadata.spec, spec) in _TOO_LARGE_FOR_DIRECT_WRAPPING
+            large = metadata.spec.startswith("RSA") or (metadata.spec, spec) in _SPEC_PAIRS_TOO_LARGE_FOR_OAEP
             if large and algorithm.startswith(_RSA_OAEP_PREFIX):
                 raise _build_unsupported_error(
                     f"WrappingAlgorithm {algorithm} with {spec} is not valid for key spec {metadata.spec}."
@@ -196,7 +196,7 @@ def _choose_new_version_number(metadata: KeyMetadata, before: KeyVersion | None,
             f"New key material (id: {material.hex()}) cannot be imported into KMS key {metadata.arn}, "
             f"because another key material (id: {metadata.pending.material_id.hex()}) is pending rotation.",
         )
-    return PENDING_VERSION if metadata.versions else _FIRST_VERSION
+    return PENDING_VERSION if metadata.versions else _FIRST_KEY_VERSION
 
 
 def _build_imported_version(
@@ -208,7 +208,7 @@ def _build_imported_version(
     now: int,
 ) -> KeyVersion:
     """Return the key version with the new token."""
-    created = build_key_version(new, now, "CREATED" if number == _FIRST_VERSION else "ON_DEMAND")
+    created = build_key_version(new, now, "CREATED" if number == _FIRST_KEY_VERSION else "ON_DEMAND")
     version = created if before is None else replace(before, token=created.token, removed_from=None)
     description = version.description if request.key_material_description is None else request.key_material_description
     return replace(version, expires=expires, description=description)

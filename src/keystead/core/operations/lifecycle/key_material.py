@@ -3,9 +3,14 @@
 from keystead.core.domain.state import DomainState
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.imported import remove_material
-from keystead.core.keys.metadata import KeyMetadata, KeyVersion, OldVersionUse
+from keystead.core.keys.metadata import KeyMetadata, KeyVersion, OldKeyVersionLastUse
 from keystead.core.keys.record import Change, OpenedKey
-from keystead.core.keys.shredding import AWS_KMS_ORIGIN, are_destroyed, find_exposing_domain_keys, find_holders
+from keystead.core.keys.shredding import (
+    AWS_KMS_ORIGIN,
+    are_domain_keys_destroyed,
+    find_domain_keys_that_sealed_material,
+    find_holders,
+)
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
 from keystead.core.operations.lifecycle.named_material import get_material_names
 from keystead.core.operations.paging import paginate
@@ -61,7 +66,7 @@ def end_key_material(
         )
     change = None
     if version.has_material:
-        _check_safe_to_end(metadata, version, request)
+        _check_material_safe_to_destroy(metadata, version, request)
         fields = remove_material(metadata, (version.number,), context.vault.newest_domain_key)
         change = Change((build_key_change(context, key, removed=(version.number,), **fields),))
     response = extension.EndKeyMaterialResponse(
@@ -70,7 +75,9 @@ def end_key_material(
     return OperationResult(response, change)
 
 
-def _check_safe_to_end(metadata: KeyMetadata, version: KeyVersion, request: extension.EndKeyMaterialRequest) -> None:
+def _check_material_safe_to_destroy(
+    metadata: KeyMetadata, version: KeyVersion, request: extension.EndKeyMaterialRequest
+) -> None:
     """Raise KMSInvalidStateException for the newest version, or if LastUsedDate is not the version's last use.
 
     The date check keeps a caller from destroying material that has been used since the caller last looked.
@@ -89,7 +96,7 @@ def _check_safe_to_end(metadata: KeyMetadata, version: KeyVersion, request: exte
 
 
 def _build_material_entry(
-    domain: DomainState, metadata: KeyMetadata, version: KeyVersion, use: OldVersionUse | None
+    domain: DomainState, metadata: KeyMetadata, version: KeyVersion, use: OldKeyVersionLastUse | None
 ) -> extension.KeyMaterialEntry:
     return extension.KeyMaterialEntry(
         key_material_id=version.material_id.hex(),
@@ -105,5 +112,7 @@ def _build_material_entry(
 def _get_material_status(domain: DomainState, metadata: KeyMetadata, version: KeyVersion) -> extension.MaterialStatus:
     if version.removed_from is None:
         return "CURRENT" if version is metadata.newest_version else "DECRYPT_ONLY"
-    domain_keys = find_exposing_domain_keys(metadata, version, domain, DomainKeyId(version.removed_from))
-    return "END_COMPLETE" if are_destroyed(domain_keys, find_holders(domain, domain_keys)) else "END_PENDING"
+    domain_keys = find_domain_keys_that_sealed_material(metadata, version, domain, DomainKeyId(version.removed_from))
+    return (
+        "END_COMPLETE" if are_domain_keys_destroyed(domain_keys, find_holders(domain, domain_keys)) else "END_PENDING"
+    )

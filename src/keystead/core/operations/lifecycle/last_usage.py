@@ -10,7 +10,12 @@ from typing import Any, Final, get_args
 from msgspec import structs
 
 from keystead.core.keys.description import to_api_timestamp
-from keystead.core.keys.metadata import LAST_USED_RESOLUTION_MS, KeyMetadata, OldVersionUse, get_required_format_level
+from keystead.core.keys.metadata import (
+    LAST_USED_RESOLUTION_MS,
+    KeyMetadata,
+    OldKeyVersionLastUse,
+    get_required_format_level,
+)
 from keystead.core.keys.next_state import build_next_state
 from keystead.core.keys.record import Change, OpenedKey
 from keystead.core.operations.context import OperationContext, OperationResult
@@ -20,7 +25,7 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 TRACKED_OPERATIONS: Final[frozenset[str]] = frozenset(get_args(shapes.KeyLastUsageTrackingOperation))
 """Operations that count as uses of a key."""
-_OLD_USES_FORMAT_LEVEL: Final = 2
+_PER_VERSION_USAGE_MIN_FORMAT_LEVEL: Final = 2
 """The format level needed to record the uses of older versions."""
 
 
@@ -54,7 +59,7 @@ def record_last_use(
             context.vault, key, used=context.now, used_for=operation, used_by=context.claims.id, **old_uses
         )
         for key in {key.metadata.key_id: key for key in keys}.values()
-        if (old_uses := _build_old_use_fields(operation, context, key.metadata, result))
+        if (old_uses := _build_older_version_usage_fields(operation, context, key.metadata, result))
         or _is_stale(context, key.metadata.used)
     ]
     if not changes:
@@ -67,7 +72,7 @@ def _is_stale(context: OperationContext, used: int) -> bool:
     return context.now - used >= LAST_USED_RESOLUTION_MS
 
 
-def _build_old_use_fields(
+def _build_older_version_usage_fields(
     operation: str, context: OperationContext, metadata: KeyMetadata, result: OperationResult
 ) -> dict[str, Any]:
     """Return the metadata change that records uses of older versions; empty if they are already recorded."""
@@ -77,21 +82,21 @@ def _build_old_use_fields(
     recorded = dict(known)
     for key_id, version in result.old_versions:
         if key_id == metadata.key_id and (version not in known or _is_stale(context, known[version].used)):
-            recorded[version] = OldVersionUse(version, context.now, operation, context.claims.id)  # type: ignore[arg-type]
-    if recorded == known or not _may_record_old_uses(context, metadata):
+            recorded[version] = OldKeyVersionLastUse(version, context.now, operation, context.claims.id)  # type: ignore[arg-type]
+    if recorded == known or not _can_record_older_version_usage(context, metadata):
         return {}
     return {"old_uses": tuple([use for _, use in sorted(recorded.items())])}
 
 
-def _may_record_old_uses(context: OperationContext, metadata: KeyMetadata) -> bool:
+def _can_record_older_version_usage(context: OperationContext, metadata: KeyMetadata) -> bool:
     """Whether the format level supports last-use times for older key versions.
 
     If it does not, the request must still succeed.
     """
-    if get_required_format_level(metadata) >= _OLD_USES_FORMAT_LEVEL:
+    if get_required_format_level(metadata) >= _PER_VERSION_USAGE_MIN_FORMAT_LEVEL:
         return True
     with suppress(NeedsHigherLevel, NotReady):
-        context.vault.require_level(_OLD_USES_FORMAT_LEVEL)
+        context.vault.require_level(_PER_VERSION_USAGE_MIN_FORMAT_LEVEL)
         return True
     return False
 

@@ -19,7 +19,7 @@ from keystead.core.operations.access.policies import validate_key_policy
 from keystead.core.operations.context import OperationContext, OperationResult, open_changed_key
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.rotation import build_rotation_change
-from keystead.core.operations.lookup import KeyLookup, OptionalKey, RequiredKeys
+from keystead.core.operations.lookup import KeyLookup, OptionalKeyLookup, RequiredKeysLookup
 from keystead.core.operations.operation import Operation, perform_unrecorded
 from keystead.core.operations.preconditions import build_missing_member_error, build_validation_error
 from keystead.core.operations.references import ALIAS_PREFIX, AliasReference, expand_key_name, parse_key_reference
@@ -158,16 +158,20 @@ def create_with_alias(
 
 def plan_encrypt_lookup(
     request: extension.DesignatedEncryptRequest, account: AccountId, region: Region
-) -> RequiredKeys:
+) -> RequiredKeysLookup:
     """Return the lookup for the key; raises ValidationException without a key id or a default key."""
     if request.key_id is None:
         raise build_missing_member_error("keyId")
-    return RequiredKeys((KeyLookup(parse_key_reference(expand_key_name(request.key_id), account, region), "newest"),))
+    return RequiredKeysLookup(
+        (KeyLookup(parse_key_reference(expand_key_name(request.key_id), account, region), "newest"),)
+    )
 
 
-def plan_named_key_lookup(request: extension.CreateNamedKeyRequest, account: AccountId, region: Region) -> OptionalKey:
+def plan_named_key_lookup(
+    request: extension.CreateNamedKeyRequest, account: AccountId, region: Region
+) -> OptionalKeyLookup:
     """Return the lookup for the key that has the requested name, if there is one."""
-    return OptionalKey(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
+    return OptionalKeyLookup(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
 
 
 def _get_change(result: OperationResult) -> Change:

@@ -24,7 +24,7 @@ from keystead.core.keys.record import (
 from keystead.core.operations.access.tags import validate_tags
 from keystead.core.operations.context import OperationContext, OperationResult, add_recent_proof, build_key_change
 from keystead.core.operations.lifecycle.creation import drop_empty_attachments, get_initial_policy
-from keystead.core.operations.lookup import KeyLookup, OptionalKey, RequiredKeys
+from keystead.core.operations.lookup import KeyLookup, OptionalKeyLookup, RequiredKeysLookup
 from keystead.core.operations.operation import Operation, perform_unrecorded
 from keystead.core.operations.preconditions import require_primary
 from keystead.core.operations.references import KEY_RESOURCE_PREFIX, KeyIdReference, parse_key_id_reference
@@ -66,9 +66,11 @@ def offer_replica(
     return replace(message, change=Change((build_key_change(context, key, multi_region=offered),)))
 
 
-def plan_former_replica_lookup(request: shapes.ReplicateKeyRequest, account: AccountId, region: Region) -> OptionalKey:
+def plan_former_replica_lookup(
+    request: shapes.ReplicateKeyRequest, account: AccountId, region: Region
+) -> OptionalKeyLookup:
     """Return the lookup for a former replica in this region, if there is one."""
-    return OptionalKey(_parse_related_key(request.key_id, account, region))
+    return OptionalKeyLookup(_parse_related_key(request.key_id, account, region))
 
 
 def make_replica(
@@ -104,9 +106,9 @@ def _build_create_key_request(
 
 def plan_related_key_lookup(
     request: shapes.UpdatePrimaryRegionRequest, account: AccountId, region: Region
-) -> RequiredKeys:
+) -> RequiredKeysLookup:
     """Return the lookup for the related key in this region."""
-    return RequiredKeys((KeyLookup(_parse_related_key(request.key_id, account, region), "none"),))
+    return RequiredKeysLookup((KeyLookup(_parse_related_key(request.key_id, account, region), "none"),))
 
 
 def update_primary_region(
@@ -146,7 +148,7 @@ def update_primary_region(
     return OperationResult(None, Change((build_key_change(context, key, multi_region=stepped_down, rule=rule),)))
 
 
-def agree_to_be_primary(
+def accept_promotion_to_primary(
     context: OperationContext, request: shapes.UpdatePrimaryRegionRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
     """Agree to make this key the primary, and return a message with its shared state for the current primary.

@@ -78,12 +78,12 @@ def build_rotation_change(context: OperationContext, key: OpenedKey, name: str =
             f"An automatic rotation of {metadata.arn} is in progress or scheduled to begin within the next 20 minutes.",
         )
     if metadata.origin == EXTERNAL_ORIGIN:
-        return _promote_imported(context, key)
+        return _promote_imported_material(context, key)
     token, fields = generate_next_version(context.vault, metadata, "ON_DEMAND", context.now, name)
     return build_key_change(context, key, tokens=(token,), **fields)
 
 
-def _promote_imported(context: OperationContext, key: OpenedKey) -> KeyChange:
+def _promote_imported_material(context: OperationContext, key: OpenedKey) -> KeyChange:
     """Return the change that makes pending imported material current, once it was imported in every region."""
     metadata = remove_expired_material(key.metadata, context.now, context.vault.newest_domain_key)
     if metadata.pending is None or is_pending_material_missing(metadata):

@@ -4,7 +4,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DroppedKey, Holder
+from keystead.core.domain.state import DomainKeyEntry, DomainKeyHolder, DomainKeyStatus, DroppedKey
 from keystead.core.keys.description import to_api_timestamp
 from keystead.core.keys.metadata import (
     DAY_MS,
@@ -18,7 +18,7 @@ from keystead.core.keys.record import Change, OpenedKey
 from keystead.core.keys.scheduled_deletion import (
     build_alias_removals,
     build_emptied_attachments,
-    build_shred_mark_fields,
+    build_marked_for_shredding_fields,
 )
 from keystead.core.keys.shredding import ShreddingProgress, compute_shredding_progress, require_not_suspended
 from keystead.core.operations.context import OperationContext, OperationResult, build_key_change
@@ -47,7 +47,7 @@ def shred_key(
 def build_shred_change(context: OperationContext, key: OpenedKey, marked: int) -> Change:
     """Return the change that shreds a key. It deletes aliases and grants; the metadata stays as a tombstone."""
     change = build_key_change(
-        context, key, attachments=build_emptied_attachments(key.metadata), **build_shred_mark_fields(marked)
+        context, key, attachments=build_emptied_attachments(key.metadata), **build_marked_for_shredding_fields(marked)
     )
     return Change((change,), build_alias_removals(key))
 
@@ -154,7 +154,7 @@ def _get_domain_key_status(domain_key: DomainKeyEntry | DroppedKey) -> extension
     return "RETIRED" if domain_key.status is DomainKeyStatus.RETIRED else "ACTIVE"
 
 
-def build_holder_entry(holder: Holder) -> extension.HolderOfDomainKey:
+def build_holder_entry(holder: DomainKeyHolder) -> extension.HolderOfDomainKey:
     """Return the response element for a holder of a domain key."""
     return extension.HolderOfDomainKey(
         module_id=holder.module.hex(),

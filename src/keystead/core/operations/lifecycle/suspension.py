@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from keystead.core.domain.state import DomainKeyEntry
 from keystead.core.keys.description import to_api_timestamp
-from keystead.core.keys.metadata import HANDOVER_CONFIRMED, HANDOVER_STARTED, KeyMetadata, Suspension
+from keystead.core.keys.metadata import HANDOVER_CONFIRMED_MARKER, HANDOVER_STARTED_MARKER, KeyMetadata, Suspension
 from keystead.core.keys.next_state import build_token_digest_fields
 from keystead.core.keys.record import Change, OpenedKey, TokenChange
 from keystead.core.keys.shredding import compute_suspension_progress, require_suspendable
@@ -75,7 +75,7 @@ def hand_over_key(
     """
     (key,) = keys
     suspended = key.metadata.suspended
-    if suspended is not None and suspended.lock == HANDOVER_STARTED:
+    if suspended is not None and suspended.lock == HANDOVER_STARTED_MARKER:
         sealed_key = context.vault.handover.reproduce_sealed_key(key)
         # The sealed key differs from the first one if a version's material was ended or discarded in the meantime.
         suspended = replace(suspended, holder=sha256(sealed_key))
@@ -83,7 +83,9 @@ def hand_over_key(
     else:
         require_suspendable(key.metadata)
         sealed_key, tokens = structs.astuple(context.vault.handover.begin(key))
-        suspended = Suspension(context.now, sha256(sealed_key), HANDOVER_STARTED, context.vault.newest_domain_key)
+        suspended = Suspension(
+            context.now, sha256(sealed_key), HANDOVER_STARTED_MARKER, context.vault.newest_domain_key
+        )
         change = build_key_change(
             context, key, tokens=tokens, suspended=suspended, **build_token_digest_fields(key.metadata, tokens)
         )
@@ -110,9 +112,9 @@ def confirm_handover(
             "SealedKeyDigest is not the SHA-256 of the sealed key. Call HandOverKey to get that key again"
         )
     change = None
-    if suspended.lock == HANDOVER_STARTED:
+    if suspended.lock == HANDOVER_STARTED_MARKER:
         tokens = context.vault.handover.discard_sealed_key(key)
-        suspended = replace(suspended, lock=HANDOVER_CONFIRMED, domain_key=context.vault.newest_domain_key)
+        suspended = replace(suspended, lock=HANDOVER_CONFIRMED_MARKER, domain_key=context.vault.newest_domain_key)
         fields = build_token_digest_fields(key.metadata, tokens)
         change = Change((build_key_change(context, key, tokens=tokens, suspended=suspended, **fields),))
     return OperationResult(
@@ -191,5 +193,5 @@ def _build_reinstatement_members(suspended: Suspension | None) -> dict[str, Any]
         return {}
     digest = suspended.holder.hex()
     if suspended.is_handed_over:
-        return {"sealed_key_digest": digest, "is_confirmed": suspended.lock == HANDOVER_CONFIRMED}
+        return {"sealed_key_digest": digest, "is_confirmed": suspended.lock == HANDOVER_CONFIRMED_MARKER}
     return {"public_key_digest": digest, "lock": suspended.lock}

@@ -9,7 +9,7 @@ import msgspec
 from keystead.core.keys.record import Change, OpenedKey
 from keystead.core.operations.context import KeyUse, OperationContext, OperationResult, open_changed_key
 from keystead.core.operations.lifecycle.last_usage import record_last_use
-from keystead.core.operations.lookup import KeyLookup, OptionalKeys, RequiredKeys, TokenSelector
+from keystead.core.operations.lookup import KeyLookup, OptionalKeysLookup, RequiredKeysLookup, TokenSelector
 from keystead.core.operations.operation import LookupPlanner, Operation, authorize_request
 from keystead.core.operations.preconditions import (
     build_missing_member_error,
@@ -25,7 +25,7 @@ from keystead.primitives.secret import wipe
 
 MAX_BATCH_KEYS: Final = 64
 """The number of different keys that one batch may name."""
-FINAL_PART_TIME_FACTOR: Final = 1.5
+LAST_PART_TIME_LIMIT_MULTIPLIER: Final = 1.5
 """A part may run this much longer if little of the batch is left, because starting another part also costs time."""
 MISSING_KEY_ID: Final = ""
 """The key id of an item for which neither the item nor the batch names a key."""
@@ -92,7 +92,7 @@ def build_rekey_requests(
 def make_batch_lookup_planner(operation: Operation, build_requests: ItemRequestBuilder) -> LookupPlanner:
     """Return a function that lists the keys to load for a batch. An invalid key ID fails only its item, later."""
 
-    def lookup(batch: Any, account: AccountId, region: Region) -> OptionalKeys:  # noqa: ANN401, one of the batches
+    def lookup(batch: Any, account: AccountId, region: Region) -> OptionalKeysLookup:  # noqa: ANN401, one of the batches
         tokens: dict[KeyReference, TokenSelector] = {}
         different = {_get_key_selector(item): item for item in batch.items}.values()
         for request in build_requests(batch, different):
@@ -104,7 +104,7 @@ def make_batch_lookup_planner(operation: Operation, build_requests: ItemRequestB
             raise build_validation_error(f"A batch can name at most {MAX_BATCH_KEYS} keys")
         # The same for all, because a key may be named in two ways.
         token = next(iter(tokens.values())) if len(set(tokens.values())) == 1 else "all"
-        return OptionalKeys(tuple([KeyLookup(reference, token) for reference in tokens]))
+        return OptionalKeysLookup(tuple([KeyLookup(reference, token) for reference in tokens]))
 
     return lookup
 
@@ -130,7 +130,7 @@ def perform_batch(
             for item, request in zip(items, build_requests(batch, items), strict=True):
                 results.append(permitted_items.perform(_get_key_selector(item), request))
                 remaining = len(items) - len(results)
-                if remaining and part.is_over(1 if 2 * remaining > len(results) else FINAL_PART_TIME_FACTOR):
+                if remaining and part.is_over(1 if 2 * remaining > len(results) else LAST_PART_TIME_LIMIT_MULTIPLIER):
                     break
     except Exception:
         for secret in _iter_secrets(results):
@@ -222,7 +222,7 @@ class _BatchRunner:
             key = self._find_key(key_lookup.reference)
             if key is not None:
                 keys.append(key)
-            elif isinstance(needed, RequiredKeys):
+            elif isinstance(needed, RequiredKeysLookup):
                 return self._operation.build_not_found_error(request, context.claims, key_index, key_lookup.reference)
         return tuple(keys)
 
@@ -248,7 +248,7 @@ def _get_key_selector(item: Any) -> Hashable:  # noqa: ANN401, an item of any ba
 
 def _plan_item_lookup(
     operation: Operation, request: ItemRequest, account: AccountId, region: Region
-) -> RequiredKeys | OptionalKeys | ServiceError:
+) -> RequiredKeysLookup | OptionalKeysLookup | ServiceError:
     """Return the lookup of an item, or the error if it names no key."""
     if getattr(request, "key_id", None) == MISSING_KEY_ID:
         return build_missing_member_error("keyId")
@@ -256,7 +256,7 @@ def _plan_item_lookup(
         lookup = operation.lookup(request, account, region)
     except ServiceError as error:
         return error
-    return lookup if isinstance(lookup, RequiredKeys | OptionalKeys) else RequiredKeys()
+    return lookup if isinstance(lookup, RequiredKeysLookup | OptionalKeysLookup) else RequiredKeysLookup()
 
 
 def _iter_secrets(results: Iterable[_ItemResult]) -> Iterator[bytearray]:

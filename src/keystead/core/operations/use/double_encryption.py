@@ -12,7 +12,7 @@ from keystead.core.operations.context import OperationContext
 from keystead.core.operations.key_store_port import KeyStoreAction, KeyStoreResult
 from keystead.core.operations.key_stores import build_key_action
 from keystead.core.ports import Buffer
-from keystead.core.tokens.ciphertext_blob import CiphertextBlob, OuterBlob
+from keystead.core.tokens.ciphertext_blob import CiphertextBlob, KeyStoreCiphertextBlob
 from keystead.errors import FormatError, KeysteadError, ServiceError
 from keystead.primitives.secret import wipe
 
@@ -41,13 +41,15 @@ def generate_encrypted_secret(
     )
 
 
-def remove_outer_layer(context: OperationContext, key: OpenedKey, blob: CiphertextBlob | OuterBlob) -> CiphertextBlob:
+def remove_outer_layer(
+    context: OperationContext, key: OpenedKey, blob: CiphertextBlob | KeyStoreCiphertextBlob
+) -> CiphertextBlob:
     """Return the inner ciphertext for the vault, after the key store has removed its layer if the key has one.
 
     Raises InvalidCiphertextException if the number of layers does not match the key.
     """
     # Stops anyone who has seen an inner ciphertext from decrypting it without the customer's key store.
-    if isinstance(blob, OuterBlob) is (key.metadata.outside_backing_key is None):
+    if isinstance(blob, KeyStoreCiphertextBlob) is (key.metadata.outside_backing_key is None):
         raise ServiceError("InvalidCiphertextException")
     if isinstance(blob, CiphertextBlob):
         return blob
@@ -83,7 +85,7 @@ def _encrypt_in_store(context: OperationContext, key: OpenedKey, make: Callable[
 
 def _encode_outer_blob(key: OpenedKey, response: KeyStoreResult) -> bytes:
     inner = CiphertextBlob.decode(response.sent)
-    return OuterBlob(key.metadata.key_id, inner.version, response.content).encode()
+    return KeyStoreCiphertextBlob(key.metadata.key_id, inner.version, response.content).encode()
 
 
 def _generate_and_encrypt(

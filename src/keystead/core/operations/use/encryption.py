@@ -11,7 +11,7 @@ from keystead.core.keys.metadata import KeyVersion
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT, OpenedKey
 from keystead.core.keys.specs import SYMMETRIC_DEFAULT
 from keystead.core.operations.context import OperationContext, OperationResult
-from keystead.core.operations.lookup import KeyLookup, RequiredKeys
+from keystead.core.operations.lookup import KeyLookup, RequiredKeysLookup
 from keystead.core.operations.preconditions import (
     build_dry_run_error,
     build_missing_member_error,
@@ -21,7 +21,7 @@ from keystead.core.operations.preconditions import (
     validate_encryption_context,
 )
 from keystead.core.operations.references import CiphertextReference, parse_key_reference
-from keystead.core.operations.signers import require_signed_destination
+from keystead.core.operations.signers import reject_alias_to_less_protected_key
 from keystead.core.operations.use import double_encryption
 from keystead.core.operations.use.secret_delivery import deliver_secret
 from keystead.core.ports import Buffer
@@ -33,7 +33,7 @@ from keystead.core.protocols.aws_json.shapes import (
     ReEncryptRequest,
     ReEncryptResponse,
 )
-from keystead.core.tokens.ciphertext_blob import CiphertextBlob, OuterBlob, ServiceContext, decode_any_blob
+from keystead.core.tokens.ciphertext_blob import CiphertextBlob, KeyStoreCiphertextBlob, ServiceContext, decode_any_blob
 from keystead.errors import FormatError, SealError, ServiceError
 from keystead.identifiers import AccountId, KeyId, Region
 from keystead.primitives.secret import wipe
@@ -61,7 +61,7 @@ def get_decrypt_source(request: DecryptRequest) -> DecryptionSource:
         request.encryption_context,
         request.key_id,
         request.encryption_algorithm,
-        _ignores_ciphertext(request),
+        _is_dry_run_without_ciphertext(request),
         "keyId",
     )
 
@@ -73,12 +73,12 @@ def get_reencrypt_source(request: ReEncryptRequest) -> DecryptionSource:
         request.source_encryption_context,
         request.source_key_id,
         request.source_encryption_algorithm,
-        _ignores_ciphertext(request),
+        _is_dry_run_without_ciphertext(request),
         "sourceKeyId",
     )
 
 
-def _ignores_ciphertext(request: DecryptRequest | ReEncryptRequest) -> bool:
+def _is_dry_run_without_ciphertext(request: DecryptRequest | ReEncryptRequest) -> bool:
     return bool(request.dry_run and request.dry_run_modifiers)
 
 
@@ -106,7 +106,7 @@ def plan_source_key_lookup(source: DecryptionSource, account: AccountId, region:
     return KeyLookup(reference, blob.version)
 
 
-def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | OuterBlob:
+def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | KeyStoreCiphertextBlob:
     """Return the decoded ciphertext blob; InvalidCiphertextException without a message if it is malformed."""
     try:
         return decode_any_blob(ciphertext)
@@ -114,15 +114,17 @@ def decode_ciphertext_blob(ciphertext: bytes) -> CiphertextBlob | OuterBlob:
         raise ServiceError("InvalidCiphertextException") from error
 
 
-def plan_decrypt_lookup(request: DecryptRequest, account: AccountId, region: Region) -> RequiredKeys:
+def plan_decrypt_lookup(request: DecryptRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
     """Return the lookup for the ciphertext's key."""
-    return RequiredKeys((plan_source_key_lookup(get_decrypt_source(request), account, region),))
+    return RequiredKeysLookup((plan_source_key_lookup(get_decrypt_source(request), account, region),))
 
 
-def plan_reencrypt_lookup(request: ReEncryptRequest, account: AccountId, region: Region) -> RequiredKeys:
+def plan_reencrypt_lookup(request: ReEncryptRequest, account: AccountId, region: Region) -> RequiredKeysLookup:
     """Return the lookup for the ciphertext's key and the destination key."""
     source = plan_source_key_lookup(get_reencrypt_source(request), account, region)
-    return RequiredKeys((source, KeyLookup(parse_key_reference(request.destination_key_id, account, region), "newest")))
+    return RequiredKeysLookup(
+        (source, KeyLookup(parse_key_reference(request.destination_key_id, account, region), "newest"))
+    )
 
 
 def encrypt(context: OperationContext, request: EncryptRequest, keys: tuple[OpenedKey, ...]) -> OperationResult:
@@ -184,7 +186,7 @@ def _decrypt_with_service_fallback(
 def reencrypt(context: OperationContext, request: ReEncryptRequest, keys: tuple[OpenedKey, ...]) -> OperationResult:
     """Decrypt with one key and encrypt with another. The plaintext does not leave the module."""
     source, destination = keys
-    require_signed_destination(context, source, destination, request.destination_key_id)
+    reject_alias_to_less_protected_key(context, source, destination, request.destination_key_id)
     _decode_blob_for_key(
         source, get_reencrypt_source(request)
     )  # AWS KMS reports a wrong source key before a wrong destination
@@ -248,7 +250,7 @@ def decrypt_ciphertext(
         raise ServiceError("InvalidCiphertextException") from error
 
 
-def _decode_blob_for_key(key: OpenedKey, source: DecryptionSource) -> CiphertextBlob | OuterBlob | None:
+def _decode_blob_for_key(key: OpenedKey, source: DecryptionSource) -> CiphertextBlob | KeyStoreCiphertextBlob | None:
     """Return the decoded ciphertext; None if there is none, or it was encrypted to a public key.
 
     Raises IncorrectKeyException if the ciphertext belongs to another key, regardless of this key's usage.
@@ -264,7 +266,7 @@ def _decode_blob_for_key(key: OpenedKey, source: DecryptionSource) -> Ciphertext
     return blob
 
 
-def _get_blob_version(key: OpenedKey, blob: CiphertextBlob | OuterBlob) -> KeyVersion:
+def _get_blob_version(key: OpenedKey, blob: CiphertextBlob | KeyStoreCiphertextBlob) -> KeyVersion:
     version = key.metadata.get_version(key.metadata.get_local_version_number(blob.version))
     if version is None:
         raise ServiceError("InvalidCiphertextException")

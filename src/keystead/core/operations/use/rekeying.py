@@ -9,7 +9,7 @@ from keystead.core.operations import conditions
 from keystead.core.operations.context import OperationContext, OperationResult, open_changed_key
 from keystead.core.operations.lifecycle.last_usage import record_last_use
 from keystead.core.operations.lifecycle.named_material import create_with_alias
-from keystead.core.operations.lookup import KeyLookup, OptionalKeys, RequiredKeys
+from keystead.core.operations.lookup import KeyLookup, OptionalKeysLookup, RequiredKeysLookup
 from keystead.core.operations.operation import Operation, is_key_hidden, perform_unrecorded
 from keystead.core.operations.references import AliasReference, expand_key_name, parse_key_reference
 from keystead.core.operations.required_permissions import RequiredPermission, RequiredPermissions
@@ -30,9 +30,9 @@ class CiphertextRelease(Shape, frozen=True, kw_only=True):
     is_protected_alike: bool = True
 
 
-def plan_release_lookup(request: CiphertextRelease, account: AccountId, region: Region) -> RequiredKeys:
+def plan_release_lookup(request: CiphertextRelease, account: AccountId, region: Region) -> RequiredKeysLookup:
     """Return the lookup for the ciphertext's key."""
-    return RequiredKeys((_plan_old_key_lookup(request, request.key_id, account, region),))
+    return RequiredKeysLookup((_plan_old_key_lookup(request, request.key_id, account, region),))
 
 
 def get_release_permissions(request: CiphertextRelease) -> RequiredPermissions:
@@ -48,11 +48,11 @@ def get_release_conditions(inputs: conditions.ConditionInputs[CiphertextRelease]
     return values | {"keystead:newkey": request.new_key} if request.new_key else values
 
 
-def plan_rekey_lookup(request: extension.ReKeyRequest, account: AccountId, region: Region) -> OptionalKeys:
+def plan_rekey_lookup(request: extension.ReKeyRequest, account: AccountId, region: Region) -> OptionalKeysLookup:
     """Return the lookup for the ciphertext's key, and for the new key if it exists."""
     old = _plan_old_key_lookup(request, request.old_key_id, account, region)
     named = dict.fromkeys((old.reference, parse_key_reference(expand_key_name(request.new_key_id), account, region)))
-    return OptionalKeys(tuple([KeyLookup(reference, "all") for reference in named]))  # both may name the same key
+    return OptionalKeysLookup(tuple([KeyLookup(reference, "all") for reference in named]))  # both may name the same key
 
 
 def rekey(
@@ -102,7 +102,7 @@ def rekey(
             create,
             check_alias,
             context,
-            _build_successor_request(old.metadata, tags),
+            _build_create_successor_key_request(old.metadata, tags),
             alias.alias,
             inherited={POLICY_ATTACHMENT: old.get_attachment(POLICY_ATTACHMENT)},
             successor_of=old.metadata,
@@ -117,14 +117,16 @@ def rekey(
     return OperationResult(response, change, old_versions=result.old_versions)
 
 
-def rekey_one(
+def perform_single_rekey(
     operation: Operation, context: OperationContext, request: extension.ReKeyRequest, keys: tuple[OpenedKey, ...]
 ) -> OperationResult:
     """Perform a single ReKey as defined by ``operation``, and record the last use of the keys."""
     return record_last_use(operation.name, context, keys, perform_unrecorded(operation, context, request, keys))
 
 
-def _build_successor_request(old: KeyMetadata, tags: list[shapes.Tag] | None = None) -> shapes.CreateKeyRequest:
+def _build_create_successor_key_request(
+    old: KeyMetadata, tags: list[shapes.Tag] | None = None
+) -> shapes.CreateKeyRequest:
     """Build the CreateKey request for a successor key. If the old key is in the domain's HSMs, so is the new one."""
     request = shapes.CreateKeyRequest(tags=tags or None)
     return replace(request, origin=old.origin, custom_key_store_id=DOMAIN_HSM_STORE_ID) if old.is_in_hsms else request
@@ -145,7 +147,7 @@ def _has_equal_protection(old: KeyMetadata, new: KeyMetadata | None) -> bool:
         return False
     if new is None:
         return conditions.get_new_key_attribute_conditions(
-            _build_successor_request(old)
+            _build_create_successor_key_request(old)
         ) == conditions.get_key_attribute_conditions(old)
     is_successor = (new.account, new.rekeyed_from) == (old.account, old.key_id) and not new.grants
     return is_successor and _get_protection_attributes(new) == _get_protection_attributes(old)

@@ -14,10 +14,10 @@ from keystead.core.protocols.aws_json.validation import DECODE_ERRORS, decode_st
 from keystead.errors import ServiceError
 
 # Letters before the padding whose unused bits are zero, as canonical base64 requires (RFC 4648, section 3.5).
-_BEFORE_ONE_PAD: Final = b"AEIMQUYcgkosw048"
-_BEFORE_TWO_PADS: Final = b"AQgw"
+_BASE64_CHARACTERS_BEFORE_ONE_PAD: Final = b"AEIMQUYcgkosw048"
+_BASE64_CHARACTERS_BEFORE_TWO_PADS: Final = b"AQgw"
 _PAD, _QUOTE, _BACKSLASH = b'="\\'  # integers, because bytes.find is three times as fast with them
-_MAX_PADDINGS_CHECKED: Final = 1_024
+_MAX_BASE64_PADDING_CHECKS: Final = 1_024
 """Enough for the largest batch. A body with more base64 paddings goes to the strict decoder."""
 
 
@@ -47,7 +47,7 @@ def decode_request(operation: str, body: bytes) -> Shape:
         request = None
     # msgspec does not validate the strings that it skips, ignores stray bits in base64, and has its own error messages.
     # The strict decoder handles all three cases.
-    if request is None or not is_utf8(body) or _may_have_stray_bits(body):
+    if request is None or not is_utf8(body) or _may_have_noncanonical_base64(body):
         return decode_strictly(decoder.shape, body)
     return request
 
@@ -60,7 +60,7 @@ def _get_request_decoder(operation: str) -> _RequestDecoder:
     return _RequestDecoder(modeled.input, json.Decoder(modeled.input).decode, get_body_limit(operation))
 
 
-def _may_have_stray_bits(body: bytes) -> bool:
+def _may_have_noncanonical_base64(body: bytes) -> bool:
     """Whether the body may contain non-canonical base64. False positives are possible, false negatives are not.
 
     Returns true if the body has JSON escapes of ASCII characters, which could hide letters and padding, or too many
@@ -70,13 +70,13 @@ def _may_have_stray_bits(body: bytes) -> bool:
         return True
     pad_position, checked = body.find(_PAD), 0
     while pad_position >= 0:
-        if checked == _MAX_PADDINGS_CHECKED:
+        if checked == _MAX_BASE64_PADDING_CHECKS:
             return True
         checked += 1
         if body[pad_position + 1] == _PAD:
-            if body[pad_position - 1] not in _BEFORE_TWO_PADS and body[pad_position + 2] == _QUOTE:
+            if body[pad_position - 1] not in _BASE64_CHARACTERS_BEFORE_TWO_PADS and body[pad_position + 2] == _QUOTE:
                 return True
-        elif body[pad_position - 1] not in _BEFORE_ONE_PAD and body[pad_position + 1] == _QUOTE:
+        elif body[pad_position - 1] not in _BASE64_CHARACTERS_BEFORE_ONE_PAD and body[pad_position + 1] == _QUOTE:
             return True
         pad_position = body.find(_PAD, pad_position + 2)
     return False

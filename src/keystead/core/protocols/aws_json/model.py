@@ -14,9 +14,12 @@ DEFAULT_KEY_OPERATIONS: Final = frozenset(
 """Operations that use the caller's default key if a request names none. Version 0.1 has none of them."""
 Blob = bytes | bytearray | memoryview
 """A blob in a response, encoded to base64 directly from a buffer that can be wiped."""
-YEAR_1: Final = -62_135_596_800
-YEAR_9999: Final = 253_402_300_799
-Timestamp = Annotated[int, Meta(ge=YEAR_1, le=YEAR_9999)] | Annotated[float, Meta(ge=YEAR_1, le=YEAR_9999)]
+MIN_TIMESTAMP_SECONDS: Final = -62_135_596_800
+MAX_TIMESTAMP_SECONDS: Final = 253_402_300_799
+Timestamp = (
+    Annotated[int, Meta(ge=MIN_TIMESTAMP_SECONDS, le=MAX_TIMESTAMP_SECONDS)]
+    | Annotated[float, Meta(ge=MIN_TIMESTAMP_SECONDS, le=MAX_TIMESTAMP_SECONDS)]
+)
 """Seconds since the epoch, with or without a fraction, in the years 1 to 9999."""
 
 

@@ -29,7 +29,7 @@ MAX_BODY_BYTES: Final = 131_072
 _MAX_PARAMETERS: Final = 1_000
 _PARAMETER_NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9]{1,128}(?:\.[A-Za-z0-9]{1,128}){0,7}")
 """Matches names such as ``Tags.member.1.Key``."""
-_MAX_DIGITS: Final = 20
+_MAX_INTEGER_DIGITS: Final = 20
 """Python refuses to convert a number with thousands of digits."""
 _LIST_MEMBER_NAME: Final = "member"
 _PERCENT_ENCODED_PATTERN: Final = re.compile(rb"(?:[^%]|%[0-9A-Fa-f]{2})*")
@@ -170,7 +170,7 @@ def _describe_violations(declared: Mapping[str, inspect.Field], given: Mapping[s
 
 
 def _describe_number_violations(kind: MemberType, value: Value, member_name: str) -> Iterator[str]:
-    if isinstance(value, str) and value.isascii() and value.isdecimal() and len(value) <= _MAX_DIGITS:
+    if isinstance(value, str) and value.isascii() and value.isdecimal() and len(value) <= _MAX_INTEGER_DIGITS:
         yield from find_violations(kind, int(value), member_name)
     else:
         yield f"Value at '{member_name}' failed to satisfy constraint: Member must be a number"

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.frame import FrameEnd, Route, create_module_end
+from keystead.core.protocols.module_session.frame import FrameEndpoint, Route, create_module_end
 from keystead.core.protocols.module_session.messages import Attach, AttachResponse, Greeting
 from keystead.errors import AlreadyAttached, NotAttached, SessionExpired, UnknownOperator, WrongOperator
 from keystead.identifiers import OperatorId
@@ -53,7 +53,7 @@ class SessionOwner(msgspec.Struct, frozen=True, kw_only=True):
     expires: int
 
 
-class ModuleEnd:
+class ModuleSideConnection:
     """Verifies the frames that arrive on a connection. Holds the frame keys while attached, never the session key.
 
     It performs no I/O. The caller sends the greeting and calls ``attach`` for the operator's first message. It then
@@ -66,7 +66,7 @@ class ModuleEnd:
         self.greeting = greeting
         self.state = ConnectionState.GREETED
         self._owner: SessionOwner | None = None
-        self._frames: FrameEnd | None = None
+        self._frames: FrameEndpoint | None = None
 
     def attach(self, attach: Attach, owner: SessionOwner, session_key: Buffer, now: int) -> AttachResponse:
         """Attach a session to the connection.
@@ -113,7 +113,7 @@ class ModuleEnd:
         """Close the connection and discard its keys."""
         self._discard_session(ConnectionTransition.END)
 
-    def _require_attached(self) -> tuple[SessionOwner, FrameEnd]:
+    def _require_attached(self) -> tuple[SessionOwner, FrameEndpoint]:
         if (self.state, ConnectionTransition.FRAME) not in TRANSITIONS or self._owner is None or self._frames is None:
             raise NotAttached("no session is attached to this connection")
         return self._owner, self._frames

@@ -12,7 +12,7 @@ import msgspec
 
 from keystead import errors
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.messages import FRAME_KIND, PROTOCOL_VERSION, Greeting
+from keystead.core.protocols.module_session.messages import FRAME_MESSAGE_TYPE, PROTOCOL_VERSION, Greeting
 from keystead.identifiers import ModuleId
 from keystead.primitives.frame_cipher import FrameCipher
 from keystead.primitives.labels import Label
@@ -21,17 +21,17 @@ from keystead.primitives.secret import wipe
 
 MAX_FRAMES_PER_CONNECTION: Final = 2**32
 """The limit for each direction, far below every limit of AES-GCM. After that, a new connection is needed."""
-_KEY_SIZE: Final = 32
+_FRAME_KEY_BYTES: Final = 32
 _DIRECTION_OFFSET: Final = 2
-_MODULE_FIELD: Final = slice(3, 19)
-_INCARNATION_FIELD: Final = slice(19, 35)
-_CONNECTION_FIELD: Final = slice(35, 67)
-_SEQUENCE_FIELD: Final = slice(67, 75)
-HEADER_SIZE: Final = 75
+_MODULE_ID_SLICE: Final = slice(3, 19)
+_INCARNATION_SLICE: Final = slice(19, 35)
+_CONNECTION_ID_SLICE: Final = slice(35, 67)
+_SEQUENCE_NUMBER_SLICE: Final = slice(67, 75)
+FRAME_HEADER_BYTES: Final = 75
 _ADDRESS_FIELD_ERRORS: Final = (
-    (_MODULE_FIELD, errors.WrongModule, "another module"),
-    (_INCARNATION_FIELD, errors.WrongIncarnation, "another start of this module"),
-    (_CONNECTION_FIELD, errors.WrongConnection, "another connection"),
+    (_MODULE_ID_SLICE, errors.WrongModule, "another module"),
+    (_INCARNATION_SLICE, errors.WrongIncarnation, "another start of this module"),
+    (_CONNECTION_ID_SLICE, errors.WrongConnection, "another connection"),
 )
 
 
@@ -66,11 +66,13 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
 
     def build_header(self, direction: Direction) -> bytes:
         """Return the header without the sequence number."""
-        return bytes((FRAME_KIND, PROTOCOL_VERSION, direction)) + self.module + self.incarnation + self.connection
+        return (
+            bytes((FRAME_MESSAGE_TYPE, PROTOCOL_VERSION, direction)) + self.module + self.incarnation + self.connection
+        )
 
     def derive_cipher(self, session_key: Buffer, direction: Direction) -> FrameCipher:
         """Derive the cipher for one direction of the connection, and wipe the derived key."""
-        key = bytearray(_KEY_SIZE)
+        key = bytearray(_FRAME_KEY_BYTES)
         try:
             derive(session_key, _KEY_LABELS[direction], self.module + self.incarnation + self.connection, key)
             return FrameCipher(key)
@@ -116,22 +118,22 @@ class FrameReceiver:
         header = self._header + self._next_sequence.to_bytes(8, "big")
         # Stops an attacker on the path (T1, T13) from replaying, reordering or reflecting a frame, or from moving it to
         # another module or connection (M8). The cipher authenticates the header that we expect.
-        if frame[:HEADER_SIZE] != header:
-            raise self._diagnose_header(bytes(frame[:HEADER_SIZE]), header)
-        content = self._cipher.open(self._next_sequence, header, frame[HEADER_SIZE:])
+        if frame[:FRAME_HEADER_BYTES] != header:
+            raise self._diagnose_header(bytes(frame[:FRAME_HEADER_BYTES]), header)
+        content = self._cipher.open(self._next_sequence, header, frame[FRAME_HEADER_BYTES:])
         self._next_sequence += 1
         return content
 
     def _diagnose_header(self, header: bytes, expected: bytes) -> Exception:
         """Return the error that explains an unexpected header. The checks follow the order of the specification."""
-        if len(header) != HEADER_SIZE or header[:_DIRECTION_OFFSET] != expected[:_DIRECTION_OFFSET]:
+        if len(header) != FRAME_HEADER_BYTES or header[:_DIRECTION_OFFSET] != expected[:_DIRECTION_OFFSET]:
             return errors.FormatError("not a frame of this version")
         if header[_DIRECTION_OFFSET] != expected[_DIRECTION_OFFSET]:
             return self._diagnose_direction(header[_DIRECTION_OFFSET])
         for part, error, description in _ADDRESS_FIELD_ERRORS:
             if header[part] != expected[part]:
                 return error(f"the frame was made for {description}")
-        if header[_SEQUENCE_FIELD] < expected[_SEQUENCE_FIELD]:
+        if header[_SEQUENCE_NUMBER_SLICE] < expected[_SEQUENCE_NUMBER_SLICE]:
             return errors.ReplayedFrame("the frame's number was used before")
         return errors.ReorderedFrame("the frame's sequence number is not the next one")
 
@@ -142,25 +144,25 @@ class FrameReceiver:
         return errors.FormatError("the frame has an invalid direction")
 
 
-class FrameEnd(msgspec.Struct, frozen=True):
+class FrameEndpoint(msgspec.Struct, frozen=True):
     """The sender and the receiver at one end of a connection."""
 
     sender: FrameSender
     receiver: FrameReceiver
 
 
-def create_operator_end(session_key: Buffer, route: Route) -> FrameEnd:
+def create_operator_end(session_key: Buffer, route: Route) -> FrameEndpoint:
     """Create the client side of an encrypted connection, which sends requests to a module."""
-    return _create_end(session_key, route, Direction.REQUEST, Direction.RESPONSE)
+    return _create_connection_end(session_key, route, Direction.REQUEST, Direction.RESPONSE)
 
 
-def create_module_end(session_key: Buffer, route: Route) -> FrameEnd:
+def create_module_end(session_key: Buffer, route: Route) -> FrameEndpoint:
     """Create the module's side of an encrypted connection, which sends responses."""
-    return _create_end(session_key, route, Direction.RESPONSE, Direction.REQUEST)
+    return _create_connection_end(session_key, route, Direction.RESPONSE, Direction.REQUEST)
 
 
-def _create_end(session_key: Buffer, route: Route, outward: Direction, inward: Direction) -> FrameEnd:
-    return FrameEnd(
+def _create_connection_end(session_key: Buffer, route: Route, outward: Direction, inward: Direction) -> FrameEndpoint:
+    return FrameEndpoint(
         FrameSender(route.derive_cipher(session_key, outward), route.build_header(outward)),
         FrameReceiver(route.derive_cipher(session_key, inward), route.build_header(inward)),
     )

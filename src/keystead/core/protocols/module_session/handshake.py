@@ -33,8 +33,8 @@ VERSION: Final = 1
 MAX_CLOCK_SKEW_MS: Final = 30_000
 """How far a hello's timestamp may differ from the module's clock."""
 SESSION_LIFETIME_MS: Final = 600_000
-_PREFIX: Final = bytes((VERSION,))
-_SIGNATURE_SIZE: Final = 64
+_VERSION_PREFIX: Final = bytes((VERSION,))
+_SIGNATURE_BYTES: Final = 64
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True):
@@ -105,7 +105,7 @@ class SessionOffer:
         # Stops an impostor (T1, T13) from posing as a module to collect plaintext. The signature covers our hello, so a
         # recorded accept does not verify.
         verify_ed25519(member, Label.SESSION_ACCEPT, _hash_transcript(self.hello, payload), signature)
-        granted = _ACCEPT_CODEC.decode(payload[len(_PREFIX) :])
+        granted = _ACCEPT_CODEC.decode(payload[len(_VERSION_PREFIX) :])
         if granted.module != self.module:
             raise errors.WrongModule("the accept is from another module than the greeting")
         if granted.expires <= now:
@@ -155,7 +155,7 @@ def create_hello(
         raise errors.NoDomain("the module has not joined a domain yet")
     if greeting.domain != domain:
         raise errors.WrongDomain("the module serves another domain")
-    payload = _PREFIX + _HELLO_CODEC.encode(
+    payload = _VERSION_PREFIX + _HELLO_CODEC.encode(
         Hello(
             operator=operator,
             domain=domain,
@@ -179,7 +179,7 @@ def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId
     the timestamp is too far off.
     """
     payload, signature = _split_signature(hello)
-    request = _HELLO_CODEC.decode(payload[len(_PREFIX) :])
+    request = _HELLO_CODEC.decode(payload[len(_VERSION_PREFIX) :])
     operator = operators.get(request.operator)
     if operator is None:
         raise errors.UnknownOperator("the operator is not installed")
@@ -200,12 +200,12 @@ def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId
     return VerifiedHello(operator=request.operator, hello=hello, ephemeral=request.ephemeral)
 
 
-def create_accept(
+def create_accept_message(
     verified_hello: VerifiedHello, grant: GrantedSession, module: ModuleId, identity: IdentityKey
 ) -> bytes:
     """Create the signed accept message that grants a session; raises FormatError for an invalid client key."""
     info = _build_sealing_info(verified_hello.hello, grant.operator_key_token, grant.expires)
-    payload = _PREFIX + _ACCEPT_CODEC.encode(
+    payload = _VERSION_PREFIX + _ACCEPT_CODEC.encode(
         Accept(
             module=module,
             operator_key_token=grant.operator_key_token,
@@ -217,8 +217,8 @@ def create_accept(
 
 
 def _split_signature(signed: bytes) -> tuple[bytes, bytes]:
-    payload, signature = signed[:-_SIGNATURE_SIZE], signed[-_SIGNATURE_SIZE:]
-    if payload[: len(_PREFIX)] != _PREFIX:
+    payload, signature = signed[:-_SIGNATURE_BYTES], signed[-_SIGNATURE_BYTES:]
+    if payload[: len(_VERSION_PREFIX)] != _VERSION_PREFIX:
         raise errors.FormatError("not a handshake message of this version")
     return payload, signature
 

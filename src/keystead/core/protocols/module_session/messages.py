@@ -20,16 +20,16 @@ from keystead.core.protocols.key_store_requests import KeyBinding
 from keystead.errors import REFUSALS_BY_NUMBER, FormatError, Refusal
 from keystead.identifiers import Region
 
-CONTROL_KIND: Final = 1
+CONTROL_MESSAGE_TYPE: Final = 1
 """The first byte of a control message."""
-FRAME_KIND: Final = 2
+FRAME_MESSAGE_TYPE: Final = 2
 """The first byte of an encrypted frame."""
 PROTOCOL_VERSION: Final = 1
 """The second byte of control messages and frames."""
-_PREFIX: Final = bytes((CONTROL_KIND, PROTOCOL_VERSION))
+_CONTROL_MESSAGE_PREFIX: Final = bytes((CONTROL_MESSAGE_TYPE, PROTOCOL_VERSION))
 UNSOLICITED_CALL_NUMBER: Final = 0
 """The call number of replies that follow no call: the greeting, and the rejection of a frame."""
-NONCE_SIZE: Final = 16
+NONCE_BYTES: Final = 16
 """Size of each side's random contribution to a connection, and of a module's incarnation."""
 
 MAX_RECORDS_PER_MESSAGE: Final = 256
@@ -567,7 +567,7 @@ def encode_changes_for_signing(incarnation: bytes, after: int, response: Forward
 
 def encode_call(number: int, request: Request) -> bytes:
     """Encode a call as a control message."""
-    return _PREFIX + _CALL_CODEC.encode(Call(number, request))
+    return _CONTROL_MESSAGE_PREFIX + _CALL_CODEC.encode(Call(number, request))
 
 
 def decode_call(message: Buffer) -> Call:
@@ -577,7 +577,7 @@ def decode_call(message: Buffer) -> Call:
 
 def encode_reply(number: int, response: Response) -> bytes:
     """Encode a reply as a control message."""
-    return _PREFIX + _REPLY_CODEC.encode(Reply(number, response))
+    return _CONTROL_MESSAGE_PREFIX + _REPLY_CODEC.encode(Reply(number, response))
 
 
 def decode_reply(message: Buffer) -> Reply:
@@ -587,12 +587,12 @@ def decode_reply(message: Buffer) -> Reply:
 
 def get_message_kind(message: Buffer) -> int:
     """Return CONTROL_KIND or FRAME_KIND; raises FormatError for an empty message or any other first byte."""
-    if len(message) == 0 or message[0] not in {CONTROL_KIND, FRAME_KIND}:
+    if len(message) == 0 or message[0] not in {CONTROL_MESSAGE_TYPE, FRAME_MESSAGE_TYPE}:
         raise FormatError("not a message of the module session protocol")
     return message[0]
 
 
 def _strip_prefix(message: Buffer) -> Buffer:
-    if bytes(message[: len(_PREFIX)]) != _PREFIX:
+    if bytes(message[: len(_CONTROL_MESSAGE_PREFIX)]) != _CONTROL_MESSAGE_PREFIX:
         raise FormatError("not a control message of this version")
-    return memoryview(message)[len(_PREFIX) :]
+    return memoryview(message)[len(_CONTROL_MESSAGE_PREFIX) :]

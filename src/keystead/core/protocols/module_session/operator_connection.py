@@ -8,10 +8,10 @@ from typing import Final
 import msgspec
 
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.frame import FrameEnd, Route, create_operator_end
+from keystead.core.protocols.module_session.frame import FrameEndpoint, Route, create_operator_end
 from keystead.core.protocols.module_session.handshake import Session
 from keystead.core.protocols.module_session.messages import (
-    FRAME_KIND,
+    FRAME_MESSAGE_TYPE,
     UNSOLICITED_CALL_NUMBER,
     Attach,
     AttachResponse,
@@ -92,7 +92,7 @@ class FrameResponseEvent(msgspec.Struct, frozen=True):
 ConnectionEvent = GreetingEvent | ReplyEvent | FrameRejectionEvent | FrameResponseEvent
 
 
-class OperatorEnd:
+class OperatorSideConnection:
     """Encodes calls and frames, and verifies incoming messages. Holds the frame keys while attached.
 
     It performs no I/O. The caller passes every incoming message to ``receive``, and sends the bytes that the other
@@ -105,7 +105,7 @@ class OperatorEnd:
         self.greeting: Greeting | None = None
         self._pending_calls: deque[tuple[int, Request]] = deque()
         self._last_call = UNSOLICITED_CALL_NUMBER
-        self._frames: FrameEnd | None = None
+        self._frames: FrameEndpoint | None = None
 
     def encode_call(self, request: Request) -> bytes:
         """Return the message for a call. Responses arrive in the order of the calls."""
@@ -132,7 +132,7 @@ class OperatorEnd:
 
     def receive(self, message: Buffer) -> ConnectionEvent:
         """Return the event for a message. A protocol violation raises a Refusal; the caller must then disconnect."""
-        if get_message_kind(message) == FRAME_KIND:
+        if get_message_kind(message) == FRAME_MESSAGE_TYPE:
             if self._frames is None or self.state is not OperatorState.ATTACHED:
                 raise NotAttached("a frame came before a session was attached")
             return FrameResponseEvent(self._frames.receiver.open(message))

@@ -10,12 +10,12 @@ import msgspec
 from keystead.core.encoding import Bytes16, StrictCodec
 from keystead.core.keys.record import KeyChange
 from keystead.core.ports import Buffer
-from keystead.core.protocols.module_session.work import strip_kind
+from keystead.core.protocols.module_session.work import strip_content_type_byte
 from keystead.errors import REFUSALS_BY_NUMBER, FormatError, Refusal
 
-REWRAP_KIND: Final = 2
+REWRAP_FRAME_TYPE: Final = 2
 """The first byte of the content of a RewrapRequest or RewrapResponse."""
-USAGE_KIND: Final = 3
+USAGE_FRAME_TYPE: Final = 3
 """The first byte of a UsageResponse, and the only byte of the request for it."""
 MAX_RECORDS: Final = 256
 
@@ -81,40 +81,40 @@ _USAGE_CODEC: Final[StrictCodec[UsageResponse]] = StrictCodec(UsageResponse, "us
 
 def encode_rewrap_request(records: tuple[WrappedKeyRecord, ...]) -> bytes:
     """Encode a request to rewrap key records, as the content of a frame."""
-    return bytes((REWRAP_KIND,)) + _REQUEST_CODEC.encode(RewrapRequest(records))
+    return bytes((REWRAP_FRAME_TYPE,)) + _REQUEST_CODEC.encode(RewrapRequest(records))
 
 
 def decode_rewrap_request(content: Buffer) -> RewrapRequest:
     """Decode the key records in a rewrap request; raises FormatError if malformed or over MAX_RECORDS."""
-    return _REQUEST_CODEC.decode(strip_kind(REWRAP_KIND, content))
+    return _REQUEST_CODEC.decode(strip_content_type_byte(REWRAP_FRAME_TYPE, content))
 
 
 def encode_rewrap_response(outcomes: tuple[RewrappedKey, ...], customer_request_count: int) -> bytes:
     """Encode the results of a rewrap request, as the content of a frame."""
-    return bytes((REWRAP_KIND,)) + _RESPONSE_CODEC.encode(RewrapResponse(outcomes, customer_request_count))
+    return bytes((REWRAP_FRAME_TYPE,)) + _RESPONSE_CODEC.encode(RewrapResponse(outcomes, customer_request_count))
 
 
 def decode_rewrap_response(content: Buffer) -> RewrapResponse:
     """Return the outcomes in a response frame; raises FormatError."""
-    return _RESPONSE_CODEC.decode(strip_kind(REWRAP_KIND, content))
+    return _RESPONSE_CODEC.decode(strip_content_type_byte(REWRAP_FRAME_TYPE, content))
 
 
 def encode_usage_request() -> bytes:
     """Return the content of a request for usage counters."""
-    return bytes((USAGE_KIND,))
+    return bytes((USAGE_FRAME_TYPE,))
 
 
 def decode_usage_request(content: Buffer) -> None:
     """Raise FormatError unless this is a request for usage counters."""
-    if len(strip_kind(USAGE_KIND, content)) > 0:
+    if len(strip_content_type_byte(USAGE_FRAME_TYPE, content)) > 0:
         raise FormatError("not a request for usage counters")
 
 
 def encode_usage_response(usages: tuple[DomainKeyUsage, ...]) -> bytes:
     """Encode a module's domain key usage counters, as the content of a frame."""
-    return bytes((USAGE_KIND,)) + _USAGE_CODEC.encode(UsageResponse(usages))
+    return bytes((USAGE_FRAME_TYPE,)) + _USAGE_CODEC.encode(UsageResponse(usages))
 
 
 def decode_usage_response(content: Buffer) -> UsageResponse:
     """Return the usage counters in a response frame; raises FormatError."""
-    return _USAGE_CODEC.decode(strip_kind(USAGE_KIND, content))
+    return _USAGE_CODEC.decode(strip_content_type_byte(USAGE_FRAME_TYPE, content))

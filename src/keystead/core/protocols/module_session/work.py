@@ -21,22 +21,22 @@ if TYPE_CHECKING:
 else:
     Body = bytes  # decoding returns bytes; encoding accepts any buffer, so that a module can wipe the response
 
-WORK_KIND: Final = 1
+WORK_FRAME_TYPE: Final = 1
 """The first byte of the content of a RequestFrame or ResponseFrame."""
 MAX_ITEMS_PER_FRAME: Final = 64
 MAX_KEY_STORE_REQUESTS: Final = 4
 """Maximum number of key store responses in one request. No operation needs more than two."""
 KeyStoreResponses: TypeAlias = Annotated[tuple[bytes, ...], msgspec.Meta(max_length=MAX_KEY_STORE_REQUESTS)]
-OUTDATED_CODE: Final = "Outdated"
+OUTDATED_RECORDS_CODE: Final = "Outdated"
 """The request's records were outdated: read them again and resubmit. Not an AWS error code."""
-UNFINISHED_CODE: Final = "Unfinished"
+BATCH_UNFINISHED_CODE: Final = "Unfinished"
 """A batch is partly done, and the body has the results so far. Resubmit it with ``resume_batch``."""
 NOT_READY_CODE: Final = "NotReady"
 """The module is not ready for the request: resubmit it shortly. Not an AWS error code."""
-RETRIED_CODES: Final = frozenset((OUTDATED_CODE, NOT_READY_CODE))
+RETRYABLE_ERROR_CODES: Final = frozenset((OUTDATED_RECORDS_CODE, NOT_READY_CODE))
 _encoder: Final = msgspec.msgpack.Encoder()
-_WORK_PREFIX: Final = bytes((WORK_KIND,))
-_PROGRESS_BYTES: Final = 4
+_WORK_PREFIX: Final = bytes((WORK_FRAME_TYPE,))
+_FINISHED_ITEM_COUNT_BYTES: Final = 4
 """Size of the encoded number of a batch's finished items."""
 _BODY_OFFSET: Final = 37
 """The number of bytes before the body in an encoded outcome that has no code and no message."""
@@ -121,14 +121,14 @@ def get_content_kind(content: Buffer) -> int:
     return content[0]
 
 
-def strip_kind(kind: int, content: Buffer) -> memoryview:
+def strip_content_type_byte(kind: int, content: Buffer) -> memoryview:
     """Return the content without its first byte; raises FormatError if it is of another kind."""
     if get_content_kind(content) != kind:
         raise FormatError("the frame contains an unexpected kind of message")
     return memoryview(content)[1:]
 
 
-def pack_work(requests: Iterable[tuple[WorkItem, bytes]], max_bytes: float = inf) -> RequestFrame:
+def pack_requests_into_frame(requests: Iterable[tuple[WorkItem, bytes]], max_bytes: float = inf) -> RequestFrame:
     """Return the content of a frame for these items, each given with the voucher of its proof.
 
     Packing stops before the size exceeds about ``max_bytes``, but includes at least one item.
@@ -165,7 +165,7 @@ def pack_work(requests: Iterable[tuple[WorkItem, bytes]], max_bytes: float = inf
 
 def resume_batch(batch: WorkItem, done: int) -> WorkItem:
     """Return the item that continues a batch after its first ``done`` items."""
-    return replace(batch, key_store_responses=(done.to_bytes(_PROGRESS_BYTES, "big"),))
+    return replace(batch, key_store_responses=(done.to_bytes(_FINISHED_ITEM_COUNT_BYTES, "big"),))
 
 
 def read_batch_progress(key_store_responses: KeyStoreResponses, items: int) -> int:
@@ -183,7 +183,7 @@ def encode_work(work: RequestFrame) -> bytes:
 
 def decode_work(content: Buffer) -> RequestFrame:
     """Return the requests in a frame; raises FormatError, also if an index does not exist."""
-    work = _REQUEST_CODEC.decode(strip_kind(WORK_KIND, content))
+    work = _REQUEST_CODEC.decode(strip_content_type_byte(WORK_FRAME_TYPE, content))
     vouchers, records = range(len(work.vouchers)), range(len(work.records))
     for item in work.items:
         # The front end (T3) chooses these indexes. Reject negative ones too, which Python would accept.
@@ -218,7 +218,7 @@ def _zero_secret_body(outcome: Outcome) -> Outcome:
 
 def decode_outcomes(content: Buffer) -> ResponseFrame:
     """Return the outcomes that a response frame carries; raises FormatError."""
-    return _RESPONSE_CODEC.decode(strip_kind(WORK_KIND, content))
+    return _RESPONSE_CODEC.decode(strip_content_type_byte(WORK_FRAME_TYPE, content))
 
 
 def _intern_record(record: KeyRecord, records: list[KeyRecord], indexes: dict[tuple[object, ...], int]) -> int:

@@ -13,8 +13,8 @@ ASYMMETRIC_ALGORITHM: Final = "AWS4-ECDSA-P256-SHA256"
 """The algorithm of Signature Version 4A."""
 SCOPE_TERMINATOR: Final = "aws4_request"
 _CREDENTIAL_PART_COUNT: Final = 5
-SIGNATURE_LENGTH: Final = 64
-_MAX_ASYMMETRIC_SIGNATURE_LENGTH: Final = 144
+SIGNATURE_HEX_DIGITS: Final = 64
+_MAX_ASYMMETRIC_SIGNATURE_HEX_DIGITS: Final = 144
 """Hexadecimal digits in the longest DER-encoded ECDSA P-256 signature."""
 _HEX_DIGITS: Final = b"0123456789abcdef"
 _ACCESS_KEY_ID_PATTERN: Final = re.compile(r"[A-Za-z0-9_]{16,128}")
@@ -58,12 +58,12 @@ def parse_authorization_header(header: str) -> tuple[Authorization, bytes]:
     """
     algorithm, _, rest = header.partition(" ")
     if algorithm not in {ALGORITHM, ASYMMETRIC_ALGORITHM}:
-        raise _incomplete_signature_error(f"Unsupported AWS 'algorithm': '{algorithm}'.")
+        raise _build_incomplete_signature_error(f"Unsupported AWS 'algorithm': '{algorithm}'.")
     fields = _parse_fields(rest, header)
     access_key_id, date, region, service = _parse_credential(fields["Credential"], algorithm)
     signature = fields["Signature"].encode("latin-1")
     if not (is_signature(signature) if algorithm == ALGORITHM else _is_asymmetric_signature(signature)):
-        raise signature_mismatch_error()
+        raise build_signature_mismatch_error()
     claims = Authorization(
         access_key_id=access_key_id,
         date=date,
@@ -77,16 +77,16 @@ def parse_authorization_header(header: str) -> tuple[Authorization, bytes]:
 
 def is_signature(text: bytes) -> bool:
     """Whether the bytes have the format of a Version 4 signature."""
-    return len(text) == SIGNATURE_LENGTH and not text.translate(None, _HEX_DIGITS)
+    return len(text) == SIGNATURE_HEX_DIGITS and not text.translate(None, _HEX_DIGITS)
 
 
 def _is_asymmetric_signature(text: bytes) -> bool:
     """Whether the bytes look like a hex Signature Version 4A signature, which is longer than a Version 4 one."""
-    fits = SIGNATURE_LENGTH < len(text) <= _MAX_ASYMMETRIC_SIGNATURE_LENGTH and len(text) % 2 == 0
+    fits = SIGNATURE_HEX_DIGITS < len(text) <= _MAX_ASYMMETRIC_SIGNATURE_HEX_DIGITS and len(text) % 2 == 0
     return fits and not text.translate(None, _HEX_DIGITS)
 
 
-def signature_mismatch_error() -> ServiceError:
+def build_signature_mismatch_error() -> ServiceError:
     """Return the error for a wrong signature."""
     return ServiceError(
         "InvalidSignatureException",
@@ -95,12 +95,12 @@ def signature_mismatch_error() -> ServiceError:
     )
 
 
-def unrecognized_client_error() -> ServiceError:
+def build_unrecognized_client_error() -> ServiceError:
     """Return the error for an unknown access key or session token."""
     return ServiceError("UnrecognizedClientException", "The security token included in the request is invalid.")
 
 
-def _incomplete_signature_error(message: str) -> ServiceError:
+def _build_incomplete_signature_error(message: str) -> ServiceError:
     return ServiceError("IncompleteSignatureException", message)
 
 
@@ -109,18 +109,18 @@ def _parse_fields(text: str, header: str) -> dict[str, str]:
     for part in text.split(","):
         key, equals, value = part.strip(" ").partition("=")
         if not equals:
-            raise _incomplete_signature_error(
+            raise _build_incomplete_signature_error(
                 f"'{key}' not a valid key=value pair (missing equal-sign) in Authorization header: '{header}'."
             )
         if key in fields or key not in _FIELD_NAMES:
-            raise _incomplete_signature_error(
+            raise _build_incomplete_signature_error(
                 f"Authorization header has an unexpected '{key}' parameter. Authorization={header}"
             )
         fields[key] = value
     missing = [key for key in _FIELD_NAMES if not fields.get(key)]
     if missing:
         needs = " ".join(f"Authorization header requires '{key}' parameter." for key in missing)
-        raise _incomplete_signature_error(f"{needs} Authorization={header}")
+        raise _build_incomplete_signature_error(f"{needs} Authorization={header}")
     return fields
 
 
@@ -133,7 +133,7 @@ def _parse_credential(credential: str, algorithm: str) -> tuple[str, str, str, s
         else (_CREDENTIAL_PART_COUNT - 1, "keyid/date/service/term")
     )
     if len(parts) != expected:
-        raise _incomplete_signature_error(
+        raise _build_incomplete_signature_error(
             f"Credential must have exactly {expected} slash-delimited elements, e.g. {form}, got '{credential}'"
         )
     if algorithm == ASYMMETRIC_ALGORITHM:
@@ -145,7 +145,7 @@ def _parse_credential(credential: str, algorithm: str) -> tuple[str, str, str, s
             f"Credential should be scoped with a valid terminator: '{SCOPE_TERMINATOR}', not '{terminator}'.",
         )
     if _ACCESS_KEY_ID_PATTERN.fullmatch(access_key_id) is None:
-        raise unrecognized_client_error()
+        raise build_unrecognized_client_error()
     return access_key_id, date, region, service
 
 
@@ -154,7 +154,7 @@ def parse_signed_headers(text: str) -> tuple[str, ...]:
     """Return the names in a list of signed headers; raises ServiceError IncompleteSignatureException."""
     names = tuple(text.split(";"))
     if any(_HEADER_NAME_PATTERN.fullmatch(name) is None for name in names) or list(names) != sorted(set(names)):
-        raise _incomplete_signature_error(
+        raise _build_incomplete_signature_error(
             "'SignedHeaders' must list lower-case header names, sorted and without duplicates."
         )
     return names

@@ -16,7 +16,7 @@ from keystead.core.protocols.sigv4.authorization import (
     ALGORITHM,
     SCOPE_TERMINATOR,
     Authorization,
-    signature_mismatch_error,
+    build_signature_mismatch_error,
 )
 from keystead.errors import ServiceError
 from keystead.primitives.digest import Mac, sha256
@@ -101,7 +101,7 @@ class HeaderLayout(msgspec.Struct, frozen=True, gc=False):
         Raises ServiceError InvalidSignatureException unless there is one value for each received name.
         """
         if len(values) != len(self.names):
-            raise signature_mismatch_error()
+            raise build_signature_mismatch_error()
         if len(values) == len(self.indexes):
             return values
         joined: dict[str, bytes] = {}

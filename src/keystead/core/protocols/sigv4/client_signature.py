@@ -24,7 +24,7 @@ from keystead.errors import FormatError, ProofExpired, ServiceError, SignatureEr
 from keystead.primitives import client_keys
 from keystead.primitives.digest import sha256
 
-_DATE_LENGTH: Final = 8
+_DATE_CHARACTER_COUNT: Final = 8
 """Characters of the date at the start of a timestamp."""
 _REQUEST_ID_BYTES: Final = 16
 _CONTROL_CHARACTERS: Final = re.compile(rb"[\x00-\x1f\x7f]")
@@ -76,7 +76,7 @@ def verify_client_signature(signature: ClientSignature, body_digest: bytes, now:
     """
     headers = _parse_signed_values(signature)
     timestamp = headers["x-amz-date"]
-    date, region = timestamp[:_DATE_LENGTH].decode("latin-1"), headers[REGION_SET_HEADER].decode("latin-1")
+    date, region = timestamp[:_DATE_CHARACTER_COUNT].decode("latin-1"), headers[REGION_SET_HEADER].decode("latin-1")
     try:
         signed = parse_signing_time(timestamp, date)
     except ServiceError:

@@ -38,9 +38,9 @@ MAX_CHUNKS_PER_BATCH: Final = 1_000
 """Limit on the chunks that are verified in one call."""
 _EMPTY_SHA256: Final = sha256().hex()
 _SIGNATURE_PARAMETER: Final = b"X-Amz-Signature"
-_MUST_SIGN_PREFIX: Final = "x-amz-"
+_MUST_SIGN_HEADER_PREFIX: Final = "x-amz-"
 _UNRESERVED_CHARACTERS: Final = "-_.~"
-_SAFE_IN_PATH: Final = "/-_.~"
+_UNESCAPED_PATH_CHARACTERS: Final = "/-_.~"
 _ENCODED_SLASH_PATTERN: Final = re.compile(rb"%2[Ff]")
 _HEADER_WHITESPACE: Final = " \t"
 _WHITESPACE_PATTERN: Final = re.compile(f"[{_HEADER_WHITESPACE}]+")
@@ -110,7 +110,7 @@ class SignatureClaims(msgspec.Struct, frozen=True, gc=False):
             previous = key.compute_tag(string_to_sign).hex()
         signature = chunks.signature.encode("latin-1", "replace")
         if not is_signature(signature):
-            raise _mismatch_error()
+            raise _build_signature_mismatch_error()
         _verify_signature(key, signature, string_to_sign)
 
 
@@ -118,10 +118,10 @@ def _verify_signature(key: Mac, signature: bytes, string_to_sign: bytes) -> None
     try:
         key.verify(unhexlify(signature), string_to_sign)
     except SignatureError:
-        raise _mismatch_error() from None
+        raise _build_signature_mismatch_error() from None
 
 
-def _mismatch_error() -> ServiceError:
+def _build_signature_mismatch_error() -> ServiceError:
     return ServiceError(
         "SignatureDoesNotMatch",
         "The request signature we calculated does not match the signature you provided. "
@@ -158,14 +158,14 @@ def parse_s3_signature(
     timestamp = headers.get("x-amz-date") or headers.get("date") or ""
     issued = _parse_timestamp(timestamp)
     if not -MAX_S3_TIME_SKEW_MS <= now - issued <= max_age_ms:
-        raise _clock_skew_error()
+        raise _build_clock_skew_error()
     token = headers.get("x-amz-security-token")
     return SignatureClaims(
         authorization,
         signature,
         None if token is None else token.encode("latin-1"),
         timestamp,
-        _build_candidate_strings(method, path, query, headers, authorization, timestamp, payload),
+        _build_candidate_strings_to_sign(method, path, query, headers, authorization, timestamp, payload),
         payload,
         issued,
         is_url=False,
@@ -205,7 +205,7 @@ def _parse_presigned_url(
             f"X-Amz-Expires must be between 1 and {MAX_PRESIGNED_URL_SECONDS} seconds",
         )
     if issued - MAX_S3_TIME_SKEW_MS > now:
-        raise _clock_skew_error()
+        raise _build_clock_skew_error()
     if now >= issued + 1000 * min(int(seconds), max_url_seconds):
         raise ServiceError("AccessDenied", "Request has expired")
     payload = headers.get(PAYLOAD_HASH_HEADER, UNSIGNED_PAYLOAD)
@@ -216,7 +216,7 @@ def _parse_presigned_url(
         signature_bytes,
         token.encode("latin-1") if token else None,
         timestamp,
-        _build_candidate_strings(method, path, signed_query, headers, authorization, timestamp, payload),
+        _build_candidate_strings_to_sign(method, path, signed_query, headers, authorization, timestamp, payload),
         payload,
         issued,
         is_url=True,
@@ -229,7 +229,7 @@ def _parse_authorization(header: str) -> tuple[Authorization, bytes]:
         authorization, signature = parse_authorization_header(header)
     except ServiceError as error:
         if error.code == "UnrecognizedClientException":
-            raise unknown_access_key_error() from None
+            raise build_unknown_access_key_error() from None
         raise ServiceError("AuthorizationHeaderMalformed", error.message) from None
     if not is_signature(signature) or authorization.service != S3_SERVICE_NAME:
         raise ServiceError(
@@ -251,12 +251,12 @@ def extract_expected_region(error: ServiceError) -> str:
     return "" if found is None or error.code != "AuthorizationHeaderMalformed" else found[1]
 
 
-def unknown_access_key_error() -> ServiceError:
+def build_unknown_access_key_error() -> ServiceError:
     """Return the error for an access key that does not exist."""
     return ServiceError("InvalidAccessKeyId", "The AWS Access Key Id you provided does not exist in our records.")
 
 
-def _clock_skew_error() -> ServiceError:
+def _build_clock_skew_error() -> ServiceError:
     return ServiceError(
         "RequestTimeTooSkewed", "The difference between the request time and the current time is too large."
     )
@@ -273,7 +273,7 @@ def _parse_timestamp(timestamp: str) -> int:
         ) from None
 
 
-def _build_candidate_strings(method: str, path: bytes, *rest: Any) -> tuple[bytes, ...]:  # noqa: ANN401 - see _build_string_to_sign
+def _build_candidate_strings_to_sign(method: str, path: bytes, *rest: Any) -> tuple[bytes, ...]:  # noqa: ANN401 - see _build_string_to_sign
     """Return the strings that the client may have signed; raises as ``_build_string_to_sign`` does."""
     paths = dict.fromkeys((path, _ENCODED_SLASH_PATTERN.sub(b"/", path)))
     return tuple([_build_string_to_sign(method, variant, *rest) for variant in paths])
@@ -293,7 +293,7 @@ def _build_string_to_sign(
     Raises ServiceError AccessDenied if a header that affects the request is not signed.
     """
     signed = authorization.signed_headers
-    unsigned = [name for name in headers if name.startswith(_MUST_SIGN_PREFIX) and name not in signed]
+    unsigned = [name for name in headers if name.startswith(_MUST_SIGN_HEADER_PREFIX) and name not in signed]
     if unsigned or "host" not in signed or not headers.keys() >= set(signed):
         raise ServiceError("AccessDenied", "There were headers present in the request which were not signed")
     if timestamp[:8] != authorization.date:
@@ -318,7 +318,7 @@ def _build_string_to_sign(
 def _canonicalize_path(path: bytes) -> str:
     """Return the path with every reserved character encoded, and slashes left as they were sent."""
     parts = _ENCODED_SLASH_PATTERN.split(path)
-    return "%2F".join([quote_from_bytes(unquote_to_bytes(part), _SAFE_IN_PATH) for part in parts])
+    return "%2F".join([quote_from_bytes(unquote_to_bytes(part), _UNESCAPED_PATH_CHARACTERS) for part in parts])
 
 
 def _canonicalize_query(query: bytes) -> str:

@@ -12,11 +12,11 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.core.protocols.sigv4.authorization import (
-    SIGNATURE_LENGTH,
+    SIGNATURE_HEX_DIGITS,
     Authorization,
+    build_signature_mismatch_error,
     is_signature,
     parse_authorization_header,
-    signature_mismatch_error,
 )
 from keystead.core.protocols.sigv4.canonical import (
     HeaderValues,
@@ -43,7 +43,7 @@ _REQUIRED_SIGNED_HEADERS: Final = MappingProxyType(
 """By service."""
 REGION_SET_HEADER: Final = "x-amz-region-set"
 """The header that carries the region in Signature Version 4A."""
-_SIGNED_BY_VERSION_4A: Final = ("x-amz-date", REGION_SET_HEADER)
+_SIGV4A_REQUIRED_SIGNED_HEADERS: Final = ("x-amz-date", REGION_SET_HEADER)
 MAX_REQUEST_TIME_SKEW_MS: Final = 300_000
 _TIMESTAMP_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 _TIMESTAMP_PATTERN: Final = re.compile(r"[0-9]{8}T[0-9]{6}Z")
@@ -67,8 +67,8 @@ class RequestTemplateCache:
         choice of signed headers is invalid.
         """
         if header is None:
-            raise _missing_token_error()
-        claims, signature = header[:-SIGNATURE_LENGTH], header[-SIGNATURE_LENGTH:]
+            raise _build_missing_token_error()
+        claims, signature = header[:-SIGNATURE_HEX_DIGITS], header[-SIGNATURE_HEX_DIGITS:]
         cache_key = (claims, request.names, request.query)
         template = self._cache.get(cache_key)
         if template is None or not is_signature(signature):
@@ -82,16 +82,18 @@ class RequestTemplateCache:
 
     def _parse(self, request: SignedRequest, header: str) -> tuple[RequestTemplate, bytes]:
         if b"x-amz-signature=" in request.query.lower():
-            raise _missing_token_error()
+            raise _build_missing_token_error()
         authorization, signature = parse_authorization_header(header)
         headers = parse_header_layout(request.names)
         indexes = headers.indexes
         if authorization.is_asymmetric:
-            _check_signed_headers(authorization.signed_headers, indexes, _SIGNED_BY_VERSION_4A)
+            _check_signed_headers(authorization.signed_headers, indexes, _SIGV4A_REQUIRED_SIGNED_HEADERS)
             region = headers.merge_repeated(request.values)[indexes[REGION_SET_HEADER]].decode("latin-1")
-            authorization = _with_region(authorization, region, self._regions)
+            authorization = _apply_region_set(authorization, region, self._regions)
             if request.query:  # the security modules verify the signature with an empty query
-                raise _invalid_signature_error("A request that is signed with Signature Version 4A must have no query.")
+                raise _build_invalid_signature_error(
+                    "A request that is signed with Signature Version 4A must have no query."
+                )
         # The request itself determines its service, so that no signature for one service is valid for the other.
         service = KMS if _TARGET_HEADER in indexes else self._service
         _check_scope(authorization, service, self._regions)
@@ -99,17 +101,17 @@ class RequestTemplateCache:
         return build_request_template(authorization, b"/", request.query, indexes), signature
 
 
-def _missing_token_error() -> ServiceError:
+def _build_missing_token_error() -> ServiceError:
     return ServiceError("MissingAuthenticationTokenException", "Missing Authentication Token")
 
 
-def _invalid_signature_error(message: str) -> ServiceError:
+def _build_invalid_signature_error(message: str) -> ServiceError:
     return ServiceError("InvalidSignatureException", message)
 
 
-def _with_region(authorization: Authorization, region: str, regions: frozenset[str]) -> Authorization:
+def _apply_region_set(authorization: Authorization, region: str, regions: frozenset[str]) -> Authorization:
     if region not in regions:
-        raise _invalid_signature_error(
+        raise _build_invalid_signature_error(
             f"X-Amz-Region-Set must be exactly one region that this service serves, not '{region}'. "
             "Set AWS_SIGV4A_SIGNING_REGION_SET to it."
         )
@@ -118,21 +120,23 @@ def _with_region(authorization: Authorization, region: str, regions: frozenset[s
 
 def _check_scope(authorization: Authorization, service: str, regions: frozenset[str]) -> None:
     if authorization.region not in regions:
-        raise _invalid_signature_error(f"Credential should be scoped to a valid region, not '{authorization.region}'.")
+        raise _build_invalid_signature_error(
+            f"Credential should be scoped to a valid region, not '{authorization.region}'."
+        )
     if authorization.service != service:
-        raise _invalid_signature_error(f"Credential should be scoped to correct service: '{service}'.")
+        raise _build_invalid_signature_error(f"Credential should be scoped to correct service: '{service}'.")
 
 
 def _check_signed_headers(signed: Collection[str], sent: Collection[str], required: Collection[str]) -> None:
     for name in signed:
         if name not in sent:
-            raise signature_mismatch_error()
+            raise build_signature_mismatch_error()
     for name in required:
         if name not in signed:
-            raise _invalid_signature_error(f"'{name}' must be a 'SignedHeader' in the AWS Authorization.")
+            raise _build_invalid_signature_error(f"'{name}' must be a 'SignedHeader' in the AWS Authorization.")
     for name in sent:
         if name.startswith("x-amz-") and name not in signed:
-            raise _invalid_signature_error(f"'{name}' must be a 'SignedHeader' in the AWS Authorization.")
+            raise _build_invalid_signature_error(f"'{name}' must be a 'SignedHeader' in the AWS Authorization.")
 
 
 class UnverifiedRequest(msgspec.Struct, frozen=True, gc=False):
@@ -164,7 +168,7 @@ def parse_signed_request(request: SignedRequest, templates: RequestTemplateCache
     timestamp = date or other_date
     age_ms = now - parse_signing_time(timestamp, template.authorization.date)
     if not -MAX_REQUEST_TIME_SKEW_MS <= age_ms <= MAX_REQUEST_TIME_SKEW_MS:
-        raise _clock_error(timestamp.decode(), age_ms, now)
+        raise _build_clock_skew_error(timestamp.decode(), age_ms, now)
     return UnverifiedRequest(template, signature, timestamp, values, request.body_digest, token, target, agent)
 
 
@@ -177,7 +181,7 @@ def verify(claim: UnverifiedRequest, key: Mac) -> None:
     try:
         key.verify(unhexlify(claim.signature), text)
     except SignatureError:
-        raise signature_mismatch_error() from None
+        raise build_signature_mismatch_error() from None
 
 
 def verify_asymmetric(claim: UnverifiedRequest, public: bytes) -> None:
@@ -186,10 +190,10 @@ def verify_asymmetric(claim: UnverifiedRequest, public: bytes) -> None:
     try:
         client_keys.verify(public, text, unhexlify(claim.signature))
     except SignatureError:
-        raise signature_mismatch_error() from None
+        raise build_signature_mismatch_error() from None
 
 
-def _incomplete_signature_error(message: str) -> ServiceError:
+def _build_incomplete_signature_error(message: str) -> ServiceError:
     return ServiceError("IncompleteSignatureException", message)
 
 
@@ -200,17 +204,17 @@ def parse_signing_time(timestamp: bytes | None, date: str) -> int:
     Raises ServiceError if it is missing, malformed, or not on the date of the credential scope.
     """
     if timestamp is None:
-        raise _incomplete_signature_error(
+        raise _build_incomplete_signature_error(
             "Authorization header requires existence of either a 'X-Amz-Date' or a 'Date' header."
         )
     text = timestamp.decode("latin-1")
     moment = _parse_milliseconds(text) if _TIMESTAMP_PATTERN.fullmatch(text) is not None else None
     if moment is None:
-        raise _incomplete_signature_error(
+        raise _build_incomplete_signature_error(
             f"Date must be in ISO-8601 'basic format'. Got '{text}'. See http://en.wikipedia.org/wiki/ISO_8601"
         )
     if date != text[:8]:
-        raise _invalid_signature_error(
+        raise _build_invalid_signature_error(
             "Date in Credential scope does not match YYYYMMDD from ISO-8601 version of date from HTTP: "
             f"'{date}' != '{text[:8]}', from '{text}'."
         )
@@ -224,12 +228,12 @@ def _parse_milliseconds(text: str) -> int | None:
         return None
 
 
-def _clock_error(timestamp: str, age_ms: int, now: int) -> ServiceError:
+def _build_clock_skew_error(timestamp: str, age_ms: int, now: int) -> ServiceError:
     if age_ms > 0:
         limits = f"{_format_timestamp(now - MAX_REQUEST_TIME_SKEW_MS)} ({_format_timestamp(now)} - 5 min.)"
-        return _invalid_signature_error(f"Signature expired: {timestamp} is now earlier than {limits}")
+        return _build_invalid_signature_error(f"Signature expired: {timestamp} is now earlier than {limits}")
     limits = f"{_format_timestamp(now + MAX_REQUEST_TIME_SKEW_MS)} ({_format_timestamp(now)} + 5 min.)"
-    return _invalid_signature_error(f"Signature not yet current: {timestamp} is still later than {limits}")
+    return _build_invalid_signature_error(f"Signature not yet current: {timestamp} is still later than {limits}")
 
 
 def _format_timestamp(moment: int) -> str:

@@ -55,7 +55,7 @@ class HostFiles:
 
     def read_installing(self) -> bytes | None:
         """Return the token whose installation began last, or None."""
-        return self._document_disk.read(domain_directory.INSTALLING_FILE)
+        return self._document_disk.read(domain_directory.INSTALLING_TOKEN_FILE)
 
     async def read_sealed_stores(self) -> dict[str, bytes]:
         """Return the sealed stores of this host's services; also raises RepositoryUnavailable."""

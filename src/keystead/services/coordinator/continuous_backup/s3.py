@@ -11,7 +11,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from keystead.errors import PeerUnavailable
 from keystead.services.coordinator.continuous_backup.state_files import S3Settings
 
-_CONFIG: Final = Config(
+_S3_CLIENT_CONFIG: Final = Config(
     connect_timeout=5,
     read_timeout=20,
     retries={"mode": "standard", "total_max_attempts": 2},
@@ -37,7 +37,7 @@ class BucketTarget:
                 verify=settings.ca_bundle or True,
                 aws_access_key_id=settings.access_key_id,
                 aws_secret_access_key=settings.secret_access_key,
-                config=_CONFIG,
+                config=_S3_CLIENT_CONFIG,
             )
 
     def list_names(self, after: str) -> list[str]:

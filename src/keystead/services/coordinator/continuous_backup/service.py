@@ -11,7 +11,7 @@ from keystead.errors import FormatError, KeysteadError
 from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.shipper import Shipper
 from keystead.services.coordinator.continuous_backup.state_files import BackupProgress, BackupSettings
-from keystead.services.coordinator.installation.coordinator import Reporter
+from keystead.services.coordinator.installation.coordinator import EventLogger
 
 SHIP_INTERVAL_SECONDS: Final = 5.0
 POLL_INTERVAL_SECONDS: Final = 0.5
@@ -22,7 +22,11 @@ class ContinuousBackup:
     """The continuous backup of one host, which may be switched on, off or to another target at any time."""
 
     def __init__(
-        self, disk: Disk, build_shipper: Callable[[BackupSettings], Awaitable[Shipper]], clock: Clock, report: Reporter
+        self,
+        disk: Disk,
+        build_shipper: Callable[[BackupSettings], Awaitable[Shipper]],
+        clock: Clock,
+        report: EventLogger,
     ) -> None:
         """``disk`` is the coordinator's directory."""
         self._disk = disk
@@ -49,7 +53,7 @@ class ContinuousBackup:
         """Run the continuous backup according to its current settings, until cancelled."""
         while True:
             settings = self._read(state_files.SETTINGS_FILE)
-            self._is_enabled, self._complete_at_start = settings is not None, self._read_complete_at()
+            self._is_enabled, self._complete_at_start = settings is not None, self._read_last_up_to_date_time()
             self._shipper, self._is_failing = None, False
             # A task of its own, so that new settings also replace a shipper whose target hangs.
             shipping = None if settings is None else asyncio.create_task(self._ship_forever(settings))
@@ -87,7 +91,7 @@ class ContinuousBackup:
         while self._read(name) == content:  # noqa: ASYNC110 - another process writes it
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
-    def _read_complete_at(self) -> int:
+    def _read_last_up_to_date_time(self) -> int:
         """Return when the target was last up to date, so that a restart does not hide the backup's lag."""
         content = self._read(state_files.PROGRESS_FILE) or b""
         try:

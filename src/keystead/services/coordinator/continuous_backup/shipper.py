@@ -11,21 +11,27 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.backup_segments import JOURNAL_START, NO_SEGMENT, Chain, Segment, derive_stream_id
+from keystead.core.backup_segments import (
+    EMPTY_SEGMENT_LINK,
+    JOURNAL_START_CHECKPOINT,
+    Segment,
+    SegmentChain,
+    derive_stream_id,
+)
 from keystead.core.journal import Checkpoint, JournalEntry
 from keystead.core.ports import Clock, Disk, Randomness
 from keystead.errors import ChangesStopped, FormatError, KeysteadError
 from keystead.persistence.database import Database
-from keystead.persistence.domain_directory import INSTALLING_FILE
+from keystead.persistence.domain_directory import INSTALLING_TOKEN_FILE
 from keystead.persistence.journal import SqlJournal, contains
-from keystead.persistence.lost_changes import Verdict, check_evidence, summarize_losses
+from keystead.persistence.lost_changes import Verdict, compare_with_journal_copy, summarize_losses
 from keystead.persistence.sealed_file import parse_header
 from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.coordinator.continuous_backup import state_files
 from keystead.services.coordinator.continuous_backup.host_files import HostFiles
 from keystead.services.coordinator.continuous_backup.state_files import BackupProgress, BackupSettings, FullBackupRecord
 from keystead.services.coordinator.continuous_backup.targets import SegmentStore, StoredSegment
-from keystead.services.coordinator.installation.coordinator import Reporter
+from keystead.services.coordinator.installation.coordinator import EventLogger
 
 T = TypeVar("T")
 
@@ -46,7 +52,7 @@ class ShipperContext(msgspec.Struct, frozen=True, kw_only=True):
     """Returns whether the domain still lists this coordinator."""
     clock: Clock
     randomness: Randomness
-    report: Reporter
+    report: EventLogger
 
 
 class Shipper:
@@ -61,7 +67,7 @@ class Shipper:
         self._report = context.report
         self._journal = SqlJournal(context.database)
         stream_id = derive_stream_id(settings.stream_key)
-        self._progress = BackupProgress(stream_id, NO_SEGMENT, settings.written, settings.written)
+        self._progress = BackupProgress(stream_id, EMPTY_SEGMENT_LINK, settings.written, settings.written)
         stored = self._read_state_file(state_files.PROGRESS_FILE, BackupProgress)
         if stored is not None and stored.stream_id == stream_id:
             self._progress = replace(stored, settings_written=settings.written)
@@ -116,7 +122,7 @@ class Shipper:
         )
         self.needs_full_backup = record is None or self.was_rolled_back or not await self._can_continue(record, chain)
 
-    async def _can_continue(self, record: FullBackupRecord, chain: Chain | None) -> bool:
+    async def _can_continue(self, record: FullBackupRecord, chain: SegmentChain | None) -> bool:
         if not record.has_current_keys(self._files.read_state(), await self._files.read_sealed_stores()):
             return False
         position = record.checkpoint.position
@@ -135,11 +141,15 @@ class Shipper:
         try:
             is_continued = newest is not None and await self._check_database(newest)
         finally:  # lost keys and lost users are reported independently
-            if newest is not None and newest.link != own and await self._is_newer_than_host(newest.segment):
+            if (
+                newest is not None
+                and newest.link != own
+                and await self._is_segment_ahead_of_local_state(newest.segment)
+            ):
                 self._rollback_found = True
                 self._report("host_rolled_back", backup_time=newest.segment.time)
         is_continued = is_continued and not self._rollback_found
-        if not is_continued and own != NO_SEGMENT:
+        if not is_continued and own != EMPTY_SEGMENT_LINK:
             reason = "the target has lost segments" if newest is None else "this host does not continue the target"
             self._report("backup_chain_ended", reason=reason)
         self._last, self._shipped_files = newest if is_continued else None, {}
@@ -148,12 +158,12 @@ class Shipper:
         while self._next_number in taken:  # skip forged or damaged files, which are never overwritten
             self._next_number += 1
 
-    async def _is_newer_than_host(self, segment: Segment) -> bool:
+    async def _is_segment_ahead_of_local_state(self, segment: Segment) -> bool:
         """Whether a segment unknown to this host has newer users, key stores or domain documents than the host."""
         own = self._progress
         # A crash loses the progress of one segment at most. If more are unknown, the host's files are an old snapshot,
         # even if new changes have raised their generations since.
-        is_snapshot = own.segment != NO_SEGMENT and segment.previous.number > own.segment.number
+        is_snapshot = own.segment != EMPTY_SEGMENT_LINK and segment.previous.number > own.segment.number
         generations = own.generations if is_snapshot else _list_generations(await self._files.read_sealed_stores())
         has_newer_register = any(newest > generations.get(name, 0) for name, newest in segment.generations.items())
         return has_newer_register or segment.domain_version > self._files.read_state().version
@@ -169,8 +179,10 @@ class Shipper:
         if await contains(database, checkpoint):
             return True
         if await self._context.is_member():
-            evidence = _ChainEvidence(self._store, newest)
-            comparison = await check_evidence(database, evidence, f"the backup target of {self._context.host}")
+            evidence = _BackedUpJournal(self._store, newest)
+            comparison = await compare_with_journal_copy(
+                database, evidence, f"the backup target of {self._context.host}"
+            )
             self._has_reported_loss = comparison.verdict is Verdict.ROLLED_BACK
         # A new chain would hide this one, which may be the only evidence if the host is rolled back again.
         await self._require_no_losses()
@@ -191,8 +203,10 @@ class Shipper:
         after, entries, is_complete = batch
         now = self._context.clock.now()
         return Segment(
-            chain=Chain(self._next_number, now, after.position, self._rollback_found) if last is None else last.chain,
-            previous=NO_SEGMENT if self._last is None else self._last.link,
+            chain=SegmentChain(self._next_number, now, after.position, self._rollback_found)
+            if last is None
+            else last.chain,
+            previous=EMPTY_SEGMENT_LINK if self._last is None else self._last.link,
             time=now,
             after=after,
             entries=entries,
@@ -222,11 +236,11 @@ class Shipper:
 
         Without a checkpoint, the batch starts at the oldest entry. Returns None if the journal lacks it.
         """
-        newest = await self._journal.read_newest() or JOURNAL_START
+        newest = await self._journal.read_newest() or JOURNAL_START_CHECKPOINT
         entries: list[JournalEntry] = []
-        reached, size = after or JOURNAL_START, 0
+        reached, size = after or JOURNAL_START_CHECKPOINT, 0
         while reached != newest and size < BATCH_BYTES:
-            batch = await self._journal.read_durable(None if reached == JOURNAL_START else reached)
+            batch = await self._journal.read_durable(None if reached == JOURNAL_START_CHECKPOINT else reached)
             if not batch:
                 return None
             entries += batch
@@ -244,7 +258,7 @@ class Shipper:
         # Read first: a later token may replace it only after it was published as installed.
         installing = self._files.read_installing()
         newest = self._files.read_state().version
-        documents = {} if installing is None else self._select_changed({INSTALLING_FILE: installing})
+        documents = {} if installing is None else self._select_changed({INSTALLING_TOKEN_FILE: installing})
         while version < newest and sum(map(len, documents.values())) < BATCH_BYTES:
             version += 1
             documents |= self._files.read_version(version)
@@ -265,8 +279,8 @@ class Shipper:
         self._next_number += 1
         self._rollback_found = False  # the chain records it from now on
         self._shipped_files |= segment.registers
-        if segment.is_complete and INSTALLING_FILE in segment.documents:
-            self._shipped_files[INSTALLING_FILE] = segment.documents[INSTALLING_FILE]
+        if segment.is_complete and INSTALLING_TOKEN_FILE in segment.documents:
+            self._shipped_files[INSTALLING_TOKEN_FILE] = segment.documents[INSTALLING_TOKEN_FILE]
         complete_at = segment.time if segment.is_complete else self.complete_at
         self._progress = replace(
             self._progress, segment=self._last.link, complete_at=complete_at, generations=segment.generations
@@ -282,7 +296,7 @@ class Shipper:
         return None
 
 
-class _ChainEvidence:
+class _BackedUpJournal:
     """The journal entries in one chain of the target, back to its start or to a segment that is not authentic."""
 
     def __init__(self, store: SegmentStore, newest: StoredSegment) -> None:
@@ -296,7 +310,7 @@ class _ChainEvidence:
             for entry in reversed(segment.entries):
                 yield entry
             link = segment.previous
-            stored = None if link == NO_SEGMENT else await run_in_thread(self._store.read, link.number)
+            stored = None if link == EMPTY_SEGMENT_LINK else await run_in_thread(self._store.read, link.number)
             if stored is None or stored.link != link:
                 return
             segment = stored.segment
@@ -313,11 +327,11 @@ async def run_in_thread(function: Callable[..., T], *arguments: object) -> T:
     """
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
-    threading.Thread(target=_resolve, args=(future, partial(function, *arguments)), daemon=True).start()
+    threading.Thread(target=_run_and_set_future, args=(future, partial(function, *arguments)), daemon=True).start()
     return await asyncio.wrap_future(future)
 
 
-def _resolve(future: Future[T], call: Callable[[], T]) -> None:
+def _run_and_set_future(future: Future[T], call: Callable[[], T]) -> None:
     try:
         future.set_result(call())
     except Exception as error:  # noqa: BLE001 - raised again in the task that waits

@@ -64,7 +64,7 @@ class BackupProgress(msgspec.Struct, frozen=True):
 
 
 @dataclass(frozen=True)
-class RestoreStart:
+class RestoreStartingPoint:
     """The key and position that a restore needs to read the changes after a full backup."""
 
     stream_key: StreamKey = field(repr=False)

@@ -13,7 +13,7 @@ from keystead.core.ports import Disk
 from keystead.errors import FormatError, SealError
 from keystead.primitives.digest import sha256
 
-_SEGMENT_NAME: Final = re.compile(r"([0-9]{16})\.segment")
+_SEGMENT_NAME_PATTERN: Final = re.compile(r"([0-9]{16})\.segment")
 
 
 class Target(Protocol):
@@ -80,7 +80,7 @@ class SegmentStore:
 
     def list_numbers(self, after: int) -> list[int]:
         """Return the segment numbers in use above ``after``, in ascending order. The files are not verified."""
-        matches = map(_SEGMENT_NAME.fullmatch, self._target.list_names(format_segment_name(after)))
+        matches = map(_SEGMENT_NAME_PATTERN.fullmatch, self._target.list_names(format_segment_name(after)))
         return sorted(number for match in matches if match and (number := int(match[1])) > after)
 
     def exists(self, number: int) -> bool:

@@ -44,11 +44,11 @@ class RotationHandler:
         Raises UnknownOperator, NotPermitted, SignatureError, WrongDomain, RepositoryError, and RotationDenied if the
         order does not match the current rotation.
         """
-        order = self._verify_order(request)
+        order = self._verify_rotation_command(request)
         if order.action is coordination.RotationAction.BEGIN:
             await self._begin(order)
         else:
-            await self._rotator.update_rotation(lambda rotation: _apply_order(rotation, order))
+            await self._rotator.update_rotation(lambda rotation: _apply_rotation_command(rotation, order))
         return await self.read_status()
 
     async def read_status(self) -> coordination.RotationStatus:
@@ -97,10 +97,10 @@ class RotationHandler:
         if greeting is not None:
             await self._rotations.record_usage(ModuleId(greeting.module), greeting.incarnation, response.usages)
 
-    def _verify_order(self, request: coordination.SubmitRotationOrder) -> coordination.RotationOrder:
+    def _verify_rotation_command(self, request: coordination.SubmitRotationOrder) -> coordination.RotationOrder:
         state, _ = self._ledger.newest
         operator = state.require_govern_or_carry(OperatorId(request.operator), "the signer of the order")
-        order = coordination.verify_order(request, operator.public)
+        order = coordination.verify_rotation_command(request, operator.public)
         if order.domain != state.domain:
             raise WrongDomain("the order is for another domain")
         return order
@@ -118,7 +118,7 @@ class RotationHandler:
         return self._rotator.blocker
 
 
-def _apply_order(rotation: Rotation, order: coordination.RotationOrder) -> Rotation:
+def _apply_rotation_command(rotation: Rotation, order: coordination.RotationOrder) -> Rotation:
     """Apply an order to the rotation; raises RotationDenied if it was signed for an earlier state."""
     if (order.rotation, order.orders) != (rotation.number, rotation.orders):
         raise RotationDenied("the rotation has changed since the order was signed: read the status and sign again")

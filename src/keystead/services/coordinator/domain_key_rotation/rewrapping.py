@@ -22,9 +22,9 @@ from keystead.identifiers import DomainKeyId, KeyId
 from keystead.transport.modules.frame_client import FrameClient
 
 _RATE_WINDOW_SECONDS: Final = 1.0
-KEYS_WHILE_BUSY: Final = 32
+KEYS_PER_FRAME_WHILE_BUSY: Final = 32
 """Keys per frame while customers use the modules. Delays their requests by one or two milliseconds at most."""
-KEYS_WHILE_IDLE: Final = 128
+KEYS_PER_FRAME_WHILE_IDLE: Final = 128
 """Keys per frame while the modules are idle. Delays the next customer's request by a few milliseconds, once."""
 IDLE_THRESHOLD_SECONDS: Final = 1.0
 """Modules count as idle after this long without a customer's request."""
@@ -36,7 +36,7 @@ _MAX_QUEUED_PAGES: Final = 16
 """Maximum number of pages that wait to be stored. Limits memory use and the size of transactions."""
 _WORKERS_PER_MODULE: Final = 3
 """One worker waits for the module, one is ready, and one processes a response."""
-_BUSY_DELAY_FACTOR: Final = 4
+_BUSY_DELAY_TO_FRAME_TIME_RATIO: Final = 4
 """Delay after a frame while customers use any module, as a multiple of the frame's duration.
 
 The delay applies to idle modules too, because they may share the host's CPUs with busy ones.
@@ -89,7 +89,7 @@ class RewrapRateLimiter:
 
 def choose_frame_size(idle_seconds: float) -> int:
     """Return the number of keys for the next frame, given the time since the last customer request."""
-    return KEYS_WHILE_IDLE if idle_seconds >= IDLE_THRESHOLD_SECONDS else KEYS_WHILE_BUSY
+    return KEYS_PER_FRAME_WHILE_IDLE if idle_seconds >= IDLE_THRESHOLD_SECONDS else KEYS_PER_FRAME_WHILE_BUSY
 
 
 class KeyPaginator:
@@ -284,7 +284,7 @@ class Rewrapper:
             if response.customer_request_count:
                 self._last_busy_at = now
             if self._seconds_since(since=self._last_busy_at) < _BUSY_WINDOW_SECONDS:
-                delay = (now - begun) * _BUSY_DELAY_FACTOR
+                delay = (now - begun) * _BUSY_DELAY_TO_FRAME_TIME_RATIO
         finally:
             asyncio.get_running_loop().call_later(delay, module_slots.release)
         return response.outcomes

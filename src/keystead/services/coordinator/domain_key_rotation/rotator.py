@@ -30,7 +30,7 @@ from keystead.errors import ConflictError, DropDenied, KeysteadError, QuorumNotM
 from keystead.identifiers import DomainKeyId
 from keystead.services.coordinator.domain_key_rotation.machine_operator import MachineOperator
 from keystead.services.coordinator.domain_key_rotation.rewrapping import Rewrapper
-from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
+from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
 from keystead.services.coordinator.installation.ledger import LedgerEntry
 
 POLL_INTERVAL_SECONDS: Final = 1.0
@@ -54,7 +54,7 @@ class RotationPolicy(msgspec.Struct, frozen=True, kw_only=True):
     depend on the old ones expire in this time."""
 
 
-def _next_number(last: Rotation | None) -> int:
+def _get_next_rotation_number(last: Rotation | None) -> int:
     """Return the number of the next rotation."""
     return 1 if last is None else last.number + 1
 
@@ -69,7 +69,7 @@ class Rotator:
         rewrapper: Rewrapper,
         operator: MachineOperator,
         clock: Clock,
-        report: Reporter,
+        report: EventLogger,
         policy: RotationPolicy,
     ) -> None:
         """``run`` resumes an unfinished rotation."""
@@ -103,9 +103,9 @@ class Rotator:
     def samples(self) -> Iterator[Sample]:
         """Return the samples of domain keys and their rotation."""
         is_open = self.rotation is not None and self.rotation.is_open
-        yield metrics.ROTATION_OPEN.sample(is_open)
+        yield metrics.ROTATION_IN_PROGRESS_GAUGE.sample(is_open)
         yield metrics.ROTATION_STUCK.sample(is_open and bool(self.blocker))
-        yield metrics.ROTATION_KEYS_LEFT.sample(self.remaining.live if is_open else 0)
+        yield metrics.ROTATION_REMAINING_KEYS_GAUGE.sample(self.remaining.live if is_open else 0)
         state, _ = self._coordinator.ledger.installed
         for standing in DomainKeyStatus:
             count = sum(entry.status is standing for entry in state.domain_keys)
@@ -136,7 +136,7 @@ class Rotator:
         """
         async with self._lock:
             last = self.rotation = await self._rotations.get_latest()
-            if number != _next_number(last):
+            if number != _get_next_rotation_number(last):
                 raise RotationDenied(f"rotation {number} is not the next one: read the status again")
             state, _ = self._coordinator.ledger.installed
             if not state.domain_keys:
@@ -251,7 +251,7 @@ class Rotator:
         cause = self._policy.limits.get_due_cause(age, 0 if usage is None else usage.operations)
         if cause is None:
             return False
-        await self.begin(_next_number(last), cause)
+        await self.begin(_get_next_rotation_number(last), cause)
         return True
 
     async def _add_domain_key(self, rotation: Rotation, state: DomainState) -> bool:

@@ -15,7 +15,7 @@ from keystead.services.coordinator.installation.ledger import Ledger, LedgerEntr
 from keystead.services.coordinator.installation.submissions import build_denial_error, evaluate_submission
 
 
-class Reporter(Protocol):
+class EventLogger(Protocol):
     """Writes events to the log."""
 
     def __call__(self, event: str, **fields: object) -> object:
@@ -49,7 +49,7 @@ class Coordinator:
         fence: DomainKeyFence,
         documents: DocumentWriter,
         clock: Clock,
-        report: Reporter,
+        report: EventLogger,
     ) -> None:
         """The ledger must start at the pinned genesis; ``resume`` fills it."""
         self.ledger = ledger

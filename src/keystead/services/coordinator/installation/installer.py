@@ -13,7 +13,7 @@ from keystead.core.domain.installation import ChainPosition
 from keystead.core.ports import Clock, Network, Randomness
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, PeerUnavailable, Refusal, RepositoryError, WrongDomain, WrongPredecessor
-from keystead.services.coordinator.installation.coordinator import Coordinator, Reporter
+from keystead.services.coordinator.installation.coordinator import Coordinator, EventLogger
 from keystead.services.coordinator.installation.ledger import Delivery
 from keystead.transport.modules.module_connection import ModuleConnection
 
@@ -34,7 +34,7 @@ class Installer:
         address: str,
         clock: Clock,
         randomness: Randomness,
-        report: Reporter,
+        report: EventLogger,
     ) -> None:
         """Does not connect before ``run``."""
         self.greeting: messages.Greeting | None = None
@@ -82,7 +82,7 @@ class Installer:
         try:
             await self._serve_connection()
         except (PeerUnavailable, Refusal, RepositoryError, TimeoutError) as error:
-            self._report_trouble(str(error) or "the module does not answer")
+            self._report_module_failure(str(error) or "the module does not answer")
         finally:
             self.reachable = False
 
@@ -180,7 +180,7 @@ class Installer:
         else:
             raise FormatError("the module sent an unexpected answer")
 
-    def _report_trouble(self, trouble: str) -> None:
+    def _report_module_failure(self, trouble: str) -> None:
         if trouble != self.trouble:
             self._report("module_troubled", address=self._address, trouble=trouble)
         if self.failing_since is None:

@@ -11,7 +11,7 @@ from keystead.core.domain.genesis import verify_genesis
 from keystead.core.domain.installation import ChainPosition, InstallationEvent, InstallationStage
 from keystead.core.domain.promise import get_required_promisers, verify_promise
 from keystead.core.domain.state import DomainState
-from keystead.core.domain.succession import Successor, verify_successor
+from keystead.core.domain.succession import VerifiedSuccessorToken, verify_successor
 from keystead.core.domain.token_difference import encode_difference
 from keystead.core.protocols.module_session import messages
 from keystead.errors import NotPinned, PromiseBroken, PromiseMissing, StateMismatch
@@ -31,7 +31,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
     """An accepted token, and the progress of its installation."""
 
     predecessor: DomainState
-    successor: Successor
+    successor: VerifiedSuccessorToken
     stage: InstallationStage = InstallationStage.ACCEPTED
     promises: dict[ModuleId, bytes] = msgspec.field(default_factory=dict)
     installed: set[ModuleId] = msgspec.field(default_factory=set)

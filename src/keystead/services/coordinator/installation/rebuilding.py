@@ -13,7 +13,7 @@ from keystead.core.keys.repository import DomainKeyFence
 from keystead.core.ports import Clock
 from keystead.errors import PromiseMissing, Refusal
 from keystead.identifiers import ModuleId
-from keystead.services.coordinator.installation.coordinator import Reporter, build_recovered_submission
+from keystead.services.coordinator.installation.coordinator import EventLogger, build_recovered_submission
 from keystead.services.coordinator.installation.ledger import Ledger, LedgerEntry
 
 
@@ -37,7 +37,7 @@ async def rebuild_repository(
     repository: TokenRepository,
     fence: DomainKeyFence,
     clock: Clock,
-    report: Reporter,
+    report: EventLogger,
 ) -> None:
     """Store the tokens that the repository lacks, before a coordinator reads it. Safe to repeat after a crash.
 

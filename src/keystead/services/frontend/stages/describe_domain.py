@@ -29,7 +29,7 @@ class DescribeDomainStage:
     def __init__(
         self,
         domain: DomainStateSource,
-        progress: domain_description.DomainProgress,
+        progress: domain_description.DomainProgressReader,
         modules: Callable[[], Awaitable[Collection[ModuleId]]],
         hosts: Callable[[], Mapping[str, HostClockReport | None]],
         clock: Clock,

@@ -11,7 +11,7 @@ from keystead.core.audit.event_pages import (
     VerifiedEvents,
     find_unconfirmed_modules,
     pop_newest_entries,
-    select_best_per_module,
+    select_one_result_per_module,
     verify_events,
 )
 from keystead.core.audit.events import build_cloudtrail_event
@@ -74,7 +74,7 @@ class LookupEventsStage:
                 "InvalidNextTokenException", "NextToken is not the token from the previous page of this query."
             ) from None
         responses = await self._readers.fetch_events(_permit_decoder.decode(outcome.body).permit)
-        found = select_best_per_module(self._verify_events(responses, page, token))
+        found = select_one_result_per_module(self._verify_events(responses, page, token))
         return ExecutedRequest(
             replace(outcome, body=encode_response_body(self._build_response(found, page, token.latest)))
         )

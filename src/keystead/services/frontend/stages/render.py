@@ -69,11 +69,12 @@ def _build_error_response(code: str, message: str | None, request_id: bytes) -> 
 
 def _build_response(status: int, body: Buffer, request_id: bytes) -> HttpResponse:
     return HttpResponse(
-        b"%bx-amzn-RequestId: %b\r\n" % (_encode_common_head(status), format_request_id(request_id)), body
+        b"%bx-amzn-RequestId: %b\r\n" % (_encode_status_line_and_common_headers(status), format_request_id(request_id)),
+        body,
     )
 
 
 @cache
-def _encode_common_head(status: int) -> bytes:
+def _encode_status_line_and_common_headers(status: int) -> bytes:
     """Return the status line and the headers that are the same in all responses with this status."""
     return encode_response_head(status, _COMMON_HEADERS)

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 
 from keystead.core.ports import Buffer, Randomness
-from keystead.core.tokens.envelope import Envelope, SealedClass, encode_header
+from keystead.core.tokens.envelope import Envelope, SealedContentType, encode_header
 from keystead.errors import NoDomain, RetiredKey, SealError
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.opening import open_key
@@ -64,7 +64,7 @@ class DomainKeys:
         self.operation_counts[domain_key] += 1
         return prepared
 
-    def seal(self, sealed_class: SealedClass, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
+    def seal(self, sealed_class: SealedContentType, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
         """Return the newest domain key's id, and the content sealed under it; raises NoDomain."""
         newest = self.newest
         nonce = self._randomness.token(NONCE_BYTES)
@@ -73,14 +73,14 @@ class DomainKeys:
         sealed = seal(self.get_prepared_key(newest), sealed_class.label, nonce, content, aad)
         return newest, Envelope(sealed_class, newest, nonce, sealed).encode()
 
-    def seal_and_wipe(self, sealed_class: SealedClass, content: bytearray, binding: bytes) -> bytes:
+    def seal_and_wipe(self, sealed_class: SealedContentType, content: bytearray, binding: bytes) -> bytes:
         """Return the content sealed under the newest domain key, and wipe it; raises NoDomain."""
         try:
             return self.seal(sealed_class, content, binding)[1]
         finally:
             wipe(content)
 
-    def open(self, sealed_class: SealedClass, encoded: bytes, binding: bytes) -> Secret:
+    def open(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
         """Return the content of a sealed object; raises FormatError, SealError, RetiredKey."""
         envelope = Envelope.decode(encoded, sealed_class)
         key = self.get_prepared_key(envelope.domain_key)

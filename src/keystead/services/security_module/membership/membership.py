@@ -25,7 +25,7 @@ from keystead.core.domain import domain_token, genesis, holders, promise, releas
 from keystead.core.domain.promise import get_required_promisers
 from keystead.core.domain.release import AbandonmentProof
 from keystead.core.domain.state import DomainState, MemberRole
-from keystead.core.domain.succession import Successor
+from keystead.core.domain.succession import VerifiedSuccessorToken
 from keystead.core.domain.token_difference import rebuild_token
 from keystead.core.ports import Randomness
 from keystead.identifiers import DomainId, DomainKeyId
@@ -116,9 +116,9 @@ class Membership:
         if not self.is_blank:
             raise errors.WrongDomain("the module already belongs to a domain")
         document = genesis.CODEC.decode(encoded)
-        self._require_pinned(genesis.compute_domain_id(document.body))
+        self._require_pinned_domain(genesis.compute_domain_id(document.body))
         state = genesis.verify_operators(document.body, document.operators)
-        self._require_listed(state)
+        self._require_listed_as_member(state)
         identity = self._state_store.identity
         return genesis.sign_as_member(document.body, identity.id, identity.signing).signature
 
@@ -133,7 +133,7 @@ class Membership:
             if state.domain != self.installed_domain.state.domain:
                 raise errors.WrongDomain("the module belongs to another domain")
             return self.installed_domain
-        self._require_pinned(state.domain_id)
+        self._require_pinned_domain(state.domain_id)
         self._state_store.save(MembershipRecord(encoded))
         return self._install(tokens.InstalledDomain(state, state.domain_id, {}))
 
@@ -143,7 +143,7 @@ class Membership:
         Raises as ``issue_token`` does.
         """
         record, current = self._require_domain()
-        self._require_listed(current.state)
+        self._require_listed_as_member(current.state)
         self._send_token_to_device(record)
         return tokens.issue_token(
             current.state, current.hash, approved, current.keys, self._state_store.identity, self._randomness, now
@@ -236,7 +236,7 @@ class Membership:
         nothing has changed.
         """
         record, current = self._require_domain()
-        self._require_listed(current.state)
+        self._require_listed_as_member(current.state)
         if current.keys or not record.token:
             return current
         updated = msgspec.structs.replace(record, imported_random_key=imported_random_key)
@@ -288,7 +288,7 @@ class Membership:
         )
 
     def _open_domain_keys(
-        self, successor: Successor, key: RecipientKey | None, imported_random_key: bytes
+        self, successor: VerifiedSuccessorToken, key: RecipientKey | None, imported_random_key: bytes
     ) -> Mapping[DomainKeyId, LongTermKey]:
         identity = self._state_store.identity
         recipients = domain_token.list_recipients(successor.state, successor.request.change)
@@ -318,12 +318,12 @@ class Membership:
             raise errors.NoDomain("the module has not joined a domain yet")
         return self._state_store.record, self._current
 
-    def _require_pinned(self, domain: DomainId) -> None:
+    def _require_pinned_domain(self, domain: DomainId) -> None:
         # Stops anyone who can connect from enrolling a blank module in a domain of their own (M13).
         if self._pin() != domain:
             raise errors.NotPinned("the module's configuration does not pin this domain")
 
-    def _require_listed(self, state: DomainState) -> None:
+    def _require_listed_as_member(self, state: DomainState) -> None:
         identity = self._state_store.identity
         member = state.find_member(identity.id)
         # Stops an attacker from listing this module's id with a sealing key of their own, and so receiving its keys.

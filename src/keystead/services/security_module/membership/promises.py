@@ -17,9 +17,9 @@ from keystead.core.domain.change_request import DropDomainKey
 from keystead.core.domain.offer import CODEC as OFFERS
 from keystead.core.domain.offer import sign_offer
 from keystead.core.domain.promise import get_required_promisers
-from keystead.core.domain.release import AbandonmentProof, Release, require_abandoned
+from keystead.core.domain.release import AbandonmentProof, SuccessorRelease, require_abandoned
 from keystead.core.domain.state import MemberRole
-from keystead.core.domain.succession import Successor
+from keystead.core.domain.succession import VerifiedSuccessorToken
 from keystead.core.ports import Randomness
 from keystead.errors import Abandoned, NotAMember, OfferMissing, PromiseBroken, TooEarly
 from keystead.primitives.hpke import RecipientKey
@@ -57,7 +57,7 @@ def make_promise(
         raise NotAMember("the token does not need this module's promise")
     _require_retirement_period(record, current, successor, now)
     # Stops a faulty proposer from blocking the domain forever with a token that this module could not install.
-    _require_openable(state_store, successor)
+    _require_domain_keys_decryptable(state_store, successor)
     signed = promise.sign_promise(current.state.domain, current.hash, token_hash, identity.id, identity.signing)
     encoded = promise.CODEC.encode(signed)
     return _replace(record, promised=encoded, promised_token=token), encoded
@@ -127,7 +127,7 @@ def make_offer(
 
 
 def require_may_ingest(
-    record: MembershipRecord, current: InstalledDomain, successor: Successor, statement: bytes
+    record: MembershipRecord, current: InstalledDomain, successor: VerifiedSuccessorToken, statement: bytes
 ) -> None:
     """Raise unless this module's earlier statements allow it to install the token.
 
@@ -145,13 +145,13 @@ def require_may_ingest(
         release.require_installation_statement(current.state, successor, lost, statement)
 
 
-def require_no_conflicting_promise(record: MembershipRecord, successor: Successor) -> None:
+def require_no_conflicting_promise(record: MembershipRecord, successor: VerifiedSuccessorToken) -> None:
     """Raise PromiseBroken if this module promised another token."""
     if get_promised_hash(record) not in {None, successor.hash}:
         raise PromiseBroken("the module has promised to install another token")
 
 
-def select_sealing_key(state_store: StateStore, successor: Successor) -> RecipientKey | None:
+def select_sealing_key(state_store: StateStore, successor: VerifiedSuccessorToken) -> RecipientKey | None:
     """Return the private key that the token is sealed to; None if the token does not list this module.
 
     Raises OfferMissing if the module does not have that key.
@@ -177,8 +177,8 @@ def _reject_if_abandoned(record: MembershipRecord, token_hash: bytes) -> None:
         raise Abandoned("the module has released the token, or has proof that it is abandoned")
 
 
-def _find_releases(record: MembershipRecord, token_hash: bytes) -> list[Release]:
-    releases: Iterable[Release] = map(release.CODEC.decode, record.releases)
+def _find_releases(record: MembershipRecord, token_hash: bytes) -> list[SuccessorRelease]:
+    releases: Iterable[SuccessorRelease] = map(release.CODEC.decode, record.releases)
     return [release for release in releases if release.abandonment.successor == token_hash]
 
 
@@ -199,7 +199,7 @@ def _clear_abandoned_promise(
 
 
 def _require_retirement_period(
-    record: MembershipRecord, current: InstalledDomain, successor: Successor, now: int
+    record: MembershipRecord, current: InstalledDomain, successor: VerifiedSuccessorToken, now: int
 ) -> None:
     change = successor.request.change
     if not isinstance(change, DropDomainKey):
@@ -211,7 +211,7 @@ def _require_retirement_period(
         raise TooEarly("the domain key has not been retired here for the time that the domain requires")
 
 
-def _require_openable(state_store: StateStore, successor: Successor) -> None:
+def _require_domain_keys_decryptable(state_store: StateStore, successor: VerifiedSuccessorToken) -> None:
     key, identity = select_sealing_key(state_store, successor), state_store.identity
     if key is not None:
         wipe_all(open_domain_keys(successor, identity.id, key, device=identity.device).values())

@@ -22,7 +22,7 @@ from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.domain.changes import derive_domain_key_id
 from keystead.core.domain.domain_token import RANDOM_KEY_BYTES, DomainToken, MemberPackage, SealedDomainKey, TokenBody
 from keystead.core.domain.state import DEVICE_KEY_BYTES, DomainState, Member
-from keystead.core.domain.succession import Successor
+from keystead.core.domain.succession import VerifiedSuccessorToken
 from keystead.core.ports import Randomness
 from keystead.errors import FormatError, NoDomain, NotAMember, NotExportable
 from keystead.identifiers import DomainId, DomainKeyId, ModuleId
@@ -52,7 +52,7 @@ class InstalledDomain(msgspec.Struct, frozen=True):
 
 
 def open_domain_keys(
-    successor: Successor,
+    successor: VerifiedSuccessorToken,
     module: ModuleId,
     sealing: RecipientKey,
     imported_random_key: bytes = b"",

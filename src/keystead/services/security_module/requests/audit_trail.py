@@ -7,9 +7,9 @@ from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_
 from keystead.core.keys.record import OpenedKey
 from keystead.core.operations.context import KeyUse
 from keystead.core.operations.grant_constraints import get_encryption_context
-from keystead.core.operations.lookup import OptionalKey, OptionalKeys, RequiredKeys, verify_lookup
+from keystead.core.operations.lookup import OptionalKeyLookup, OptionalKeysLookup, RequiredKeysLookup, verify_lookup
 from keystead.core.operations.preconditions import MAX_ENCRYPTION_CONTEXT_BYTES, is_encryption_context_too_long
-from keystead.core.protocols.module_session.work import RETRIED_CODES, Outcome
+from keystead.core.protocols.module_session.work import RETRYABLE_ERROR_CODES, Outcome
 from keystead.core.protocols.proof import get_encoded_shared_claims
 from keystead.identifiers import AccountId, key_arn
 from keystead.services.security_module.requests.stages import ItemWithKeys, VerifiedItem
@@ -33,7 +33,7 @@ def build_audit_block(
     keys = _KeyIndex()
     uses = []
     for request, with_keys, outcome in zip(verified, opened, outcomes, strict=True):
-        if isinstance(request, Outcome) or outcome.key_store_request or outcome.code in RETRIED_CODES:
+        if isinstance(request, Outcome) or outcome.key_store_request or outcome.code in RETRYABLE_ERROR_CODES:
             continue
         shared_claims = get_encoded_shared_claims(request.item.proof)
         caller_index = caller_indexes.get(shared_claims)
@@ -108,4 +108,4 @@ def _get_named_keys(opened: ItemWithKeys, code: str) -> tuple[OpenedKey, ...]:
         verify_lookup(lookup, opened.keys, opened.names)
     except errors.KeysteadError:
         return ()
-    return opened.keys if isinstance(lookup, RequiredKeys | OptionalKeys | OptionalKey) else ()
+    return opened.keys if isinstance(lookup, RequiredKeysLookup | OptionalKeysLookup | OptionalKeyLookup) else ()

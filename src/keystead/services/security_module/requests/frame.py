@@ -48,8 +48,8 @@ from keystead.primitives.secret import wipe
 from keystead.services.security_module.event_log import EventLog
 from keystead.services.security_module.requests.audit_trail import build_audit_block
 from keystead.services.security_module.requests.forwarded import ForwardedChangeQueue
-from keystead.services.security_module.requests.records import FrameRecords, OpenedKeyCache, RollbackGuard
-from keystead.services.security_module.requests.sessions import Sessions
+from keystead.services.security_module.requests.records import FrameKeyRecords, OpenedKeyCache, RollbackGuard
+from keystead.services.security_module.requests.sessions import SessionManager
 from keystead.services.security_module.requests.stages import (
     ItemWithKeys,
     RequestDependencies,
@@ -125,7 +125,7 @@ class RequestExecutor:
     def __init__(
         self,
         vault: DomainVault,
-        sessions: Sessions,
+        sessions: SessionManager,
         event_log: EventLog,
         peers: RequestPeers,
         record: Callable[[RecordBlock], None],
@@ -182,7 +182,7 @@ class RequestExecutor:
         work = decode_work(content)
         self.request_count += len(work.items)
         vouchers = [self._open_voucher(token, now) for token in work.vouchers]
-        records = FrameRecords(work.records, self._cache, self._rollback_guard, self._throttle, now)
+        records = FrameKeyRecords(work.records, self._cache, self._rollback_guard, self._throttle, now)
         # A frame with records but no requests is how a front end announces the changes that it has committed.
         if not work.items:
             records.track_committed()

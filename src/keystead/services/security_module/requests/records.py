@@ -14,7 +14,7 @@ from typing import Final
 from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import KeyRecord, OpenedKey
 from keystead.core.policy.budget import EvaluationThrottle
-from keystead.core.protocols.module_session.work import OUTDATED_CODE
+from keystead.core.protocols.module_session.work import OUTDATED_RECORDS_CODE
 from keystead.errors import RecordError, ServiceError
 from keystead.identifiers import KeyId
 from keystead.services.security_module.vault.vault import DomainVault
@@ -26,7 +26,7 @@ ROLLBACK_GRACE_MS: Final = 10_000
 
 A front end caches records for one second, retries for two, and may have to wait for a custom key store.
 """
-UNCONFIRMED_CHANGE_MS: Final = 15 * 60_000
+UNCONFIRMED_CHANGE_WINDOW_MS: Final = 15 * 60_000
 """How long after a change a front end may still read it from a database server that never commits it.
 
 A primary that is cut off from its standbys shows such changes until it is demoted.
@@ -58,7 +58,7 @@ class RollbackGuard:
         """
         newest_seen = self._generations.get(metadata.key_id)
         if newest_seen is None or metadata.generation > newest_seen[0]:
-            if not is_committed and now - _estimate_change_time(metadata) < UNCONFIRMED_CHANGE_MS:
+            if not is_committed and now - _estimate_change_time(metadata) < UNCONFIRMED_CHANGE_WINDOW_MS:
                 return
             newest_seen = self._generations[metadata.key_id] = metadata.generation, now
         self._generations.move_to_end(metadata.key_id)
@@ -70,7 +70,7 @@ class RollbackGuard:
                 raise RecordError(
                     f"the record is older than another one of this key that the module has seen: {metadata.arn}"
                 )
-            raise ServiceError(OUTDATED_CODE)
+            raise ServiceError(OUTDATED_RECORDS_CODE)
 
 
 def _estimate_change_time(metadata: KeyMetadata) -> int:
@@ -120,7 +120,7 @@ class OpenedKeyCache:
         self.cached_bytes = 0
 
 
-class FrameRecords:
+class FrameKeyRecords:
     """The records of one frame. Each is decrypted once, when the first item needs it."""
 
     def __init__(

@@ -19,14 +19,14 @@ from keystead.core.ports import Buffer, Randomness
 from keystead.core.protocols.module_session.connection import SessionOwner
 from keystead.core.protocols.module_session.handshake import SESSION_LIFETIME_MS, GrantedSession, VerifiedHello
 from keystead.core.protocols.proof import derive_proof_key
-from keystead.core.tokens.envelope import SealedClass, join_length_prefixed
+from keystead.core.tokens.envelope import SealedContentType, join_length_prefixed
 from keystead.errors import FormatError, NoDomain, SealError, UnknownVoucher
 from keystead.identifiers import DomainId, OperatorId
 from keystead.primitives.digest import Mac
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.membership.domain_keys import DomainKeys
 
-SESSION_KEY_SIZE: Final = 32
+SESSION_KEY_BYTES: Final = 32
 MAX_CACHED_SESSIONS: Final = 1024
 """Beyond this, the oldest session is evicted."""
 _PROOF_KEY_BYTES: Final = 32
@@ -51,15 +51,15 @@ def build_associated_data(domain: DomainId) -> bytes:
 def pack_token_content(session_key: Buffer, claims: SessionClaims) -> bytearray:
     """Return the plaintext of a token in a buffer that the caller wipes."""
     encoded_claims = _CLAIMS_CODEC.encode(claims)
-    packed = bytearray(SESSION_KEY_SIZE + len(encoded_claims))
-    packed[:SESSION_KEY_SIZE] = session_key
-    packed[SESSION_KEY_SIZE:] = encoded_claims
+    packed = bytearray(SESSION_KEY_BYTES + len(encoded_claims))
+    packed[:SESSION_KEY_BYTES] = session_key
+    packed[SESSION_KEY_BYTES:] = encoded_claims
     return packed
 
 
 def unpack_claims(packed: Buffer) -> SessionClaims:
     """Return the claims in a token's plaintext, which follow the session key; raises FormatError."""
-    return _CLAIMS_CODEC.decode(bytes(memoryview(packed)[SESSION_KEY_SIZE:]))
+    return _CLAIMS_CODEC.decode(bytes(memoryview(packed)[SESSION_KEY_BYTES:]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +72,7 @@ class OpenedSession:
     """Verifies the proofs that this operator makes in the session."""
 
 
-class Sessions:
+class SessionManager:
     """Grants sessions and verifies tokens. Owned by the event loop."""
 
     def __init__(self, domain_keys: DomainKeys, randomness: Randomness) -> None:
@@ -91,11 +91,11 @@ class Sessions:
 
     def grant(self, admitted: VerifiedHello, now: int) -> GrantedSession:
         """Return a new session for an operator whose hello was verified; raises NoDomain without a domain key."""
-        session_key = Secret.random(SESSION_KEY_SIZE, self._randomness)
+        session_key = Secret.random(SESSION_KEY_BYTES, self._randomness)
         expires = now + SESSION_LIFETIME_MS
         packed = pack_token_content(session_key.view, SessionClaims(admitted.operator, now, expires))
         token = self._domain_keys.seal_and_wipe(
-            SealedClass.OPERATOR_KEY_TOKEN, packed, build_associated_data(self._domain.domain_id)
+            SealedContentType.OPERATOR_KEY_TOKEN, packed, build_associated_data(self._domain.domain_id)
         )
         return GrantedSession(session_key=session_key, operator_key_token=token, expires=expires)
 
@@ -144,10 +144,10 @@ class Sessions:
 
     def _decrypt_token(self, token: bytes) -> OpenedSession:
         with self._domain_keys.open(
-            SealedClass.OPERATOR_KEY_TOKEN, token, build_associated_data(self._domain.domain_id)
+            SealedContentType.OPERATOR_KEY_TOKEN, token, build_associated_data(self._domain.domain_id)
         ) as packed:
             claims = unpack_claims(packed.view)
-            key = Secret.from_buffer(packed.view[:SESSION_KEY_SIZE])
+            key = Secret.from_buffer(packed.view[:SESSION_KEY_BYTES])
         with Secret.zeros(_PROOF_KEY_BYTES) as derived:
             derive_proof_key(key.view, derived.view)
             return OpenedSession(SessionOwner(operator=claims.operator, expires=claims.expires), key, Mac(derived.view))

@@ -13,7 +13,7 @@ from keystead.core.domain.state import DomainState
 from keystead.core.keys.record import OpenedKey
 from keystead.core.keys.vault import Vault
 from keystead.core.operations.context import (
-    WHOLE_BATCH,
+    WHOLE_BATCH_PART,
     Authorizer,
     BatchPart,
     EventPermitIssuer,
@@ -30,20 +30,20 @@ from keystead.core.protocols.aws_json.extension import BATCH_OPERATIONS
 from keystead.core.protocols.aws_json.model import Shape
 from keystead.core.protocols.aws_json.rendering import encode_response_body
 from keystead.core.protocols.module_session.work import (
-    OUTDATED_CODE,
-    UNFINISHED_CODE,
+    BATCH_UNFINISHED_CODE,
+    OUTDATED_RECORDS_CODE,
     Outcome,
     PackedItem,
     read_batch_progress,
 )
 from keystead.core.protocols.proof import Claims, verify_proof
-from keystead.core.replication.message import Replication
+from keystead.core.replication.message import ReplicationMessenger
 from keystead.core.tokens.ciphertext_blob import ServiceContext
 from keystead.errors import MaterialLost, NeedsHigherLevel, ProofError, Refusal, ServiceError
 from keystead.identifiers import AccountId, AliasName, OperatorId
 from keystead.primitives.digest import Mac
 from keystead.primitives.secret import wipe
-from keystead.services.security_module.requests.records import FrameRecords
+from keystead.services.security_module.requests.records import FrameKeyRecords
 
 _ENCRYPTION_CONTEXT_FIELDS: Final = (
     "encryption_context",
@@ -138,7 +138,7 @@ class ItemWithKeys(msgspec.Struct, frozen=True, gc=False):
     """A message from the other region that the request concerns, not yet verified; empty if there is none."""
 
 
-def load_keys(decoded: DecodedItem, records: FrameRecords) -> ItemWithKeys:
+def load_keys(decoded: DecodedItem, records: FrameKeyRecords) -> ItemWithKeys:
     """Decrypt the records that the request names. Errors of ``FrameRecords.open_keys`` pass through.
 
     A page of a listing may contain keys that have changed since it was read.
@@ -147,7 +147,7 @@ def load_keys(decoded: DecodedItem, records: FrameRecords) -> ItemWithKeys:
     try:
         keys = records.open_keys(item.keys, decoded.claims.account)
     except ServiceError as error:
-        if error.code != OUTDATED_CODE or not _is_listing(decoded):
+        if error.code != OUTDATED_RECORDS_CODE or not _is_listing(decoded):
             raise
         keys = records.open_page(item.keys)
     return ItemWithKeys(
@@ -169,7 +169,7 @@ def _is_listing(decoded: DecodedItem) -> bool:
 
 def encode_response(request: bytes, result: OperationResult) -> Outcome:
     """Return the outcome of a successful request, and wipe its secrets. ``request`` is the digest of its body."""
-    code = UNFINISHED_CODE if result.is_unfinished else ""
+    code = BATCH_UNFINISHED_CODE if result.is_unfinished else ""
     if not result.secrets:
         return Outcome(
             request,
@@ -197,7 +197,7 @@ class RequestPeers(msgspec.Struct, frozen=True):
 
     attestation: RecipientVerifier
     key_stores: KeyStores
-    replication: Replication
+    replication: ReplicationMessenger
     permit_events: EventPermitIssuer
 
 
@@ -221,7 +221,7 @@ def execute_item(
     A batch is executed only as far as time allows. Raises ServiceError, RecordError, ProofReplayed and
     KeyStoreRequired, and FormatError for a batch that is already finished.
     """
-    part = WHOLE_BATCH
+    part = WHOLE_BATCH_PART
     if opened.operation.name in BATCH_OPERATIONS:
         part = BatchPart(
             read_batch_progress(opened.key_store_responses, opened.operation.size(opened.request)), is_time_up

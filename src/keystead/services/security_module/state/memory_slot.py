@@ -16,7 +16,7 @@ from keystead.errors import NoKeeper
 from keystead.primitives.secret import Secret
 from keystead.services.security_module.state.root_slot import GENERATION_BYTES, ROOT_SECRET_BYTES
 
-_ENTRY_BYTES: Final = GENERATION_BYTES + ROOT_SECRET_BYTES
+_ROOT_SECRET_ENTRY_BYTES: Final = GENERATION_BYTES + ROOT_SECRET_BYTES
 _UNKNOWN_REVISION: Final = -1
 
 
@@ -93,17 +93,19 @@ class MemoryRootSlot:
 
     def serialize(self) -> Secret:
         """Serialize the secrets for escrow, each preceded by its generation."""
-        content = Secret.zeros(_ENTRY_BYTES * len(self._secrets))
-        for start, generation in zip(range(0, len(content), _ENTRY_BYTES), sorted(self._secrets), strict=True):
+        content = Secret.zeros(_ROOT_SECRET_ENTRY_BYTES * len(self._secrets))
+        for start, generation in zip(
+            range(0, len(content), _ROOT_SECRET_ENTRY_BYTES), sorted(self._secrets), strict=True
+        ):
             content.view[start : start + GENERATION_BYTES] = generation.to_bytes(GENERATION_BYTES, "big")
-            content.view[start + GENERATION_BYTES : start + _ENTRY_BYTES] = self._secrets[generation].view
+            content.view[start + GENERATION_BYTES : start + _ROOT_SECRET_ENTRY_BYTES] = self._secrets[generation].view
         return content
 
     def restore(self, content: Secret) -> None:
         """Restore the current secret from an escrow's content, if that contains it."""
-        for start in range(0, len(content) - _ENTRY_BYTES + 1, _ENTRY_BYTES):
+        for start in range(0, len(content) - _ROOT_SECRET_ENTRY_BYTES + 1, _ROOT_SECRET_ENTRY_BYTES):
             generation = int.from_bytes(content.view[start : start + GENERATION_BYTES], "big")
-            secret = Secret.from_buffer(content.view[start + GENERATION_BYTES : start + _ENTRY_BYTES])
+            secret = Secret.from_buffer(content.view[start + GENERATION_BYTES : start + _ROOT_SECRET_ENTRY_BYTES])
             if generation == self._current_generation and not self.is_unsealed and self._opens_file(secret):
                 self._secrets[generation] = secret
                 self._generate_next_secret()

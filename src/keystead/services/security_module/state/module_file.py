@@ -100,13 +100,13 @@ class ModuleFile:
                 f"{FILE_NAME} was changed, or belongs to another root slot",
                 "restore the module's directory from a backup",
             ) from None
-        self._destroy_stale()
+        self._destroy_stale_root_secrets()
         return opened
 
     def save(self, content: Buffer) -> None:
         """Replace the content durably. If this raises NotKept or DeviceUnavailable, nothing has changed."""
         if self._root is None:
-            self._destroy_stale()
+            self._destroy_stale_root_secrets()
             self.renew(content)
         else:
             self._write(content, self._generation, self._root)
@@ -129,7 +129,7 @@ class ModuleFile:
             self._destroy(before)
             root.wipe()
 
-    def _destroy_stale(self) -> None:
+    def _destroy_stale_root_secrets(self) -> None:
         """Destroy the root secrets that an interrupted renewal left behind."""
         while self._stale:
             self._destroy(self._stale.pop())

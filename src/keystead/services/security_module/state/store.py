@@ -25,10 +25,10 @@ from keystead.services.security_module.device import Device
 from keystead.services.security_module.state.module_file import ModuleFile
 from keystead.services.security_module.state.root_slot import RootSlot
 
-_SEALING_KEY_OFFSET: Final = signatures.SECRET_SIZE
-_OFFERED_KEY_OFFSET: Final = _SEALING_KEY_OFFSET + hpke.SECRET_SIZE
-_MEMBERSHIP_OFFSET: Final = _OFFERED_KEY_OFFSET + hpke.SECRET_SIZE
-_NOTHING_OFFERED: Final = bytes(hpke.SECRET_SIZE)
+_SEALING_KEY_OFFSET: Final = signatures.PRIVATE_KEY_BYTES
+_OFFERED_KEY_OFFSET: Final = _SEALING_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
+_MEMBERSHIP_OFFSET: Final = _OFFERED_KEY_OFFSET + hpke.PRIVATE_KEY_BYTES
+_EMPTY_OFFERED_KEY: Final = bytes(hpke.PRIVATE_KEY_BYTES)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -102,7 +102,9 @@ def _encode_record(record: MembershipRecord) -> bytes:
     return msgspec.msgpack.encode(fields)
 
 
-MEMBERSHIP_RECORDS: Final[StrictCodec[MembershipRecord]] = StrictCodec(MembershipRecord, "a record", _encode_record)
+MEMBERSHIP_RECORD_CODEC: Final[StrictCodec[MembershipRecord]] = StrictCodec(
+    MembershipRecord, "a record", _encode_record
+)
 
 
 class StateStore:
@@ -155,12 +157,12 @@ class StateStore:
         *,
         renewed: bool = False,
     ) -> None:
-        encoded_record = b"" if record is None else MEMBERSHIP_RECORDS.encode(record)
+        encoded_record = b"" if record is None else MEMBERSHIP_RECORD_CODEC.encode(record)
         with Secret.zeros(_MEMBERSHIP_OFFSET + len(encoded_record)) as content:
             content.view[:_SEALING_KEY_OFFSET] = identity.signing.get_secret().view
             content.view[_SEALING_KEY_OFFSET:_OFFERED_KEY_OFFSET] = identity.sealing.get_secret().view
             content.view[_OFFERED_KEY_OFFSET:_MEMBERSHIP_OFFSET] = (
-                _NOTHING_OFFERED if offered is None else offered.get_secret().view
+                _EMPTY_OFFERED_KEY if offered is None else offered.get_secret().view
             )
             content.view[_MEMBERSHIP_OFFSET:] = encoded_record
             (self._file.renew if renewed else self._file.save)(content.view)
@@ -203,7 +205,7 @@ def _decode_state(file: ModuleFile, content: Secret, slot: RootSlot) -> StateSto
         offered = RecipientKey.from_secret(Secret.from_buffer(content.view[_OFFERED_KEY_OFFSET:_MEMBERSHIP_OFFSET]))
     encoded_record = bytes(content.view[_MEMBERSHIP_OFFSET:])
     try:
-        record = MEMBERSHIP_RECORDS.decode(encoded_record) if encoded_record else None
+        record = MEMBERSHIP_RECORD_CODEC.decode(encoded_record) if encoded_record else None
     except FormatError as error:
         raise OperatorError(
             f"the module's state was written by another version: {error}", "start the version of Keystead that wrote it"

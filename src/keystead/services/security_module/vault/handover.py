@@ -12,7 +12,7 @@ from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import OpenedKey, TokenChange
 from keystead.core.keys.vault import Handover, HandoverMaterial
 from keystead.core.ports import Randomness
-from keystead.core.tokens.envelope import SealedClass
+from keystead.core.tokens.envelope import SealedContentType
 from keystead.core.tokens.handover import SEALED_KEY_CODEC, SealedKey, SealedVersion
 from keystead.errors import RecordError
 from keystead.primitives.labels import Label
@@ -21,10 +21,10 @@ from keystead.primitives.sealing import NONCE_BYTES, prepare_key, seal
 from keystead.primitives.secret import Secret, wipe
 from keystead.services.security_module.vault.key_tokens import DomainKeySealer, TokenSealer, build_token_binding
 
-_HALF_BYTES: Final = 32
+_HANDOVER_SECRET_BYTES: Final = 32
 
 
-class HandedOverTokens(Handover):
+class HandoverTokenSealer(Handover):
     """The key tokens of keys that are handed over: the half, and the ciphertext until the owner has confirmed."""
 
     def __init__(
@@ -35,7 +35,7 @@ class HandedOverTokens(Handover):
         token: Callable[[KeyMetadata, int, Secret], TokenChange],
     ) -> None:
         """Use the vault's functions: ``material`` opens a regular key token, and ``token`` seals one."""
-        self._outer_layer = TokenSealer(domain_keys, SealedClass.HANDED_OVER_KEY_TOKEN)
+        self._outer_layer = TokenSealer(domain_keys, SealedContentType.HANDED_OVER_KEY_TOKEN)
         self._randomness = randomness
         self._open_material = material
         self._seal_usable_token = token
@@ -45,10 +45,13 @@ class HandedOverTokens(Handover):
         tokens, versions = [], []
         for number in _list_version_numbers(key.metadata):
             binding, nonce = build_token_binding(key.metadata, number), self._randomness.token(NONCE_BYTES)
-            with Secret.random(_HALF_BYTES, self._randomness) as half, self._open_material(key, number) as material:
+            with (
+                Secret.random(_HANDOVER_SECRET_BYTES, self._randomness) as half,
+                self._open_material(key, number) as material,
+            ):
                 sealed = nonce + seal(prepare_key(half.view), Label.SUSPENDED_MATERIAL, nonce, material.view, binding)
-                content = bytearray(_HALF_BYTES + len(sealed))
-                content[:_HALF_BYTES], content[_HALF_BYTES:] = half.view, sealed
+                content = bytearray(_HANDOVER_SECRET_BYTES + len(sealed))
+                content[:_HANDOVER_SECRET_BYTES], content[_HANDOVER_SECRET_BYTES:] = half.view, sealed
             try:
                 tokens.append(self._outer_layer.seal(key.metadata, number, content))
             finally:
@@ -61,9 +64,9 @@ class HandedOverTokens(Handover):
         versions = []
         for number in _list_version_numbers(key.metadata):
             with self._outer_layer.open(key, number) as content:
-                if len(content) <= _HALF_BYTES:
+                if len(content) <= _HANDOVER_SECRET_BYTES:
                     raise RecordError("the ciphertext of the key was deleted")
-                versions.append(SealedVersion(number, bytes(content.view[_HALF_BYTES:])))
+                versions.append(SealedVersion(number, bytes(content.view[_HANDOVER_SECRET_BYTES:])))
         return _encode_sealed_key(key.metadata, versions)
 
     def discard_sealed_key(self, key: OpenedKey) -> tuple[TokenChange, ...]:
@@ -71,7 +74,7 @@ class HandedOverTokens(Handover):
         tokens = []
         for number in _list_version_numbers(key.metadata):
             with self._outer_layer.open(key, number) as content:
-                tokens.append(self._outer_layer.seal(key.metadata, number, content.view[:_HALF_BYTES]))
+                tokens.append(self._outer_layer.seal(key.metadata, number, content.view[:_HANDOVER_SECRET_BYTES]))
         return tuple(tokens)
 
     def take_back(self, key: OpenedKey, sealed_key: bytes) -> tuple[TokenChange, ...]:
@@ -84,7 +87,7 @@ class HandedOverTokens(Handover):
             with (
                 self._outer_layer.open(key, number) as content,
                 open_key(
-                    content.view[:_HALF_BYTES],
+                    content.view[:_HANDOVER_SECRET_BYTES],
                     Label.SUSPENDED_MATERIAL,
                     sealed[:NONCE_BYTES],
                     sealed[NONCE_BYTES:],

@@ -12,7 +12,7 @@ from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import OpenedKey, TokenChange
 from keystead.core.keys.vault import NewKeyToken
 from keystead.core.tokens import key_token
-from keystead.core.tokens.envelope import SealedClass
+from keystead.core.tokens.envelope import SealedContentType
 from keystead.errors import DeviceUnavailable, FormatError, NotInDevice, RecordError, SealError
 from keystead.identifiers import AccountId, ModuleId
 from keystead.services.security_module.device import Device, DeviceKey
@@ -91,7 +91,7 @@ class HsmKeys:
     def _unwrap_in_device(self, cache_key: CacheKey, metadata: KeyMetadata) -> DeviceKey:
         device = self._require_device()
         try:
-            with self._domain_keys.open(SealedClass.HSM_KEY_TOKEN, *cache_key) as content:
+            with self._domain_keys.open(SealedContentType.HSM_KEY_TOKEN, *cache_key) as content:
                 copies = bytes(content.view)
             starts = range(0, len(copies), _WRAPPED_COPY_BYTES)
             wrapped = {
@@ -110,7 +110,7 @@ class HsmKeys:
         device = self._require_device()
         copies = b"".join([member + device.wrap(key, member) for member in self._members])
         domain_key, token = self._domain_keys.seal(
-            SealedClass.HSM_KEY_TOKEN, copies, build_token_binding(metadata, version)
+            SealedContentType.HSM_KEY_TOKEN, copies, build_token_binding(metadata, version)
         )
         return TokenChange(version, domain_key, token)
 

@@ -6,7 +6,7 @@ from keystead.core.keys.metadata import KeyMetadata
 from keystead.core.keys.record import OpenedKey, TokenChange
 from keystead.core.ports import Buffer
 from keystead.core.tokens import key_token
-from keystead.core.tokens.envelope import SealedClass
+from keystead.core.tokens.envelope import SealedContentType
 from keystead.errors import FormatError, RecordError, SealError
 from keystead.identifiers import DomainKeyId
 from keystead.primitives.secret import Secret
@@ -15,17 +15,17 @@ from keystead.primitives.secret import Secret
 class DomainKeySealer(Protocol):
     """Seals and opens under domain keys."""
 
-    def seal(self, sealed_class: SealedClass, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
+    def seal(self, sealed_class: SealedContentType, content: Buffer, binding: bytes) -> tuple[DomainKeyId, bytes]:
         """Return the newest domain key's id, and the content sealed under it."""
 
-    def open(self, sealed_class: SealedClass, encoded: bytes, binding: bytes) -> Secret:
+    def open(self, sealed_class: SealedContentType, encoded: bytes, binding: bytes) -> Secret:
         """Return the content of a sealed object; raises FormatError, SealError."""
 
 
 class TokenSealer:
     """Seals and opens the key tokens of one class."""
 
-    def __init__(self, domain_keys: DomainKeySealer, sealed_class: SealedClass) -> None:
+    def __init__(self, domain_keys: DomainKeySealer, sealed_class: SealedContentType) -> None:
         """Use these domain keys."""
         self._domain_keys = domain_keys
         self._class = sealed_class

@@ -19,7 +19,9 @@ from keystead.primitives import private_keys
 from keystead.primitives.digest import sha256
 from keystead.primitives.secret import Buffer, Secret, wipe
 
-POOL_SIZES: Final[Mapping[str, int]] = MappingProxyType({"RSA_2048": 8, "RSA_3072": 4, "RSA_4096": 2})
+PREGENERATED_KEY_COUNT_BY_SPEC: Final[Mapping[str, int]] = MappingProxyType(
+    {"RSA_2048": 8, "RSA_3072": 4, "RSA_4096": 2}
+)
 """Number of keys to generate in advance for each spec, once it has been requested."""
 _MAX_PRIVATE_KEY_BYTES: Final = 2560
 _BACKGROUND_NICENESS: Final = 19
@@ -29,9 +31,9 @@ URGENT_NICENESS: Final = 5
 At the lowest priority, a busy host would starve it.
 """
 
-_CHECK_COOLDOWN_FACTOR: Final = 4
+_COOLDOWN_TO_VALIDATION_TIME_RATIO: Final = 4
 """After validating a key, wait this many times as long as it took before validating another."""
-_MAX_CACHED_CHECKS: Final = 64
+_MAX_CACHED_KEY_VALIDATIONS: Final = 64
 """Number of validated keys whose digest is cached, so that they need no second check."""
 
 Job: TypeAlias = Callable[[], None]
@@ -80,7 +82,7 @@ class RsaKeyPool:
             return Secret.from_buffer(private_keys.generate_rsa(spec))
         if spec not in self._pools:
             self._pools[spec] = deque()
-            for _ in range(POOL_SIZES[spec]):
+            for _ in range(PREGENERATED_KEY_COUNT_BY_SPEC[spec]):
                 self._schedule_generation(self._background, spec)
         try:
             buffer, size = self._pools[spec].popleft()
@@ -116,9 +118,9 @@ class RsaKeyPool:
         finally:
             if self._background is not None:
                 ended = monotonic()
-                self._next_check = ended + _CHECK_COOLDOWN_FACTOR * (ended - started)
+                self._next_check = ended + _COOLDOWN_TO_VALIDATION_TIME_RATIO * (ended - started)
         self._validated_digests[digest] = None
-        if len(self._validated_digests) > _MAX_CACHED_CHECKS:
+        if len(self._validated_digests) > _MAX_CACHED_KEY_VALIDATIONS:
             del self._validated_digests[next(iter(self._validated_digests))]
 
     def _schedule_generation(self, background: Callable[[Job], None], spec: str) -> None:

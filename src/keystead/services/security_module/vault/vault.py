@@ -19,7 +19,7 @@ from functools import partial
 from itertools import count
 from typing import Final, TypeAlias
 
-from keystead.core.format_level import PermittedLevel
+from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys import vault
 from keystead.core.keys.metadata import PENDING_VERSION, KeyMetadata, KeyVersion, Suspension
 from keystead.core.keys.record import KeyRecord, OpenedKey, TokenChange, open_record
@@ -27,10 +27,15 @@ from keystead.core.keys.specs import get_material_kind
 from keystead.core.ports import Buffer, Randomness
 from keystead.core.protocols.aws_json.shapes import DataKeyPairSpec, KeySpec
 from keystead.core.tokens import ciphertext_blob, import_token, key_token
-from keystead.core.tokens.ciphertext_blob import SERIES_FORMAT, CiphertextBlob, build_binding, encode_series_number
-from keystead.core.tokens.envelope import Envelope, SealedClass
+from keystead.core.tokens.ciphertext_blob import (
+    SERIES_BLOB_FORMAT,
+    CiphertextBlob,
+    build_binding,
+    encode_ciphertext_sequence_number,
+)
+from keystead.core.tokens.envelope import Envelope, SealedContentType
 from keystead.core.tokens.import_token import ImportClaims
-from keystead.core.tokens.key_token import SECRET_KEY_SIZES, compute_material_id, get_material_sizes
+from keystead.core.tokens.key_token import SECRET_KEY_BYTES_BY_SPEC, compute_material_id, get_material_sizes
 from keystead.errors import FormatError, RecordError, SealError
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.primitives import private_keys, public_keys, wrapping
@@ -52,16 +57,16 @@ from keystead.primitives.sealing import (
 from keystead.primitives.secret import Secret, wipe
 from keystead.primitives.wrapping import unwrap_imported_material
 from keystead.services.security_module.membership.domain_keys import DomainKeys
-from keystead.services.security_module.vault.handover import HandedOverTokens
+from keystead.services.security_module.vault.handover import HandoverTokenSealer
 from keystead.services.security_module.vault.hsm_keys import HsmKeys
 from keystead.services.security_module.vault.key_tokens import TokenSealer, build_token_binding
 from keystead.services.security_module.vault.rsa_keys import RsaKeyPool
 
-SYMMETRIC_KEY_BYTES: Final = SECRET_KEY_SIZES["SYMMETRIC_DEFAULT"]
+SYMMETRIC_KEY_BYTES: Final = SECRET_KEY_BYTES_BY_SPEC["SYMMETRIC_DEFAULT"]
 MAX_CACHED_TOKENS: Final = 4096
 _SERIES_FORMAT_LEVEL: Final = 2
 """The format level that introduced series of ciphertexts."""
-_MAX_NONCES_PER_DRAW: Final = 64
+_MAX_NONCES_PER_RANDOM_READ: Final = 64
 _ZEROED_KEY: Final = bytes(SYMMETRIC_KEY_BYTES)
 KeyTokenParts: TypeAlias = tuple[DomainKeyId, bytes, bytes, bytes]
 """The domain key id, nonce, sealed material and associated data of a key token."""
@@ -81,12 +86,12 @@ class _CiphertextSeries:
         number = next(self._numbers)
         return b"%b%b%b" % (
             self._prefix,
-            encode_series_number(number),
+            encode_ciphertext_sequence_number(number),
             self._key.seal(plaintext, associated_data, number),
         )
 
 
-class SuspendedTokens:
+class SuspendedKeyTokenSealer:
     """Seals and opens the key tokens of suspended keys: material under the owner's key, then under a domain key.
 
     The caller supplies the owner's key each time; it is never stored.
@@ -94,7 +99,7 @@ class SuspendedTokens:
 
     def __init__(self, domain_keys: DomainKeys, randomness: Randomness) -> None:
         """Use these domain keys for the outer layer."""
-        self._outer_layer = TokenSealer(domain_keys, SealedClass.SUSPENDED_KEY_TOKEN)
+        self._outer_layer = TokenSealer(domain_keys, SealedContentType.SUSPENDED_KEY_TOKEN)
         self._randomness = randomness
 
     def seal(self, metadata: KeyMetadata, version: int, lock_key: PreparedKey, material: Secret) -> TokenChange:
@@ -137,8 +142,8 @@ class DomainVault:
         self._randomness = randomness
         self._rsa_keys = rsa_keys
         self._hsm_keys = hsm_keys
-        self._suspended = SuspendedTokens(domain_keys, randomness)
-        self._handover = HandedOverTokens(domain_keys, randomness, self.material, self._seal_key_token)
+        self._suspended = SuspendedKeyTokenSealer(domain_keys, randomness)
+        self._handover = HandoverTokenSealer(domain_keys, randomness, self.material, self._seal_key_token)
         self._customer_key = Secret.zeros(SYMMETRIC_KEY_BYTES)
         self._customer_key_view = self._customer_key.view
         self._tokens: OrderedDict[tuple[bytes, bytes], KeyTokenParts] = OrderedDict()
@@ -151,7 +156,7 @@ class DomainVault:
         self._nonces: list[bytes] = []
         """Unused random nonces, drawn for the current message."""
         self._nonces_per_draw = 1
-        self.permitted_level = PermittedLevel()
+        self.permitted_level = PermittedFormatLevel()
         """The format level of the records that may be written."""
 
     @property
@@ -160,7 +165,7 @@ class DomainVault:
         return self._domain_keys.newest
 
     @property
-    def handover(self) -> HandedOverTokens:
+    def handover(self) -> HandoverTokenSealer:
         """The component that hands customer keys over to their owners."""
         return self._handover
 
@@ -187,11 +192,13 @@ class DomainVault:
         prepared = self._get_symmetric_key(key, version)
         # Another region may still have modules that cannot read a series.
         if self._series is not None and metadata.multi_region is None:
-            header = ciphertext_blob.encode_header(metadata.key_id, version, SERIES_FORMAT)
+            header = ciphertext_blob.encode_header(metadata.key_id, version, SERIES_BLOB_FORMAT)
             series = self._series.get(prepared) or self._series.setdefault(
                 prepared, _CiphertextSeries(prepared, header, self._next_nonce())
             )
-            return partial(series.encrypt, build_binding(metadata.key_id, version, encryption_context, SERIES_FORMAT))
+            return partial(
+                series.encrypt, build_binding(metadata.key_id, version, encryption_context, SERIES_BLOB_FORMAT)
+            )
         header = ciphertext_blob.encode_header(metadata.key_id, version)
         associated_data = build_binding(metadata.key_id, version, encryption_context)
 
@@ -250,7 +257,7 @@ class DomainVault:
             content = import_token.encode_content(claims, private_key.view)
         binding = import_token.build_binding(metadata.account, metadata.region, metadata.key_id)
         return vault.WrappingKey(
-            public_key, self._domain_keys.seal_and_wipe(SealedClass.IMPORT_TOKEN, content, binding)
+            public_key, self._domain_keys.seal_and_wipe(SealedContentType.IMPORT_TOKEN, content, binding)
         )
 
     def open_import_token(self, metadata: KeyMetadata, token: bytes) -> vault.ImportToken:
@@ -259,7 +266,7 @@ class DomainVault:
         Does not check the expiry.
         """
         binding = import_token.build_binding(metadata.account, metadata.region, metadata.key_id)
-        with self._domain_keys.open(SealedClass.IMPORT_TOKEN, token, binding) as packed:
+        with self._domain_keys.open(SealedContentType.IMPORT_TOKEN, token, binding) as packed:
             claims, private_key = import_token.parse_content(packed.view)
             taken = Secret.zeros(len(private_key))
             taken.view[:] = private_key
@@ -348,15 +355,15 @@ class DomainVault:
         """Raise NeedsHigherLevel or NotReady unless records of this format level may be written."""
         self.permitted_level.require(level)
 
-    def seal_head(self, written: bytes) -> vault.SealedHead:
+    def seal_head(self, written: bytes) -> vault.SealedKeyMetadata:
         """Return the metadata record, sealed under the newest domain key."""
-        domain_key, sealed = self._domain_keys.seal(SealedClass.KEY_HEAD, written, b"")
-        return vault.SealedHead(domain_key, sealed)
+        domain_key, sealed = self._domain_keys.seal(SealedContentType.KEY_HEAD, written, b"")
+        return vault.SealedKeyMetadata(domain_key, sealed)
 
     def open_head(self, sealed: bytes) -> bytes:
         """Return the metadata record; raises RecordError if it does not open."""
         try:
-            envelope = Envelope.decode(sealed, SealedClass.KEY_HEAD)
+            envelope = Envelope.decode(sealed, SealedContentType.KEY_HEAD)
             key = self._domain_keys.get_prepared_key(envelope.domain_key)
             return unseal(key, Label.KEY_HEAD, envelope.nonce, envelope.sealed, envelope.build_aad(b""))
         except (FormatError, SealError) as error:
@@ -427,7 +434,7 @@ class DomainVault:
         if not self._nonces:
             drawn = self._randomness.token(NONCE_BYTES * self._nonces_per_draw)
             self._nonces = [drawn[start : start + NONCE_BYTES] for start in range(0, len(drawn), NONCE_BYTES)]
-            self._nonces_per_draw = min(4 * self._nonces_per_draw, _MAX_NONCES_PER_DRAW)
+            self._nonces_per_draw = min(4 * self._nonces_per_draw, _MAX_NONCES_PER_RANDOM_READ)
         return self._nonces.pop()
 
     def _reseal_as_version(self, key: OpenedKey, version: int, new_version: int) -> TokenChange:
@@ -437,15 +444,15 @@ class DomainVault:
 
     def _seal_key_token(self, metadata: KeyMetadata, version: int, material: Secret) -> TokenChange:
         binding = key_token.build_binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
-        domain_key, token = self._domain_keys.seal(SealedClass.KEY_TOKEN, material.view, binding)
+        domain_key, token = self._domain_keys.seal(SealedContentType.KEY_TOKEN, material.view, binding)
         return TokenChange(version, domain_key, token)
 
     def _generate_material(self, spec: KeySpec | DataKeyPairSpec) -> Secret:
         """Generate material for a key of this spec."""
         if spec in private_keys.RSA_BITS:
             return self._rsa_keys.take_key(spec)
-        if spec in SECRET_KEY_SIZES:
-            return Secret.random(SECRET_KEY_SIZES[spec], self._randomness)
+        if spec in SECRET_KEY_BYTES_BY_SPEC:
+            return Secret.random(SECRET_KEY_BYTES_BY_SPEC[spec], self._randomness)
         return private_keys.generate(spec, self._randomness)
 
     def _get_symmetric_key(self, key: OpenedKey, version: int) -> Key:
@@ -539,7 +546,7 @@ def _identify_material(spec: KeySpec, key_id: KeyId, secret: Secret) -> vault.Pl
 
 def _parse_token(key: OpenedKey, version: int, encoded: bytes) -> KeyTokenParts:
     metadata = key.metadata
-    envelope = Envelope.decode(encoded, SealedClass.KEY_TOKEN)
+    envelope = Envelope.decode(encoded, SealedContentType.KEY_TOKEN)
     aad = envelope.build_aad(
         key_token.build_binding(metadata.account, metadata.region, metadata.key_id, version, metadata.usage)
     )

@@ -19,7 +19,7 @@ from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.policy.principals import build_principal
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
 from keystead.core.protocols.aws_json.shapes import GrantConstraints
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import RecordError
 from keystead.identifiers import AccountId, KeyId, PrincipalArn, Region, root_arn
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, REGION, START_TIME_MS, SimulatedService, refused
@@ -355,7 +355,9 @@ def test_an_identity_policy_can_allow_or_deny_retirement(
     """It gives the issuing account's permission to a user, or denies it to a retiring principal."""
     grant = _grant(service, key_id, "Encrypt", "RetireGrant", grantee=ALICE if effect == "Deny" else BOB)
     statement = {"Effect": effect, "Action": "kms:RetireGrant", "Resource": "*"}
-    attached = AttachedClaims("AIDAALICE", "", (json.dumps({"Version": "2012-10-17", "Statement": statement}),), "", ())
+    attached = IdentityPolicyClaims(
+        "AIDAALICE", "", (json.dumps({"Version": "2012-10-17", "Statement": statement}),), "", ()
+    )
     claims = msgspec.structs.replace(
         service.claims("RetireGrant"), principal=PrincipalArn(ALICE), attached=attached, id=b"retiring a grant"
     )

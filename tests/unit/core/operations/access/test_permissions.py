@@ -8,7 +8,7 @@ import pytest
 
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
-from keystead.core.protocols.proof import AttachedClaims
+from keystead.core.protocols.proof import IdentityPolicyClaims
 from keystead.errors import ServiceError
 from keystead.identifiers import PrincipalArn
 from tests.simulators.operations import ACCOUNT, OTHER_ACCOUNT, SimulatedService
@@ -27,7 +27,7 @@ def service():
 def ask(service):
     """Return a function that sends a request as alice, who may disable keys and enable none."""
     allowed = {"Effect": "Allow", "Action": ["kms:D*", "kms:EnableKey"], "Resource": "*"}
-    attached = AttachedClaims("AIDAALICE", "", (json.dumps({"Statement": allowed}),), "", ())
+    attached = IdentityPolicyClaims("AIDAALICE", "", (json.dumps({"Statement": allowed}),), "", ())
 
     def send(name, **members):
         service.proofs += 1

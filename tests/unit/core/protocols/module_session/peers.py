@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from keystead.core.protocols.module_session.connection import ModuleEnd
+from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.handshake import Session, SessionOffer, create_hello
 from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
@@ -13,7 +13,11 @@ from keystead.core.protocols.module_session.messages import (
     decode_call,
     encode_reply,
 )
-from keystead.core.protocols.module_session.operator_connection import FrameResponseEvent, OperatorEnd, ReplyEvent
+from keystead.core.protocols.module_session.operator_connection import (
+    FrameResponseEvent,
+    OperatorSideConnection,
+    ReplyEvent,
+)
 from keystead.identifiers import ModuleId
 from keystead.primitives.hpke import RecipientKey
 from tests.simulators.session_modules import SessionDomain, SessionModule
@@ -71,8 +75,8 @@ class Wire:
     def __init__(self, peers: Peers, module: SessionModule) -> None:
         self.peers = peers
         self.module = module
-        self.far = ModuleEnd(module.greeting())
-        self.near = OperatorEnd()
+        self.far = ModuleSideConnection(module.greeting())
+        self.near = OperatorSideConnection()
         self.tamper: Callable[[bytes], bytes] = lambda message: message
         self.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, self.far.greeting))
 

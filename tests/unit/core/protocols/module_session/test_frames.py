@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from keystead.core.protocols.module_session import connection, operator_connection
-from keystead.core.protocols.module_session.connection import ModuleEnd
+from keystead.core.protocols.module_session.connection import ModuleSideConnection
 from keystead.core.protocols.module_session.frame import (
-    HEADER_SIZE,
+    FRAME_HEADER_BYTES,
     MAX_FRAMES_PER_CONNECTION,
     Direction,
     FrameSender,
@@ -29,7 +29,7 @@ from keystead.core.protocols.module_session.messages import (
     decode_call,
     encode_reply,
 )
-from keystead.core.protocols.module_session.operator_connection import FrameRejectionEvent, OperatorEnd
+from keystead.core.protocols.module_session.operator_connection import FrameRejectionEvent, OperatorSideConnection
 from keystead.errors import (
     AlreadyAttached,
     ForgedFrame,
@@ -155,7 +155,7 @@ def _under_another_session(wire: Wire) -> None:
     peers = wire.peers
     other = peers.negotiate(wire)
     greeting = wire.far.greeting
-    near = OperatorEnd()
+    near = OperatorSideConnection()
     near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, greeting))
     call = decode_call(near.attach(other, wire.client_nonce))
     near.receive(encode_reply(call.number, AttachResponse(other.expires)))
@@ -183,11 +183,11 @@ def _of_no_direction(wire: Wire) -> None:
 
 
 def _truncated(wire: Wire) -> None:
-    wire.deliver(wire.near.seal(b"whole")[: HEADER_SIZE - 1])
+    wire.deliver(wire.near.seal(b"whole")[: FRAME_HEADER_BYTES - 1])
 
 
 def _header_only(wire: Wire) -> None:
-    wire.deliver(wire.near.seal(b"whole")[:HEADER_SIZE])
+    wire.deliver(wire.near.seal(b"whole")[:FRAME_HEADER_BYTES])
 
 
 REFUSALS: list[tuple[str, Callable[[Wire], None], type[Refusal]]] = [
@@ -315,16 +315,16 @@ def test_no_nonce_repeats_under_a_key(replayed: str) -> None:
     session = peers.negotiate(peers.connect())
     first, second = peers.connect(), peers.connect()
     if replayed == "greeting":
-        second.near = OperatorEnd()
+        second.near = OperatorSideConnection()
         second.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, first.far.greeting))
-        second.far = ModuleEnd(first.far.greeting)
+        second.far = ModuleSideConnection(first.far.greeting)
         nonces = [bytes(16), bytes(range(16))]
     else:
         nonces = [bytes(16), bytes(16)]
     for wire, nonce in zip((first, second), nonces, strict=True):
         wire.attach(session, nonce)
     one, other = first.near.seal(b"same"), second.near.seal(b"same")
-    assert one[HEADER_SIZE:] != other[HEADER_SIZE:]
+    assert one[FRAME_HEADER_BYTES:] != other[FRAME_HEADER_BYTES:]
     with pytest.raises(WrongConnection):
         second.deliver(one)
 
@@ -332,7 +332,7 @@ def test_no_nonce_repeats_under_a_key(replayed: str) -> None:
 def test_directions_have_different_keys() -> None:
     """The same content with the same number has another ciphertext."""
     wire = Peers().attached()
-    assert wire.near.seal(b"same")[HEADER_SIZE:] != wire.far.seal(b"same")[HEADER_SIZE:]
+    assert wire.near.seal(b"same")[FRAME_HEADER_BYTES:] != wire.far.seal(b"same")[FRAME_HEADER_BYTES:]
 
 
 def test_the_number_of_frames_is_limited() -> None:
@@ -390,7 +390,7 @@ def test_answers_come_in_the_order_of_calls() -> None:
         wire.near.receive(encode_reply(second.number, ErrorResponse(1, "")))
 
 
-def _carries_no_frame(near: OperatorEnd) -> None:
+def _carries_no_frame(near: OperatorSideConnection) -> None:
     for use in (near.seal, near.receive):
         with pytest.raises(NotAttached):
             use(b"\x02")
@@ -414,7 +414,7 @@ def test_unexpected_answers_violate_the_protocol() -> None:
     wire = Peers().connect()
     with pytest.raises(FormatError):
         wire.near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, wire.far.greeting))
-    for near in (wire.near, OperatorEnd()):
+    for near in (wire.near, OperatorSideConnection()):
         with pytest.raises(FormatError):
             near.receive(encode_reply(UNSOLICITED_CALL_NUMBER, AttachResponse(1)))
     refused = ErrorResponse(ForgedFrame.number, "")
@@ -424,7 +424,7 @@ def test_unexpected_answers_violate_the_protocol() -> None:
 def test_nothing_is_attached_before_the_greeting() -> None:
     """The greeting has half of the connection's identity."""
     with pytest.raises(FormatError):
-        OperatorEnd().attach(SESSION, bytes(16))
+        OperatorSideConnection().attach(SESSION, bytes(16))
 
 
 def test_every_state_can_end() -> None:

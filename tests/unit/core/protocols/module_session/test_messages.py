@@ -250,7 +250,7 @@ def test_a_malformed_call_is_refused(encoded: bytes) -> None:
 def test_work_round_trips() -> None:
     """It starts with its kind."""
     encoded = work.encode_work(WORK)
-    assert encoded[0] == work.get_content_kind(encoded) == work.WORK_KIND
+    assert encoded[0] == work.get_content_kind(encoded) == work.WORK_FRAME_TYPE
     assert work.decode_work(encoded) == WORK
 
 
@@ -267,7 +267,7 @@ def test_shared_records_are_included_once() -> None:
         (WorkItem(b"3", b"body", (bare,), ("alias/a",), (b"answer",), b"letter"), b"one"),
         (WorkItem(b"4", b"body", (other, RECORD)), b"two"),
     ]
-    made = work.pack_work(asked)
+    made = work.pack_requests_into_frame(asked)
     assert made.vouchers == (b"one", b"two")
     assert made.records == (RECORD, other, bare)
     assert made.items[2] == PackedItem(b"3", 0, b"body", (2,), ("alias/a",), (b"answer",), b"letter")
@@ -280,7 +280,7 @@ def test_a_record_with_and_without_tokens_is_included_twice() -> None:
     """One item needs no token, and others need the newest."""
     bare = KeyRecord(RECORD.head, {}, RECORD.attachments)
     asked = [(WorkItem(b"1", b"body", (record,)), b"one") for record in (bare, RECORD, RECORD, bare, RECORD)]
-    assert work.pack_work(asked).records == (bare, RECORD)
+    assert work.pack_requests_into_frame(asked).records == (bare, RECORD)
 
 
 def test_the_size_of_work_is_limited() -> None:
@@ -288,8 +288,12 @@ def test_the_size_of_work_is_limited() -> None:
     records = [KeyRecord(b"%d" % number, {}, {"grants": bytes(1000)}) for number in range(3)]
     asked = [(WorkItem(b"", b"body", (records[place],)), b"%d" % place) for place in (0, 0, 0, 1, 2)]
     for most, items, vouchers in ((0, 1, 1), (1100, 3, 1), (2100, 4, 2), (9999, 5, 3)):
-        assert work.pack_work(asked, most) == work.pack_work(asked[:items])
-        assert len(work.pack_work(asked, most).vouchers) == len(work.pack_work(asked, most).records) == vouchers
+        assert work.pack_requests_into_frame(asked, most) == work.pack_requests_into_frame(asked[:items])
+        assert (
+            len(work.pack_requests_into_frame(asked, most).vouchers)
+            == len(work.pack_requests_into_frame(asked, most).records)
+            == vouchers
+        )
 
 
 def test_outcomes_round_trip() -> None:

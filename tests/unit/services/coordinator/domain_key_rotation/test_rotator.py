@@ -20,13 +20,18 @@ from keystead.core.domain_key_rotation.repository import RemainingKeys
 from keystead.core.domain_key_rotation.rotation import RotationStage
 from keystead.core.keys.metadata import decode_metadata, encode_metadata
 from keystead.core.keys.record import Change, KeyChange, TokenChange
-from keystead.core.protocols.coordination import RotationAction, RotationStatus, SubmitRotationOrder, sign_order
+from keystead.core.protocols.coordination import (
+    RotationAction,
+    RotationStatus,
+    SubmitRotationOrder,
+    sign_rotation_command,
+)
 from keystead.errors import DropDenied, RotationDenied, WrongDomain
 from keystead.identifiers import DomainId, DomainKeyId, KeyId
 from keystead.primitives.digest import sha256
 from keystead.primitives.openssh import OperatorKey
 from keystead.services.coordinator.domain_key_rotation.orders import RotationHandler
-from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_WHILE_BUSY
+from keystead.services.coordinator.domain_key_rotation.rewrapping import KEYS_PER_FRAME_WHILE_BUSY
 from keystead.services.coordinator.domain_key_rotation.rotator import POLL_INTERVAL_SECONDS
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from tests.simulation.rotating import SESSION_RENEWAL_MS, RotationResources, start_rotation
@@ -48,7 +53,7 @@ class Rotating:
     async def signed(self, action: RotationAction, limit: int = 0, **told: object) -> SubmitRotationOrder:
         """Return a signed order for the current rotation, or for another status."""
         domain, status = self.world.domain, replace(await self.handler.read_status(), **told)
-        return sign_order(status, action, domain.operators["officer"].id, domain.keys["officer"], limit)
+        return sign_rotation_command(status, action, domain.operators["officer"].id, domain.keys["officer"], limit)
 
     async def order(self, action: RotationAction, limit: int = 0) -> RotationStatus:
         """Send an order and return the new status."""
@@ -291,11 +296,11 @@ def test_a_paused_or_aborted_rotation_stops_immediately(action: RotationAction, 
     """Frames in progress are stored, and no other frame starts."""
 
     async def scenario(world: CoordinationWorld) -> None:
-        rotation, keys = await rotating(world), 10 * KEYS_WHILE_BUSY
+        rotation, keys = await rotating(world), 10 * KEYS_PER_FRAME_WHILE_BUSY
         await rotation.install(AddDomainKey())
         await rotation.keep_records(keys)
         await rotation.order(RotationAction.BEGIN)
-        await rotation.order(RotationAction.THROTTLE, limit=KEYS_WHILE_BUSY)
+        await rotation.order(RotationAction.THROTTLE, limit=KEYS_PER_FRAME_WHILE_BUSY)
         await rotation.install(AddDomainKey())
         await rotation.at("resealing")
         await rotation.order(action)

@@ -6,11 +6,11 @@ import pytest
 
 from keystead.core.audit import blocks
 from keystead.core.audit import writing as trail
-from keystead.core.audit.blocks import DIGEST_BYTES, FIRST_DIGEST, PartHeader, encode_block
+from keystead.core.audit.blocks import DIGEST_BYTES, INITIAL_CHAIN_DIGEST, PartHeader, encode_block
 from keystead.core.audit.reading import AuditEntry, TrailReader
 from keystead.core.ports import Buffer
 from keystead.core.protocols.module_session.messages import AttachResponse, ErrorResponse
-from keystead.core.protocols.module_session.work import encode_work, pack_work
+from keystead.core.protocols.module_session.work import encode_work, pack_requests_into_frame
 from keystead.core.protocols.proof import get_proof_id
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.primitives.digest import Mac
@@ -46,7 +46,7 @@ class Used:
         """Return the refusal of a frame; None if the connection was closed without one."""
         peer = self.front_end.peer
         told = len(peer.heard)
-        work = pack_work([(self.front_end.item(*LIST), self.front_end.voucher.operator_key_token)])
+        work = pack_requests_into_frame([(self.front_end.item(*LIST), self.front_end.voucher.operator_key_token)])
         answer = peer.exchange(peer.connection.seal(encode_work(work)))
         if len(peer.heard) == told:
             return None
@@ -217,7 +217,7 @@ def test_blocks_of_others_are_not_signed(used: Used, part: int) -> None:
         used.log.files[1] += invented
     else:
         begun = PartHeader(1, public.ed25519, public.mldsa65, 2, 1, reader.digest)
-        used.log.files[2] = bytearray(encode_block(begun, FIRST_DIGEST, forger)[0])
+        used.log.files[2] = bytearray(encode_block(begun, INITIAL_CHAIN_DIGEST, forger)[0])
     with pytest.raises(OperatorError, match=rf"part {part} .* was changed"):
         used.restart()
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.protocols.module_session.work import UNFINISHED_CODE, Outcome, WorkItem, resume_batch
+from keystead.core.protocols.module_session.work import BATCH_UNFINISHED_CODE, Outcome, WorkItem, resume_batch
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.services.security_module.requests.frame import BATCH_CPU_BUDGET_SECONDS
 from tests.simulators.modules import FrontEnd, ModuleDomain
@@ -60,7 +60,7 @@ def test_a_long_batch_is_done_in_parts(slow: SlowModule) -> None:
     """Each item is done once. A part does not stop shortly before the end."""
     batch, parts = slow.batch(), []
     (outcome,) = slow.front_end.submit(batch)
-    while outcome.code == UNFINISHED_CODE:
+    while outcome.code == BATCH_UNFINISHED_CODE:
         parts.append(results(outcome))
         (outcome,) = slow.front_end.submit(resume_batch(batch, sum(parts)))
     assert (outcome.code, [*parts, results(outcome)]) == ("", [4, 4, 4])
@@ -70,8 +70,8 @@ def test_all_batches_of_a_frame_share_the_time(slow: SlowModule) -> None:
     """So a frame is answered as soon with many of them; each makes some progress."""
     first, second, single = slow.front_end.submit(slow.batch(), slow.batch(), slow.batch(TWELVE[:1]))
     assert [(one.code, results(one)) for one in (first, second, single)] == [
-        (UNFINISHED_CODE, 4),
-        (UNFINISHED_CODE, 1),
+        (BATCH_UNFINISHED_CODE, 4),
+        (BATCH_UNFINISHED_CODE, 1),
         ("", 1),
     ]
 
@@ -91,7 +91,7 @@ def test_slow_items_at_the_end_do_not_hold_up_others(slow: SlowModule) -> None:
     slow.quick = 90
     items = TWELVE * 9
     (outcome,) = slow.front_end.submit(slow.batch(items))
-    assert outcome.code == UNFINISHED_CODE
+    assert outcome.code == BATCH_UNFINISHED_CODE
     assert 85 < results(outcome) < 97
 
 
@@ -109,7 +109,7 @@ def test_secrets_of_a_part_arrive_whole(slow: SlowModule) -> None:
         "Keystead.GenerateDataKeyBatch", json.dumps(members).encode(), slow.front_end.records[slow.key]
     )
     outcomes = slow.front_end.submit(item, item)
-    assert [(one.code, results(one)) for one in outcomes] == [(UNFINISHED_CODE, 4), (UNFINISHED_CODE, 1)]
+    assert [(one.code, results(one)) for one in outcomes] == [(BATCH_UNFINISHED_CODE, 4), (BATCH_UNFINISHED_CODE, 1)]
 
 
 def test_no_nonce_is_used_twice(slow: SlowModule) -> None:

@@ -5,7 +5,7 @@ import pytest
 
 from keystead.core.domain.placement import Placement
 from keystead.identifiers import DomainKeyId
-from keystead.services.security_module.state.store import MEMBERSHIP_RECORDS, MembershipRecord
+from keystead.services.security_module.state.store import MEMBERSHIP_RECORD_CODEC, MembershipRecord
 from tests.simulators.operations import make_single_key_domain
 
 
@@ -15,6 +15,6 @@ from tests.simulators.operations import make_single_key_domain
 def test_a_state_without_placement_is_stored_as_by_version_0_1(placement: Placement, fields: int) -> None:
     """Whose records have to open."""
     state = msgspec.structs.replace(make_single_key_domain(DomainKeyId(bytes(16))), placement=placement)
-    stored = MEMBERSHIP_RECORDS.encode(MembershipRecord(b"genesis", state))
+    stored = MEMBERSHIP_RECORD_CODEC.encode(MembershipRecord(b"genesis", state))
     assert len(msgspec.msgpack.decode(stored)[1]) == fields
-    assert MEMBERSHIP_RECORDS.decode(stored).predecessor == state
+    assert MEMBERSHIP_RECORD_CODEC.decode(stored).predecessor == state
