@@ -45,8 +45,8 @@ STARTUP_TIMEOUT_SECONDS: Final = 60.0
 def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
     """Run the plan until a signal stops it, and return the exit status. Problems are printed.
 
-    ``watchdog`` is the pipe to which READY is written once keys are usable, or STARTUP_FAILED. ``is_restart`` is true
-    if Keystead has been ready before.
+    ``watchdog`` is the pipe to which READY_STATUS_BYTE is written once keys are usable, or STARTUP_FAILED_STATUS_BYTE.
+    ``is_restart`` is true if Keystead has been ready before.
     """
     try:
         _run_plan(

@@ -4,7 +4,7 @@ It does so little that almost nothing in it can fail. When it exits, the supervi
 supervisor starts only after all processes of the previous one have exited.
 
 An exit status cannot distinguish a startup error from a crash, because Python exits with 1 after any traceback. The
-supervisor therefore writes READY or STARTUP_FAILED to a pipe. Only the first byte counts.
+supervisor therefore writes READY_STATUS_BYTE or STARTUP_FAILED_STATUS_BYTE to a pipe. Only the first byte counts.
 """
 
 import os
@@ -44,7 +44,8 @@ class Watchdog:
     def __init__(self, arguments: Sequence[str], inherited: tuple[int, ...], report: Callable[[str], None]) -> None:
         """Create a watchdog. ``arguments`` follow ``python -m keystead``; the child inherits the descriptors.
 
-        The child gets one more argument, the file descriptor for READY or STARTUP_FAILED. ``report`` must not raise.
+        The child gets one more argument, the file descriptor for READY_STATUS_BYTE or STARTUP_FAILED_STATUS_BYTE.
+        ``report`` must not raise.
         """
         self._arguments = arguments
         self._inherited = inherited

@@ -32,7 +32,7 @@ PRINCIPAL_ID_CONDITION_KEY: Final = "aws:userid"
 _MAX_ACCOUNT_RECORDS_BYTES: Final = 1024 * 1024
 """An account's records are split above this size, so that each piece fits into a lookup response."""
 _ACCOUNT_CHAIN_END_BYTES: Final = 60
-"""Approximate size of one account's entry in an AccountEnds block."""
+"""Approximate size of one account's entry in an AccountChainEndsBlock."""
 
 
 class AccountChains:
@@ -41,7 +41,7 @@ class AccountChains:
     def __init__(self, version: Literal[1, 2], ends: Mapping[str, AccountChainEnd], since: int = 0) -> None:
         """Continue from the given chain ends. Audit files of version 1 have no chains per account.
 
-        ``since`` has the same meaning as in AccountEnds.
+        ``since`` has the same meaning as in AccountChainEndsBlock.
         """
         self.version: Final = version
         self.since: Final = since
@@ -49,7 +49,7 @@ class AccountChains:
         self._pending_ends: dict[str, AccountChainEnd] = {}
         """Chain ends that take effect once the last built block is written."""
         self._bytes_since_ends_block = inf
-        """Infinite until the first AccountEnds block is written."""
+        """Infinite until the first AccountChainEndsBlock is written."""
 
     def get_end(self, account: str) -> AccountChainEnd:
         """Return the end of an account's hash chain."""
@@ -73,15 +73,16 @@ class AccountChains:
         self._bytes_since_ends_block += size
 
     def build_ends_block_if_due(self) -> blocks.AccountChainEndsBlock | None:
-        """Return the AccountEnds block for the start of an audit file, or None if the last one is recent enough.
+        """Return the AccountChainEndsBlock for the start of an audit file, or None if the last one is recent enough.
 
-        With many accounts and short files, an AccountEnds block in every file would take more space than the records.
+        With many accounts and short files, an AccountChainEndsBlock in every file would take more space than the
+        records.
         """
         is_due = self.version > 1 and self._bytes_since_ends_block >= _ACCOUNT_CHAIN_END_BYTES * len(self.ends)
         return blocks.AccountChainEndsBlock(self.since, dict(self.ends)) if is_due else None
 
     def commit_ends_block(self) -> None:
-        """Record that an AccountEnds block was written."""
+        """Record that an AccountChainEndsBlock was written."""
         self._bytes_since_ends_block = 0
 
 

@@ -61,7 +61,7 @@ class PartHeader(msgspec.Struct, frozen=True, array_like=True, tag=1):
     uses: NonNegativeInt
     """Number of audit records in all previous files."""
     previous: Bytes32
-    """Digest of the previous file's last block; FIRST_DIGEST if there is none."""
+    """Digest of the previous file's last block; INITIAL_CHAIN_DIGEST if there is none."""
 
     @property
     def identity(self) -> IdentityPublicKey:
@@ -132,7 +132,7 @@ class AccountChainEnd(msgspec.Struct, frozen=True, array_like=True, gc=False):
     uses: NonNegativeInt
     """Sequence number of the account's last audit record in this audit trail."""
     digest: Bytes32
-    """Digest of the AccountRecords that contain this record; FIRST_DIGEST if there is none."""
+    """Digest of the AccountRecords that contain this record; INITIAL_CHAIN_DIGEST if there is none."""
 
 
 EMPTY_ACCOUNT_CHAIN_END: Final = AccountChainEnd(0, INITIAL_CHAIN_DIGEST)
@@ -173,7 +173,7 @@ class AccountBlock(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False
 Block = Header | RecordBlock | SignatureBlock | AccountChainEndsBlock | AccountBlock
 _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trail")
 CHAIN_ENDS_BLOCK_PREFIX: Final = _codec.encode(AccountChainEndsBlock(0, {}))[:-2]
-"""The first bytes of every encoded AccountEnds block."""
+"""The first bytes of every encoded AccountChainEndsBlock block."""
 ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AccountRecords]] = StrictCodec(AccountRecords, "an account's uses")
 
 

@@ -81,7 +81,7 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     @property
     def packed_bytes(self) -> int:
-        """The size that counts against ``MAX_PACKED_BYTES``."""
+        """The size that counts against ``MAX_POLICIES_AND_TAGS_BYTES``."""
         later_principals = self.chain[1:]  # every assumed role has a first entry, so that one is free
         texts = (*self.policies, *self.tags.keys(), *self.tags.values(), *self.transitive, *later_principals)
         return sum([len(text.encode()) for text in texts])

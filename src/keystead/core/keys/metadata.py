@@ -156,7 +156,7 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
     lock: Annotated[bytes, msgspec.Meta(min_length=1, max_length=512)]
     """The key that encrypts the material in the key tokens, itself encrypted to the owner's public key.
 
-    For a key that was handed over, ``HANDOVER_STARTED`` or ``HANDOVER_CONFIRMED``.
+    For a key that was handed over, ``HANDOVER_STARTED_MARKER`` or ``HANDOVER_CONFIRMED_MARKER``.
     """
     domain_key: Bytes16
     """The newest domain key when the usable material was removed; no later domain key has sealed that material."""

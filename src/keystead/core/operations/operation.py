@@ -331,8 +331,8 @@ def _select_keys_needing_signature(
 ) -> tuple[OpenedKey, ...]:
     """Return the keys whose signers must have signed the request.
 
-    Reading a key's stored data needs no signature. A composite operation has no ``RequiredKeys`` of its own; its steps
-    check their keys.
+    Reading a key's stored data needs no signature. A composite operation has no ``RequiredKeysLookup`` of its own; its
+    steps check their keys.
     """
     return keys if operation.effect != "reading" and isinstance(lookup, RequiredKeysLookup) else ()
 

@@ -144,7 +144,7 @@ class Authenticator:
         self.last_uses: Final = LastUseTracker()
         self._request_ids = RequestIdGenerator(randomness)
         self.verdict_counts: Counter[str] = Counter()
-        """Number of verdicts since startup, by ``AUTHENTIC`` or error code."""
+        """Number of verdicts since startup, by ``AUTHENTIC_VERDICT`` or error code."""
 
     def authenticate(
         self, request: AuthenticationRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int

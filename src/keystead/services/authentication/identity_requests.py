@@ -122,7 +122,7 @@ class IdentityRequestHandler:
         self._limiter = limiter or RequestLimiter({}, lambda: 0.0)
         self._last_uses = last_uses or LastUseTracker()
         self.verdict_counts: Counter[str] = Counter()
-        """Number of verdicts since startup, by ``AUTHENTIC`` or error code."""
+        """Number of verdicts since startup, by ``AUTHENTIC_VERDICT`` or error code."""
         self.refresh_issuer_keys: Callable[[str], Awaitable[bool]] = _skip_key_refresh
         """Fetches the keys of the identity provider with this URL, and returns whether they may have changed."""
 

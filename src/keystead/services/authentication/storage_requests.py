@@ -124,7 +124,7 @@ class StorageAuthorizer:
         self._request_ids = RequestIdGenerator(randomness)
         self._throttle = EvaluationThrottle()
         self.verdict_counts: Counter[str] = Counter()
-        """Number of verdicts since startup, by ``AUTHENTIC`` or error code."""
+        """Number of verdicts since startup, by ``AUTHENTIC_VERDICT`` or error code."""
 
     def authorize(
         self, request: StorageRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int

@@ -160,7 +160,7 @@ def refuses(problem: str, *, may_pass: bool = False) -> str:
         "import sys\n"
         "from keystead.host.terminal import report_startup_error\n"
         "from keystead.errors import OperatorError\n"
-        f"report_startup_error(int(sys.argv[-1]), OperatorError({problem!r}, 'mend it', may_pass={may_pass}))\n"
+        f"report_startup_error(int(sys.argv[-1]), OperatorError({problem!r}, 'mend it', is_transient={may_pass}))\n"
         "raise SystemExit(1)\n"
     )
 

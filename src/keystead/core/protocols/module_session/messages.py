@@ -586,7 +586,7 @@ def decode_reply(message: Buffer) -> Reply:
 
 
 def get_message_kind(message: Buffer) -> int:
-    """Return CONTROL_KIND or FRAME_KIND; raises FormatError for an empty message or any other first byte."""
+    """Return CONTROL_MESSAGE_TYPE or FRAME_MESSAGE_TYPE; raises FormatError if the first byte is neither."""
     if len(message) == 0 or message[0] not in {CONTROL_MESSAGE_TYPE, FRAME_MESSAGE_TYPE}:
         raise FormatError("not a message of the module session protocol")
     return message[0]

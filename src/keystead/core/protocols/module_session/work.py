@@ -92,7 +92,7 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True, gc=False):
     request: Bytes32
     """The SHA-256 of the request's body."""
     code: str
-    """An AWS error code, UNFINISHED_CODE or one of RETRIED_CODES; empty on success."""
+    """An AWS error code, BATCH_UNFINISHED_CODE or one of RETRYABLE_ERROR_CODES; empty on success."""
     message: str | None
     body: Body
     """The response as JSON; empty on errors."""

@@ -139,7 +139,7 @@ class ItemWithKeys(msgspec.Struct, frozen=True, gc=False):
 
 
 def load_keys(decoded: DecodedItem, records: FrameKeyRecords) -> ItemWithKeys:
-    """Decrypt the records that the request names. Errors of ``FrameRecords.open_keys`` pass through.
+    """Decrypt the records that the request names. Errors of ``FrameKeyRecords.open_keys`` pass through.
 
     A page of a listing may contain keys that have changed since it was read.
     """
