@@ -21,6 +21,7 @@ from tests.hosts.random_faults.schedule import (
     Kind,
     RequireService,
     Step,
+    Wait,
     find_required_endpoints,
     plan_rounds,
 )
@@ -76,6 +77,26 @@ def test_a_primary_that_accepts_no_connections_is_replaced() -> None:
         [Inject(frozen_etcd), Inject(closed), service, Heal(closed), Heal(frozen_etcd)],
     ]
     require_survival(min(debian.CODENAMES), 0, rounds)
+
+
+def plan_rounds_with_a_returning_voter() -> list[list[Step]]:
+    """Return rounds in which a host must restart and vote before the remaining fault ends."""
+    closed = Fault(Kind.ONE_WAY_CONNECTIONS, ("primary",), "inbound")
+    pairs = [
+        (Fault(Kind.POWER_CUT, ("primary",)), 13, Fault(Kind.FULL_DISK, ("synchronous",))),
+        (Fault(Kind.POWER_CUT, ("standby",)), 6, closed),
+    ]
+    return [
+        [
+            *(Inject(power_cut), Wait(seconds), Inject(lasting), Wait(34), Heal(power_cut)),
+            *(RequireService(find_required_endpoints([lasting])), Heal(lasting)),
+        ]
+        for power_cut, seconds, lasting in pairs
+    ]
+
+
+def test_service_returns_with_the_host_that_completes_the_majority() -> None:
+    require_survival(max(debian.CODENAMES), 0, plan_rounds_with_a_returning_voter())
 
 
 def test_a_power_cut_loses_unflushed_data_and_a_full_disk_refuses_writes() -> None:
