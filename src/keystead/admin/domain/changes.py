@@ -107,7 +107,7 @@ def build_required_attributes_change(
     state: DomainState, target: str, attributes: Sequence[str]
 ) -> change_request.ChangePlacement:
     """Return the change that requires exactly these attributes of all modules, or of all governing operators."""
-    demanded = {f"of_{target}": _parse_attributes(attributes)}
+    demanded = {f"required_of_{target}": _parse_attributes(attributes)}
     return change_request.ChangePlacement(msgspec.structs.replace(state.placement, **demanded))
 
 
