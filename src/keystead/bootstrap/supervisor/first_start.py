@@ -3,6 +3,7 @@
 An interrupted first start is deleted and repeated. No data is lost, because nobody has credentials until it completes.
 """
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Protocol
@@ -16,9 +17,9 @@ from keystead.core.domain.quorum import ROUTINE_REQUEST_KINDS, KOfOperators, Rou
 from keystead.core.domain.state import Member, Operator, Permission
 from keystead.core.format_level import NEWEST_LEVEL
 from keystead.core.ports import Clock, Network, Randomness
-from keystead.core.protocols.coordination import sign_submission
+from keystead.core.protocols.coordination import InstallToken, sign_submission
 from keystead.core.protocols.module_session import messages
-from keystead.errors import ForbiddenError, FormatError, OperatorError, Refusal, RepositoryUnavailable
+from keystead.errors import ForbiddenError, FormatError, OperatorError, PeerUnavailable, Refusal, RepositoryUnavailable
 from keystead.host import endpoint, service_names, system
 from keystead.host.config import supervised
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Installation, RegionDirectory
@@ -35,6 +36,7 @@ from keystead.transport.clients.coordinator_client import install_domain_token
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 
 FIRST_KEY_REQUEST_LIFETIME_MS: Final = 3_600_000
+_INSTALL_RETRY_INTERVAL_SECONDS: Final = 0.05
 _HUMAN_OPERATOR_PERMISSIONS: Final = frozenset({Permission.GOVERN})
 _FOUNDER_PERMISSIONS: Final = {
     **{service: frozenset({permission}) for service, permission in PERMISSIONS.items()},
@@ -259,11 +261,8 @@ async def run_first_start(
         token = await propose_first_domain_key(next(iter(clients.values())), genesis, founders, clock, randomness)
         person = founders[0]
         request = sign_submission(token, person.to_operator().id, person.key)
-        await install_domain_token(
-            network,
-            service_names.format_regional_address(location, service_names.COORDINATOR),
-            request,
-            timeout_seconds=None,
+        await install_first_token(
+            network, service_names.format_regional_address(location, service_names.COORDINATOR), request
         )
     directory = DataDirectory(Path(plan.data) / location.directory)
     credentials = _ensure_root_credentials(plan, location, randomness)
@@ -359,3 +358,15 @@ def _ensure_root_credentials(
         return endpoint.read_credentials(Path(plan.data))
     credentials = CredentialStore(system.HostDisk(Path(service_names.AUTHENTICATION)), randomness)
     return endpoint.RootCredentials(*credentials.create_root(AccountId(plan.account_id)))
+
+
+async def install_first_token(network: Network, address: str, request: InstallToken) -> None:
+    """Install the first domain token, retrying until the coordinator is the leader. The caller limits the time."""
+    while True:
+        try:
+            await install_domain_token(network, address, request, timeout_seconds=None)
+        except PeerUnavailable:
+            # On a busy host the coordinator listens as a standby first, and closes connections while nobody leads.
+            await asyncio.sleep(_INSTALL_RETRY_INTERVAL_SECONDS)
+        else:
+            return
