@@ -165,6 +165,23 @@ def test_a_listing_continues_after_the_version_null(target, backend, monkeypatch
 
 
 @pytest.mark.parametrize("store", [RADOSGW])
+def test_ceph_keeps_an_expired_version_null_while_versioning_is_suspended(process, target):
+    """Random histories avoid this state, so this test shows that no content is lost in it."""
+    client, bucket = process.s3(), History(target).bucket
+    client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    client.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
+    for key in ("expired", "kept"):
+        client.put_object(Bucket=bucket, Key=key, Body=key.encode())
+    rule = {"Status": "Enabled", "Filter": {"Prefix": "expired"}, "Expiration": {"Date": "2020-01-01T00:00:00Z"}}
+    client.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+    target.apply_lifecycle_rules()
+    client.delete_bucket_lifecycle(Bucket=bucket)
+    assert [entry["Key"] for entry in client.list_objects_v2(Bucket=bucket)["Contents"]] == ["expired", "kept"]
+    assert client.get_object(Bucket=bucket, Key="expired", VersionId="null")["Body"].read() == b"expired"
+    assert client.get_object(Bucket=bucket, Key="kept")["Body"].read() == b"kept"
+
+
+@pytest.mark.parametrize("store", [RADOSGW])
 def test_what_ceph_would_ignore_or_lose_is_refused(target):
     history = History(target)
     etag = history.call("put_object", Key="a", Body=b"content", Tagging="team=a+b").members["ETag"]

@@ -164,6 +164,12 @@ def _may_omit_marker(model: Bucket, store: str, request: Request) -> bool:
     return model.versioning == "Suspended" and not _needs_correct_null_version(model, request)
 
 
+def is_expiration_unpredictable(model: Bucket, store: str) -> bool:
+    """Whether a rule would expire a version ``null`` while versioning is suspended, which Ceph does only in part."""
+    has_due_null = any(model.versions(key)[0].id == NULL for key in model.find_expired_keys(age_days=0))
+    return store == RADOSGW and model.versioning == "Suspended" and has_due_null
+
+
 def expire(model: Bucket, keys: list[str], current_markers: dict[str, str]) -> None:
     """Expire the current versions of these keys. ``current_markers`` has the ids that the store has chosen.
 

@@ -146,7 +146,7 @@ def test_a_key_set_may_have_other_keys():
         (json.dumps(key_set(kid=1)), "id of a key"),
         (json.dumps(key_set(kid="line\nbreak")), "id of a key"),
         (json.dumps(key_set(kid="\ud800")), "valid Unicode"),
-        (json.dumps(key_set(alg="HS256")), "algorithm"),
+        (json.dumps(key_set(alg="HS256")), "alg member"),
         (json.dumps({"keys": key_set()["keys"] * 101}), "more than 100 keys"),
     ],
 )
