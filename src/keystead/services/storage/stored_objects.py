@@ -236,6 +236,11 @@ class ObjectReader:
                 raise Replaced
             require_success(response, body)
             raise build_damaged_object_error()
+        # SeaweedFS can test If-Match on one version and then send the next, which would look like damage.
+        envelope = stored_object.response.headers[ENVELOPE_HEADER]
+        if response.headers.get(ENVELOPE_HEADER, envelope) != envelope:
+            response.close()
+            raise Replaced
         return response
 
     async def _read_range(self, stored_object: StoredObject, start: int, end: int) -> bytes:

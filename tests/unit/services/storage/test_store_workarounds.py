@@ -91,6 +91,31 @@ def test_an_earlier_version_is_read_and_copied_without_a_condition():
     within(scenario)
 
 
+class StoreThatSendsTheNextVersion(SimObjectStore):
+    """Lets a write land between its test of If-Match and its read, as SeaweedFS can."""
+
+    next_version = None
+
+    async def _handle_request(self, method, name, query, headers, body):
+        if "range" in headers and self.next_version is not None:
+            write, self.next_version = self.next_version, None
+            await write()
+            headers = {"range": headers["range"]}
+        return await super()._handle_request(method, name, query, headers, body)
+
+
+def test_a_ranged_read_during_a_write_is_retried_instead_of_reporting_damage():
+    async def scenario(installation):
+        entries, installation.store = installation.store.entries, StoreThatSendsTheNextVersion(Random(1))
+        installation.store.entries = entries
+        await installation.call("PUT", "/bucket/racing", {}, b"first content")
+        installation.store.next_version = lambda: installation.call("PUT", "/bucket/racing", {}, b"later content")
+        response = await installation.call("GET", "/bucket/racing", {"range": "bytes=0-4"})
+        assert (response.status, response.content) == (206, b"later")
+
+    within(scenario)
+
+
 class StoreWithLateRule(SimObjectStore):
     """Gets a lifecycle rule right after it was first asked for its rules."""
 
