@@ -26,6 +26,7 @@ from keystead.services.storage.ttl_cache import CACHE_TTL_SECONDS, TtlCache
 
 FormatLevelReader: TypeAlias = Callable[[], Awaitable[int]]
 """Returns the installation's current format level."""
+_MAX_WRITE_ATTEMPTS: Final = 3
 _MARKER_PENDING: Final = b"soon"
 """Content of a bucket's amendment marker while some service may still have it cached as missing."""
 _MARKER_ACTIVE: Final = b"now"
@@ -100,16 +101,18 @@ class AmendmentStore:
         """Replace the amendment that has the expected ETag, or create it if that is empty; False on a conflict."""
         condition = {"if-match": expected_etag} if expected_etag else {"if-none-match": "*"}
         path, content = build_amendment_path(name, envelope), encode_amendment(amendment)
-        try:
-            return await self._store.put(path, content, condition)
-        except ServiceError as error:
-            if error.code != "ServiceUnavailable":
-                raise
-            # Ceph can give the loser of a race a server error instead of PreconditionFailed.
+        for _ in range(_MAX_WRITE_ATTEMPTS - 1):
+            try:
+                return await self._store.put(path, content, condition)
+            except ServiceError as error:
+                if error.code != "ServiceUnavailable":
+                    raise
+            # Ceph can give the loser of a race a server error instead of PreconditionFailed. If the winner wrote the
+            # same content again, the ETag is unchanged and the write can be repeated.
             current, etag = await self._store.get(path)
-            if etag == expected_etag:
-                raise
-            return current == content
+            if etag != expected_etag:
+                return current == content
+        return await self._store.put(path, content, condition)
 
     async def list_paths(self, name: ObjectName) -> tuple[str, ...]:
         """Return the paths of all amendments for an object key, or for the whole bucket if the key is empty."""

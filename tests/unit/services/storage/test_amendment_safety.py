@@ -124,6 +124,31 @@ def test_concurrent_changes_succeed_if_the_store_gives_the_loser_a_server_error(
     within(scenario)
 
 
+class StoreThatFailsOneWrite(SimObjectStore):
+    """Fails one conditional write and keeps the ETag, as Ceph does if the winner of a race wrote the same content."""
+
+    has_failed = False
+
+    async def _handle_request(self, method, name, query, headers, body):
+        if method == "PUT" and "if-match" in headers and not self.has_failed:
+            self.has_failed = True
+            return StoreResponse(500)
+        return await super()._handle_request(method, name, query, headers, body)
+
+
+def test_a_change_is_repeated_if_it_lost_a_race_against_an_identical_amendment():
+    async def scenario(installation):
+        entries, installation.store = installation.store.entries, StoreThatFailsOneWrite(Random(1))
+        installation.store.entries = entries
+        for value in ("1", "2"):
+            body = render_tagging_document({"a": value})
+            assert (await installation.call("PUT", "/bucket/old?tagging", body=body)).status == 200
+        assert installation.store.has_failed
+        assert (await installation.read())[2] == {"a": "2"}
+
+    within(scenario)
+
+
 def damage_data_key(content):
     amendment = decode_amendment(content)
     return encode_amendment(replace(amendment, data_keys=(replace(amendment.data_keys[0], encrypted=b"x"),)))
