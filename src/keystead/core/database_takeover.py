@@ -24,7 +24,7 @@ class Vote(msgspec.Struct, frozen=True):
 
 
 class ClusterState(msgspec.Struct, frozen=True):
-    """What etcd holds about the primary and its standbys, at one revision."""
+    """The state of the primary and its standbys in etcd, at one revision."""
 
     lock_holder: str | None
     """The host that has Patroni's leader key."""
