@@ -69,7 +69,7 @@ class Segment(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """The newest journal entry in the chain so far."""
+        """The checkpoint of the newest change journal entry in this backup segment or an earlier one."""
         return self.entries[-1].checkpoint if self.entries else self.after
 
 
@@ -77,7 +77,7 @@ SEGMENT_CODEC: Final[StrictCodec[Segment]] = StrictCodec(Segment, "a segment of 
 
 
 def derive_stream_id(stream_key: bytes) -> str:
-    """Return the name of the directory that holds the segments encrypted under this key."""
+    """Derive from a continuous backup's key the name of the directory that holds its encrypted segments."""
     stream_id = bytearray(_STREAM_ID_BYTES)
     derive(stream_key, Label.BACKUP_STREAM_ID, b"", stream_id)
     return stream_id.hex()
@@ -99,7 +99,7 @@ def open_segment(stream_key: bytes, number: int, stored: bytes) -> Segment:
         stored[: len(_SEGMENT_FORMAT_BYTE)] != _SEGMENT_FORMAT_BYTE
         or not _HEADER_BYTES + OVERHEAD_BYTES <= len(stored) <= MAX_SEGMENT_BYTES
     ):
-        raise FormatError("not a segment of a continuous backup")
+        raise FormatError("the data is not a segment of a continuous backup")
     nonce, ciphertext = stored[len(_SEGMENT_FORMAT_BYTE) : _HEADER_BYTES], stored[_HEADER_BYTES:]
     content = unseal(stream_key, Label.BACKUP_SEGMENT, nonce, ciphertext, _build_associated_data(number))
     return SEGMENT_CODEC.decode(content)

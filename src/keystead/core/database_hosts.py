@@ -30,7 +30,10 @@ class AcceptedHost(msgspec.Struct, frozen=True):
     link: OperatorId
 
     def has_left(self, state: DomainState) -> bool:
-        """Return whether a quorum has removed the host. Replacing the key of one of its services is not a removal."""
+        """Return whether a quorum of operators has removed this host from the domain.
+
+        A host that has only replaced the key of one of its services has not left.
+        """
         return state.find_operator(self.link) is None and state.find_operator(self.introduction.signer) is None
 
 
@@ -76,14 +79,16 @@ def accept_introduction(
         (operator for operator in state.get_operators_with(Permission.LINK).values() if operator.name == name), None
     )
     if link is None:
-        raise NotPermitted(f"the domain has no host {name}")
+        raise NotPermitted(f"the domain has no host named {name}")
     for other in known:
         if (
             introduction.name == other.name
             or introduction.address == other.address
             or introduction.signer == other.signer
         ):
-            raise NotPermitted(f"{name} has the name, the address or the coordinator of {other.name}")
+            raise NotPermitted(
+                f"database host {name} has the same name, address or coordinator key as host {other.name}"
+            )
     return AcceptedHost(introduction, link.id)
 
 

@@ -50,9 +50,10 @@ class ClusterState(msgspec.Struct, frozen=True):
 
 
 def list_voters(state: ClusterState, hosts: Collection[str], statuses: Mapping[str, ServerStatus]) -> list[str]:
-    """Return the standbys that must take part in a takeover; an empty list if no takeover is possible or needed.
+    """Return the standbys that must vote before one of them may replace a primary that can no longer commit.
 
-    Together they have every acknowledged commit. A takeover is considered only if none of them streams from a primary.
+    Together they have every acknowledged commit. The list is empty if such a takeover is impossible or unnecessary, for
+    example while one of them still streams from a primary.
     """
     if len(hosts) < MIN_HOSTS or not state.is_strict or state.is_paused or state.last_primary is None:
         return []
@@ -68,7 +69,10 @@ def list_voters(state: ClusterState, hosts: Collection[str], statuses: Mapping[s
 
 
 def is_disconnected_standby(status: ServerStatus | None) -> bool:
-    """Return whether a server is a standby that streams from no primary, and its Patroni can keep it disconnected."""
+    """Return whether a server is a running standby that does not replicate from any primary.
+
+    Its version of Patroni must also be recent enough to keep it disconnected during a takeover.
+    """
     return (
         status is not None
         and status.is_running

@@ -49,7 +49,7 @@ class DomainProgressReader(Protocol):
     """Reads the progress that coordinators and backups store in the repository. Methods may raise RepositoryError."""
 
     async def list_versions(self, limit: int) -> Sequence[StoredVersion]:
-        """Return the newest accepted tokens, newest first."""
+        """Return the most recently accepted versions of the domain, newest first."""
 
     async def read_installed_versions(self) -> Mapping[ModuleId, int]:
         """Return the newest version that each module is known to have installed."""
@@ -86,7 +86,7 @@ def _get_host_status(response: HostClockReport | None) -> extension.HostStatus:
 def describe_members(
     state: DomainState, reachable: Collection[ModuleId], installed: Mapping[ModuleId, int]
 ) -> list[extension.MemberOfDomain]:
-    """Describe the members, in the order of their names."""
+    """Describe the domain's members (security modules), sorted by name."""
     return [
         extension.MemberOfDomain(
             name=member.name,
@@ -111,7 +111,10 @@ def describe_domain_keys(state: DomainState) -> list[extension.KeyOfDomain]:
 
 
 def describe_version(stored: StoredVersion, state: DomainState) -> extension.VersionOfDomain:
-    """Describe a change, and the members that its installation waits for. ``state`` is the newest installed state."""
+    """Describe the change in a domain version, and list the security modules that its installation waits for.
+
+    ``state`` is the newest installed domain state.
+    """
     try:
         body = domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(stored.token).body)
         change, awaited = (
@@ -167,6 +170,6 @@ def describe_rotation(
 
 
 def describe_backup(taken: int, needed: frozenset[DomainKeyId] | None, state: DomainState) -> extension.BackupOfDomain:
-    """Describe a backup that needs these domain keys."""
+    """Describe a backup: when it was taken, and whether the domain still has the keys needed to restore it."""
     is_restorable = None if needed is None else needed <= {key.id for key in state.domain_keys}
     return extension.BackupOfDomain(taken_date=to_api_timestamp(taken), is_restorable=is_restorable)

@@ -96,9 +96,9 @@ _NO_FAILPOINTS: Final = nullcontext()
 
 
 def durable(step: DurableStep) -> AbstractContextManager[None]:
-    """Mark the block as a durable step, with a failpoint on each side.
+    """Mark the block as a write that must survive a crash, so that tests can kill the process before or after it.
 
-    If the block raises, the second failpoint is skipped.
+    If the block raises, the failpoint after it is skipped.
     """
     # This runs for every batch of requests, so skip the generator-based context manager when failpoints are off.
     return _NO_FAILPOINTS if _hook is None else _trigger_failpoints_around(step)

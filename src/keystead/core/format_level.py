@@ -69,11 +69,14 @@ class PermittedFormatLevel:
         self._level: int | None = None
 
     def raise_to(self, level: int) -> None:
-        """Permit the formats up to this level."""
+        """Allow this process to write data formats up to this format level. The level never decreases."""
         self._level = max(level, self._level or MIN_SUPPORTED_FORMAT_LEVEL)
 
     def allows(self, level: int) -> bool:
-        """Whether the level is permitted. Until a coordinator has reported a level, only the oldest one is."""
+        """Whether data formats of this level may be written.
+
+        Until a coordinator has reported the installation's format level, only the oldest level is allowed.
+        """
         return level <= (self._level or MIN_SUPPORTED_FORMAT_LEVEL)
 
     def require(self, level: int) -> None:

@@ -103,7 +103,7 @@ def build_entry(newest: Checkpoint | None, changes: Sequence[bytes], now: int) -
 
 
 def build_epoch_entry(newest: Checkpoint | None, now: int) -> JournalEntry:
-    """Return the entry that starts a new epoch.
+    """Return the journal entry that starts a new epoch, after a restore or an accepted loss of changes.
 
     The new epoch number is the current time rather than the old number plus one. A restored database does not know the
     epochs that began after its backup, and could otherwise reuse one of their numbers.
@@ -113,7 +113,7 @@ def build_epoch_entry(newest: Checkpoint | None, now: int) -> JournalEntry:
 
 
 def find_affected_keys(content: bytes) -> frozenset[KeyId]:
-    """Return the keys whose stored state is wrong if this change is missing."""
+    """Return the ids of the KMS keys that would be out of date if the database lost this journal change."""
     try:
         recorded = CHANGE_CODEC.decode(content)
     except FormatError:

@@ -89,7 +89,7 @@ class AppendOnlyLog(Protocol):
         """Return the content of a file, which may end in extra zeros, or up to ``size`` bytes from ``start``."""
 
     def begin(self, number: int, content: bytes) -> None:
-        """Create a file with this content atomically and durably, and append to it from now on.
+        """Start a new log file with this content, atomically and durably. Later appends go to this file.
 
         This also makes the end of the previous file durable, after its last successful ``append``. Raises
         NotWrittenDown if the disk is full or broken.
@@ -112,7 +112,7 @@ class AppendOnlyLog(Protocol):
         """Delete a file durably, but never the newest; raises NotWrittenDown if the disk is broken."""
 
     def usage(self) -> LogUsage:
-        """Return the oldest file, and the disk space that is used and free."""
+        """Return the number of the oldest log file, and the used and free disk space."""
 
 
 class Channel(Protocol):
@@ -122,7 +122,7 @@ class Channel(Protocol):
         """Queue a message; ignored if the channel is closed. The caller may wipe the buffer afterwards."""
 
     def close(self) -> None:
-        """Close the channel. Both handlers get ``closed``."""
+        """Close the channel. The handlers at both ends get an ``on_channel_close`` call."""
 
 
 class ChannelHandler(Protocol):

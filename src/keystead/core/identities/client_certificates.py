@@ -19,9 +19,11 @@ MAX_CERTIFICATE_BYTES: Final = 8_192
 
 
 def require_user(identity: Identity) -> None:
-    """Raise ForbiddenError for a root user or a role."""
+    """Raise ForbiddenError unless the identity is an IAM user. Root users and roles cannot be KMIP clients."""
     if identity.kind != "user":
-        raise ForbiddenError(f"{identity.arn} cannot be a KMIP client, because it is not an IAM user", "name a user")
+        raise ForbiddenError(
+            f"{identity.arn} cannot be a KMIP client, because it is not an IAM user", "specify an IAM user"
+        )
 
 
 def add_certificate(identities: Identities, name: str, certificate: ClientCertificate, now: int) -> Identities:
@@ -42,7 +44,9 @@ def add_certificate(identities: Identities, name: str, certificate: ClientCertif
         # KMIP objects are owned by the lower-cased user name, so these two clients would see each other's objects.
         is_namesake = owner.account == user.account and owner.name[2].lower() == user.name[2].lower()
         if owner.certificates and is_namesake and owner is not user:
-            raise ForbiddenError(f"{owner.arn} has the same name, except for case", "choose another name")
+            raise ForbiddenError(
+                f"the KMIP client {owner.arn} already has the same name, except for case", "choose another name"
+            )
     valid = [known for known in user.certificates if now < known.expires]
     if len(valid) >= MAX_CERTIFICATES_PER_USER:
         raise ForbiddenError(

@@ -18,7 +18,7 @@ _MAX_NAMED_SKIPPED_KEYS: Final = 10
 
 
 def build_sample(kind: str, url: str, *texts: str) -> Sample:
-    """Return a sample about the issuer with this URL."""
+    """Return a status report about the issuer with this URL, in the form of a metric sample."""
     return Sample(kind, (url, *[text[:_MAX_TEXT_CHARACTERS] for text in texts]), 1.0)
 
 

@@ -182,7 +182,8 @@ def check_issuer(issuer: Issuer) -> None:
     """Raise UsageError unless the name, URL, audiences and claim names are valid."""
     if ISSUER_NAME_PATTERN.fullmatch(issuer.name) is None or issuer.name.lower() in _RESERVED_ISSUER_NAMES:
         raise UsageError(
-            f"{issuer.name!r} is not a valid issuer name", "write its URL without https://, or a name of your own"
+            f"{issuer.name!r} is not a valid issuer name",
+            "use the issuer's URL without https://, or choose another name",
         )
     texts = (issuer.url, *issuer.audiences)
     if not issuer.audiences or len(issuer.audiences) > MAX_AUDIENCES:
@@ -191,24 +192,29 @@ def check_issuer(issuer: Issuer) -> None:
             "specify each with --audience",
         )
     if any(not 0 < len(text) <= _MAX_VALUE_CHARACTERS or not text.isprintable() for text in texts):
-        raise UsageError("a URL or an audience is empty or too long", f"write up to {_MAX_VALUE_CHARACTERS} characters")
+        raise UsageError(
+            "the issuer's URL or one of its audiences is empty, too long or not printable",
+            f"use 1 to {_MAX_VALUE_CHARACTERS} printable characters",
+        )
     if issuer.is_fetched and not issuer.url.startswith(_HTTPS_PREFIX):
-        raise UsageError(f"keys cannot be fetched from {issuer.url}", "give them with --keys")
+        raise UsageError(
+            f"keys cannot be fetched from {issuer.url}, because it is not an HTTPS URL", "specify the keys with --keys"
+        )
     if _CLAIM_NAME_PATTERN.fullmatch(issuer.subject) is None:
-        raise UsageError(f"{issuer.subject!r} is not a valid claim name", "name one with --subject-claim, such as sub")
+        raise UsageError(f"{issuer.subject!r} is not a valid claim name", "pass a claim such as sub to --subject-claim")
     if len(issuer.membership_claims) > _MAX_MEMBERSHIP_CLAIMS:
-        raise UsageError(f"an issuer can have {_MAX_MEMBERSHIP_CLAIMS} membership claims", "specify fewer")
+        raise UsageError(f"an issuer can have at most {_MAX_MEMBERSHIP_CLAIMS} membership claims", "specify fewer")
     for claim in issuer.membership_claims:
         _check_membership_claim(claim, issuer.url)
 
 
 def _check_membership_claim(claim: str, url: str) -> None:
     if _CLAIM_NAME_PATTERN.fullmatch(claim) is None:
-        raise UsageError(f"{claim!r} is not a valid claim name", "name one with --membership-claim, such as groups")
+        raise UsageError(f"{claim!r} is not a valid claim name", "pass a claim such as groups to --membership-claim")
     tenant_claims = get_tenant_claims(url)
     if tenant_claims and claim not in tenant_claims:
         raise UsageError(
-            f"{url} also issues tokens to strangers, who could have any value in {claim}",
+            f"{url} also issues tokens to other organizations, which can put any value in the claim {claim}",
             f"use --membership-claim {tenant_claims[0]}, and test {claim} as a further condition in trust policies",
         )
     if fold_case(claim) in _UNPROVING_CLAIMS:
@@ -219,7 +225,7 @@ def _check_membership_claim(claim: str, url: str) -> None:
 
 
 def put_issuer(issuers: Issuers, issuer: Issuer) -> Issuers:
-    """Xraises UsageError, ForbiddenError.
+    """Add or replace an issuer; raises UsageError, ForbiddenError.
 
     If an issuer's keys are downloaded and its URL is unchanged, it keeps its current keys until the next download.
     """
@@ -230,7 +236,8 @@ def put_issuer(issuers: Issuers, issuer: Issuer) -> Issuers:
     for known in others:
         if known.url == issuer.url and _has_shared_key(known, issuer):
             raise ForbiddenError(
-                f"{known.name} has the same keys", f"name {known.name} in trust policies, or remove it"
+                f"the registered issuer {known.name} has the same keys and the same URL",
+                f"refer to {known.name} in trust policies instead, or remove that issuer first",
             )
     if issuer.is_fetched:
         previous_keys = [
@@ -247,7 +254,7 @@ def _has_shared_key(first: Issuer, second: Issuer) -> bool:
 
 
 def apply_fetched_keys(issuers: Issuers, url: str, keys: tuple[IssuerKey, ...]) -> Issuers:
-    """Return the issuers with the keys that were fetched from a URL."""
+    """Return the issuers, with ``keys`` as the new keys of each one that downloads its keys from ``url``."""
     return tuple(
         [replace(issuer, keys=keys) if issuer.is_fetched and issuer.url == url else issuer for issuer in issuers]
     )

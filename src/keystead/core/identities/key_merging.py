@@ -20,7 +20,10 @@ def derive_merged_key(first: bytes, second: bytes) -> bytearray:
 
 
 def merge_data_keys(first: SealingKeys, second: SealingKeys) -> SealingKeys:
-    """Return the keys of both copies, because bucket or key store records may be encrypted under any of them."""
+    """Merge the keys that encrypt bucket records or the key store registry in two copies of the identity store.
+
+    No key is dropped, because a stored record may be encrypted under any of them.
+    """
     keys = _merge_key_lists(first, second)
     if not first or not second or _contains_newest_key_of(first, second) or _contains_newest_key_of(second, first):
         return keys

@@ -216,8 +216,8 @@ def remove_identity(identities: Identities, name: str) -> Identities:
         and any(identity.account == removed.account for identity in remaining)
     ):
         raise ForbiddenError(
-            "this root user's policies still apply to other principals in the account",
-            "remove those principals first, or put the root user without --policy",
+            "this root user cannot be removed, because its policies still restrict other principals in the account",
+            "remove those principals first, or clear the policies: run keystead principal put without --policy",
         )
     return remaining
 
@@ -266,14 +266,14 @@ def _check_identity(identity: Identity) -> None:
         )
     if identity.total_policy_bytes > MAX_TOTAL_POLICY_BYTES:
         raise ForbiddenError(
-            f"the policies have {identity.total_policy_bytes} bytes in total",
+            f"the principal's policies are too large: {identity.total_policy_bytes} bytes in total",
             f"shorten them to {MAX_TOTAL_POLICY_BYTES} bytes",
         )
     if identity.kind != "role" and identity.trust:
         raise ForbiddenError(f"{identity.arn} is not a role", "omit --trust: only roles can be assumed")
     if not DEFAULT_MAX_SESSION_SECONDS <= identity.longest <= _SESSION_DURATION_CEILING_SECONDS:
         raise UsageError(
-            f"a maximum session duration of {identity.longest} seconds is out of range", "give 3600 to 43200"
+            f"a maximum session duration of {identity.longest} seconds is out of range", "specify 3600 to 43200 seconds"
         )
     check_tags(identity.tags)
     _check_default_key(identity.default_key)

@@ -75,7 +75,10 @@ class RequestLimiter:
         self.charge(quota, payer, 1)
 
     def charge(self, quota: str, payer: Hashable, requests: int) -> int:
-        """Count requests even if they exceed the quota; return how many nanoseconds of future quota are used up."""
+        """Count requests against the quota without rejecting them.
+
+        Returns the nanoseconds until the quota has fully recovered from all requests counted so far.
+        """
         now_ns, interval = int(self._monotonic() * _NANOSECONDS_PER_SECOND), self._compute_interval_ns(quota)
         ahead = max(0, self._used_until.get((quota, payer), 0) - now_ns) + requests * interval
         self._used_until[quota, payer] = now_ns + ahead

@@ -22,7 +22,7 @@ class Revocation(msgspec.Struct, frozen=True, array_like=True):
     """Revokes all sessions that derive from ``name`` and whose role chain began before a cutoff time."""
 
     name: str
-    """One of ``StsSession.revocable_names``."""
+    """One of ``StsSession.revocation_identifiers``."""
     before: Milliseconds
 
 

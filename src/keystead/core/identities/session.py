@@ -72,9 +72,10 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     @property
     def revocable_names(self) -> tuple[str, ...]:
-        """All names by which an operator can revoke the session: origin, identity, access key and chain members.
+        """The identifiers that a revocation can name to revoke this session.
 
-        ``issuer|`` stands for all sessions obtained with that issuer's tokens.
+        They are the credential that started its role chain, its user or role, its own access key, and each earlier
+        principal in the role chain. ``issuer|`` stands for all sessions obtained with that issuer's tokens.
         """
         issuer, separator, _ = self.origin.partition("|")
         return (self.origin, issuer + separator, self.unique_id, self.key.id, *self.chain)
@@ -95,7 +96,10 @@ class StsSession(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     @property
     def chaining_limit_seconds(self) -> int:
-        """The longest duration regardless of the chain's age: one hour after role chaining, otherwise 12 hours."""
+        """The maximum session duration: one hour if a role session assumed this role, otherwise 12 hours.
+
+        Unlike ``max_duration_seconds``, this ignores how much of the role chain's lifetime is left.
+        """
         return (
             MAX_CHAINED_SESSION_SECONDS
             if any(unique_id.startswith(_ROLE_ID_PREFIX) for unique_id in self.chain)

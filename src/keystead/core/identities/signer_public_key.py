@@ -25,6 +25,7 @@ def parse_signer_public_key(text: str) -> tuple[str, bytes]:
         public = b""
     if not public or _ACCESS_KEY_ID_PATTERN.fullmatch(access_key_id) is None:
         raise UsageError(
-            "this is not the public key of a signer", "pass the value that keystead signer printed after --public"
+            "the value is not an access key id and a public key",
+            "copy the --public value from the output of keystead signer",
         )
     return access_key_id, public

@@ -26,13 +26,16 @@ class SequenceSplice(NamedTuple, Generic[Entry]):
     added: tuple[Entry, ...]
 
     def apply_to_tuple(self, values: tuple[Value, ...], compute: Callable[[Entry], Value]) -> tuple[Value, ...]:
-        """Return an updated copy of a tuple that has one value for each entry."""
+        """Apply the splice to a tuple of values derived from the entries, one per entry; return the new tuple."""
         return values[: self.start] + tuple(map(compute, self.added)) + values[self.start + len(self.removed) :]
 
     def apply_to_dict(
         self, table: dict[Key, Value], list_items: Callable[[Entry], Iterable[tuple[Key, Value]]]
     ) -> dict[Key, Value]:
-        """Return an updated copy of a lookup table, in which each entry has its own keys."""
+        """Return a copy of a lookup table without the removed entries' items and with the added entries' items.
+
+        No two entries may have a dictionary key in common.
+        """
         updated = table.copy() if self.removed or self.added else table
         for entry in self.removed:
             for key, _ in list_items(entry):
@@ -42,7 +45,10 @@ class SequenceSplice(NamedTuple, Generic[Entry]):
         return updated
 
     def apply_to_totals(self, totals: dict[Key, int], weigh: Callable[[Entry], tuple[Key, int]]) -> dict[Key, int]:
-        """Return an updated copy of sums by key, without those that become zero."""
+        """Return a copy of per-key totals, minus the removed entries and plus the added ones.
+
+        Totals that become zero are dropped.
+        """
         updated = totals.copy() if self.removed or self.added else totals
         for sign, entries in ((-1, self.removed), (1, self.added)):
             for key, amount in map(weigh, entries):
@@ -52,7 +58,10 @@ class SequenceSplice(NamedTuple, Generic[Entry]):
 
 
 def find_splice(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> SequenceSplice[Entry]:
-    """Return the splice that turns ``before`` into ``after``. Only identical objects count as unchanged."""
+    """Return the range of entries that must be replaced to turn ``before`` into ``after``.
+
+    Entries are compared with ``is``, so an equal copy counts as changed.
+    """
     if before is after:
         return SequenceSplice(0, (), ())
     start = _measure_common_prefix(before, after)

@@ -198,11 +198,11 @@ def was_key_holder_removed(before: SealingKeyHolders, after: SealingKeyHolders) 
 def update_storage_generations(
     stored: IdentityStore, reported: Mapping[OperatorId, int], removed: Collection[bytes], now: int
 ) -> IdentityStore:
-    """Record the key generations that storage services have reported, and drop bucket keys that are not needed.
+    """Record which bucket key each storage service still needs, and drop the keys that none needs.
 
-    An old bucket key is dropped once no storage service needs it, ignoring those in ``removed``. It is kept for at
-    least ten minutes after its replacement, because another host may still use it. If no storage service has reported,
-    it is kept.
+    Bucket keys encrypt bucket records, and are numbered by generation. ``reported`` has the oldest generation that each
+    service uses; services in ``removed`` are ignored. An old key is kept for at least ten minutes after its
+    replacement, because another host may still use it. If no storage service has reported, it is kept.
     """
     known = {service.operator: service.generation for service in stored.storage} | dict(reported)
     storage = tuple(

@@ -66,7 +66,10 @@ class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     def select_conditions(self, keys: Iterable[str]) -> dict[str, ConditionValue]:
-        """Return the values of these condition keys, which may separate nested claims by dots or by slashes."""
+        """Return the token's claim values for these policy condition keys.
+
+        A condition key may write the path of a nested claim with dots or with slashes.
+        """
         prefix = fold_case(f"{self.issuer.name}:")
         own_keys = {
             key: prefix + normalize_claim_path(key.removeprefix(prefix)) for key in keys if key.startswith(prefix)

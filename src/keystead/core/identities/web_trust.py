@@ -46,7 +46,10 @@ def list_providers(statement: Statement) -> tuple[str, ...]:
 
 
 def require_restricted_tokens(document: PolicyDocument, issuers: Issuers) -> None:
-    """Raise ServiceError MalformedPolicyDocumentException if a statement could admit the tokens of strangers."""
+    """Reject a trust policy that could let the tokens of other organizations assume the role.
+
+    Raises ServiceError MalformedPolicyDocumentException.
+    """
     for name, statement in _name_statements(document):
         if problem := _find_missing_restriction(statement, issuers):
             raise build_malformed_policy_error(f"{name} {problem}.")
@@ -102,7 +105,10 @@ def _find_issuer(issuers: Issuers, name: str) -> Issuer | None:
 
 
 def _find_missing_restriction(statement: Statement, issuers: Issuers) -> str:
-    """Return why a statement could admit strangers' tokens, as the rest of a sentence; empty if it cannot."""
+    """Explain why a statement could accept tokens of other organizations; empty if it cannot.
+
+    The result completes an error message that begins with the statement's name.
+    """
     providers = list_providers(statement)
     if statement.effect is Effect.DENY or not providers:
         return ""
@@ -133,7 +139,7 @@ def _find_missing_restriction(statement: Statement, issuers: Issuers) -> str:
 
 
 def _list_required_values(statement: Statement, provider: str, claim: str) -> Iterator[tuple[str, ...]]:
-    """Yield the values of each condition that a token can only satisfy by having one of them in the claim."""
+    """Yield the allowed values of each condition that requires the token's claim to match one of its values."""
     prefix = fold_case(f"{provider}:")
     for condition in statement.conditions:
         key = fold_case(condition.key)

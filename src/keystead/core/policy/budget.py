@@ -32,7 +32,7 @@ class Budget:
 
     @property
     def spent(self) -> int:
-        """The steps spent so far."""
+        """The number of policy evaluation steps charged to this budget so far."""
         return min(self._limit - self.left, self._limit)
 
     def spend(self, steps: int) -> None:

@@ -45,13 +45,12 @@ class CompiledStatement(msgspec.Struct, frozen=True, gc=False):
     def match_request(
         self, request: EvaluationRequest, budget: Budget, above: PrincipalMatch = _PRINCIPAL_NOT_MATCHED
     ) -> PrincipalMatch:
-        """Return how specifically the statement's Principal matches the caller; NOT if the request does not match.
+        """Match the statement against a request, and return how specifically its Principal names the caller.
 
-        The action must have been matched already. Resource and conditions are not tested unless the statement names the
-        caller more directly than ``above``.
+        Returns ``PrincipalMatch.NOT`` if the request does not match. The action must have been matched already.
+        Resource and conditions are tested only if the Principal matches more specifically than ``above``.
 
-        Raises:
-            ServiceError: LimitExceededException if the budget is exhausted.
+        Raises ServiceError LimitExceededException if the budget is exhausted.
         """
         principal_match = self.match_principal(request.principal)
         if principal_match <= above or not self.covers_resource(request, budget):
@@ -106,8 +105,8 @@ class StatementSet:
     def _may_match_caller_more_directly(self, caller: Principal, above: PrincipalMatch) -> bool:
         """Whether an indexed statement's Principal matches the caller more specifically than ``above``.
 
-        If none does, the caller of this method can skip reading condition keys. The cached decision then applies
-        whatever their values are.
+        If none does, evaluation does not have to read the condition keys of the index. That helps the decision cache,
+        because a cached decision depends only on the condition keys that were read.
         """
         return any(statement.match_principal(caller) > above for statement in self._indexed)
 
@@ -144,7 +143,7 @@ def _find_most_direct_match(
 
 
 def index_statements(statements: Iterable[CompiledStatement]) -> StatementIndex:
-    """Index the statements that require a condition value."""
+    """Index statements by the condition key and value that they require, so that evaluation can skip the rest."""
     found: dict[str, dict[str, list[CompiledStatement]]] = {}
     for statement in statements:
         if statement.required_value is not None:

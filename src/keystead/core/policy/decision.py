@@ -113,7 +113,10 @@ class AccessDenied(ServiceError):
         return self._reason is _UNKNOWN_RESOURCE_REASON
 
     def hide_foreign_key_arn(self) -> ServiceError:
-        """Return the error for a key that only a ciphertext identifies, without the ARN of another account's key."""
+        """Return this error without the key's ARN if the key belongs to another account.
+
+        This is for requests that identify the key only through a ciphertext.
+        """
         request = self._request
         if not _is_cross_account(request):
             return self

@@ -167,7 +167,7 @@ def _decode_json(text: str) -> object:
     except json.JSONDecodeError as error:
         raise build_malformed_policy_error(f"{INVALID_JSON} at line {error.lineno}, column {error.colno}.") from None
     except UnicodeError:
-        raise build_malformed_policy_error(f"{INVALID_JSON}: an escape is half of a surrogate pair.") from None
+        raise build_malformed_policy_error(f"{INVALID_JSON}: it has an unpaired Unicode surrogate.") from None
     except RecursionError:
         raise build_malformed_policy_error(f"{INVALID_JSON}: it is nested too deeply.") from None
     return value

@@ -260,7 +260,11 @@ def _apply_limiting_policies(
     reasons: tuple[decision.DecisionReason, ...],
     budget: Budget,
 ) -> decision.PolicyDecision:
-    """Allow the request unless, for some kind in ``limits``, the caller has such policies and none allows it."""
+    """Deny the request if a service control policy, permissions boundary or session policy does not allow it.
+
+    Only the kinds of policy in ``limits`` are checked, and only if the caller has policies of that kind. One allowing
+    policy of each kind is enough.
+    """
     for kind in limits if identity else ():
         for policy in identity:
             if policy.kind is kind:

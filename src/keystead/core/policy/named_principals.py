@@ -31,7 +31,8 @@ _PrincipalElement: TypeAlias = str | dict[str, str | list[str]] | None
 def rename_in_policy(policy: str, rename: PrincipalRenamer) -> str:
     """Return the text of a valid key policy with its principals renamed and everything else unchanged.
 
-    Unique ids that ``replace_arns_by_ids`` has marked are not renamed.
+    A unique id that is written with a JSON escape is not renamed. ``replace_arns_by_ids`` writes ids that way if
+    translating them to ARNs would reveal the names of another account's principals.
     """
 
     def rewrite(literal: str, name: str) -> str:

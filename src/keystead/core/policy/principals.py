@@ -149,7 +149,7 @@ class PrincipalSet(msgspec.Struct, frozen=True, gc=False):
         return _ACCOUNT if caller.account in self.accounts else _NOT
 
     def lists_all_identities_of(self, caller: Principal) -> bool:
-        """Whether the set lists every identity of the caller: its account, and its user or its session and role."""
+        """Whether the set names the caller at every level: its account, and either its user or its role and session."""
         return caller.account in self.accounts and all(
             not acts_as or not self.names.isdisjoint(acts_as) for acts_as in (caller.direct, caller.general)
         )

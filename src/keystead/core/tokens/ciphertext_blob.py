@@ -140,14 +140,14 @@ def is_too_short(encoded: bytes) -> bool:
 
 
 def encode_ciphertext_sequence_number(number: int) -> bytes:
-    """Encode a ciphertext's sequence number among those that share a message key, in big-endian order."""
+    """Encode a ciphertext's sequence number within one EncryptBatch request, in big-endian order."""
     return number.to_bytes(_BATCH_INDEX_BYTES, "big")
 
 
 def build_binding(
     key_id: KeyId, version: int, encryption_context: Mapping[str, str], blob_format: int = STANDALONE_BLOB_FORMAT
 ) -> bytes:
-    """Return the data that a ciphertext is bound to: format, key id, key version and sorted encryption context."""
+    """Return the associated data of a ciphertext: format, key id, key version and sorted encryption context."""
     head = encode_header(key_id, version, blob_format)
     if not encryption_context:
         return head
@@ -168,7 +168,7 @@ def encode_header(key_id: KeyId, version: int, blob_format: int = STANDALONE_BLO
 @lru_cache(maxsize=4096)
 def _decode_key_id(kind: int, raw: bytes) -> KeyId:
     if kind not in {_SINGLE_REGION_KEY_ID_TYPE, _MULTI_REGION_KEY_ID_TYPE}:
-        raise FormatError("unknown kind of key id in a ciphertext")
+        raise FormatError("the ciphertext's header has an unknown key id type")
     return format_key_id(raw, multi_region=kind == _MULTI_REGION_KEY_ID_TYPE)
 
 
@@ -193,7 +193,7 @@ class KeyStoreEncryptionLayer(msgspec.Struct, frozen=True, kw_only=True, gc=Fals
 
     @classmethod
     def decode(cls, encoded: bytes) -> "KeyStoreEncryptionLayer":
-        """Parse an outer layer; raises FormatError."""
+        """Parse the layer of encryption that a custom key store added to a ciphertext; raises FormatError."""
         vector, rest = _split_length_prefixed(encoded)
         metadata, rest = _split_length_prefixed(rest)
         layer = cls(

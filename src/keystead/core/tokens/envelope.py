@@ -40,7 +40,7 @@ class SealedContentType(IntEnum):
 
     @property
     def label(self) -> Label:
-        """Return the domain-separation label of the class."""
+        """Return the cryptographic domain-separation label for this type of content."""
         return _LABELS[self]
 
 
@@ -70,13 +70,13 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
 
     @classmethod
     def decode(cls, encoded: bytes, expected: SealedContentType) -> "Envelope":
-        """Parse an envelope; raises FormatError for another class or version."""
+        """Parse an envelope; raises FormatError if its content type or format version is not the expected one."""
         if len(encoded) < _NONCE_END_OFFSET + OVERHEAD_BYTES:
             raise FormatError("the sealed envelope is too short")
         if encoded[0] != ENVELOPE_VERSION:
             raise FormatError("the sealed envelope has an unsupported format version")
         if encoded[1] != expected:
-            raise FormatError("the envelope contains a different class of object")
+            raise FormatError("the sealed envelope does not contain the expected type of content")
         return cls(
             expected,
             DomainKeyId(encoded[2:_HEADER_BYTES]),
@@ -85,7 +85,7 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
         )
 
     def build_aad(self, binding: bytes) -> bytes:
-        """Return the additional authenticated data: header and binding."""
+        """Return the additional authenticated data: the header, then ``binding``, which identifies the owner."""
         return encode_header(self.sealed_class, self.domain_key) + binding
 
 

@@ -35,7 +35,7 @@ _claims_codec: Final[StrictCodec[ImportClaims]] = StrictCodec(ImportClaims, "the
 
 
 def build_binding(account: AccountId, region: Region, key_id: KeyId) -> bytes:
-    """Return the data that an import token is bound to."""
+    """Return the associated data that ties an import token to one account, region and key."""
     return join_length_prefixed(account.encode(), region.encode(), key_id.encode())
 
 

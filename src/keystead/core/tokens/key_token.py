@@ -42,7 +42,10 @@ _MATERIAL_ID_BYTES: Final = 32
 
 
 def build_binding(account: AccountId, region: Region, key_id: KeyId, version: int, usage: str) -> bytes:
-    """Return the data that a key token is bound to; ``version`` is 0 for pending material."""
+    """Return the associated data that ties encrypted key material to its account, region, key, version and usage.
+
+    ``version`` is 0 for material that is still pending.
+    """
     return join_length_prefixed(
         account.encode(), region.encode(), key_id.encode(), version.to_bytes(4, "big"), usage.encode()
     )

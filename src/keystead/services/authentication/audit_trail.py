@@ -77,26 +77,35 @@ class IdentityTrail:
         with self._lock_and_catch_up() as trail:
             usage = self._log.usage()
             if any(usage.free < _compute_required_free_bytes(event, usage.disk) for event in events):
-                raise NotWrittenDown(f"the last {usage.free} bytes of the disk are reserved for revocations")
+                raise NotWrittenDown(
+                    f"the disk is almost full: its last {usage.free} free bytes are reserved for revoking access"
+                )
             trail.record(build_identity_block(events, self._clock.now()))
             trail.sign()
 
     def add_to_history(self, before: IdentityStore, after: IdentityStore) -> IdentityStore:
-        """Add an entry for this change to the identity store's history, if the format level allows a history.
+        """Add an entry for this change to the identity store's version history.
 
-        Raises NeedsHigherLevel if the level is too low for a history, and ``after`` has issuers or certificates that
-        need the same higher level.
+        The history needs format level 4. Below that level, ``after`` is returned unchanged, or NeedsHigherLevel is
+        raised if it has client certificates or issuer settings that version 0.3 cannot read.
         """
         if before.history is None and self._level() < HISTORY_FORMAT_LEVEL:
             if any(issuer.needs_format_level_4 for issuer in after.issuers):
-                raise NeedsHigherLevel("Version 0.3 cannot read this issuer. Run keystead upgrade finish first.")
+                raise NeedsHigherLevel(
+                    "Keystead 0.3 cannot read this issuer's settings. Run keystead upgrade finish first."
+                )
             if any(identity.certificates for identity in after.identities):
-                raise NeedsHigherLevel("Version 0.3 cannot read certificates. Run keystead upgrade finish first.")
+                raise NeedsHigherLevel(
+                    "Keystead 0.3 cannot read KMIP client certificates. Run keystead upgrade finish first."
+                )
             return after
         return stamp_new_version(before, after, self.operator, self._clock.now())
 
     def read_end(self) -> AuditTrailPosition | None:
-        """Return the end of the trail, or None if it is empty; raises NotWrittenDown if it cannot be appended to."""
+        """Return the audit trail's current position; None if it is empty.
+
+        Raises NotWrittenDown if it is not writable.
+        """
         with self._lock_and_catch_up() as trail:
             uses, digest = trail.end
             return AuditTrailPosition(self.operator, uses, digest) if uses else None

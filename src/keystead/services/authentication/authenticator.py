@@ -162,9 +162,10 @@ class Authenticator:
     def authenticate(
         self, request: AuthenticationRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int
     ) -> AuthenticatedVerdict | DenialVerdict:
-        """Verify a request's signature; return a denial, or a proof that only the front end ``audience`` can use.
+        """Verify a request's signature; return a denial, or a MAC that proves the caller's identity.
 
-        ``vouchers`` has the current MAC key and session token for each region. ``now`` is in milliseconds.
+        Security modules accept that proof only from the front end ``audience``. ``vouchers`` has the current MAC key
+        and session token for each region. ``now`` is in milliseconds.
         """
         try:
             claim = parse_signed_request(request, self._templates, now)
@@ -201,11 +202,11 @@ class Authenticator:
     def authenticate_kmip_client(
         self, request: KmipRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int
     ) -> AuthenticatedVerdict | DenialVerdict:
-        """Return a proof that the request comes from the user who owns the client certificate, or a denial.
+        """Authenticate a KMIP request by its client certificate; return a denial, or a proof of the user's identity.
 
-        This service cannot verify that the client has the certificate's private key, and must rely on the KMIP service
-        ``audience``. The proof therefore states that the request came through KMIP, and modules accept it for nothing
-        but that user's KMIP objects.
+        The proof is for the security modules. This service cannot verify that the client has the certificate's private
+        key, and must rely on the KMIP service ``audience``. The proof therefore states that the request came through
+        KMIP, and modules accept it only for that user's KMIP objects.
         """
         if request.action not in KMIP_OPERATIONS:
             return DenialVerdict("UnknownOperationException", None)
@@ -259,7 +260,7 @@ def build_connection_conditions(source: str, agent: bytes | None, *, secure: boo
 
 @lru_cache(_MAX_CACHED_CLAIMS)
 def _encode_shared_claims(holder: AccessKeyHolder, proof_context: ProofContext) -> bytes:
-    """Encode the claims that are the same for all of a caller's requests in this context."""
+    """Encode the facts about a caller and its connection that repeat across requests, for the security modules."""
     action = STS if proof_context.target is None else get_operation_name(proof_context.target.decode("latin-1"))
     if not action:
         raise ServiceError("UnknownOperationException")

@@ -132,13 +132,16 @@ class CredentialStore(CredentialReader):
         return self.file.is_keyed(self._snapshot.sealed)
 
     def open_sealed(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
-        """Decrypt and decode a sealed store, with ``key`` if this host lacks it; raises FormatError, SealError."""
+        """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
+
+        Pass ``key`` if the store is encrypted under a key that this host does not have.
+        """
         if key is None:
             return self._open_snapshot(sealed).stored
         return self._cache.add(sealed, self._store_file.open_sealed(sealed, key)).stored
 
     def seal(self, stored: IdentityStore, generation: int, new_key: Secret | None) -> bytes:
-        """Seal a store under the current key or a new one, without writing it."""
+        """Encrypt an identity store under the current key or a new one, without writing it to disk."""
         return self._store_file.seal(stored, generation, new_key)
 
     def set_finalizer(self, finalize: Callable[[IdentityStore], IdentityStore]) -> None:
@@ -151,7 +154,7 @@ class CredentialStore(CredentialReader):
 
     @property
     def file(self) -> SealedFile:
-        """The sealed file, for sharing it with other hosts."""
+        """The encrypted file of the identity store, for sharing it with other hosts."""
         return self._store_file.file
 
     def refresh(self) -> bool:
@@ -180,7 +183,8 @@ class CredentialStore(CredentialReader):
     def replace_keys(self, purposes: Iterable[SealingKeyPurpose], now: int, *, revoke_sessions: bool = False) -> None:
         """Durably replace the encryption keys for these purposes. The caller must hold the directory's lock.
 
-        Unless they are revoked, existing sessions stay valid as far as ``core.identities.session.is_usable`` allows.
+        Existing sessions stay valid unless ``revoke_sessions`` is set. The exceptions are root and MFA sessions, which
+        end when their key is replaced (``core.identities.session.is_usable``).
         """
         self._store_file.replace_keys(self.current, purposes, now, revoke_sessions=revoke_sessions)
         self._load_if_changed()
@@ -202,15 +206,15 @@ class CredentialStore(CredentialReader):
     def revoke_sessions(self, name: str, before: int, now: int) -> None:
         """Durably revoke all STS sessions that derive from ``name`` and began before the time ``before``.
 
-        The caller must hold the directory's lock, and ``has_own_keys`` must be true.
+        The caller must hold the directory's lock, and ``has_rotatable_keys`` must be true.
         """
         stored = self.current
         self.store(replace(stored, ended=add_revocation(stored.ended, name, before, now)))
 
     def reinstate(self, older: IdentityStore, after: int, now: int) -> None:
-        """Durably store the identities and policies of an older version as the newest version.
+        """Durably restore the identities and policies of an older version of the identity store.
 
-        The new version gets new sealing keys and a generation above ``after``.
+        They are written as a new version, with new encryption keys and a version number above ``after``.
         """
         present = self.current
         ended = revoke_old_sessions_on_reactivation(present.ended, present.identities, older.identities, now)

@@ -23,7 +23,7 @@ class LocalIdentityStore(Protocol):
 
     @property
     def file(self) -> SealedFile:
-        """The sealed file."""
+        """The encrypted file of the identity store."""
 
     @property
     def without_identities(self) -> IdentityStore:
@@ -94,9 +94,12 @@ class IdentityStorePeerHandler:
     def respond_with_key_store_keys(
         self, request: authentication.RegistrySealingKeysRequest, challenge: bytes
     ) -> authentication.RegistrySealingKeysResponse:
-        """Return the keys of the key store registry; raises SignatureError, or NotPermitted for an unknown service."""
+        """Return the keys that encrypt the list of custom key stores, for a key store service of this host.
+
+        Raises SignatureError, or NotPermitted for an unknown service.
+        """
         if request.service not in self._key_stores:
-            raise NotPermitted("not a key store service of this host")
+            raise NotPermitted("the requester is not a key store service of this host")
         signed = challenge + request.recipient
         verify_ed25519(request.service, Label.KEY_STORE_KEYS_REQUEST, signed, request.signature)
         keys = self._store.without_identities.key_store_keys
@@ -115,9 +118,9 @@ class IdentityStorePeerHandler:
     def _authenticate_peer(self, requester: OperatorId, label: Label, signed: bytes, signature: bytes) -> None:
         operator = self._state().find_operator(requester)
         if operator is None:
-            raise UnknownOperator("not an operator of the domain")
+            raise UnknownOperator("the requester's key is not registered as an operator of the domain")
         if Permission.VOUCH not in operator.permissions:
-            raise NotPermitted("not an authentication service")
+            raise NotPermitted("the requester is not an authentication service")
         verify_ed25519(operator.public.ed25519, label, signed, signature)
 
     def _require_holder(self, requester: OperatorId, sealed: bytes) -> None:
@@ -128,4 +131,6 @@ class IdentityStorePeerHandler:
         """
         holders = self._store.read_key_holders(sealed)
         if holders is not None and requester not in holders.operators:
-            raise NotPermitted("the requester is not yet listed as a key holder")
+            raise NotPermitted(
+                "the requester is not yet listed among the services that may have the identity store's key"
+            )

@@ -33,7 +33,10 @@ class StoreReconciler:
         self._announce_merge = announce_merge
 
     def connect(self, database: Database, on_rollback: Callable[[], None] = lambda: None) -> SharedStore:
-        """Return the store's row in the database; ``on_rollback`` is called if the row lacks this host's changes."""
+        """Return an object that synchronizes the identity store with its row in the database.
+
+        ``on_rollback`` is called if that row lacks this host's changes.
+        """
         return SharedStore(
             database, IDENTITY_STORE_NAME, self._credentials.file, on_rollback, self._reconcile_with_database
         )
@@ -53,7 +56,7 @@ class StoreReconciler:
         other, own = credentials.open_sealed(sealed, other_key), credentials.current
         own_generation, other_generation = file.parse_generation(own_sealed), file.parse_generation(sealed)
         if other_generation + 1 >= MAX_GENERATION:
-            raise FormatError(f"another host's identity store has generation {other_generation}, which is too high")
+            raise FormatError(f"the version number {other_generation} of another host's identity store is too high")
         has_same_key = derive_key_id(own_key) == derive_key_id(other_key)
         choice = choose_reconciliation(own, own_generation, other, other_generation)
         if choice is SyncAction.EITHER and has_same_key:

@@ -156,7 +156,10 @@ class ClientConnection(ChannelHandler):
     def _respond_with_keys(
         self, request: authentication.SealingKeyRequest | authentication.RegistrySealingKeysRequest
     ) -> authentication.SealingKeyResponse | authentication.RegistrySealingKeysResponse:
-        """Respond to a request for keys. It carries its own signature, so the client need not authenticate first."""
+        """Respond to another service's request for encryption keys.
+
+        The request carries its own signature, so the client need not authenticate first.
+        """
         if isinstance(request, authentication.SealingKeyRequest):
             return self._handover.respond_with_store_key(request, self._nonce)
         return self._handover.respond_with_key_store_keys(request, self._nonce)
@@ -222,14 +225,14 @@ class ClientConnection(ChannelHandler):
             raise SessionError("the client has already authenticated")
         operator = self._state().find_operator(introduction.operator)
         if operator is None:
-            raise UnknownOperator("not an operator of the domain")
+            raise UnknownOperator("the client's key is not registered as an operator of the domain")
         if {Permission.SERVE, Permission.IDENTIFY, Permission.KMIP}.isdisjoint(operator.permissions):
             raise NotPermitted("the client is not a front end, an identity service or a KMIP service")
         verify_ed25519(operator.public.ed25519, Label.AUTHENTICATION_CHALLENGE, self._nonce, introduction.signature)
         self._audience = operator.id
 
     def _require_operator(self, permission: Permission) -> OperatorId:
-        """Return the connection's operator; raises a Refusal unless it currently has this permission."""
+        """Return the operator id of the connected service; raises a Refusal unless it currently has this permission."""
         if self._audience is None:
             raise SessionError("the client must authenticate first")
         operator = self._state().find_operator(self._audience)

@@ -44,7 +44,7 @@ def open_session_token(token: bytes, keys: SealingKeys) -> OpenedToken:
     try:
         content = b64decode(token, validate=True)
     except ValueError:
-        raise FormatError("not a session token") from None
+        raise FormatError("the value is not a session token") from None
     header = content[:1] if content[:1] == _FIRST_GENERATION_FORMAT else content[: 1 + _GENERATION_BYTES]
     if header[:1] not in (_FIRST_GENERATION_FORMAT, _LATER_GENERATION_FORMAT) or b64encode(content) != token:
         raise FormatError("the session token has an unknown version or a non-canonical encoding")

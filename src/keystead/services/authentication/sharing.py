@@ -186,9 +186,10 @@ def update_key_state(
     storage_generations: Mapping[OperatorId, int],
     now: int,
 ) -> bool:
-    """Update the identity store to match the domain; return whether all keys were replaced because a service left.
+    """Update the identity store's encryption keys and its list of the services that have them.
 
-    The store must be locked by ``lock_for_change``. Raises RepositoryError, Refusal.
+    If an authentication service has left the domain, all keys are replaced, and the result is True. The store must be
+    locked by ``lock_for_change``. Raises RepositoryError, Refusal.
     """
     before = credentials.without_identities
     if not credentials.has_own_keys or is_key_state_current(before, own_operator, state, storage_generations, now):

@@ -85,7 +85,7 @@ class StoreCodec:
 def _decode_fields(content: bytes) -> dict[str, Any]:
     fields = asdict(_codec.decode(content))
     if not fields["session_keys"] or not fields["bucket_keys"]:
-        raise FormatError(f"{_FORMAT_NAME} must have keys for sessions and buckets")
+        raise FormatError(f"{_FORMAT_NAME} must contain encryption keys for session tokens and bucket records")
     return fields
 
 

@@ -25,7 +25,7 @@ def open_store(sealed: bytes, key: Secret, codec: StoreCodec) -> IdentityStore:
     try:
         identities = msgspec.msgpack.decode(content, type=Identities)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        raise FormatError("not an identity store") from None
+        raise FormatError("the decrypted data is not an identity store") from None
     if not all(map(is_valid_identity, identities)):
         raise FormatError("the identity store has a malformed entry")
     # In the legacy format, the file's key also seals sessions and bucket records.
@@ -58,7 +58,10 @@ class IdentityStoreFile:
         self.file: Final = SealedFile(disk, "credentials", Label.CREDENTIALS, randomness, keyed=True)
 
     def open_sealed(self, sealed: bytes, key: Secret | None = None) -> IdentityStore:
-        """Decrypt and decode a sealed store, with ``key`` if this host lacks it; raises FormatError, SealError."""
+        """Decrypt and decode an encrypted identity store; raises FormatError, SealError.
+
+        Pass ``key`` if the store is encrypted under a key that this host does not have.
+        """
         return open_store(sealed, key or self.file.get_key_for(sealed), self._codec)
 
     def seal(self, stored: IdentityStore, generation: int, new_key: Secret | None) -> bytes:

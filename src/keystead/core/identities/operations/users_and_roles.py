@@ -94,7 +94,10 @@ def define_for_users_and_roles(
     *,
     mutates: bool = False,
 ) -> tuple[IdentityOperation, IdentityOperation]:
-    """Return two operations with one handler. ``Put`` and ``Policy`` give PutUserPolicy and PutRolePolicy."""
+    """Define the user variant and the role variant of an IAM operation, which share one handler.
+
+    For example, the verb ``Put`` and the suffix ``Policy`` define PutUserPolicy and PutRolePolicy.
+    """
     user, role = (
         define_iam_operation(
             f"{verb}{kind.noun}{suffix}", partial(run, kind, f"iam:{verb}{kind.noun}{suffix}"), mutates=mutates
