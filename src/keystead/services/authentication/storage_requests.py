@@ -132,10 +132,10 @@ class StorageAuthorizer:
     def authorize(
         self, request: StorageRequest, audience: OperatorId, vouchers: Mapping[str, Voucher], now: int
     ) -> AllowVerdict | DenialVerdict:
-        """Authorize an S3 request; return the proofs for its KMS requests, or a denial with Amazon S3's error code.
+        """Authorize an S3 request; return a denial with Amazon S3's error code, or proofs of the caller's identity.
 
-        Only the storage service ``audience`` can use the proofs. The arguments are those of
-        ``Authenticator.authenticate``.
+        With these proofs, the storage service ``audience``, and no other, can make the KMS requests that the S3 request
+        needs. The arguments are those of ``Authenticator.authenticate``.
         """
         verdict: AllowVerdict | DenialVerdict
         try:
@@ -199,7 +199,7 @@ class StorageAuthorizer:
         return buckets.open_bucket(record, name.bucket, self._bucket_keys()) if record else None
 
     def _require_access(self, verified: _VerifiedRequest) -> None:
-        """Raise ServiceError AccessDenied unless the policies allow every access that the request needs."""
+        """Raise ServiceError AccessDenied unless the policies grant every S3 permission that the request needs."""
         accesses = access.list_required_accesses(
             verified.parsed, verified.request.deleted, copies_tags=verified.request.copies_tags
         )
@@ -225,7 +225,10 @@ class StorageAuthorizer:
         return any(isinstance(decide(needed, with_prefix)[1], Allow) for needed in accesses)
 
     def _make_access_evaluator(self, verified: _VerifiedRequest) -> _AccessEvaluator:
-        """Return a function that evaluates one access of this request; it raises ServiceError."""
+        """Return a function that evaluates the policies for one S3 permission that this request needs.
+
+        That function raises ServiceError.
+        """
         holder = verified.credential.holder
         caller = build_caller_principal(holder.principal, holder.attached)
         identity = tuple(
@@ -408,7 +411,10 @@ def _evaluate_with_alternatives(
     identity: AttachedPolicies,
     budget: Budget,
 ) -> PolicyDecision:
-    """Evaluate an access; it is also allowed if the policies allow any of the alternative requests."""
+    """Evaluate the policies for an S3 request, and allow it if they allow it or one of its ``alternatives``.
+
+    The alternatives are the same request with the headers that its multipart upload may have been created with.
+    """
     decision = evaluate_bucket(evaluation, policy, identity, budget)
     if isinstance(decision, Allow):
         return decision
