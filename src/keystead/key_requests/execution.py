@@ -61,7 +61,7 @@ class KeyStoreRelay:
         self._key_stores = key_stores
 
         self.submit = modules.submit
-        """Sends a request to a module and returns the outcome. If it needs a key store, pass it to ``complete``."""
+        """Sends a request to a module and returns the outcome. If it needs a key store, call ``relay_until_done``."""
         self.announce = modules.announce
 
     async def complete(self, item: WorkItem, voucher: bytes, outcome: WorkItemResult) -> WorkItemResult:
@@ -72,7 +72,9 @@ class KeyStoreRelay:
         await ensure_task()
         while outcome.key_store_request:
             if len(item.key_store_responses) == work.MAX_KEY_STORE_REQUESTS:
-                raise errors.PeerUnavailable("a module made too many key store requests for one item")
+                raise errors.PeerUnavailable(
+                    "a security module made too many custom key store requests for one client request"
+                )
             response = await self._key_stores.send_request(outcome.key_store_request)
             item = structs.replace(item, key_store_responses=(*item.key_store_responses, response))
             outcome = await self._modules.submit(item, voucher)
@@ -247,7 +249,7 @@ class RequestExecutor:
             writing.add_done_callback(self._overdue_writes.discard)
 
     async def _write_last_use(self, change: KeyTransaction) -> None:
-        """Write a key's last-use time. If that fails, the key's next use is written instead."""
+        """Write a key's last-use time. A failure is ignored, because the key's next use will update the time."""
         try:
             await self._writer.apply(change)
             self._modules.announce([key.head for key in change.keys])
@@ -292,7 +294,10 @@ def _build_item_for_remaining_entries(located: RequestWithKeyRecords, done: int)
 
 
 def _is_outcome_final(outcome: WorkItemResult, located: RequestWithKeyRecords) -> bool:
-    """Return whether an outcome without a change is final, rather than possibly caused by a stale record."""
+    """Whether a module's response that changes nothing can go to the client, or the request must be retried.
+
+    A retry is needed if a stale record may have caused the error.
+    """
     if outcome.replication_message or outcome.code == BATCH_UNFINISHED_CODE:
         return True
     if outcome.code in work.RETRYABLE_ERROR_CODES:

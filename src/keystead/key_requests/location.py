@@ -161,9 +161,10 @@ async def search_keys(reader: KeyReader, page: SearchPage) -> tuple[tuple[KeyRec
 
 
 def _get_owner(reference: KeyReference) -> KeyOwner | None:
-    """Return the account and region in a key identifier.
+    """Return the account and region that a key ID or ARN refers to; None for other kinds of reference.
 
-    Lookups are limited to that owner, because a module would treat another owner's record as tampering.
+    The database lookup is limited to that owner, because a module that received another owner's record would treat it
+    as tampering.
     """
     return (reference.account, reference.region) if isinstance(reference, KeyIdReference) else None
 

@@ -150,7 +150,10 @@ def _get_store_id(store: KeyStore) -> str:
 def _extract_settings(
     request: shapes.CreateCustomKeyStoreRequest | shapes.UpdateCustomKeyStoreRequest, kind: shapes.CustomKeyStoreType
 ) -> dict[str, Any]:
-    """Return the request's members for this type of key store; raises ValidationException for any of another type."""
+    """Return the request's fields that apply to this type of key store.
+
+    Raises ValidationException if the request has a field that belongs to another type of key store.
+    """
     present = [
         name
         for name in request.list_present_members()
@@ -182,7 +185,10 @@ def _rename_store(stores: StoresById, store: KeyStore, name: str) -> KeyStore:
 
 
 def _get_trust_anchor(trust_anchors: TrustAnchors, cluster: str) -> list[str]:
-    """Return a cluster's trust anchor, split at whitespace; raises CloudHsmClusterNotFoundException."""
+    """Return an HSM cluster's trust anchor certificate, split into words so that comparisons ignore whitespace.
+
+    Raises CloudHsmClusterNotFoundException for an unknown cluster.
+    """
     anchor = trust_anchors.get(cluster)
     if anchor is None:
         raise ServiceError("CloudHsmClusterNotFoundException", f"HSM cluster {cluster} does not exist.")

@@ -229,7 +229,10 @@ def bind_key(store: KeyStore, key: str, resource: str, now: int) -> KeyStore:
 
 
 def get_bound_key_state(binding: KeyBinding, metadata: KeyMetadata) -> BoundKeyState | None:
-    """Return the state of the KMS key that uses a backing key; None if the metadata is for another backing key."""
+    """Return whether the KMS key that uses a key in a key store still exists, or was deleted or shredded.
+
+    Returns None if ``metadata`` does not belong to the KMS key and backing key that ``binding`` names.
+    """
     store_key = metadata.store
     if store_key is None or (metadata.arn, store_key.store, store_key.key) != (
         binding.resource,
@@ -263,12 +266,12 @@ def apply_statuses(store: KeyStore, statuses: Iterable[BindingStatus], now: int)
 
 
 def unbind_keys(store: KeyStore, *keys: str) -> KeyStore:
-    """Return the key store without the bindings of these keys."""
+    """Return a copy of the key store in which these backing keys no longer belong to any KMS key."""
     return structs.replace(store, keys={name: bound_key for name, bound_key in store.keys.items() if name not in keys})
 
 
 def iter_live_bindings(store: KeyStore) -> Iterator[KeyBinding]:
-    """Yield the bindings of KMS keys that may still exist."""
+    """Yield each backing key with the ARN of its KMS key, unless that key is known to be deleted or shredded."""
     for key, bound_key in store.keys.items():
         if not bound_key.ended:
             yield KeyBinding(bound_key.resource, store.id, key)

@@ -9,7 +9,7 @@ from keystead.identifiers import DomainKeyId
 
 
 def has_all_material(metadata: KeyMetadata, now: int) -> bool:
-    """Whether the key has a version, and the material of every version is usable."""
+    """Whether the key has at least one version, and no version's key material is missing or expired."""
     return bool(metadata.versions) and all(version.is_usable(now) for version in metadata.versions)
 
 
@@ -37,10 +37,11 @@ def insert_version(metadata: KeyMetadata, version: KeyVersion) -> dict[str, Any]
 
 
 def remove_material(metadata: KeyMetadata, numbers: tuple[int, ...], newest: DomainKeyId) -> dict[str, Any]:
-    """Return the metadata changes that remove the material of these versions, which stay listed for a reimport.
+    """Return the metadata changes that remove the key material of these versions.
 
-    ``newest`` is the newest domain key. It is recorded as an upper bound: old copies of the removed material can be
-    encrypted only under this domain key or earlier ones.
+    The versions stay listed, so that their material can be imported again. ``newest`` is the newest domain key. It is
+    stored with each version, because old copies of the removed material can be encrypted only under this domain key or
+    earlier ones.
     """
     emptied = {
         version.number: replace(version, expires=0, removed_from=newest)

@@ -31,15 +31,16 @@ CLIENT_POLICY: Final = f"""{{
 
 
 def is_from_kmip_client(claims: SharedClaims) -> bool:
-    """Whether the authentication service identified the caller by a certificate that the KMIP service has seen."""
+    """Whether the request came through the KMIP service, from a client that authenticated with a TLS certificate."""
     return claims.context.get(VIA_SERVICE_CONDITION_KEY) == KMIP_VIA_SERVICE
 
 
 def get_owner_name(user: str) -> str:
-    """Return the owner of a user's objects, given the user's name or ARN.
+    """Return the owner name to store with a user's KMIP objects: the user's name in lower case.
 
-    The owner is the user's name and not its unique ID, so that a user that was deleted by mistake gets its objects back
-    when it is created again. IAM compares names without regard to case and path.
+    ``user`` is a user's name or ARN. The name is used instead of the unique ID, so that a user that was deleted by
+    mistake gets its objects back when it is created again. The path and case are dropped because IAM ignores them when
+    it compares names.
     """
     return user.rpartition("/")[2].lower()
 
@@ -54,17 +55,20 @@ def is_callers_object(metadata: KeyMetadata, claims: SharedClaims) -> bool:
 
 
 def compute_name_digest(name: str) -> bytes:
-    """Return the digest under which the metadata and the index list an object's name."""
+    """Return the SHA-256 of a KMIP object's name, which the key metadata and the index store instead of the name."""
     return sha256(name.encode())
 
 
 def format_name_entry(owner: str, name_digest: bytes) -> AliasName:
-    """Return the index entry of a name. The index allows it only once, which makes names unique for each owner."""
+    """Return the database index entry for looking up a KMIP object by its name.
+
+    Index entries are unique, so an owner cannot have two objects with the same name.
+    """
     return AliasName(f"{KMIP_INDEX_PREFIX}{owner}/name/{name_digest.hex()}")
 
 
 def format_object_entry(owner: str, key_id: str) -> AliasName:
-    """Return the index entry that lists an object among those of its owner."""
+    """Return the database index entry through which a KMIP object is found when its owner's objects are listed."""
     return AliasName(f"{KMIP_INDEX_PREFIX}{owner}/object/{key_id}")
 
 
@@ -78,7 +82,7 @@ def list_index_entries(metadata: KeyMetadata) -> tuple[AliasName, ...]:
 
 
 def build_index_changes(before: KeyMetadata | None, after: KeyMetadata) -> tuple[AliasChange, ...]:
-    """Return the changes to the index that go with a change of a key; ``before`` is None for a new key."""
+    """Return the KMIP index entries to add and remove when a key changes; ``before`` is None for a new key."""
     old, new = () if before is None else list_index_entries(before), list_index_entries(after)
     return (
         *[AliasChange(after.account, after.region, entry, None, after.key_id) for entry in old if entry not in new],

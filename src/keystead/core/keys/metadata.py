@@ -149,6 +149,7 @@ HANDOVER_STARTED_MARKER: Final = b"\x00"
 HANDOVER_CONFIRMED_MARKER: Final = b"\x01"
 """A value of ``Suspension.lock``: only the owner has the encrypted key material."""
 _MIN_SUSPENSION_LOCK_BYTES: Final = 384
+"""Minimum size of ``Suspension.lock`` after SuspendKey: one ciphertext of a 3072-bit RSA key."""
 
 
 class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -177,7 +178,10 @@ class Suspension(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def is_handed_over(self) -> bool:
-        """Whether the key was suspended with HandOverKey rather than with SuspendKey and a public key."""
+        """Whether the key was suspended by giving its encrypted material to its owner (HandOverKey).
+
+        The alternative, SuspendKey, encrypts the material to the owner's public key and keeps it in the database.
+        """
         return self.lock in {HANDOVER_STARTED_MARKER, HANDOVER_CONFIRMED_MARKER}
 
 
@@ -280,7 +284,10 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
     @property
     def external_backing_key(self) -> BackingKey | None:
-        """The backing key in a key store outside the domain; None if the key has none or is in the domain's HSMs."""
+        """The key in an HSM cluster or external key store that backs this KMS key, or None.
+
+        It is also None for a key whose material is in the domain's own hardware security modules.
+        """
         return None if self.is_in_hsms else self.store
 
     @property
@@ -304,7 +311,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         return self.versions if self.pending is None else (*self.versions, self.pending)
 
     def is_newly_shredded(self, before: "KeyMetadata") -> bool:
-        """Whether the change from ``before`` marks the key for shredding."""
+        """Whether this metadata marks the key for permanent destruction (shredding), and ``before`` did not."""
         return self.shredded > 0 and before.shredded == 0
 
     def get_version(self, number: int) -> KeyVersion | None:
@@ -314,15 +321,16 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         return self.versions[number - 1] if 1 <= number <= len(self.versions) else None
 
     def get_local_version_number(self, number: int) -> int:
-        """Return the number under which this region stores a version.
+        """Translate a key version number, such as one in a ciphertext, to the number that this region uses.
 
-        A version may still be pending here while another region already uses it.
+        The two differ if another region already encrypts with a new version that this region still stores as pending
+        (number 0).
         """
         has_pending = self.multi_region is not None and self.pending is not None and self.pending.has_material
         return PENDING_VERSION if has_pending and number == len(self.versions) + 1 else number
 
     def get_attachment_digest(self, kind: str) -> bytes:
-        """Return the digest of the attachment of this kind; empty if the key has none."""
+        """Return the SHA-256 of the key's policy, tags, grants or other attachment; empty if the key has none."""
         match kind:
             case "policy" | "tags" | "aliases" | "grants":
                 digest: bytes = getattr(self, kind)
@@ -338,7 +346,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
 
 
 def get_required_format_level(metadata: KeyMetadata) -> int:
-    """Return the lowest format level at which all processes can read this metadata."""
+    """Return the lowest format level (data format version of the deployment) that allows writing this metadata."""
     is_damaged = metadata.origin != EXTERNAL_ORIGIN and not all(
         version.has_material for version in metadata.all_versions
     )
@@ -368,7 +376,10 @@ def _get_oldest_format(metadata: KeyMetadata) -> int:
 
 
 def _encode_array(metadata: KeyMetadata) -> bytes:
-    """Encode the metadata as an array, and cut off the empty one-byte fields that an older format omits."""
+    """Encode the metadata as a MessagePack array, without the trailing fields that its format version lacks.
+
+    Those fields are empty, so each takes exactly one byte at the end of the encoding.
+    """
     encoded = _encoder.encode(metadata)
     missing = _OMITTED_FIELD_COUNTS.get(metadata.format, 0)
     if not missing:
@@ -429,10 +440,10 @@ def _are_sorted_and_unique(digests: tuple[bytes, ...]) -> bool:
 
 
 def _has_valid_versions(metadata: KeyMetadata) -> bool:
-    """Whether versions and pending material are possible for the key's origin.
+    """Whether the key's list of versions and its pending version are valid for its origin.
 
-    Only a key with imported material can have no version, and only such a key or a multi-Region key can have pending
-    material, which a related key may still lack.
+    Only a key with imported material may have no versions. Only such a key or a multi-Region key may have a pending
+    version, and only in a multi-Region key may that version lack its material.
     """
     related = metadata.multi_region is not None
     if metadata.pending is not None and (
@@ -465,10 +476,11 @@ def get_end_date(metadata: KeyMetadata) -> int:
 
 
 def adjust_shredding_rule(metadata: KeyMetadata, related: MultiRegionState, now: int) -> ShreddingRule | None:
-    """Return the key's shredding rule for the new replication state ``related``.
+    """Return the key's rule for automatic destruction (shredding), updated for a change of its replicas.
 
-    The rule is suspended while the key has replicas, and its date may pass in that time. To avoid destroying the key
-    without warning, the rule's waiting period restarts when the last replica is deleted.
+    ``related`` is the key's new multi-Region state. The rule does not apply while the key has replicas, and its date
+    may pass in that time. To avoid destroying the key without warning, the rule's waiting period restarts when the last
+    replica is deleted.
     """
     applies_again = metadata.replicas and not replace(metadata, multi_region=related).replicas
     return replace(metadata.rule, since=now) if metadata.rule and applies_again else metadata.rule

@@ -34,8 +34,9 @@ id or in ``KeyMetadata.kmip``.
 
 
 def may_have_pending_replication(metadata: KeyMetadata) -> bool:
-    """Whether a multi-Region key may have updates that other regions have not acknowledged, or a step to finish.
+    """Whether a multi-Region key may still have replication work to do.
 
+    That is an update that other regions have not acknowledged, or a rotation or deletion that is waiting for them.
     False positives are harmless. False negatives must not occur, because maintenance scans only the keys flagged here.
     """
     if metadata.multi_region is None:
@@ -53,9 +54,10 @@ def build_next_state(
     removed: tuple[int, ...] = (),
     **fields: Any,  # noqa: ANN401, fields of KeyMetadata by name
 ) -> KeyChange:
-    """Return the change that sets these metadata fields, adds and removes tokens, and replaces attachments.
+    """Return a change to a key's record that sets these metadata fields.
 
-    Raises the same errors as ``write_metadata``.
+    The change also stores ``tokens`` (encrypted key material), deletes the material of the ``removed`` versions, and
+    replaces ``attachments`` (such as the policy or tags). Raises the same errors as ``write_metadata``.
     """
     metadata = mark_for_replication(
         key.metadata, replace(key.metadata, generation=key.metadata.generation + 1, **fields)

@@ -64,7 +64,10 @@ class ReceiptBody(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def outstanding_holders(self) -> tuple[DomainKeyHolder, ...]:
-        """The modules' sealing keys that are not yet known to be destroyed; shredding is complete if there are none."""
+        """The security modules' private keys that may still exist and could indirectly decrypt the material.
+
+        Shredding is complete if there are none.
+        """
         return tuple(
             holder for holder in self.holders if holder.fate not in {HolderStatus.RENEWED, HolderStatus.DESTROYED}
         )
@@ -89,7 +92,7 @@ RECEIPT_CODEC: Final[DocumentCodec[Receipt]] = DocumentCodec(Receipt, "keystead 
 
 
 def build_receipt_body(key: VerifiedKeyRecord, state: DomainState, token: bytes) -> bytes:
-    """Return the receipt body for this key and domain state.
+    """Return the encoded, unsigned body of a receipt that certifies the destruction of this key.
 
     Raises:
         NotShredded: the key is not marked for shredding, a multi-Region primary key may still send its material, or
@@ -130,7 +133,7 @@ def build_receipt_body(key: VerifiedKeyRecord, state: DomainState, token: bytes)
 
 
 def sign_receipt_body(body: bytes, member: ModuleId, key: IdentityKey) -> ReceiptSignature:
-    """Sign a receipt body. The member must have built the body itself."""
+    """Sign the body of a key destruction receipt. A module must sign only a body that it has built itself."""
     return ReceiptSignature(member, key.sign(Label.SHREDDING_RECEIPT, body))
 
 
@@ -173,11 +176,16 @@ def _check_history(body: ReceiptBody, state: DomainState) -> None:
     if body.holders != tuple(
         holder for holder in state.holders if any(holder in state.list_holders(key) for key in keys)
     ):
-        raise ReceiptRefused("the holders in the receipt do not match the domain's history")
+        raise ReceiptRefused(
+            "the security modules that the receipt lists as having had the domain keys differ from the domain's history"
+        )
 
 
 def _check_domain_key_range(version: DestroyedMaterial, state: DomainState) -> None:
-    """Raise ReceiptRefused unless the domain keys from first to last are exactly those that the domain dropped."""
+    """Raise ReceiptRefused unless the receipt's list of destroyed domain keys for a key version is correct.
+
+    The list must match the domain's history from its first entry to its last, without gaps.
+    """
     first, last = version.domain_keys[0], version.domain_keys[-1]
     try:
         known = list_domain_keys_between(state, DomainKeyId(first.id), DomainKeyId(last.id))

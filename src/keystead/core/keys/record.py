@@ -143,13 +143,13 @@ class VerifiedKeyRecord(msgspec.Struct, frozen=True, gc=False):
                 raise MaterialLost(
                     f"{self.metadata.arn} no longer has the key material that this request needs."
                 ) from None
-            raise RecordError("the record lacks the key token of a version") from error
+            raise RecordError("the record lacks the key token (encrypted key material) of a key version") from error
 
     def get_token_domain_keys(self) -> dict[int, DomainKeyId]:
-        """Return the domain key that seals each version's key token.
+        """Return, for each key version, the ID of the domain key that encrypts its material.
 
-        For removed material, this is the newest domain key that may have sealed it. Raises RecordError if a token was
-        not supplied.
+        For removed material, this is the newest domain key that may have encrypted it. Raises RecordError if a
+        version's encrypted material (key token) was not supplied.
         """
         return {version.number: self._get_token_domain_key(version) for version in self.metadata.all_versions}
 
@@ -159,17 +159,22 @@ class VerifiedKeyRecord(msgspec.Struct, frozen=True, gc=False):
         return read_domain_key_id(self.get_token(version.number))
 
     def get_attachment(self, kind: str) -> bytes:
-        """Return the attachment of this kind, empty if the key has none; raises RecordError if it was not supplied."""
+        """Return the key's encoded policy, tags, grants or other attachment; empty if the key has none.
+
+        Raises RecordError if the key has one but it was not sent with the record.
+        """
         if self.metadata.get_attachment_digest(kind) == EMPTY_ATTACHMENT:
             return EMPTY_ATTACHMENT
         try:
             return self.attachments[kind]
         except KeyError as error:
-            raise RecordError("the record lacks an attachment") from error
+            raise RecordError(
+                "the key record lacks an attachment (such as its policy, tags or grants) that the request needs"
+            ) from error
 
 
 def compute_attachment_digest(content: bytes) -> bytes:
-    """Return the digest of an attachment as the metadata stores it; empty if there is no content."""
+    """Return the SHA-256 of a key's policy, tags, grants or other attachment; empty for empty content."""
     return sha256(content) if content else EMPTY_ATTACHMENT
 
 

@@ -32,7 +32,10 @@ class KeyReader(Protocol):
     async def list_kmip_objects(
         self, account: AccountId, region: Region, owner: str, after: KeyId, limit: int
     ) -> list[KeyRecord]:
-        """Return up to ``limit`` of an owner's KMIP objects above ``after``, by id, with metadata and attributes."""
+        """Return the records of up to ``limit`` of an owner's KMIP objects with key ids greater than ``after``.
+
+        The records are sorted by id, and hold the metadata and the KMIP attributes.
+        """
 
     async def list_keys_with_aliases_and_tags(
         self, account: AccountId, region: Region, after: KeyId, limit: int
@@ -84,7 +87,7 @@ class DomainKeyFence(Protocol):
     """Controls which domain keys new records may be sealed under. Only the coordinator uses this interface."""
 
     async def allow_writes(self, domain_key: DomainKeyId, now: int) -> None:
-        """Durably start to accept records under this domain key.
+        """Allow the database to store records that are encrypted under this domain key. The setting is durable.
 
         Does nothing if the domain key is already known, so writes that were blocked once stay blocked.
         """

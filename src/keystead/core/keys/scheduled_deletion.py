@@ -34,7 +34,7 @@ from keystead.primitives.signatures import IdentityKey, verify
 
 
 class ExpiryStatement(msgspec.Struct, frozen=True, array_like=True):
-    """A member's signed statement that, by its clock, an end date in a key's metadata has passed."""
+    """A module's signed confirmation that, by its clock, a key's deletion or expiry date has passed."""
 
     domain: Bytes32
     head: Bytes32
@@ -62,7 +62,10 @@ def get_latest_due_date(metadata: KeyMetadata, now: int) -> int:
 def sign_expiry_statement(
     domain: bytes, key: VerifiedKeyRecord, now: int, member: ModuleId, identity: IdentityKey
 ) -> bytes:
-    """Sign this module's statement that a key's deletion or expiry date has passed; raises EndNotDue."""
+    """Return this module's signed confirmation that a key's deletion or expiry date has passed.
+
+    Raises EndNotDue if no such date has passed.
+    """
     due_date = get_latest_due_date(key.metadata, now)
     digest = sha256(key.sealed)
     signature = identity.sign(Label.END_DUE, _encode_signed_content(domain, digest, due_date, member))
@@ -72,10 +75,10 @@ def sign_expiry_statement(
 def verify_expiry_statement(
     state: DomainState, key: VerifiedKeyRecord, statement: bytes, member: ModuleId, now: int
 ) -> int:
-    """Verify another member's statement, and return the latest end date that has passed by both clocks.
+    """Verify another module's signed confirmation that a key's deletion or expiry date has passed.
 
-    If this module is the only active member, no statement is needed. Raises EndNotDue, NotAgreed, FormatError or
-    SignatureError.
+    Returns the latest such date that has passed by the clocks of both modules. If this module is the only active member
+    of the domain, no confirmation is needed. Raises EndNotDue, NotAgreed, FormatError or SignatureError.
     """
     due_here = get_latest_due_date(key.metadata, now)
     others = state.active_member_ids - {member}
@@ -88,7 +91,10 @@ def verify_expiry_statement(
     # Stops a module from agreeing with itself, and stops the replay of a statement after the key has changed, for
     # example after its deletion was cancelled.
     if due_statement.member not in others or (due_statement.domain, due_statement.head) != expected:
-        raise NotAgreed("the statement is for another key state, or was not signed by another active member")
+        raise NotAgreed(
+            "the confirmation that the deletion is due is for a different key record, "
+            "or was not signed by another active security module"
+        )
     author = state.members_by_id[ModuleId(due_statement.member)]
     verify(
         author.identity,
@@ -100,7 +106,10 @@ def verify_expiry_statement(
 
 
 def build_deletion_or_expiry_change(vault: Vault, key: VerifiedKeyRecord, due_date: int, now: int) -> KeyTransaction:
-    """Return the change for a date that both modules agree has passed: delete the key, or remove expired material."""
+    """Return the change that deletes a key, or removes its expired material, whichever is due at ``due_date``.
+
+    Two modules must have agreed that this date has passed.
+    """
     if 0 < get_end_date(key.metadata) <= due_date:
         return _build_deletion_change(vault, key, now)
     removed = find_expired_versions(key.metadata, due_date)
@@ -131,7 +140,10 @@ def build_emptied_attachments(metadata: KeyMetadata) -> dict[str, bytes]:
 
 
 def build_alias_removals(key: VerifiedKeyRecord) -> tuple[AliasChange, ...]:
-    """Return the index changes that free the key's aliases and KMIP names; RecordError if no aliases were supplied."""
+    """Return the changes that remove the key's aliases and KMIP names from the database index.
+
+    Raises RecordError if the key has aliases but they were not sent with its record.
+    """
     metadata = key.metadata
     aliases = [alias.name for alias in decode_aliases(key.get_attachment(ALIASES_ATTACHMENT))]
     return tuple(

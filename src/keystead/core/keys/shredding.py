@@ -139,7 +139,8 @@ def list_domain_keys_between(state: DomainState, first: DomainKeyId, *last: Doma
     )
     if not found:
         raise RecordError(
-            "a key token is sealed under an older domain key than the one in use when its material was created"
+            "the key record is inconsistent: its material is encrypted under a domain key "
+            "that had already been replaced when the material was created"
         )
     return tuple(found)
 
@@ -151,7 +152,7 @@ def find_holders(state: DomainState, domain_keys: Iterable[KnownDomainKey]) -> t
 
 
 def are_domain_keys_destroyed(domain_keys: Iterable[KnownDomainKey], holders: Iterable[DomainKeyHolder]) -> bool:
-    """Whether data sealed under these domain keys has become permanently undecryptable."""
+    """Whether data that was encrypted under these domain keys can never be decrypted again."""
     dropped = all(isinstance(domain_key, DroppedKey) for domain_key in domain_keys)
     return dropped and all(holder.fate in {HolderStatus.RENEWED, HolderStatus.DESTROYED} for holder in holders)
 
@@ -214,7 +215,10 @@ def _get_added_version(domain_key: KnownDomainKey) -> int:
 
 
 def require_suspendable(metadata: KeyMetadata) -> None:
-    """Reject the suspension of a key whose material also exists elsewhere, or that a rule destroys when it is unused.
+    """Raise an error if the key cannot be suspended.
+
+    Suspension would be ineffective if the key's material also exists elsewhere. And a suspended key is never used, so a
+    rule that shreds unused keys would destroy it.
 
     Raises:
         ServiceError: KMSInvalidStateException if the key is suspended or has a rule for shredding unused keys;

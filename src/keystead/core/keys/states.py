@@ -82,7 +82,7 @@ def check_key_state(
 
 
 def has_ended(metadata: KeyMetadata, now: int) -> bool:
-    """Whether the key no longer exists for callers: it is marked for shredding, or its end date has passed."""
+    """Whether the key no longer exists for callers: it was deleted or shredded, or the date for that has passed."""
     return metadata.shredded > 0 or 0 < get_end_date(metadata) <= now
 
 
@@ -114,10 +114,10 @@ def get_effective_state(metadata: KeyMetadata, now: int, *, connected: bool = Tr
 
 
 def _is_primary_region_change_pending(metadata: KeyMetadata) -> bool:
-    """Whether this is a former primary key whose successor has not yet acknowledged becoming the primary.
+    """Whether this key has given up being the primary, and the new primary has not yet acknowledged that.
 
-    A replica also waits for its primary's acknowledgement after reporting that it lacks the material of a pending
-    version. That case does not count.
+    A replica also waits for an acknowledgement after telling its primary that it lacks the material of a pending
+    version. This function returns False in that case.
     """
     related = metadata.multi_region
     return (

@@ -98,13 +98,19 @@ class KeyHandoverService(Protocol):
         """Encrypt the material of every key version, so that it can be given to the key's owner."""
 
     def recompute_sealed_key(self, key: VerifiedKeyRecord) -> bytes:
-        """Return the same sealed key again. This is possible until ``discard_sealed_key`` is called."""
+        """Return the same encrypted key material that the owner was first given, so that a retry gets it too.
+
+        This is possible until ``discard_sealed_key`` is called.
+        """
 
     def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[TokenChange, ...]:
-        """Return replacement key tokens that can no longer reproduce the sealed key."""
+        """Return replacement key tokens from which the owner's copy of the key material cannot be recomputed."""
 
     def restore_key_tokens(self, key: VerifiedKeyRecord, sealed_key: bytes) -> tuple[TokenChange, ...]:
-        """Return usable key tokens; raises FormatError or SealError if ``sealed_key`` is not this key's sealed key."""
+        """Return usable key tokens, rebuilt from the encrypted material (``sealed_key``) that the owner sent back.
+
+        Raises FormatError or SealError if that is not the material that was given out for this key.
+        """
 
 
 class SealedKeyMetadata(msgspec.Struct, frozen=True, gc=False):
@@ -137,11 +143,12 @@ class Vault(Protocol):
         """
 
     def share_message_keys(self) -> AbstractContextManager[None]:
-        """Let ciphertexts under one key version share a derived AES key (message key) until the ``with`` block ends.
+        """Use one derived AES key for all ciphertexts of a key version, until the ``with`` block ends.
 
-        Sharing is faster, but anyone who sees the ciphertexts can tell that they were made together. Sharing stops
-        early if the request generates secrets, such as data keys. If the process were cloned (as in a VM snapshot),
-        both copies would otherwise encrypt different secrets under the same key and nonces.
+        This is faster than deriving a key for each ciphertext, but anyone who sees the ciphertexts can tell that they
+        were made together. The reuse stops early if the request generates secrets, such as data keys. If the process
+        were cloned (as in a VM snapshot), both copies would otherwise encrypt different secrets under the same key and
+        nonces.
         """
 
     def decrypt(self, key: VerifiedKeyRecord, blob: CiphertextBlob, encryption_context: Mapping[str, str]) -> bytearray:
@@ -156,7 +163,7 @@ class Vault(Protocol):
         """Return random bytes in a buffer that the caller wipes."""
 
     def generate_token(self, metadata: KeyMetadata, version: int) -> NewKeyToken:
-        """Generate material and return its key token.
+        """Generate new key material, and return it encrypted under a domain key (as a key token).
 
         Raises:
             ServiceError: ThrottlingException if no pregenerated RSA key is available.
@@ -187,13 +194,13 @@ class Vault(Protocol):
         """
 
     def seal_material(self, metadata: KeyMetadata, version: int, material: PlaintextMaterial) -> NewKeyToken:
-        """Return a key token for existing material."""
+        """Encrypt imported or replicated key material under a domain key, and return the resulting key token."""
 
     def promote_pending(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
-        """Return the key token that turns the pending material into this version.
+        """Re-encrypt a key's pending material as the material of this version, and return the new key token.
 
         Raises:
-            RecordError: the pending key token was not supplied, or does not open for this key.
+            RecordError: the pending key token was not supplied, or cannot be decrypted for this key.
         """
 
     def suspend(self, key: VerifiedKeyRecord, public_key: bytes) -> SuspendedMaterial:
@@ -205,11 +212,13 @@ class Vault(Protocol):
         """
 
     def unlock(self, suspended: Suspension, private_key: bytes) -> Secret:
-        """Decrypt ``suspended.lock`` with the owner's private key (PKCS #8 in DER); the caller wipes the result.
+        """Decrypt the key that encrypts a suspended key's material, using the owner's private key.
+
+        ``private_key`` is PKCS #8 in DER. The caller wipes the result.
 
         Raises:
             FormatError: not a private key, or not the owner's.
-            SealError: the lock does not open.
+            SealError: ``suspended.lock`` cannot be decrypted.
             ServiceError: ThrottlingException if the rate limit for validating RSA keys is exceeded.
         """
 
@@ -217,7 +226,7 @@ class Vault(Protocol):
         """Return usable key tokens for every version of a suspended key.
 
         Raises:
-            SealError: ``lock_key`` is not what ``unlock`` returned for this key.
+            SealError: ``lock_key`` is not what ``decrypt_suspension_key`` returned for this key.
             RecordError: a key token was not supplied, or does not belong to this key.
         """
 

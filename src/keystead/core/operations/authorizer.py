@@ -107,7 +107,7 @@ class PolicyAuthorizer:
         self._authorization_cache.add(authorization, request_context)
 
     def charge(self, context: OperationContext, steps: int) -> None:
-        """Charge evaluation steps to the caller's account; raises ThrottlingException if it exceeds its rate limit."""
+        """Count policy evaluation steps against the account's rate limit; raises ThrottlingException above it."""
         self._run_throttled(context, lambda budget: budget.spend(steps))
 
     def authorize_retirement(
@@ -174,7 +174,7 @@ class PolicyAuthorizer:
         if cached is None:
             cached = self._try_compile(text, kind, context)
             if cached is None:
-                raise FormatError("the proof has a malformed policy")
+                raise FormatError("the authentication service supplied a malformed policy for the caller")
             self._attached.put((kind, text), cached, len(text))
         return cached
 
@@ -215,7 +215,7 @@ def _get_caller(context: OperationContext) -> Principal:
     """Return the calling principal; FormatError if the claims about the caller contradict one another."""
     caller = build_caller_principal(context.claims.principal, context.claims.attached)
     if caller.account != context.claims.account:
-        raise FormatError("the claims of the proof contradict one another")
+        raise FormatError("the authenticated caller's ARN and account ID do not match")
     return caller
 
 

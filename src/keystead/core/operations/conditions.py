@@ -96,7 +96,10 @@ def get_key_conditions(key: VerifiedKeyRecord | None) -> ConditionKeys:
 
 
 def get_domain_conditions(domain: DomainState) -> ConditionKeys:
-    """Return the attributes that the domain requires of modules and operators. An empty list is an absent key."""
+    """Return the condition keys that list the attributes which the domain requires of modules and operators.
+
+    Policies treat an empty list like a missing condition key.
+    """
     placement = domain.placement
     return {
         "keystead:moduleattributes": placement.required_of_modules,
@@ -105,7 +108,10 @@ def get_domain_conditions(domain: DomainState) -> ConditionKeys:
 
 
 def get_signer_conditions(signed: VerifiedSignature | None) -> ConditionKeys:
-    """Return the digest of the public key that verified the client's signature, if the module has verified one."""
+    """Return the condition key ``keystead:SignedWith``: the digest of the public key that signed the request.
+
+    The result is empty unless the module has verified the client's signature itself.
+    """
     return {} if signed is None else {SIGNED_WITH_CONDITION_KEY: signed.signer.hex()}
 
 
@@ -139,7 +145,7 @@ def get_request_tag_conditions(tags: Iterable[shapes.Tag]) -> ConditionKeys:
 
 
 def get_tag_key_conditions(keys: Iterable[str]) -> ConditionKeys:
-    """Return ``aws:TagKeys``; nothing if there are none."""
+    """Return the condition key ``aws:TagKeys``; empty if the request has no tag keys."""
     names = tuple(keys)
     return {"aws:tagkeys": names} if names else {}
 

@@ -125,10 +125,10 @@ class Authorizer(Protocol):
         """Cache an allowed request, with the condition keys that were read for each permission."""
 
     def charge(self, context: "OperationContext", steps: int) -> None:
-        """Charge steps of expensive work to the caller's account, like policy evaluation.
+        """Count expensive work, such as policy evaluation, against the rate limit of the caller's account.
 
         Raises:
-            ServiceError: ThrottlingException if the account has used too many.
+            ServiceError: ThrottlingException if ``steps`` exceeds what is left of the limit.
         """
 
     def authorize_retirement(
@@ -248,12 +248,12 @@ def build_key_change(context: OperationContext, key: VerifiedKeyRecord, **change
 
 
 def record_signed_request(context: OperationContext, key: VerifiedKeyRecord) -> KeyTransaction | None:
-    """Return a change that only stores a client-signed request's ID in the key, so that it cannot be replayed.
+    """Return a change that only stores the request's ID in the key's metadata, to prevent a replay.
+
+    This is for client-signed requests that change nothing because the key is already in the requested state. Such a
+    request could otherwise be replayed after someone has changed that state.
 
     Returns None if the module has verified no client signature, or if the ID is already stored.
-
-    This is for requests that change nothing because the key is already in the requested state. Such a request could
-    otherwise be replayed after someone has changed that state.
     """
     signed = context.claims.signed
     if signed is None or any(recent.proof == signed.id for recent in key.metadata.recent):
@@ -281,7 +281,7 @@ def add_recent_proof(
     # Stops a front end from replaying a change, such as an EnableKey after the owner has disabled the key.
     if any(recent.proof == entry.proof for recent in live):
         if signed is None:
-            raise ProofReplayed("the proof was already used to change this key")
+            raise ProofReplayed("the request is a replay: it has already changed this key")
         # This may be a legitimate repeat. Clients back off after this error, so their retry has a new signing time.
         raise ServiceError(
             "ThrottlingException",

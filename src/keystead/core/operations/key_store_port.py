@@ -56,7 +56,7 @@ class KeyStoreContext(Protocol):
 
     @property
     def domain(self) -> DomainState:
-        """The installed domain."""
+        """The module's current domain state."""
 
     @property
     def answers(self) -> tuple[bytes, ...]:

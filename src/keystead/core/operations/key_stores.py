@@ -16,7 +16,7 @@ from keystead.errors import FormatError
 
 
 def build_key_action(metadata: KeyMetadata, task: KeyStoreTask, content: Callable[[], bytes] = bytes) -> KeyStoreAction:
-    """Build a key store action on the backing key of a KMS key."""
+    """Build a request for the custom key store to use the key that backs this KMS key."""
     backing_key = metadata.external_backing_key
     if backing_key is None:
         raise FormatError("the key is not in a custom key store")

@@ -4,8 +4,8 @@ Each KMIP object has its own KMS key. The object's value is stored encrypted und
 contains the digest of that ciphertext from its creation on. No operation replaces the value, and only GetKmipObject
 decrypts it.
 
-Before a handler runs, ``require_matching_service`` has checked how the caller authenticated, and ``authorize_request``
-has returned a not-found error unless the key belongs to one of the caller's own objects.
+Before a handler runs, ``check_authentication_method`` has checked how the caller authenticated, and
+``authorize_request`` has returned a not-found error unless the key belongs to one of the caller's own objects.
 """
 
 from collections.abc import Sequence
@@ -54,31 +54,39 @@ from keystead.primitives.digest import sha256
 from keystead.primitives.secret import wipe
 
 _VALUE_CONTEXT: Final = ServiceEncryptionContext({"kmip": "value"})
-"""The encryption context of object values. Customers cannot supply a service encryption context, so an ordinary Decrypt
-request cannot decrypt a value.
+"""The encryption context of KMIP object values.
+
+An ordinary Decrypt request cannot decrypt a value, because ``require_usage`` rejects keys that protect KMIP objects.
 """
 _DESCRIPTION_PREFIX: Final = "KMIP object "
 
 
 def require_matching_service(claims: Claims) -> None:
-    """Raise AccessDeniedException unless the operation fits the way in which the caller authenticated."""
+    """Raise AccessDeniedException unless the caller's authentication method is allowed for this operation.
+
+    A TLS client certificate allows only KMIP operations. An access key allows no KMIP operation except
+    CreateKmipObjects.
+    """
     if is_from_kmip_client(claims):
         # Stops a compromised KMIP service from using its clients' other permissions, such as kms:Decrypt.
         if claims.action not in kmip.KMIP_OPERATIONS or claims.attached is None or claims.attached.role:
-            raise ServiceError("AccessDeniedException", "A certificate allows only a user's KMIP operations.")
+            raise ServiceError(
+                "AccessDeniedException",
+                "A TLS client certificate can authenticate only an IAM user, for KMIP operations.",
+            )
     elif claims.action in kmip.KMIP_OPERATIONS and claims.action != kmip.CREATE_KMIP_OBJECTS:
         # Keeps the values of objects away from front ends, and from anybody who has only an access key.
         raise ServiceError("AccessDeniedException", f"Only the KMIP service can call {claims.action}.")
 
 
 def get_create_permissions(request: kmip.CreateKmipObjectsRequest) -> RequiredPermissions:
-    """Return ``kms:CreateKey``, and a second permission if the objects are for somebody else."""
+    """Return ``kms:CreateKey``, plus ``keystead:CreateKmipObjects`` if the request names the objects' owner."""
     create = RequiredPermission("kms:CreateKey")
     return (create,) if request.owner is None else (create, RequiredPermission("keystead:CreateKmipObjects"))
 
 
 def get_create_conditions(_inputs: object) -> conditions.ConditionKeys:
-    """Return the condition keys of a CreateKey request without members, which creates the same kind of key."""
+    """Return the condition keys for creating a KMIP object: those of CreateKey with default parameters."""
     return conditions.get_new_key_attribute_conditions(shapes.CreateKeyRequest())
 
 
@@ -216,7 +224,7 @@ def _choose_owner(claims: Claims, request: kmip.CreateKmipObjectsRequest) -> str
         return get_owner_name(claims.principal)
     # An administrator who chose the value would know the key that the client then uses.
     if request.owner is None or any(new.value is not None for new in request.objects):
-        raise build_validation_error("A request that is signed with an access key needs Owner, and cannot have Value")
+        raise build_validation_error("To create KMIP objects with an access key, specify Owner and omit Value")
     return get_owner_name(request.owner)
 
 
@@ -267,7 +275,7 @@ def _create_object(
 
 def _require_distinct(names: Sequence[str]) -> None:
     if len(set(names)) != len(names):
-        raise build_validation_error("The same name is given twice")
+        raise build_validation_error("The request contains the same KMIP object name more than once")
 
 
 def _compute_digests(names: Sequence[str]) -> tuple[bytes, ...]:

@@ -33,11 +33,11 @@ class KeyLookup(msgspec.Struct, frozen=True, gc=False):
     token: TokenSelector
 
     def is_satisfied_by(self, record: KeyRecord) -> bool:
-        """Whether the record contains the required key token. If it does not, the record may be stale."""
+        """Whether the record contains the requested version's key material. If it does not, it may be stale."""
         return not isinstance(self.token, int) or self.token in record.tokens
 
     def trim_record(self, record: KeyRecord) -> KeyRecord:
-        """Return the record with only the tokens that the module needs."""
+        """Return the record with only those versions of the encrypted key material that the request needs."""
         tokens = self._select_tokens(record.tokens)
         return record if tokens is record.tokens else KeyRecord(record.head, tokens, record.attachments)
 
@@ -64,10 +64,10 @@ class RequiredKeysLookup(msgspec.Struct, frozen=True, gc=False):
     lookups: tuple[KeyLookup, ...] = ()
 
     def list_callers_keys_first(self, account: str) -> list[tuple[int, KeyLookup]]:
-        """Return the lookups with their indexes, in the order in which missing keys must be reported.
+        """Return the lookups with their indexes, those for keys of the caller's own account first.
 
-        If the account's own keys came last, an error about one of them would reveal that the other account's key
-        exists.
+        Missing keys must be reported in this order. Otherwise an error about the caller's own key would show that the
+        lookup of another account's key had succeeded, and so reveal that this key exists.
         """
         return sorted(enumerate(self.lookups), key=lambda entry: not is_in_account(entry[1].reference, account))
 
@@ -226,7 +226,9 @@ def _verify_search_page(page: SearchPage, keys: tuple[VerifiedKeyRecord, ...], n
     order = [key.metadata.key_id for key in keys]
     _verify_page(page, keys, order)
     if len(names) > 1 or any(not is_key_id(name) or name < max([page.after, *order]) for name in names):
-        raise RecordError("the search position does not continue from the previous page")
+        raise RecordError(
+            "the position at which the key search should resume is invalid, or before the end of this page"
+        )
 
 
 def _verify_page(

@@ -201,7 +201,7 @@ def perform_operation(
 ) -> OperationResult:
     """Authorize and perform an authenticated request on verified key records, and update their last-used time.
 
-    A dry run does all the work and discards the result. Raises the same errors as ``perform_without_recording``.
+    A dry run does all the work and discards the result. Raises the same errors as ``perform_without_usage_tracking``.
     """
     result = perform_without_recording(operation, context, request, keys)
     if getattr(request, "dry_run", None):
@@ -231,7 +231,7 @@ def authorize_request(
 
     The checks verify that the keys are the requested ones, then authorize the caller, then check the key states. The
     order matters, because a caller without permission must not learn the state of a key. Raises the same errors as
-    ``perform_without_recording``.
+    ``perform_without_usage_tracking``.
     """
     authorization = _build_authorization_request(operation, context, request, keys)
 
@@ -290,7 +290,7 @@ def is_key_hidden(
 
 
 def _is_cacheable(request: Shape) -> bool:
-    """Whether the request has neither grant tokens nor an attested recipient, which the cache does not cover."""
+    """Whether the request's authorization may be cached: it has no grant tokens and no attested recipient."""
     return getattr(request, "grant_tokens", None) is None and getattr(request, "recipient", None) is None
 
 
@@ -332,10 +332,10 @@ def _authorize_uncached(
 def _select_keys_needing_signature(
     operation: Operation, lookup: Lookup, keys: tuple[VerifiedKeyRecord, ...]
 ) -> tuple[VerifiedKeyRecord, ...]:
-    """Return the keys whose signers must have signed the request.
+    """Return the keys for which the client's signature on the request must be checked.
 
-    Reading a key's stored data needs no signature. A composite operation has no ``RequiredKeysLookup`` of its own; its
-    steps check their keys.
+    Operations that only read a key's stored data need no signature. Neither do operations that consist of several
+    steps, because each step checks its own keys.
     """
     return keys if operation.effect != "reading" and isinstance(lookup, RequiredKeysLookup) else ()
 
@@ -348,7 +348,10 @@ def _is_key_cacheable(metadata: KeyMetadata) -> bool:
 def _authorize_all(
     operation: Operation, context: OperationContext, request: Shape, authorization: AuthorizationRequest
 ) -> list[RequestContext] | None:
-    """Authorize every required permission; return the request contexts, or None if grant constraints mattered."""
+    """Authorize every required permission, and return the request context of each for the cache.
+
+    Returns None if a decision depended on grant constraints, and so must not be cached.
+    """
     contexts = []
     for permission in authorization.permissions:
         try:
@@ -371,7 +374,11 @@ def _require_accessible(
     lookup: RequiredKeysLookup,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> None:
-    """Report a key as not found if it was deleted or shredded, or if the operation is not for this caller's key."""
+    """Raise the not-found error for a key that was deleted or shredded, or that this caller cannot address.
+
+    A caller cannot address another account's key unless the operation works across accounts, nor, in a KMIP operation,
+    any key other than those of its own KMIP objects.
+    """
     if len(keys) > 1:
         # A key that does not exist is reported by the front end, before the other key is checked. A key that the caller
         # must not know about has to be reported just as early, or the order of errors would reveal that it exists.
@@ -398,10 +405,10 @@ def _is_key_identified_by_ciphertext(lookup: Lookup, key_index: int | None) -> b
 
 
 def _require_state(rejecting_states: RejectingStates, context: OperationContext, metadata: KeyMetadata) -> None:
-    """Check that the key's state allows the operation.
+    """Raise an error unless the key's state allows the operation.
 
-    A disabled key reports "unavailable" instead while its key store is disconnected. For an enabled key the key store
-    itself reports that on use.
+    If a disabled key's custom key store is disconnected, the error says "unavailable" instead of "disabled". The
+    connection is not checked for an enabled key, because using the key reports a disconnected key store anyway.
     """
     try:
         check_key_state(metadata, rejecting_states, context.now)

@@ -54,9 +54,10 @@ def get_page_size(operation: str, limit: int | None) -> int:
 
 
 def encode_marker(operation: str, position: str) -> str:
-    """Return the marker for a position, which must be an id or name that the decoding side validates.
+    """Return the pagination marker for a position in a list.
 
-    Front ends and modules of release 0.1.0 use the same format.
+    The position must be an id or name, and the code that decodes the marker must validate it. Front ends and modules of
+    release 0.1.0 use the same format.
     """
     return _encode_base64url(f"{_PLAIN_MARKER_VERSION}/{operation}/{position}".encode())
 

@@ -70,7 +70,7 @@ def build_throttling_error() -> ServiceError:
 
 
 def select_fixed_quota(quota: str) -> QuotaSelector:
-    """Return a selector that counts every request against ``quota``."""
+    """Return a function that assigns every request to the rate quota named ``quota``."""
     return lambda _request: quota
 
 

@@ -111,7 +111,11 @@ def is_in_account(reference: KeyReference, account: str) -> bool:
 
 
 def choose_reference_for_error(reference: KeyReference, key: VerifiedKeyRecord) -> KeyReference:
-    """Return the reference to use in errors: the one in the request if it refers to the key."""
+    """Return the key identifier to show in an error message.
+
+    For a key that was found through a ciphertext, this is the request's KeyId if that refers to the same key. Otherwise
+    it is ``reference``.
+    """
     alias_or_id = reference.given if isinstance(reference, CiphertextReference) else None
     return alias_or_id if alias_or_id is not None and alias_or_id.refers_to(key) else reference
 

@@ -59,10 +59,11 @@ def require_signed_after_alias(context: OperationContext, lookup: Lookup, keys: 
 def reject_alias_to_less_protected_key(
     context: OperationContext, source: VerifiedKeyRecord, destination: VerifiedKeyRecord, name: str
 ) -> None:
-    """Raise AccessDeniedException if data of a key with signers would go, via an alias, to a less protected key.
+    """Raise AccessDeniedException if a re-encryption names, by alias, a key with weaker signature rules.
 
-    The signature covers only the ``name`` of the destination. A compromised authentication service could point that
-    alias to a key that it controls, and then decrypt the re-encrypted data.
+    This applies if the source key requires signed requests, and the destination key does not or accepts other signers.
+    The client's signature covers only the alias (``name``), not its target. A compromised authentication service could
+    point that alias to a key that it controls, and then decrypt the re-encrypted data.
     """
     signers, destination_signers = source.metadata.signers, destination.metadata.signers
     if not signers or (destination_signers and set(destination_signers) <= set(signers)):

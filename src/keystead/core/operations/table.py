@@ -140,7 +140,7 @@ def _define_kmip_operation(
     refusals: states.RejectingStates,
     **overrides: Any,  # noqa: ANN401, fields of Operation
 ) -> Operation:
-    """Define an operation on one of the caller's KMIP objects, which needs a permission of AWS KMS on its key."""
+    """Define an operation on one of the caller's KMIP objects, authorized by a ``kms:`` action on the object's key."""
     return Operation(
         name=name,
         permissions=require_permission_on_key(permission),

@@ -44,9 +44,10 @@ def synchronize_versions(
     remote: shared.MultiRegionSharedProperties,
     material: Mapping[int, PlaintextMaterial],
 ) -> KeyVersionChanges:
-    """Return the changes that add the primary's versions, using material from the message or pending here.
+    """Return the changes that give a replica the key versions of its primary.
 
-    Raises RecordError if existing versions differ from the primary's, or the material does not match its id.
+    The material of a new version comes from the replication message, or from the replica's own pending version. Raises
+    RecordError if existing versions differ from the primary's, or the material does not match its id.
     """
     metadata, pending = key.metadata, key.metadata.pending
     count = len(metadata.versions)
@@ -91,9 +92,10 @@ def _get_material_id(version: KeyVersion | shared.ReplicatedKeyVersion) -> bytes
 def build_replicated_version(
     vault: Vault, metadata: KeyMetadata, version: shared.ReplicatedKeyVersion, material: Mapping[int, PlaintextMaterial]
 ) -> tuple[KeyVersion, TokenChange | None]:
-    """Return a version and its key token from a message's material; no token if it must be imported here.
+    """Build a key version and its key token from the material in a replication message.
 
-    Raises RecordError if the material does not match its id.
+    The token is None if the message has no material for the version, which must then be imported in this region. Raises
+    RecordError if the material does not match its id.
     """
     found = material.get(version.number)
     if found is None:
@@ -117,17 +119,18 @@ def _build_version_without_material(version: shared.ReplicatedKeyVersion, newest
 
 
 def has_pending_replication(metadata: KeyMetadata) -> bool:
-    """Whether the key is waiting for a region's acknowledgement, or has a follow-up step to take."""
+    """Whether the key awaits a region's acknowledgement, or must finish a step that was waiting for one."""
     return metadata.multi_region is not None and (
         bool(metadata.multi_region.unacknowledged) or _has_follow_up_step(metadata)
     )
 
 
 def build_follow_up_change(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction | None:
-    """Return the change that a primary key makes once all regions have acknowledged, or None.
+    """Return the change that a primary key had postponed until other regions responded, or None.
 
-    A deletion that waited for the last replica gets its date. Pending material that every region has becomes the newest
-    version. If a primary key was deleted before it learned that it has a replica, it makes that replica the primary.
+    There are three cases. After its last replica is deleted, a key that was waiting for that gets its deletion date.
+    Once every region has the pending material, it becomes the newest version. And if the primary key was deleted before
+    it learned that it has a replica, that replica becomes the primary.
     """
     metadata = key.metadata
     if not _has_follow_up_step(metadata):
@@ -219,7 +222,7 @@ def _is_ready_for_deletion(metadata: KeyMetadata) -> bool:
 
 
 def _promote_first_replica(here: Region, related: MultiRegionState) -> MultiRegionState:
-    """Return the multi-Region state with the first replica as the primary, and this region as a former member."""
+    """Return the multi-Region state in which the first replica is the primary, and this region's key is deleted."""
     first, *others = related.replicas
     return replace(related, primary=first, replicas=tuple(others), former=_add_regions(related.former, here))
 
@@ -264,10 +267,10 @@ def _apply_acknowledgement(
 
 
 def _is_replica_ahead(related: MultiRegionState, message: MessageContents) -> bool:
-    """Whether a deleted replica's shared state is ahead of its primary's.
+    """Whether a deleted replica has a newer revision of the shared properties than its primary.
 
-    The replica has a higher revision number (edition), or the same one without being listed in that revision. This
-    means that the primary was rolled back, or that the replica lost the acknowledgement.
+    This also counts as true if the revision numbers (editions) are equal but that revision does not list the replica.
+    It happens if the primary was restored from an older backup, or if the replica lost the primary's acknowledgement.
     """
     edition, sender = message.shared.edition, message.sender.region
     is_listed = sender in {*related.replicas, *related.offered, *message.shared.former}
@@ -323,10 +326,11 @@ def _update_replica_from_primary(
     message: MessageContents,
     material: Mapping[int, PlaintextMaterial],
 ) -> KeyTransaction | None:
-    """Return the change that updates a replica to its primary's shared state, or None if nothing changes.
+    """Return the change that updates a replica to its primary's shared properties, or None if nothing changes.
 
-    From a former or deleted primary, the replica accepts only the identity of the new primary. It keeps an older
-    revision number (edition), so that the new primary sends the rest together with the material.
+    If the sender is no longer the primary or was deleted, the replica learns from it only which key is the new primary.
+    The replica then stores a revision number (edition) lower than the message's, so that the new primary will send it
+    the other properties together with the key material.
     """
     metadata, remote, sender = key.metadata, message.shared, message.sender.region
     is_known = metadata.region in (remote.former if metadata.shredded else remote.regions)

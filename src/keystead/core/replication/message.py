@@ -128,19 +128,23 @@ def sign_message(
 def verify_message(
     encoded: bytes, here: RegionAddress, partner: DomainState
 ) -> tuple[ReplicationMessage, MessageContents]:
-    """Verify that an active member of the partner's domain sent a message to this address.
+    """Verify that a replication message is addressed to this region, and signed by a module of the sending region.
 
-    Raises FormatError, WrongDomain, NotAMember, SignatureError.
+    The module must be an active member of ``partner``, the sending region's domain. Raises FormatError, WrongDomain,
+    NotAMember, SignatureError.
     """
     message = MESSAGE_CODEC.decode(encoded)
     contents = CONTENTS_CODEC.decode(message.contents)
     # Stops one partner from speaking for another region, and a relay from redirecting a message to this one.
     if contents.sender.domain != partner.domain or contents.addressee != here:
-        raise WrongDomain("the replication message is not from its region's domain, or is not addressed to this one")
+        raise WrongDomain(
+            "the replication message is not from the domain that is trusted for the sending region, "
+            "or is addressed to another region or domain"
+        )
     author = partner.find_member(ModuleId(contents.author))
     # Stops a module that was removed from the partner's domain from signing messages.
     if author is None or author.id not in partner.active_member_ids:
-        raise NotAMember("the author of the replication message is not an active member")
+        raise NotAMember("the module that signed the replication message is not an active member of its domain")
     verify(
         author.identity,
         Label.REPLICATION_MESSAGE,
@@ -159,7 +163,7 @@ def decrypt_material(message: ReplicationMessage, member: ModuleId, key: Recipie
         return ()
     sealed = next((package.sealed for package in message.packages if package.member == member), None)
     if sealed is None:
-        raise NotAMember("the replication message has no package for this module")
+        raise NotAMember("the key material in the replication message is not encrypted to this security module")
     with key.open(_build_hpke_info(message.contents, member), sealed) as packed:
         return tuple(_split_secrets(packed.view))
 
@@ -189,7 +193,7 @@ def _split_secrets(packed: memoryview) -> Iterable[Secret]:
         start = offset + _LENGTH_PREFIX_BYTES
         offset = start + int.from_bytes(packed[offset:start], "big")
         if not start < offset <= len(packed):
-            raise FormatError("the material does not have the stated length")
+            raise FormatError("the key material in the replication message does not match its length prefix")
         yield Secret.from_buffer(packed[start:offset])
 
 

@@ -75,11 +75,12 @@ def get_shared_properties(metadata: KeyMetadata) -> MultiRegionSharedProperties 
 
 
 def mark_for_replication(before: KeyMetadata, after: KeyMetadata) -> KeyMetadata:
-    """Return ``after`` with the regions that must acknowledge this change marked as unacknowledged.
+    """Return ``after``, updated to list the regions that must be sent this change and acknowledge it.
 
-    Every change of a key passes through this function, so operations need not know which properties are shared. A
-    change by the primary, or by the key that was the primary until this change, increments the revision number
-    (edition) for all regions. A replica notifies only its primary, when it is deleted or loses pending material.
+    Every change of a key passes through this function, so operations need not know which properties are shared. If the
+    primary (or the key that was the primary until this change) changes a shared property, the revision number (edition)
+    is incremented and all regions are listed. A replica lists only its primary, and only when it is deleted or loses
+    pending material.
     """
     related = after.multi_region
     if related is None or before.multi_region is None:
@@ -120,12 +121,12 @@ def get_primary_to_notify_of_deletion(metadata: KeyMetadata) -> Region | None:
 
 
 def remove_former_region(region: Region, related: MultiRegionState) -> MultiRegionState:
-    """Return the multi-Region state without this region in its list of former regions."""
+    """Return the multi-Region state without ``region`` in its list of regions whose replica was deleted."""
     return replace(related, former=tuple([former for former in related.former if former != region]))
 
 
 def lacks_versions(versions: Versions, reference: Versions) -> bool:
-    """Whether ``versions`` is a strict prefix of ``reference``, which means that its key was rolled back."""
+    """Whether ``versions`` is a strict prefix of ``reference``, as after a key was restored from an older backup."""
     ids, expected = ([version.material_id for version in listed] for listed in (versions, reference))
     return len(ids) < len(expected) and ids == expected[: len(ids)]
 

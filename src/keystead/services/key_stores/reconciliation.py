@@ -65,7 +65,7 @@ class Reconciler:
         return BINDINGS_CODEC.encode(tuple(islice(self._remaining_bindings, PAGE_SIZE)) or self._start_round())
 
     async def run(self) -> None:
-        """Destroy orphaned keys until cancelled."""
+        """Keep destroying HSM keys whose KMS keys were deleted or shredded, until the task is cancelled."""
         while True:
             self._stores_changed.clear()
             await self.destroy_orphaned_keys()
@@ -97,7 +97,7 @@ class Reconciler:
                 self._report(destroyed[0], str(error))
 
     def _start_round(self) -> tuple[KeyBinding, ...]:
-        """Start the next round of reconciliation, and return its first page of keys."""
+        """Start a new pass over all keys in key stores, and return the first page of keys to check."""
         self._remaining_bindings = iter(
             [binding for store in self._registry.stores.values() for binding in iter_live_bindings(store)]
         )

@@ -53,12 +53,12 @@ class KeyStoreRegistry:
         return self._stores
 
     def consume_proof(self, proof: bytes, expires: int, now: int) -> None:
-        """Mark the id of an authenticated request as used; raises ProofReplayed if it was used before.
+        """Record the ID of an authenticated request; raises ProofReplayed if it was recorded before.
 
-        The mark becomes durable with the next write.
+        The ID is stored durably with the next write.
         """
         if proof in self._proofs:
-            raise ProofReplayed("the proof was already used to change a key store")
+            raise ProofReplayed("the request is a replay: it has already changed a key store")
         self._proofs = {used: expiry for used, expiry in self._proofs.items() if expiry > now} | {proof: expires}
 
     def put(self, *stores: KeyStore) -> None:
@@ -71,11 +71,11 @@ class KeyStoreRegistry:
         self._write({name: other for name, other in self._stores.items() if name != store.id})
 
     def use_keys(self, keys: Sequence[Secret]) -> None:
-        """Re-encrypt the file durably under the first of these keys. The others are that key's predecessors.
+        """Re-encrypt the registry file durably under the first of these keys, which are ordered newest first.
 
-        A list that lacks the file's current key usually comes from a host that has not received the newest keys yet,
-        and is ignored. If that persists, the identity store, which holds these keys, has been restored from a backup
-        and the newest keys are lost, so the list is accepted.
+        If the list lacks the file's current key, it usually comes from a host that has not received the newest keys
+        yet, and is ignored. If that happens many times in a row, the list is accepted: the identity store, which holds
+        these keys, must have been restored from a backup, so the newer keys are lost.
         """
         file = self._file
         is_known = not file.is_keyed(file.sealed) or any(map(file.is_sealed_under, keys))

@@ -93,7 +93,7 @@ class RequestHandler:
     async def _provision_key(self, request: key_store_requests.KeyStoreRequest) -> bytes:
         store = self._require_connected_store(request)
         if request.content != store.type.encode():
-            raise ServiceError("ValidationException", f"The Origin of a key in this key store is {store.type}.")
+            raise ServiceError("ValidationException", f"Origin must be {store.type} for a key in this key store.")
         try:
             key = await get_backend(self._backends, store).provision_key(store, request)
         except KeyStoreError as failure:

@@ -53,7 +53,10 @@ async def pull_shared_registry(file: SealedFile, database: Database, fetch_keys:
 async def wait_until_readable(
     file: SealedFile, database: Database, fetch_keys: KeyFetcher, report: Callable[[str], object]
 ) -> None:
-    """Return once this host can open the shared registry. Until then it must not take over from another host."""
+    """Wait until this host can decrypt the shared key store registry.
+
+    Until then, its key store service must not take over from the one on another host.
+    """
     while True:
         try:
             await pull_shared_registry(file, database, fetch_keys)

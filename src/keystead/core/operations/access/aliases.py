@@ -113,7 +113,7 @@ def delete_alias(
 
 def build_alias(context: OperationContext, name: AliasName) -> KeyAlias:
     """Build the alias record that this request stores."""
-    # `require_signed_after_alias` rejects requests that were signed before `updated`. Use the client's signing time if
+    # `require_signed_after_alias_update` rejects requests signed before `updated`. Use the client's signing time if
     # it is later than now: otherwise, with a client clock that is ahead, requests signed before this one would look
     # newer than the alias.
     signed = context.claims.signed

@@ -35,9 +35,10 @@ class EventsPermitResponse(Shape, frozen=True, kw_only=True):
 
 
 def build_event_page(request: LookupEventsRequest, account: str) -> EventPage:
-    """Return the page of events that a request asks for; raises InvalidTimeRangeException for a reversed range.
+    """Convert a LookupEvents request to a query for one page of events.
 
-    Event times are reported in whole seconds, so they are compared in whole seconds too.
+    Raises InvalidTimeRangeException if the end time is before the start time. Event times are reported in whole
+    seconds, so they are compared in whole seconds too.
     """
     start = 0 if request.start_time is None else max(ceil(request.start_time), 0) * _SECOND_MS
     end = (
@@ -58,13 +59,16 @@ def build_event_page(request: LookupEventsRequest, account: str) -> EventPage:
 def issue_event_lookup_permit(
     context: OperationContext, request: LookupEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return a signed permit to read the requested page of events. It expires with the authenticated request."""
+    """Return a signed authorization with which the front end can fetch the requested page of audit events.
+
+    It expires when the request's authentication does.
+    """
     permit = context.permit_events(build_event_page(request, context.account), context.claims.expires)
     return OperationResult(EventsPermitResponse(permit=permit))
 
 
 def build_count_query(request: CountEventsRequest, account: str, now: int) -> CountQuery:
-    """Return the query that a request asks for; raises ServiceError if its periods are invalid."""
+    """Convert a CountEvents request to a query; raises ServiceError if its time range or period is invalid."""
     minutes = request.period_in_minutes or _DEFAULT_PERIOD_MINUTES
     slots_per_period, rest = divmod(minutes * _MINUTE_MS, SLOT_MS)
     if rest:
@@ -95,6 +99,9 @@ def build_count_query(request: CountEventsRequest, account: str, now: int) -> Co
 def issue_event_count_permit(
     context: OperationContext, request: CountEventsRequest, _keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return a signed permit to count the requested events. It expires with the authenticated request."""
+    """Return a signed authorization with which the front end can have the requested audit events counted.
+
+    It expires when the request's authentication does.
+    """
     permit = context.permit_events(build_count_query(request, context.account, context.now), context.claims.expires)
     return OperationResult(EventsPermitResponse(permit=permit))

@@ -26,14 +26,17 @@ def normalize_grant_principal(principal: str) -> str:
 
 
 def load_grants(context: OperationContext, key: VerifiedKeyRecord) -> tuple[KeyGrant, ...]:
-    """Decode a key's grants, and charge the work to the caller's account; raises ThrottlingException."""
+    """Decode a key's grants, and count that work against the account's rate limit for policy evaluation.
+
+    Raises ThrottlingException if the limit is exceeded.
+    """
     encoded = key.get_attachment(GRANTS_ATTACHMENT)
     context.authorizer.charge(context, len(encoded) // GRANT_BYTES_PER_BUDGET_STEP)
     return decode_grants(encoded)
 
 
 def list_retiring_principals(attachment: bytes) -> frozenset[str]:
-    """Return the names of all retiring principals in an attachment; RecordError if it is malformed."""
+    """Return the retiring principals of a key's encoded grants; raises RecordError if they are malformed."""
     return frozenset(normalize_grant_principal(grant.retiring) for grant in decode_grants(attachment) if grant.retiring)
 
 

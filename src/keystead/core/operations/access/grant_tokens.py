@@ -65,7 +65,10 @@ def derive_grant_id(account: AccountId, key_id: KeyId, proof: bytes) -> str:
 
 
 def derive_call_id(proof: bytes) -> str:
-    """Derive the ``call`` field of a grant token from ``proof``, the unique ID of the authenticated request."""
+    """Derive the value that distinguishes the grant tokens of repeated CreateGrant requests for one grant.
+
+    ``proof`` is the unique ID of the authenticated request.
+    """
     return hash_with_label(Label.GRANT_TOKEN, proof).hex()
 
 

@@ -134,7 +134,7 @@ def list_grants(
 
 
 def rename_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dict[str, Any]:
-    """Return a response that lists grants, with their principals renamed."""
+    """Return a list-of-grants response with ``rename`` applied to each principal, to turn unique IDs into ARNs."""
 
     def rename_grant(grant: dict[str, Any]) -> dict[str, Any]:
         return grant | {member: rename(grant[member]) for member in _PRINCIPAL_MEMBERS & grant.keys()}
@@ -145,9 +145,10 @@ def rename_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dic
 def revoke_grant(
     context: OperationContext, request: shapes.RevokeGrantRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Delete a grant, authorized by the key policy.
+    """Delete a grant, if the key policy allows the caller to do so.
 
-    Loading the grants is not throttled here, so an exhausted rate limit cannot block a revocation.
+    This operation is exempt from the rate limit for decoding grants, so that an exhausted limit cannot block a
+    revocation.
     """
     (key,) = keys
     grants = decode_grants(key.get_attachment(GRANTS_ATTACHMENT))

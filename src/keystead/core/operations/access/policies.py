@@ -32,7 +32,7 @@ def find_named_principals(
 def get_key_policy(
     _context: OperationContext, request: shapes.GetKeyPolicyRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return the stored policy. ``rename_principals`` restores the ARNs."""
+    """Return the key policy as stored, with unique IDs for principals. The front end later turns them into ARNs."""
     (key,) = keys
     _require_default_name(request.policy_name)
     return OperationResult(
@@ -43,7 +43,7 @@ def get_key_policy(
 
 
 def rename_principals(response: dict[str, Any], rename: PrincipalRenamer) -> dict[str, Any]:
-    """Return a GetKeyPolicy response with its principals renamed."""
+    """Return a GetKeyPolicy response with ``rename`` applied to each principal, to turn unique IDs into ARNs."""
     return response | {"Policy": rename_in_policy(response["Policy"], rename)}
 
 

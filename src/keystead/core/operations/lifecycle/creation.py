@@ -151,7 +151,7 @@ def create_key(
 
 
 def drop_empty_attachments(attachments: dict[str, bytes]) -> dict[str, bytes]:
-    """Return the attachments that are not empty."""
+    """Return a new key's attachments (policy, tags, public key) without those that are empty."""
     return {kind: content for kind, content in attachments.items() if content}
 
 

@@ -100,7 +100,10 @@ def get_expiration_model(request: shapes.ImportKeyMaterialRequest) -> shapes.Exp
 def _build_import_claims(
     metadata: KeyMetadata, request: shapes.GetParametersForImportRequest, expires: int
 ) -> ImportClaims:
-    """Return the claims of the import token; UnsupportedOperationException for an unsupported combination."""
+    """Return the wrapping key spec, algorithm and expiry to store in the import token.
+
+    Raises UnsupportedOperationException if the algorithm and key specs cannot be combined.
+    """
     match request.wrapping_algorithm, request.wrapping_key_spec:
         case ("RSAES_PKCS1_V1_5" | "SM2PKE") as algorithm, _:
             raise _build_unsupported_error(f"WrappingAlgorithm {algorithm} is not supported.")
@@ -188,7 +191,7 @@ def _choose_import_target(
 
 
 def _choose_new_version_number(metadata: KeyMetadata, before: KeyVersion | None, material: bytes) -> int:
-    """Return the version number of new material: the first, or pending until the key is rotated."""
+    """Return the version number for new material: 1 for a key's first, otherwise 0 (pending until rotation)."""
     if before is not None:
         raise _build_incorrect_material_error(f"The key material was already imported into {metadata.arn}.")
     if metadata.pending is not None:
@@ -208,7 +211,7 @@ def _build_imported_version(
     expires: int,
     now: int,
 ) -> KeyVersion:
-    """Return the key version with the new token."""
+    """Return the key version that holds the imported material; ``before`` is the existing one for a reimport."""
     created = build_key_version(new, now, "CREATED" if number == _FIRST_KEY_VERSION else "ON_DEMAND")
     version = created if before is None else replace(before, token=created.token, removed_from=None)
     description = version.description if request.key_material_description is None else request.key_material_description

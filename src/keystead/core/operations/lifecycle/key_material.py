@@ -50,7 +50,8 @@ def end_key_material(
 ) -> OperationResult:
     """Permanently remove the material of an older version. Nothing that it encrypted can be decrypted again.
 
-    The request must state the version's last use. A repeated request changes nothing.
+    As a safety check, the request must include the date on which the version was last used. A repeated request changes
+    nothing.
     """
     (key,) = keys
     metadata = key.metadata

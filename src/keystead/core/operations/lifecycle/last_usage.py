@@ -49,9 +49,10 @@ def get_key_last_usage(
 def record_last_use(
     operation: str, context: OperationContext, keys: tuple[VerifiedKeyRecord, ...], result: OperationResult
 ) -> OperationResult:
-    """Add changes to the result that record this use, for each key whose last recorded use is old enough.
+    """Return ``result`` with added changes that update the last-used time of ``keys``.
 
-    ``result`` may create other keys, but must not change any of ``keys``.
+    A key is updated only if its stored time is at least ``LAST_USED_RESOLUTION_MS`` old, or the use of an older version
+    must be recorded. ``result`` may create other keys, but must not change any of ``keys``.
     """
     if len(keys) == 1 and not result.old_versions and not _is_stale(context, keys[0].metadata.used):
         return result  # nearly every request
@@ -91,9 +92,9 @@ def _build_older_version_usage_fields(
 
 
 def _can_record_older_version_usage(context: OperationContext, metadata: KeyMetadata) -> bool:
-    """Whether the format level supports last-use times for older key versions.
+    """Whether the data formats that may currently be written can store last-use times of older key versions.
 
-    If it does not, the request must still succeed.
+    If they cannot, the time is not recorded, but the request must still succeed.
     """
     if get_required_format_level(metadata) >= _PER_VERSION_USAGE_MIN_FORMAT_LEVEL:
         return True

@@ -56,9 +56,9 @@ def encrypt_with_named_material(
     request: extension.DesignatedEncryptRequest,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> OperationResult:
-    """Encrypt with the material that the request names, creating it first if no material has that name.
+    """Encrypt with the key version that has the caller-chosen name; if there is none, create it first.
 
-    ``encrypt`` and ``rotate`` are the table rows of Encrypt and RotateKeyOnDemand, whose permissions these steps need.
+    ``encrypt`` and ``rotate`` are the definitions of Encrypt and RotateKeyOnDemand, whose permissions these steps need.
     """
     kms_request = EncryptRequest(
         key_id=expand_key_name(str(request.key_id)),
@@ -86,9 +86,9 @@ def create_named_key(
     request: extension.CreateNamedKeyRequest,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> OperationResult:
-    """Create a key with the requested name; if such a key exists, create new material for it.
+    """Create a key with the requested name as its alias; if such a key exists, add a new version to it.
 
-    ``create``, ``check_alias`` and ``rotate`` are the table rows of CreateKey, CreateAlias and RotateKeyOnDemand.
+    ``create``, ``check_alias`` and ``rotate`` are the definitions of CreateKey, CreateAlias and RotateKeyOnDemand.
     """
     alias = AliasName(f"{ALIAS_PREFIX}{request.key_id}")
     if keys:
@@ -138,9 +138,10 @@ def create_with_alias(
 ) -> KeyTransaction:
     """Return the change that creates a key together with an alias.
 
-    ``material`` is the name of the key's material. ``inherited`` holds attachments that replace the new key's own.
-    ``successor_of`` is the key that they come from; the new key also gets its signers. A reserved alias name
-    (``alias/aws/...``) is allowed only if a service makes the request on a customer's behalf.
+    ``material`` is a caller-chosen name for the key's first version. ReKey also passes the old key as ``successor_of``,
+    whose signers the new key gets, and in ``inherited`` the old key's attachments (its policy) that replace the new
+    key's own. A reserved alias name (``alias/aws/...``) is allowed only if a service makes the request on a customer's
+    behalf.
     """
     if not context.claims.is_forwarded:
         require_not_reserved(alias)
@@ -201,16 +202,16 @@ def add_named_material(
     if key.metadata.origin == EXTERNAL_ORIGIN or key.metadata.multi_region is not None:
         raise ServiceError(
             "UnsupportedOperationException",
-            "Named key material is not supported for multi-Region keys or for keys with imported material.",
+            "This operation cannot create new key material for multi-Region keys or for keys with imported material.",
         )
     return OperationResult(None, KeyTransaction((build_rotation_change(context, key, request.key_material_id or ""),)))
 
 
 def _uses_current_material(metadata: KeyMetadata, request: extension.DesignatedEncryptRequest) -> bool:
-    """Return True if the request asks for the newest material, and False if the material has to be created.
+    """Return True if the request asks for the newest key version, and False if a new one must be created.
 
-    Raises KeyMaterialSupersededException if it asks for older material or is wrong about which material is the newest;
-    also NotFoundException and ValidationException.
+    Raises KeyMaterialSupersededException if it asks for an older version, or if its CurrentKeyMaterialId is not the
+    newest. Also raises NotFoundException and ValidationException.
     """
     requested, newest = request.key_material_id, metadata.newest_version
     if requested is None or requested in get_material_names(newest):

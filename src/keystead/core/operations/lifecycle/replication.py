@@ -38,7 +38,7 @@ from keystead.identifiers import AccountId, Region, parse_arn
 
 
 def build_replica_exists_error() -> ServiceError:
-    """Return the error for a region that already has a replica, or whose replica's deletion is unacknowledged."""
+    """Return the error for a region that already has a replica, or whose replica is still being deleted."""
     return ServiceError(
         "AlreadyExistsException", "You can create only one replica of each primary key in each AWS Region."
     )
@@ -49,8 +49,8 @@ def offer_replica(
 ) -> OperationResult:
     """Start ReplicateKey in the primary's region, and return the message that carries the key material.
 
-    The primary key records which region receives its material. A new replica may replace a shredded one, once the
-    primary key knows that it was shredded.
+    The primary key records which region receives its material. A region whose replica was shredded can get a new one,
+    but only after the primary key has been notified of the shredding.
     """
     (key,) = keys
     metadata, region = key.metadata, Region(request.replica_region)
@@ -69,7 +69,7 @@ def offer_replica(
 def plan_former_replica_lookup(
     request: shapes.ReplicateKeyRequest, account: AccountId, region: Region
 ) -> OptionalKeyLookup:
-    """Return the lookup for a former replica in this region, if there is one."""
+    """Return the lookup for an earlier replica of the key in this region, which the new one would replace."""
     return OptionalKeyLookup(_parse_related_key(request.key_id, account, region))
 
 
@@ -81,8 +81,8 @@ def make_replica(
 ) -> OperationResult:
     """Create a replica with the id and material of its primary, and its own policy, tags and description.
 
-    The replica's state is Creating until the primary lists it. It may replace a shredded replica, but no other key.
-    ``create`` is a table row of CreateKey, with the permissions that this step needs.
+    The replica's state is Creating until the primary has added it to its list of replicas. It may replace a shredded
+    replica, but no other key. ``create`` is a definition of CreateKey with the permissions that this step needs.
     """
     primary = context.replication.read_contents(context.replication_message, context.region).shared
     # Authorize first: decrypting the material is slow for some keys, and unauthorized callers must not cause that work.
@@ -117,12 +117,13 @@ def plan_related_key_lookup(
 def update_primary_region(
     context: OperationContext, request: shapes.UpdatePrimaryRegionRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Make this key a replica, once the other region has agreed and its key has all shared state.
+    """Turn this primary key into a replica, once the new primary has agreed and is up to date.
 
-    If this key was restored from a backup, the other key may have newer state; this key then receives what it lacks.
-    Between this change and its arrival in the other region, neither key is the primary. Both can be primaries only if
-    this key was restored from a backup taken before the other key became the primary. In that case this key becomes a
-    replica, unless it has versions that the other lacks.
+    Until the other region learns of this change, neither key is the primary.
+
+    If this key was restored from a backup, the other key may have newer state, which this key then receives. If the
+    backup predates the other key's promotion, both keys are primaries. This key then becomes a replica, unless it has
+    key versions that the other lacks.
     """
     (key,) = keys
     metadata, region = key.metadata, Region(request.primary_region)
@@ -157,10 +158,11 @@ def update_primary_region(
 def accept_promotion_to_primary(
     context: OperationContext, request: shapes.UpdatePrimaryRegionRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Agree to make this key the primary, and return a message with its shared state for the current primary.
+    """Agree to make this key the primary, and return a message with its shared properties for the current primary.
 
-    If this key is already the primary, the other key was restored from a backup. This key then gives the shared state a
-    revision number (edition) higher than both, and sends it to every region.
+    If this key is already the primary, then the sender was restored from an old backup and wrongly acts as the primary
+    too. This key then raises the revision number (edition) of the shared properties above both keys' numbers, and sends
+    them to every region.
     """
     (key,) = keys
     sender, related = Region(context.claims.region), key.metadata.multi_region

@@ -30,10 +30,10 @@ from keystead.errors import ServiceError
 def shred_key(
     context: OperationContext, _request: extension.ShredKeyRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Shred a key, whatever its state. This cannot be undone.
+    """Permanently destroy (shred) a key, whatever its state. This cannot be undone.
 
-    Repeated requests write nothing: a new metadata record would be encrypted under the current domain key, and delay
-    the end of the shredding until that key is dropped.
+    A repeated request writes nothing. A write would encrypt the key's metadata under the current domain key, and
+    shredding could then not complete until that domain key is destroyed too.
     """
     (key,) = keys
     _require_no_replicas(key.metadata)
@@ -158,7 +158,7 @@ def _get_domain_key_status(domain_key: DomainKeyEntry | DroppedKey) -> extension
 
 
 def describe_domain_key_holder(holder: DomainKeyHolder) -> extension.HolderOfDomainKey:
-    """Return the response element for a module's sealing key that could decrypt a domain key."""
+    """Return the response entry for a security module's key pair that could decrypt a domain key."""
     return extension.HolderOfDomainKey(
         module_id=holder.module.hex(),
         sealing_key=holder.sealing.hex(),

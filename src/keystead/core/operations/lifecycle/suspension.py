@@ -29,8 +29,8 @@ def suspend_key(
 ) -> OperationResult:
     """Encrypt the key's material to the owner's public key, so that nobody can use it without the private key.
 
-    The operation is idempotent for the same public key. Otherwise a client that lost the first response could take the
-    retry for a failure, and discard the private key.
+    Repeating the request with the same public key succeeds. If it failed instead, a client that lost the first response
+    could conclude that the key is not suspended, and discard the private key.
     """
     (key,) = keys
     if key.metadata.suspended is not None and key.metadata.suspended.holder == sha256(request.public_key):
@@ -109,11 +109,15 @@ def confirm_handover(
     (key,) = keys
     suspended = key.metadata.suspended
     if suspended is None or not suspended.is_handed_over:
-        raise ServiceError("KMSInvalidStateException", f"{key.metadata.arn} has not been handed over.")
+        raise ServiceError(
+            "KMSInvalidStateException",
+            f"{key.metadata.arn} has not been handed over to its owner. Call HandOverKey first.",
+        )
     # Keeps the only good copy from being deleted while the owner holds a damaged or outdated sealed key.
     if request.sealed_key_digest != suspended.holder.hex():
         raise build_validation_error(
-            "SealedKeyDigest is not the SHA-256 of the sealed key. Call HandOverKey to get that key again"
+            "SealedKeyDigest is not the SHA-256 of the SealedKey that HandOverKey returned. "
+            "Call HandOverKey again to get the current SealedKey"
         )
     change = None
     if suspended.lock == HANDOVER_STARTED_MARKER:
@@ -140,7 +144,9 @@ def reinstate_key(
             try:
                 tokens = context.vault.reinstate(key, lock_key)
             except SealError:
-                raise build_validation_error("LockKey does not match the key's lock") from None
+                raise build_validation_error(
+                    "LockKey is not the result of decrypting the Lock that DescribeSuspension returns"
+                ) from None
     change = build_key_change(
         context, key, tokens=tokens, suspended=None, **build_token_digest_fields(key.metadata, tokens)
     )
@@ -177,7 +183,10 @@ def _get_lock_key(context: OperationContext, suspended: Suspension, request: ext
 def describe_suspension(
     context: OperationContext, _request: extension.DescribeSuspensionRequest, keys: tuple[VerifiedKeyRecord, ...]
 ) -> OperationResult:
-    """Return the data that the owner needs to reinstate the key, and whether old copies are still usable."""
+    """Return the data that the owner needs to reinstate the key, and the progress of the suspension.
+
+    The suspension is pending as long as old copies of the key material could be decrypted without the owner.
+    """
     (key,) = keys
     progress, suspended = compute_suspension_progress(key.metadata, context.domain), key.metadata.suspended
     return OperationResult(

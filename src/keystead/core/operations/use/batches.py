@@ -92,7 +92,10 @@ def build_rekey_requests(
 
 
 def make_batch_lookup_planner(operation: Operation, build_requests: ItemRequestBuilder) -> LookupPlanner:
-    """Return a function that lists the keys to load for a batch. An invalid key ID fails only its item, later."""
+    """Return a function that lists the keys to load for a batch.
+
+    The function skips invalid key IDs. Each of those fails only its own item, when the batch runs.
+    """
 
     def lookup(batch: Any, account: AccountId, region: Region) -> OptionalKeysLookup:  # noqa: ANN401, one of the batches
         tokens: dict[KeyReference, TokenSelector] = {}

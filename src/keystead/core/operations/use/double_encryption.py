@@ -44,9 +44,10 @@ def generate_encrypted_secret(
 def remove_outer_layer(
     context: OperationContext, key: VerifiedKeyRecord, blob: CiphertextBlob | KeyStoreCiphertextBlob
 ) -> CiphertextBlob:
-    """Return the inner ciphertext for the vault, after the key store has removed its layer if the key has one.
+    """Have the custom key store decrypt the outer layer of a ciphertext, and return the inner ciphertext.
 
-    Raises InvalidCiphertextException if the number of layers does not match the key.
+    If the key is not in a key store, the ciphertext has only one layer and is returned unchanged. Raises
+    InvalidCiphertextException if the number of layers does not match the key.
     """
     # Stops anyone who has seen an inner ciphertext from decrypting it without the customer's key store.
     if isinstance(blob, KeyStoreCiphertextBlob) is (key.metadata.external_backing_key is None):
@@ -65,9 +66,9 @@ def remove_outer_layer(
 
 
 def generate_mixed_random(context: OperationContext, store: str, size: int) -> bytearray:
-    """Return random bytes that neither the module nor the key store's HSMs can determine alone.
+    """Return the XOR of random bytes from this module and random bytes from the key store's HSMs.
 
-    XORs the bytes of both, so that the key store does not learn the result either.
+    Neither side can control the result alone, and the key store does not learn it.
     """
     action = KeyStoreAction(task="random", account=context.account, store=store, content=lambda: str(size).encode())
     store_bytes = context.key_stores.get_response(context, action).content

@@ -174,10 +174,11 @@ def decrypt(context: OperationContext, request: DecryptRequest, keys: tuple[Veri
 def _decrypt_with_service_fallback(
     context: OperationContext, source: DecryptionParameters, key: VerifiedKeyRecord
 ) -> tuple[KeyVersion, bytearray]:
-    """Decrypt like ``decrypt_ciphertext``, but also accept data that a service encrypted for the customer.
+    """Decrypt like ``decrypt_ciphertext``, but also accept data that the storage service encrypted for the customer.
 
-    This lets customers read the data keys of their objects without the storage service. Only that service can create
-    such ciphertexts, and no other operation accepts them; otherwise a caller could bind one to a different object.
+    This lets customers decrypt the data keys of their objects without the storage service. Only that service can create
+    such ciphertexts, and only Decrypt accepts them from customers. Otherwise a caller could re-encrypt a data key to
+    bind it to a different object.
     """
     try:
         return decrypt_ciphertext(context, source, key, "Decrypt")

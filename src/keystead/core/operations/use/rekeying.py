@@ -66,7 +66,7 @@ def rekey(
 ) -> OperationResult:
     """Re-encrypt a ciphertext under the new key.
 
-    The first four arguments are the table rows of this operation's steps, each with its own permissions.
+    The first four arguments are the operations that ReKey runs as its steps, each with its own permissions.
     """
     lookups = plan_rekey_lookup(request, context.account, context.region).lookups
     old, new = (
@@ -132,16 +132,15 @@ def perform_single_rekey(
 def _build_create_successor_key_request(
     old: KeyMetadata, tags: list[shapes.Tag] | None = None
 ) -> shapes.CreateKeyRequest:
-    """Build the CreateKey request for a successor key. If the old key is in the domain's HSMs, so is the new one."""
+    """Build the CreateKey request for ReKey's new key. If the old key is in the domain's HSMs, so is the new one."""
     request = shapes.CreateKeyRequest(tags=tags or None)
     return replace(request, origin=old.origin, custom_key_store_id=DOMAIN_HSM_STORE_ID) if old.is_in_hsms else request
 
 
 def _has_equal_protection(old: KeyMetadata, new: KeyMetadata | None) -> bool:
-    """Whether the new key lets no principal decrypt who cannot already decrypt with the old key.
+    """Whether only principals who can already decrypt with the old key can decrypt with the new key.
 
-    Policy statements about one specific ARN are not considered. ``new`` is None for a successor that has yet to be
-    created.
+    Policy statements about one specific ARN are not considered. ``new`` is None if the new key has yet to be created.
 
     It is not enough that both keys are protected in the same way right now: an attacker could prepare such a key, and
     keep access to it through an alias or a grant. So the new key must be one that ReKey created from the old key.
