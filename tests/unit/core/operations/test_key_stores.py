@@ -148,7 +148,7 @@ def test_the_key_is_in_the_key_store_that_the_owner_named(
 
 def test_the_origin_must_fit_the_key_store(service: SimulatedService, stores: SimulatedKeyStores, store: str) -> None:
     """Otherwise CreateKey is refused."""
-    with refused("ValidationException", "The Origin of a key in this key store is AWS_CLOUDHSM."):
+    with refused("ValidationException", "Origin must be AWS_CLOUDHSM for a key in this key store."):
         service.create(origin="EXTERNAL_KEY_STORE", custom_key_store_id=store, xks_key_id="payments")
     assert not stores.backing.keys
 

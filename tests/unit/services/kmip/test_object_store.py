@@ -359,7 +359,7 @@ def test_a_certificate_allows_no_other_operation(site: Installation) -> None:
         outcome = site.front_end.single(action, b"{}", **admin)
         assert (outcome.code, outcome.message) == (
             "AccessDeniedException",
-            "A certificate allows only a user's KMIP operations.",
+            "A TLS client certificate can authenticate only an IAM user, for KMIP operations.",
         )
     role = replace(admin["attached"], role=f"arn:aws:iam::{ACCOUNT}:role/admin")
     for claims in ({"context": admin["context"]}, admin | {"attached": role}):

@@ -157,7 +157,10 @@ def test_the_owner_can_decrypt_the_lock_locally(service: SimulatedService, key_i
             "ValidationException", "1 validation error detected: Specify exactly one of LockKey and PrivateKey"
         ):
             service.call(REINSTATE_KEY, key_id=key_id, **members)
-    with refused("ValidationException", "1 validation error detected: LockKey does not match the key's lock"):
+    with refused(
+        "ValidationException",
+        "1 validation error detected: LockKey is not the result of decrypting the Lock that DescribeSuspension returns",
+    ):
         service.call(REINSTATE_KEY, key_id=key_id, lock_key=bytes(32))
     assert service.call(REINSTATE_KEY, key_id=key_id, lock_key=lock_key).key_state == "Enabled"
     suspend(service, key_id)
