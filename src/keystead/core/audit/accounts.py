@@ -78,12 +78,10 @@ class AccountHashChainTracker:
         self._bytes_since_ends_block += size
 
     def build_ends_block_if_due(self) -> blocks.AccountHashChainHeadsBlock | None:
-        """Return a block that lists where each account's hash chain ends, to be written at the start of an audit file.
+        """Return a block that lists where each account's hash chain ends, for the start of an audit file.
 
-        Returns None if the previous such block is recent enough.
-
-        With many accounts and short files, an AccountHashChainHeadsBlock in every file would take more space than the
-        records.
+        Returns None if fewer bytes were written since the last such block than a new one would take. Otherwise, with
+        many accounts and short files, these blocks would take more space than the records.
         """
         is_due = self.version > 1 and self._bytes_since_ends_block >= _ACCOUNT_CHAIN_END_BYTES * len(self.ends)
         return blocks.AccountHashChainHeadsBlock(self.since, dict(self.ends)) if is_due else None
@@ -158,7 +156,8 @@ def _group_by_account(frame: RecordBlock) -> dict[str, RecordBlock]:
 def _count_authorized_keys(use: AuditRecord) -> int:
     """Return how many of a record's keys, counted from the first, the caller was certainly authorized to use.
 
-    The first key is authorized first, so a failed request may have ended before any other key was evaluated.
+    That is all of them if the request, or any item of a batch, succeeded. It is none if the error can occur before
+    authorization. Any other error proves only that the first key was authorized, because keys are checked in order.
     """
     failures = [failure.partition(_BATCH_ITEMS_SEPARATOR) for failure in use.code.split("; ")]
     failed_items = sum([numbers.count(",") + 1 for _, _, numbers in failures if numbers])

@@ -106,7 +106,7 @@ class TrailErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
     detail: str
 
     def to_exception(self) -> Refusal:
-        """Return the refusal as an exception."""
+        """Return the exception that this error response stands for."""
         return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
 
 
@@ -145,13 +145,16 @@ ACKNOWLEDGEMENT_CODEC: Final[StrictCodec[ArchiveAcknowledgement]] = StrictCodec(
 
 
 def sign_acknowledgement(acknowledgement: ArchiveAcknowledgement, key: OperatorKey) -> RemoveAuditFileRequest:
-    """Return the signed request to delete an archived audit file."""
+    """Sign the archiver's confirmation that it stored an audit file; return it as a request to delete the file."""
     encoded = ACKNOWLEDGEMENT_CODEC.encode(acknowledgement)
     return RemoveAuditFileRequest(encoded, key.sign(ACKNOWLEDGEMENT_NAMESPACE, encoded))
 
 
 def verify_acknowledgement(request: RemoveAuditFileRequest, archiver: OperatorPublicKey) -> ArchiveAcknowledgement:
-    """Return the acknowledgement in a request; raises SignatureError, FormatError."""
+    """Verify the archiver's signed confirmation in a deletion request, and return that confirmation.
+
+    Raises SignatureError, FormatError.
+    """
     # Without this signature, anyone who reaches the socket could delete audit files that were never archived.
     verify_sshsig(archiver, ACKNOWLEDGEMENT_NAMESPACE, request.acknowledgement, request.signature)
     return ACKNOWLEDGEMENT_CODEC.decode(request.acknowledgement)

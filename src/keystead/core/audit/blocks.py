@@ -186,9 +186,10 @@ ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AccountRecords]] = StrictCodec(AccountR
 
 
 def encode_audited_claims(claims: SharedClaims) -> bytes:
-    """Encode the claims about a caller, keeping only those that audit trails record.
+    """Encode the facts (claims) about an authenticated caller, keeping only those that audit trails record.
 
-    Omits policies, tags and the existence of other principals, which are long and say nothing about the use of keys.
+    Omits the caller's policies and tags, and the information about which other principals exist. These are long, and
+    say nothing about the use of keys.
     """
     attached = claims.attached
     return encode_shared_claims(
@@ -215,10 +216,10 @@ def encode_block(block: Block, previous: bytes, mac: Mac) -> tuple[bytes, bytes]
 def read_block(
     part: memoryview, start: int, previous: bytes, mac: Mac | None = None
 ) -> tuple[Block, bytes, int] | None:
-    """Return the block at ``start``, its digest and its end; None unless a complete block follows ``previous``.
+    """Decode the block at offset ``start``; return it with its digest and its end offset.
 
-    Raises FormatError for a correctly chained block of an unknown format, and SignatureError if ``mac`` is given and
-    the block's MAC is wrong.
+    Returns None if there is no complete block whose hash chains to the digest ``previous``. Raises FormatError for a
+    correctly chained block of an unknown format, and SignatureError if ``mac`` is given and the block's MAC is wrong.
     """
     content_start = start + LENGTH_PREFIX_BYTES
     content_end = content_start + int.from_bytes(part[start:content_start], "big")

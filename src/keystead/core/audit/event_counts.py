@@ -69,9 +69,10 @@ class CheckedCounts(msgspec.Struct, frozen=True):
 
 
 def check_counts(counts: TrailCounts, query: CountQuery, ed25519: bytes | None, now: int) -> CheckedCounts:
-    """Validate an event reader's counts, and verify the module's signed statement; raises Refusal.
+    """Validate the event counts that an event reader returned for one module; raises Refusal.
 
-    The numbers themselves cannot be verified. ``ed25519`` is None if the module is no longer a member.
+    This verifies the module's signature on the end of the account's hash chain, but the counts themselves cannot be
+    verified. ``ed25519`` is the module's public key, or None if the module has left the domain.
     """
     if len(counts.periods) != query.periods:
         raise FormatError(f"the event reader counted {len(counts.periods)} periods instead of {query.periods}")

@@ -31,7 +31,7 @@ from keystead.errors import FormatError, TrailBroken
 from keystead.identifiers import ModuleId
 
 MAX_STATEMENT_AGE_MS: Final = 60_000
-"""How long a module's signed statement counts as current."""
+"""How long a module's signature on the end of an account's hash chain counts as current."""
 
 
 class ModuleResult(Protocol):
@@ -43,11 +43,11 @@ class ModuleResult(Protocol):
 
     @property
     def since(self) -> int:
-        """The time since which events are known."""
+        """The start of the period for which the module's events are available."""
 
     @property
     def until(self) -> int:
-        """The time up to which events are known."""
+        """The end of the period for which the module's events are available."""
 
     @property
     def is_current(self) -> bool:
@@ -142,10 +142,10 @@ def _list_newest_entries(module: ModuleId, records: AccountRecords, last: int) -
 def verify_statement(
     encoded: bytes, module: ModuleId, account: str, ed25519: bytes | None
 ) -> SignedAccountChainHead | None:
-    """Verify and return a module's signed statement about its audit trail; raises Refusal.
+    """Verify and return the end of an account's hash chain, as signed by a module; raises Refusal.
 
-    Returns None if there is no statement, or if the module has left the domain, which then no longer lists its public
-    key.
+    Returns None if ``encoded`` is empty, or if the module has left the domain, so that its public key is no longer
+    known.
     """
     if not encoded or ed25519 is None:
         return None
@@ -196,10 +196,10 @@ def _require_complete_chain(
 
 
 def select_one_result_per_module(results: Iterable[R]) -> list[R]:
-    """Return one result for each module, preferring a result that comes with a recent statement signed by the module.
+    """Return one result for each module, preferring a result whose hash chain the module has recently signed.
 
-    That statement commits to the module's real events. A reader on another host therefore cannot substitute invented
-    events for them, unless the module is unreachable.
+    The signature covers the module's real events. An event reader on another host therefore cannot replace them with
+    invented ones, unless the module is unreachable and no signed result exists.
     """
     trails: dict[ModuleId, R] = {}
     for candidate in results:
@@ -212,7 +212,8 @@ def select_one_result_per_module(results: Iterable[R]) -> list[R]:
 def pop_newest_entries(trails: Iterable[VerifiedEvents], limit: int) -> list[AuditEntry]:
     """Remove the newest events of all modules from ``trails`` and return them, newest first.
 
-    Returns fewer than ``limit`` if the next event may be one that a reader has not sent yet.
+    Stops before ``limit`` when one module's fetched events run out although it has more, because its next event may be
+    newer than the remaining events of the other modules.
     """
     trails, taken = list(trails), list[AuditEntry]()
     while len(taken) < limit and not any(trail.has_more and not trail.entries for trail in trails):

@@ -133,7 +133,7 @@ class TrailReader:
         )
 
     def _advance(self, digest: bytes, end: int) -> None:
-        """Advance past a block."""
+        """Move the read position past a block, and store the block's digest."""
         self.digest, self.end = digest, end
         self._record_digest_if_expected(digest)
 

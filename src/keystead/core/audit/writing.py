@@ -38,7 +38,7 @@ class TrailSigner(Protocol):
         """Return a MAC that only this process can verify."""
 
     def sign(self, label: Label, message: bytes) -> bytes:
-        """Sign a message under a label."""
+        """Sign a message, with ``label`` for domain separation."""
 
 
 class ServiceSigner(TrailSigner):
@@ -241,12 +241,15 @@ class MultiProcessAuditTrail(AuditTrail):
     """An audit trail that several processes write. A writer must hold their shared lock and call ``catch_up`` first."""
 
     def _resume(self) -> None:
-        """Start empty without reading the disk, because other processes may be writing."""
+        """Reset the position without reading the disk, which is safe only under the lock; ``catch_up`` reads it."""
         self._part, self._uses, self._digest, self._is_signed, self._size = 0, 0, blocks.INITIAL_CHAIN_DIGEST, True, 0
 
     @property
     def finished(self) -> int:
-        """Number of the second newest audit file, because another process may still write to the newest."""
+        """Number of the last audit file that will no longer change.
+
+        That is the second newest file, because another process may still write to the newest.
+        """
         return max(self._log.newest() - 1, 0)
 
     def is_needed(self, part: int) -> bool:

@@ -22,9 +22,10 @@ class ApprovalProgress(msgspec.Struct, frozen=True):
 def compute_approval_progress(
     state: DomainState, token: bytes, request: ChangeRequest, approved: ApprovedRequest, now: int
 ) -> ApprovalProgress:
-    """Evaluate the signatures of a request for the current state.
+    """Verify a change request's signatures; return who has signed, who still can, and whether there is a quorum.
 
-    Errors of ``succession.verify_request``, except QuorumNotMet, and of ``change_preview.preview_state`` pass through.
+    Raises the errors of ``succession.verify_request``, except QuorumNotMet, and those of
+    ``change_preview.preview_state``.
     """
     signers = verify_signers(state, approved)
     after = None if isinstance(request.change, CHANGES_WITHOUT_TOKEN) else preview_state(state, request)

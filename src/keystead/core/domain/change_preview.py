@@ -138,9 +138,10 @@ def list_lockout_warnings(state: DomainState) -> tuple[str, ...]:
 
 
 def preview_state(before: DomainState, request: change_request.ChangeRequest) -> DomainState:
-    """Return the state after the request. If it adds a domain key, a placeholder stands in for the key's commitment.
+    """Return the domain state that the request would produce.
 
-    Errors of ``succession.apply_request`` pass through.
+    A domain key that the request adds does not exist yet, so its cryptographic commitment is a placeholder. Raises the
+    errors of ``succession.apply_request``.
     """
     return apply_request(before, request, {derive_domain_key_id(request): _PLACEHOLDER_COMMITMENT})
 

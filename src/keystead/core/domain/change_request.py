@@ -171,7 +171,10 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
         # Stops a joining host from gaining a vote in the quorum through one of its services.
         listed = [operator.id for operator in self.operators]
         if listed != sorted(set(listed)) or any(Permission.GOVERN in entry.permissions for entry in self.operators):
-            raise ValueError("a host's operators must be sorted, without duplicates, and may not govern the domain")
+            raise ValueError(
+                "the operators of a host's services must be sorted, without duplicates, and must not have the "
+                "'govern' permission to sign change requests"
+            )
         others = [member.id for member in self.other_members]
         if others != sorted(set(others)) or self.member.id in others:
             raise ValueError("a host's modules must be sorted, without duplicates")
@@ -183,7 +186,7 @@ class AddHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.
 
 
 def omit_empty_add_host_fields(fields: list[Any]) -> None:
-    """Omit an empty list of other modules from an encoded AddHost, because version 0.2 has no such field."""
+    """Remove ``other_members`` from an encoded AddHost if it is empty, because Keystead 0.2 has no such field."""
     if not fields[-1]:
         fields.pop()
 
@@ -205,10 +208,11 @@ class RemoveHost(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKi
         """Reject ids that are unsorted or duplicated, and a request that removes nothing."""
         if not self.members and (self.lost or not self.operators):
             raise ValueError(
-                "a request that removes no module must remove an operator, and cannot declare members lost"
+                "a request to remove a host must list at least one module or operator, and can declare modules "
+                "lost only if it lists some"
             )
         if any(list(ids) != sorted(set(ids)) for ids in (self.members, self.operators)):
-            raise ValueError("ids must be sorted, without duplicates")
+            raise ValueError("the ids of the modules and operators to remove must be sorted, without duplicates")
 
 
 class ChangePlacement(msgspec.Struct, frozen=True, array_like=True, tag=int(RequestKind.CHANGE_PLACEMENT)):

@@ -50,7 +50,7 @@ def apply_change(before: DomainState, request: change_request.ChangeRequest, com
     if isinstance(request.change, change_request.AddDomainKey):
         return _add_domain_key(before, request, commitments)
     if isinstance(request.change, change_request.CHANGES_WITHOUT_TOKEN):
-        raise StateMismatch("this kind of request produces no token")
+        raise StateMismatch("this kind of request does not change the domain's state, so it produces no token")
     after = _CHANGE_FUNCTIONS[type(request.change)](before, request.change, request.predecessor)
     if not after.active_member_ids:
         raise StateMismatch("the domain would have no active member left")
@@ -66,13 +66,17 @@ def _check_all_members_can_get_domain_keys(before: DomainState, after: DomainSta
         member.role is MemberRole.ACTIVE and before.find_member(member.id) for member in in_memory
     ):
         raise StateMismatch(
-            f"the domain keys would be only in devices, which cannot export them to {in_memory[0].name}: "
-            "every member needs its domain keys in a device, or one more active member has to have them in memory"
+            f"no member could send the domain keys to {in_memory[0].name}, because HSMs cannot export them: "
+            "either store the domain keys in an HSM on every member, or keep an existing active member that has "
+            "them in memory"
         )
 
 
 def _check_attributes(after: DomainState) -> None:
-    """Raise StateMismatch if a module or operator lacks an attribute that the domain requires (M38)."""
+    """Raise StateMismatch if a module or operator lacks an attribute, such as a location, that the domain requires.
+
+    See M38 in the threat model.
+    """
     placement = after.placement
     governing = after.get_operators_with(Permission.GOVERN).values()
     for required, parties in (
@@ -83,8 +87,8 @@ def _check_attributes(after: DomainState) -> None:
             missing = placement.find_missing_attributes(party.id, required)
             if missing:
                 raise StateMismatch(
-                    f"{party.name} lacks {', '.join(missing)}, which the domain demands: give the attributes to "
-                    f"{party.id.hex()} first"
+                    f"{party.name} lacks {', '.join(missing)}, which the domain requires: first assign these "
+                    f"attributes to the id {party.id.hex()}"
                 )
 
 
@@ -94,7 +98,7 @@ def _add_domain_key(
     added = derive_domain_key_id(request)
     commitment = commitments.get(added)
     if commitment is None:
-        raise StateMismatch("the commitment to the new domain key is missing")
+        raise StateMismatch("the cryptographic commitment to the new domain key is missing from the domain token")
     version = before.version + 1
     keys = (*before.domain_keys, DomainKeyEntry(added, commitment, version))
     return _replace(before, version=version, domain_keys=keys)
@@ -114,7 +118,9 @@ def _add_host(before: DomainState, change: change_request.AddHost, predecessor: 
     for operator in change.operators:
         # Stops a joining host from changing the name or permissions of an existing operator.
         if before.find_operator(operator.id) is not None:
-            raise StateMismatch("an operator of the host is already listed: each host has keys of its own")
+            raise StateMismatch(
+                "an operator key of the new host is already in the domain: each host needs its own keys"
+            )
         after = _add_operator(after, change_request.AddOperator(operator), predecessor)
     return after
 
@@ -129,8 +135,8 @@ def _remove_modules(before: DomainState, modules: Collection[bytes], *, lost: bo
         after = _remove_module(after, ModuleId(module))
     if not lost and may_lose_hsm_keys(before, modules):
         raise StateMismatch(
-            "the remaining modules joined after the domain key was made, and may lack customers' keys that are in "
-            "hardware security modules only: rotate the domain key first"
+            "the remaining modules joined after the domain key was created, so some customer keys may exist only in "
+            "the HSMs of the modules being removed: rotate the domain key first, which copies them"
         )
     return after
 
@@ -178,7 +184,10 @@ def _add_operator(before: DomainState, change: change_request.AddOperator, _: by
     added = change.operator
     # A removed operator's key may be compromised, so it can never be added again.
     if added == before.find_operator(added.id) or added.id in before.removed_operators:
-        raise StateMismatch("the operator is unchanged, or was removed permanently")
+        raise StateMismatch(
+            "cannot add the operator: it already exists with this name and these permissions, "
+            "or its key was removed permanently"
+        )
     others = (operator for operator in before.operators if operator.id != added.id)
     return _replace(before, operators=tuple(sorted((*others, added), key=lambda operator: operator.id)))
 
@@ -196,19 +205,19 @@ def _remove_operator(before: DomainState, change: change_request.RemoveOperator,
 
 def _change_rules(before: DomainState, change: change_request.ChangeRules, _: bytes) -> DomainState:
     if change.rules == before.rules:
-        raise StateMismatch("the rules are unchanged")
+        raise StateMismatch("the request would leave the quorum rules unchanged")
     return _replace(before, rules=change.rules)
 
 
 def _change_parameters(before: DomainState, change: change_request.ChangeParameters, _: bytes) -> DomainState:
     if change.parameters == before.parameters:
-        raise StateMismatch("the parameters are unchanged")
+        raise StateMismatch("the request would leave the domain's parameters unchanged")
     return _replace(before, parameters=change.parameters)
 
 
 def _change_placement(before: DomainState, change: change_request.ChangePlacement, _: bytes) -> DomainState:
     if change.placement == before.placement:
-        raise StateMismatch("the attributes are unchanged")
+        raise StateMismatch("the request would leave the attributes of modules and operators unchanged")
     return _replace(before, placement=change.placement)
 
 
@@ -236,14 +245,17 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
     if entry is None or entry.status is not DomainKeyStatus.RETIRED:
         raise StateMismatch("there is no such domain key, or it is not retired")
     if list(change.parked) != sorted(set(change.parked)):
-        raise StateMismatch("parked members must be sorted by id, without duplicates")
+        raise StateMismatch("the members to remove along with the domain key must be sorted by id, without duplicates")
     after = before
     for parked in change.parked:
         after = _remove_module(after, ModuleId(parked))
     # Members that are removed (parked) do not commit to this token. If they were half or more, they could install a
     # competing token.
     if 2 * len(after.active_member_ids) <= len(before.active_member_ids):
-        raise StateMismatch("a drop must keep a majority of the active members: remove lost members first")
+        raise StateMismatch(
+            "a majority of the active members must stay in the domain when a domain key is dropped: "
+            "first remove the lost members with a separate request"
+        )
     renewed = [apply_offer(after, predecessor, change.key, offer) for offer in change.offers]
     # A member that kept its old sealing key could recover the dropped key from an old token.
     _require_all_offers(after, renewed)
@@ -260,9 +272,12 @@ def _drop_domain_key(before: DomainState, change: change_request.DropDomainKey, 
 def _require_all_offers(after: DomainState, renewed: list[Member]) -> None:
     offering = [member.id for member in renewed]
     if offering != sorted(set(offering)):
-        raise StateMismatch("offers must be sorted by member id, one for each member")
+        raise StateMismatch("the proposed sealing keys must be sorted by member id, with at most one for each member")
     if any(member.role is MemberRole.ACTIVE and member.id not in offering for member in after.members):
-        raise StateMismatch("an active member has no offer: request one, or park the member")
+        raise StateMismatch(
+            "an active member has not proposed a new sealing key: request one from it, "
+            "or remove the member from the domain with --park"
+        )
 
 
 def _renew_member_sealing_key(
@@ -279,7 +294,9 @@ def _replace_sealing_key(before: DomainState, renewed: Member) -> DomainState:
 def _recover_domain(before: DomainState, change: change_request.RecoverDomain, _: bytes) -> DomainState:
     listed = [member.id for member in change.members]
     if listed != sorted(set(listed)) or change.members == before.members:
-        raise StateMismatch("the members are unchanged, unsorted or duplicated")
+        raise StateMismatch(
+            "a recovery request must change the list of members, and list them sorted by id, without duplicates"
+        )
     after = before
     for member in before.members:
         if member.id not in listed:
@@ -306,7 +323,7 @@ def _record_destruction(before: DomainState, change: change_request.RecordDestru
     module, version = destruction.verify_attestation(before.domain, change.attestation)
     # Stops a module from attesting in advance to the destruction of keys that it has yet to use.
     if version > before.version:
-        raise StateMismatch("the attestation is for a future version")
+        raise StateMismatch("the module's attestation of key destruction is for a future version of the domain")
     return _replace(before, holders=mark_destroyed(before.holders, module, version))
 
 

@@ -73,9 +73,9 @@ CODEC: Final[DocumentCodec[DomainToken]] = DocumentCodec(DomainToken, "keystead 
 def list_recipients(state: DomainState, change: DomainChange) -> tuple[Member, ...]:
     """Return the members that can decrypt the domain keys in a token with this change, in the state's order.
 
-    New active members are excluded: another member hands them the keys once the token is installed. A module that was
-    approved but never joined therefore has no keys. After a recovery, and for a new recovery member, no member could
-    hand over the keys, so the token contains them (L14).
+    An active member that the change adds is excluded. An existing member sends it the keys after the token is
+    installed, so a module that was approved but never joined gets no keys. The members that a recovery adds, and a new
+    offline recovery member, are included, because no running member could send them the keys (L14 in the threat model).
     """
     added = (change.member,) if isinstance(change, AddMember) else change.members if isinstance(change, AddHost) else ()
     newcomers = {member.id for member in added if member.role is MemberRole.ACTIVE}
@@ -88,7 +88,10 @@ def hash_token(encoded: bytes) -> bytes:
 
 
 def build_package_info(domain: DomainId, version: int, recipient: ModuleId) -> bytes:
-    """Return the HPKE info for encrypting a token's random key to a member. It binds domain, version and recipient."""
+    """Return the HPKE ``info`` for encrypting, to one member, the random key that protects a token's domain keys.
+
+    It binds the ciphertext to the domain, the version and the recipient.
+    """
     return Label.DOMAIN_TOKEN.value + b"\x00" + join_length_prefixed(domain, version.to_bytes(8, "big"), recipient)
 
 

@@ -68,7 +68,10 @@ def encode_body(
     rules: QuorumRules,
     parameters: DomainSettings = DEFAULT_PARAMETERS,
 ) -> bytes:
-    """Encode the body for signing; raises FormatError, UnsatisfiableRule."""
+    """Encode the content of a domain's founding document (genesis) for signing.
+
+    Raises FormatError, UnsatisfiableRule.
+    """
     listed = tuple(sorted(operators, key=lambda operator: operator.id))
     in_order = tuple(sorted(members, key=lambda member: member.id))
     body = GenesisBody(nonce, created, in_order, listed, rules, parameters)
@@ -77,7 +80,7 @@ def encode_body(
 
 
 def compute_domain_id(genesis_body: bytes) -> DomainId:
-    """Return the id of the domain with this genesis body."""
+    """Return a domain's id: the SHA-256 hash of the body of its founding document (genesis)."""
     return DomainId(sha256(genesis_body))
 
 
@@ -98,17 +101,17 @@ def build_initial_state(genesis_body: bytes) -> DomainState:
 
 
 def sign_as_operator(genesis_body: bytes, operator: OperatorId, key: OperatorKey) -> OperatorSignature:
-    """Sign the body as an operator."""
+    """Sign the body of a domain's founding document (genesis) with an operator's key."""
     return OperatorSignature(operator, key.sign(SSHSIG_NAMESPACE, genesis_body))
 
 
 def sign_as_member(genesis_body: bytes, member: bytes, identity: IdentityKey) -> MemberSignature:
-    """Sign the body as a member."""
+    """Sign the body of a domain's founding document (genesis) with a module's identity key."""
     return MemberSignature(member, identity.sign(Label.GENESIS, genesis_body))
 
 
 def verify_operators(genesis_body: bytes, signatures: tuple[OperatorSignature, ...]) -> DomainState:
-    """Return version 0 of the state if all operators signed the body; raises SignatureError."""
+    """Verify that all operators signed the genesis body, and return the initial state; raises SignatureError."""
     state = build_initial_state(genesis_body)
     # No quorum rule is in force yet, so everyone must sign. This stops a founder from listing others under rules that
     # they never saw.
@@ -141,6 +144,6 @@ def _validate_body(body: GenesisBody) -> None:
     if len({member.sealing for member in body.members}) != len(member_ids):
         raise FormatError("two members have the same sealing key")
     if all(member.role is not MemberRole.ACTIVE for member in body.members):
-        raise FormatError("no member is active")
+        raise FormatError("no member of the new domain is active: at least one must not be a recovery member")
     governors = {operator.id for operator in body.operators if Permission.GOVERN in operator.permissions}
     check_rules(body.rules, governors)

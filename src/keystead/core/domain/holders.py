@@ -58,7 +58,7 @@ def verify_attestation(domain: bytes, encoded: bytes) -> tuple[ModuleId, int]:
     """
     attestation = CODEC.decode(encoded)
     if attestation.domain != domain:
-        raise StateMismatch("the attestation is for another domain")
+        raise StateMismatch("the module's attestation of key destruction is for another domain")
     identity = IdentityPublicKey(ed25519=attestation.ed25519, mldsa65=attestation.mldsa65)
     # The id comes from the signing keys, so a module can attest only to the destruction of its own keys.
     module = derive_module_id(identity)
@@ -100,7 +100,7 @@ def build_holder(member: Member, version: int) -> DomainKeyHolder:
 def add_holders(
     holders: tuple[DomainKeyHolder, ...], members: Iterable[Member], version: int
 ) -> tuple[DomainKeyHolder, ...]:
-    """Add the members' sealing keys; raises StateMismatch if one was ever used before."""
+    """Add the members' sealing keys to the domain's key history; raises StateMismatch if one was used before."""
     fresh = tuple(build_holder(member, version) for member in members)
     known = [holder.sealing for holder in (*holders, *fresh)]
     # Reusing a sealing key would keep old tokens readable after the key was reported as destroyed.
@@ -113,8 +113,8 @@ def renew_holder(holders: tuple[DomainKeyHolder, ...], member: Member, version: 
     """Record that the member has replaced its sealing key with the one in ``member``.
 
     An active member must install the new domain version, and destroys its old key when it does. A recovery member is
-    offline and may not install the version, so its old key is assumed to exist (is outstanding) until the member signs
-    a statement that it destroyed the key.
+    offline and may never install that version, so its old key is assumed to exist (status OUTSTANDING) until the member
+    signs an attestation that it destroyed the key.
     """
     event = SealingKeyEvent.REPLACED if member.role is MemberRole.ACTIVE else SealingKeyEvent.REPLACED_OFFLINE
     ended = tuple(
@@ -156,7 +156,7 @@ def mark_destroyed(holders: tuple[DomainKeyHolder, ...], module: ModuleId, versi
         for holder in holders
     )
     if settled == holders:
-        raise StateMismatch("no sealing key of that module is outstanding")
+        raise StateMismatch("that module has no former sealing key whose destruction is still unconfirmed")
     return settled
 
 

@@ -39,7 +39,7 @@ EMPTY_HOST_HISTORY: Final = HostHistory()
 
 
 def collect_history(genesis: DomainState, changes: Iterable[DomainChange]) -> HostHistory:
-    """Return the history of a domain from its first state and all changes since."""
+    """Return which modules and services founded the domain, and with which host each later one joined."""
     joined_with: dict[bytes, bytes] = {}
     for change in changes:
         if isinstance(change, AddHost):
@@ -83,8 +83,8 @@ def _list_modules_and_services(state: DomainState) -> list[HostPart]:
 def _find_link_of_first_host(links: Iterable[Operator], history: HostHistory) -> bytes | None:
     """Return the id of the link service on the host that founded the domain, if there is exactly one candidate.
 
-    If the first host was set up without a host name, the genesis has no link service. The host then got one later, but
-    not through an ``AddHost`` request.
+    A first host that was set up without a host name started without a link service. Its link service was added later,
+    and not by an ``AddHost`` request, so no request records which host it belongs to.
     """
     candidates = history.founding_links or {link.id for link in links if link.id not in history.joined_with}
     return next(iter(candidates)) if len(candidates) == 1 else None

@@ -43,12 +43,12 @@ def decide_submission(
     in_flight: DomainVersionReference | None,
     reported: Collection[DomainVersionReference],
 ) -> SubmissionDecision:
-    """Decide whether to accept a submitted token, based only on its version and predecessor.
+    """Decide whether to accept a submitted domain token, based only on its version and the previous token's hash.
 
-    ``predecessor`` is the hash that the token names. ``installed`` is the token that every member has, ``in_flight`` is
-    the accepted token that is being installed, and ``reported`` lists the tokens that modules report as installed. A
-    coordinator that was restored from a backup may not know a token that a module reports, and accepts it. An accepted
-    token must then pass ``succession.verify_successor``, which modules also call.
+    ``predecessor`` is that hash, as the token states it. ``installed`` is the token that every member has,
+    ``in_flight`` is the accepted token that is being installed, and ``reported`` lists the tokens that modules report
+    as installed. A token in ``reported`` can still be accepted, because a coordinator that was restored from a backup
+    may not know it yet. An accepted token must then pass ``succession.verify_next_token``, which modules also call.
     """
     if requested in {in_flight, installed}:
         return SubmissionDecision.ALREADY_ACCEPTED
@@ -161,7 +161,7 @@ class TokenRepository(Protocol):
     async def save_abandonment(self, token: bytes, approved: bytes) -> None:
         """Store a request to abandon an accepted token, and change the token's stage.
 
-        Deletes the modules' signed responses (releases) to any other request to abandon this token.
+        Deletes the confirmations that modules signed for any other request to abandon this token.
         """
 
     async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:

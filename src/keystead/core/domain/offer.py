@@ -51,29 +51,32 @@ def sign_offer(
     member: ModuleId,
     key: IdentityKey,
 ) -> SealingKeyOffer:
-    """Sign a member's offer of a new sealing key. The caller must have stored the private key durably."""
+    """Sign the new sealing key that a member proposes. The caller must have stored the private key durably."""
     unsigned = SealingKeyOffer(domain, predecessor, dropping, number, member, sealing, slot, b"")
     return msgspec.structs.replace(unsigned, signature=key.sign(Label.OFFER, _build_signed_content(unsigned)))
 
 
 def apply_offer(state: DomainState, predecessor: bytes, dropping: bytes, encoded: bytes) -> Member:
-    """Verify a member's offer of a new sealing key, and return the member updated with that key and its ``slot``.
+    """Verify the new sealing key that a member proposed, and return the member with that key.
 
-    Raises FormatError and SignatureError. Raises StateMismatch if the offer is for another change, is not from a
-    member, or changes the RSA key of the member's HSM.
+    The member's kind of root secret storage is updated too. Raises FormatError and SignatureError. Raises StateMismatch
+    if the key was proposed for another change or not by a member, or if it would replace the RSA key of the member's
+    HSM.
     """
     offer = CODEC.decode(encoded)
     member = state.find_member(ModuleId(offer.member))
     expected = (state.domain, predecessor, dropping)
     # Stops the replay of an offer for another state or another change.
     if member is None or (offer.domain, offer.predecessor, offer.dropping) != expected:
-        raise StateMismatch("the offer is for another state or change, or not from a member")
+        raise StateMismatch(
+            "the new sealing key was proposed for another state or change of the domain, or not by a member"
+        )
     verify(member.identity, Label.OFFER, _build_signed_content(offer), offer.signature)
     renewed = msgspec.structs.replace(member, sealing=offer.sealing, slot=offer.slot)
     # Operators approved the RSA key in the member's HSM. A compromised module could offer an RSA key that is not in an
     # HSM, and use it to extract the domain keys (M37).
     if renewed.device_key != member.device_key:
-        raise StateMismatch("an offer cannot change the key in the member's device")
+        raise StateMismatch("a new sealing key must keep the RSA key of the member's HSM")
     return renewed
 
 

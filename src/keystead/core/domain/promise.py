@@ -44,11 +44,12 @@ def sign_promise(
 
 
 def get_members_that_must_promise(predecessor: DomainState, successor: VerifiedSuccessorToken) -> frozenset[ModuleId]:
-    """Return the members that must promise to install the next domain token.
+    """Return the members that must promise to install the next domain token, and no competing one.
 
-    These are the members that stay active, if they are a majority of the active members. Otherwise all active members
-    must promise, except those that the request declares lost. For any two successors of a state, at least one member is
-    therefore required to promise both, unless a quorum declared too many members lost.
+    These are the members that stay active, if they are a majority of the active members. Otherwise they are all active
+    members, except those that the request declares lost. Two majorities always overlap, so two competing tokens need a
+    promise from the same member, which gives only one. That prevents a fork, unless a quorum declared too many members
+    lost.
     """
     remaining = successor.state.active_member_ids & predecessor.members_by_id.keys()
     if 2 * len(remaining) > len(predecessor.active_member_ids):
@@ -77,9 +78,9 @@ def require_promises(
 def verify_promise(
     predecessor: DomainState, predecessor_hash: bytes, successor_hash: bytes, encoded: bytes
 ) -> ModuleId:
-    """Return the member that made the promise.
+    """Verify a member's signed promise to install this domain token and no other; return the member's id.
 
-    Raises FormatError, SignatureError, and PromiseMissing if the promise is for another successor or not from a member.
+    Raises FormatError, SignatureError, and PromiseMissing if the promise is for a different token or not from a member.
     """
     promise = CODEC.decode(encoded)
     member = predecessor.find_member(ModuleId(promise.member))

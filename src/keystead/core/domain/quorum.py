@@ -70,7 +70,7 @@ Rule = OperatorThreshold | RuleThreshold
 
 
 class RoutineRequestRule(msgspec.Struct, frozen=True, array_like=True):
-    """The rule for one routine kind of request."""
+    """The quorum rule for one kind of request that a domain key rotation makes."""
 
     kind: RequestKind
     rule: Rule
@@ -97,21 +97,26 @@ def require_quorum(rule: Rule, signers: AbstractSet[OperatorId]) -> None:
 
 
 def check_rules(rules: QuorumRules, governors: AbstractSet[OperatorId]) -> None:
-    """Check that the operators can satisfy the rules, and that none is stricter than the default (constitutional) one.
+    """Raise UnsatisfiableRule unless the quorum rules can be satisfied, and none is stricter than the default rule.
 
-    ``governors`` are the operators that may sign changes. Raises UnsatisfiableRule.
+    ``governors`` are the operators that may sign change requests. The default rule is ``rules.constitutional``.
     """
     _check_structure(rules.constitutional, governors)
     kinds = [routine_rule.kind for routine_rule in rules.routine]
     # Stops a weak rule for adding members or changing rules, through which a minority (T7) could take over.
     if kinds != sorted(set(kinds)) or not ROUTINE_REQUEST_KINDS.issuperset(kinds):
-        raise UnsatisfiableRule("only routine kinds of requests can have their own rule, one for each kind")
+        raise UnsatisfiableRule(
+            "only the routine requests that add, retire or reinstate a domain key can have their own quorum rule, "
+            "and at most one each"
+        )
     minimal_quorums = _list_minimal_quorums(_simplify_rule(rules.constitutional))
     for routine_rule in rules.routine:
         _check_structure(routine_rule.rule, governors)
         routine = _simplify_rule(routine_rule.rule)
         if not all(_is_satisfied(routine, signers) for signers in minimal_quorums):
-            raise UnsatisfiableRule("the constitutional rule is weaker than another rule")
+            raise UnsatisfiableRule(
+                "the default (constitutional) quorum rule must not be weaker than the rule for any kind of request"
+            )
 
 
 def _is_satisfied(rule: Rule, signers: AbstractSet[bytes]) -> bool:
@@ -125,11 +130,11 @@ def _check_structure(rule: Rule, governors: AbstractSet[bytes]) -> None:
     everyone = list(iter_operators(rule))
     # Stops one operator's signature from counting toward several parts of a rule.
     if len(everyone) != len(set(everyone)):
-        raise UnsatisfiableRule("a rule names an operator in two of its parts")
+        raise UnsatisfiableRule("a quorum rule lists the same operator in two of its groups")
 
 
 def remove_operators(rule: Rule, removed: AbstractSet[bytes]) -> Rule:
-    """Return the rule without these operators. The result may require more operators than it names."""
+    """Return the rule without these operators. Its thresholds stay, so it may become impossible to satisfy."""
     if isinstance(rule, OperatorThreshold):
         return OperatorThreshold(rule.count, tuple(operator for operator in rule.operators if operator not in removed))
     return RuleThreshold(rule.count, tuple(remove_operators(part, removed) for part in rule.rules))
@@ -160,18 +165,22 @@ def iter_operators(rule: Rule) -> Iterator[bytes]:
 def _check_rule_satisfiable(rule: Rule, governors: AbstractSet[bytes]) -> None:
     if isinstance(rule, OperatorThreshold):
         if list(rule.operators) != sorted(set(rule.operators)) or rule.count > len(rule.operators):
-            raise UnsatisfiableRule("a rule requires more operators than it names, or names them unsorted or twice")
+            raise UnsatisfiableRule(
+                "a quorum rule requires more operators than it names, or lists an operator twice, or is unsorted"
+            )
         if not governors >= set(rule.operators):
-            raise UnsatisfiableRule("a rule names an operator without the permission to govern")
+            raise UnsatisfiableRule(
+                "a quorum rule names an operator that lacks the 'govern' permission to sign change requests"
+            )
         return
     if rule.count > len(rule.rules):
-        raise UnsatisfiableRule("a rule requires more parts than it has")
+        raise UnsatisfiableRule("a quorum rule requires approval from more groups than it has")
     for part in rule.rules:
         _check_rule_satisfiable(part, governors)
 
 
 def _simplify_rule(rule: Rule) -> Rule:
-    """Unwrap nested rules that have a single part."""
+    """Replace each nested rule that has only one sub-rule with that sub-rule."""
     if isinstance(rule, OperatorThreshold):
         return rule
     parts = tuple([_simplify_rule(part) for part in rule.rules])
@@ -183,7 +192,9 @@ def _list_minimal_quorums(rule: Rule) -> list[frozenset[bytes]]:
     for quorum in _iter_minimal_quorums(rule):
         sets.append(quorum)
         if len(sets) > _MAX_QUORUMS:
-            raise UnsatisfiableRule("the rule is too complex")
+            raise UnsatisfiableRule(
+                f"the quorum rule is too complex: more than {_MAX_QUORUMS} combinations of signers satisfy it"
+            )
     return sets
 
 

@@ -18,7 +18,7 @@ from keystead.core.domain.state import DomainState, Member, MemberRole
 def plan_next_change(
     state: DomainState, recovery_member: Member, new: Sequence[Member]
 ) -> RecoverDomain | ChangePlacement:
-    """Return the next change toward a domain that consists of the recovery member and these new modules."""
+    """Return the next domain change of a recovery, whose goal is a domain of the recovery member and these modules."""
     placement, active = state.placement, replace(recovery_member, role=MemberRole.ACTIVE)
     lacking = [module for module in new if placement.find_missing_attributes(module.id, placement.required_of_modules)]
     if not lacking:

@@ -4,8 +4,9 @@ A member that has promised to install a token accepts no other successor, so a t
 would block all further changes. A quorum can therefore abandon the token. That is safe only if no module has installed
 it or ever will, because the domain would otherwise fork.
 
-Each module confirms this for itself by signing a *release*, and ``is_abandoned`` decides when there are enough of them.
-An *installation statement* proves the opposite: a module has installed the token, so the others must install it too.
+Each module confirms this for itself by signing an ``AbandonConfirmation`` (a *release* in the specification), and
+``is_abandoned`` decides when there are enough of them. An ``InstallConfirmation`` proves the opposite: a module has
+installed the token, so the others must install it too.
 """
 
 from collections.abc import Iterable
@@ -82,9 +83,9 @@ def sign_release(
     *,
     had_promised: bool,
 ) -> PromiseReleaseStatement:
-    """Sign a release: a module's statement that it will not install a domain token.
+    """Sign a module's confirmation that it will not install an abandoned domain token.
 
-    The release must be stored durably before it is sent.
+    The confirmation must be stored durably before it is sent.
     """
     unsigned = PromiseReleaseStatement(domain, predecessor, abandonment, had_promised, module, b"")
     return msgspec.structs.replace(unsigned, signature=key.sign(Label.RELEASE, _build_signed_content(unsigned)))
@@ -93,9 +94,10 @@ def sign_release(
 def verify_release(
     state: DomainState, state_hash: bytes, abandonment: AbandonTokenDecision, releaser: Member, encoded: bytes
 ) -> bool:
-    """Verify a module's statement that it will not install a token, and return whether it had promised to.
+    """Verify a module's confirmation that it will not install an abandoned domain token.
 
-    Raises FormatError, SignatureError, StateMismatch.
+    Returns whether the module had earlier promised to install that token. Raises FormatError, SignatureError,
+    StateMismatch.
     """
     release = CODEC.decode(encoded)
     # Stops a release from being reused for another token, or for a request with a different list of lost members.
@@ -106,7 +108,10 @@ def verify_release(
 
 
 def read_release_author_id(encoded: bytes) -> ModuleId:
-    """Return the id of the module that claims to have signed an encoded release, unverified; raises FormatError."""
+    """Return the id of the module that an encoded AbandonConfirmation names as its signer.
+
+    The signature is not verified. Raises FormatError.
+    """
     return ModuleId(CODEC.decode(encoded).module)
 
 
@@ -130,12 +135,12 @@ def is_abandoned(
     abandonment: AbandonTokenDecision,
     had_promised: dict[ModuleId, bool],
 ) -> bool:
-    """Whether the modules' signed statements (releases) prove that none has installed the next token or ever will.
+    """Whether enough modules have confirmed the abandonment to prove that the next domain token is never installed.
 
-    ``had_promised`` has an entry for each module that signed a release, saying whether it had promised to install the
-    token. One release is enough if it comes from a member whose promise is required and was never given, because the
-    token can then never get all its promises. Otherwise all of ``get_members_that_must_release`` must sign one, except
-    those declared lost.
+    ``had_promised`` has an entry for each module that confirmed, saying whether it had earlier promised to install the
+    token. Installation needs the promises of certain members, so one confirmation is enough if it comes from such a
+    member that never promised. Otherwise all of ``get_members_that_must_confirm_abandon`` must confirm, except those
+    declared lost.
     """
     if any(had_promised.get(module) is False for module in get_members_that_must_promise(predecessor, successor)):
         return True
@@ -147,20 +152,22 @@ def is_abandoned(
 def require_abandoned(state: DomainState, state_hash: bytes, abandonment_proof: AbandonmentProof) -> bytes:
     """Verify the proof that a domain token was abandoned, and return that token's hash.
 
-    Raises PromiseBroken if the proof is incomplete. Errors of ``succession.verify_successor``,
-    ``verify_abandonment_request`` and ``verify_release`` pass through.
+    Raises PromiseBroken if the proof is incomplete, and the errors of ``succession.verify_next_token``,
+    ``verify_abandonment_request`` and ``verify_abandon_confirmation``.
     """
     successor = verify_successor(state, state_hash, abandonment_proof.token, None)
     abandonment = verify_abandonment_request(state, state_hash, abandonment_proof.approved, None)
     if abandonment.successor != successor.hash:
-        raise StateMismatch("the request abandons another successor")
+        raise StateMismatch(
+            "the request to abandon a domain token names a different token than the one supplied with it"
+        )
     if not is_abandoned(
         state,
         successor,
         abandonment,
         _verify_releases(state, state_hash, successor, abandonment, abandonment_proof.releases),
     ):
-        raise PromiseBroken("the abandoned successor may still be installed somewhere")
+        raise PromiseBroken("too few modules have confirmed that they will not install the abandoned domain token")
     return successor.hash
 
 
@@ -176,7 +183,10 @@ def _verify_releases(
     for encoded in releases:
         releaser = installers.get(read_release_author_id(encoded))
         if releaser is None:
-            raise StateMismatch("the release is from a module that could not install the successor")
+            raise StateMismatch(
+                "the abandonment of the domain token was confirmed by a module that is not a member "
+                "before or after that token"
+            )
         had_promised[releaser.id] = verify_release(state, state_hash, abandonment, releaser, encoded)
     return had_promised
 
@@ -212,17 +222,17 @@ INSTALLATION_STATEMENT_CODEC: Final[DocumentCodec[InstallationStatement]] = Docu
 def sign_installation_statement(
     domain: bytes, token: bytes, member: ModuleId, key: IdentityKey
 ) -> InstallationStatement:
-    """Sign the statement that this member has installed the token with the hash ``token``."""
+    """Sign a member's confirmation that it has installed the domain token with the hash ``token``."""
     return InstallationStatement(
         domain, token, member, key.sign(Label.FOLLOWED, join_length_prefixed(domain, token, member))
     )
 
 
 def verify_installation_statement(state: DomainState, token: bytes, encoded: bytes) -> Member:
-    """Return the member that states that it has installed the state's token.
+    """Verify a member's signed confirmation that it installed this domain token, and return the member.
 
-    Such a token can no longer be abandoned, unless a quorum declares that member lost. Raises NotAMember, FormatError,
-    SignatureError.
+    The token can then no longer be abandoned, unless a quorum declares that member lost. Raises NotAMember,
+    FormatError, SignatureError.
     """
     statement = INSTALLATION_STATEMENT_CODEC.decode(encoded)
     member = state.find_member(ModuleId(statement.member))

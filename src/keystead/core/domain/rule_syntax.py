@@ -129,7 +129,7 @@ class _RuleParser:
             self._expect(",")
             operators.append(self._resolve_operator(self._next_token()))
         if len(set(operators)) != len(operators):
-            raise FormatError("a group names an operator twice")
+            raise FormatError("a group in the quorum rule names an operator twice")
         return OperatorThreshold(count, tuple(sorted(operators)))
 
     def _parse_count(self) -> int:

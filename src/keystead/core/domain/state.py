@@ -282,7 +282,10 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
         if found is None:
             raise UnknownOperator(f"{who} is not an operator of this domain")
         if {Permission.GOVERN, Permission.CARRY}.isdisjoint(found.permissions):
-            raise NotPermitted(f"{who} has neither the govern nor the carry permission")
+            raise NotPermitted(
+                f"{who} has neither the 'govern' permission to sign domain changes "
+                "nor the 'carry' permission to deliver them"
+            )
         return found
 
     @property
@@ -316,7 +319,7 @@ class DomainState(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
 
 def trim_state_fields(fields: list[Any]) -> None:
-    """Omit an empty placement from an encoded state, because version 0.1 has no such field."""
+    """Remove the ``placement`` field from an encoded state if it is empty, because Keystead 0.1 has no such field."""
     if not any(fields[-1]):
         fields.pop()
 
@@ -325,7 +328,7 @@ def check_sealing_key(sealing: bytes, slot: RootSecretStorageKind) -> None:
     """Raise ValueError unless the sealing key has a valid size for this kind of root secret storage."""
     sizes = (0, DEVICE_KEY_BYTES) if slot is RootSecretStorageKind.PKCS11 else (0,)
     if len(sealing) - hpke.PUBLIC_KEY_BYTES not in sizes:
-        raise ValueError("not a sealing key")
+        raise ValueError("the sealing key has the wrong size for the module's kind of root secret storage")
 
 
 def derive_operator_id(public: OperatorPublicKey) -> OperatorId:

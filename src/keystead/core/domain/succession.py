@@ -1,6 +1,6 @@
 """Decides whether a domain token may follow another. Modules, services and commands all use these functions.
 
-``verify_successor`` accepts a token only if all of the following hold (M12):
+``verify_next_token`` accepts a token only if all of the following hold (M12):
 
 1. It is the next version of the same domain, and names the hash of its predecessor.
 2. A member of the predecessor has signed it.
@@ -32,7 +32,7 @@ C = TypeVar("C", change_request.AbandonToken, change_request.DiscardDamagedKeys)
 
 
 class VerifiedSuccessorToken(msgspec.Struct, frozen=True, kw_only=True):
-    """A token that was verified against its predecessor. Only ``verify_successor`` creates it."""
+    """A token that was verified against its predecessor. Only ``verify_next_token`` creates it."""
 
     state: DomainState
     body: TokenBody
@@ -58,11 +58,11 @@ def apply_request(
 def verify_request(
     predecessor: DomainState, predecessor_hash: bytes, approved: change_request.ApprovedRequest, now: int | None
 ) -> change_request.ChangeRequest:
-    """Verify that the request is for this predecessor and has a quorum, and return it.
+    """Verify that a change request applies to this domain state and is signed by a quorum; return the request.
 
-    ``now`` is in milliseconds since the epoch. None skips the expiry check, for tokens that all members promised in
-    time. Raises FormatError, WrongDomain, WrongPredecessor, RequestExpired, RemovedOperator, UnknownOperator,
-    NotPermitted, SignatureError, QuorumNotMet.
+    ``now`` is in milliseconds since the epoch. None skips the expiry check, which suits a token that the members
+    already promised to install before its request expired. Raises FormatError, WrongDomain, WrongPredecessor,
+    RequestExpired, RemovedOperator, UnknownOperator, NotPermitted, SignatureError, QuorumNotMet.
     """
     request = change_request.CODEC.decode(approved.request)
     # Stops the replay of a request from another domain with the same operators, or from another state of this one.
@@ -82,13 +82,15 @@ def verify_request(
 def verify_approved_change(
     predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None, kind: type[C]
 ) -> C:
-    """Verify an approved request that produces no token, and return its change.
+    """Verify an approved request of a kind that needs no new domain token, and return its change.
 
-    Raises StateMismatch if the change is of another kind. Errors of ``verify_request`` pass through.
+    Raises StateMismatch if the change is not of the type ``kind``, and the errors of ``verify_request``.
     """
     request = verify_request(predecessor, predecessor_hash, change_request.APPROVED_CODEC.decode(encoded), now)
     if not isinstance(request.change, kind):
-        raise errors.StateMismatch("the request is of another kind")
+        raise errors.StateMismatch(
+            "the approved request is for a different kind of change than this operation performs"
+        )
     return request.change
 
 
@@ -114,14 +116,14 @@ def _require_governing_operator(state: DomainState, signer: OperatorId) -> Opera
         raise errors.UnknownOperator("a signer of the request is not an operator of this domain")
     # Services are operators too. Stops a compromised one from signing changes without this permission.
     if Permission.GOVERN not in operator.permissions:
-        raise errors.NotPermitted("a signer of the request has no permission to govern")
+        raise errors.NotPermitted("a signer of the request lacks the 'govern' permission to sign change requests")
     return operator
 
 
 def verify_successor(
     predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None
 ) -> VerifiedSuccessorToken:
-    """Verify that a token follows the predecessor.
+    """Verify that a domain token is a valid next version of the state ``predecessor``.
 
     ``now`` has the same meaning as in ``verify_request``. Raises FormatError, WrongDomain, WrongVersion,
     WrongPredecessor, RequestExpired, RemovedOperator, UnknownOperator, NotPermitted, SignatureError, QuorumNotMet,
@@ -170,10 +172,12 @@ def _check_state(predecessor: DomainState, request: change_request.ChangeRequest
     commitments = {entry.id: entry.commitment for entry in body.state.domain_keys}
     # Stops the issuing module from adding a member, an operator or a rule that the quorum did not sign.
     if apply_request(predecessor, request, commitments) != body.state:
-        raise errors.StateMismatch("the proposed state is not the result of the request")
+        raise errors.StateMismatch("the state in the domain token is not the result of the approved request")
     if [key.id for key in body.sealed_keys] != [entry.id for entry in body.state.domain_keys]:
-        raise errors.StateMismatch("the sealed keys do not match the state")
+        raise errors.StateMismatch("the encrypted domain keys in the token are not the ones that its state lists")
     sealed_to = domain_token.list_recipients(body.state, request.change)
     # Rejects a token that omits the wrapped key for a member, or has one for a module that must not get the keys yet.
     if [package.member for package in body.packages] != [member.id for member in sealed_to]:
-        raise errors.StateMismatch("the packages do not match the recipients")
+        raise errors.StateMismatch(
+            "the domain token is not encrypted to exactly the members that must be able to decrypt it"
+        )

@@ -40,7 +40,7 @@ CODEC: Final[DocumentCodec[TokenDifference]] = DocumentCodec(TokenDifference, _D
 
 
 def encode_difference(successor: VerifiedSuccessorToken) -> bytes:
-    """Encode a token as the difference from its predecessor."""
+    """Encode a domain token as a delta from the previous token."""
     body, token = successor.body, domain_token.CODEC.decode(successor.encoded)
     added = next(
         (entry.commitment for entry in body.state.domain_keys if entry.added_version == body.state.version), b""
@@ -60,10 +60,9 @@ def encode_difference(successor: VerifiedSuccessorToken) -> bytes:
 
 
 def rebuild_token(state: DomainState, state_hash: bytes, sent: bytes) -> bytes:
-    """Return the whole token, which may have been sent as a difference from this state. It is not verified yet.
+    """Return the complete domain token, expanding ``sent`` if it is a delta. The result is not verified yet.
 
-    Raises FormatError, and WrongPredecessor if the difference is based on another token. Errors of ``apply_request``
-    pass through.
+    Raises FormatError, WrongPredecessor if the delta is not based on ``state``, and the errors of ``apply_request``.
     """
     if not sent.startswith(_ENCODED_PREFIX):
         return sent

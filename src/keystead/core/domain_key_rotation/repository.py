@@ -60,8 +60,9 @@ class RemainingKeysReader(Protocol):
     async def list_keys_under_domain_key(self, domain_key: DomainKeyId, after: KeyId, limit: int) -> list[KeyToRewrap]:
         """Return up to ``limit`` keys that still need rewrapping, in order of id, starting after ``after``.
 
-        Keys that are marked for shredding, and whose material therefore stays under the old domain key, are excluded
-        once the rotation has visited them, unless their metadata has changed since.
+        A key that is marked for shredding keeps its material under the old domain key, so that both are destroyed
+        together. Such a key is listed until the rotation has processed it, and again if its metadata changes
+        afterwards.
         """
 
     async def count_keys_under_domain_key(self, domain_key: DomainKeyId) -> RemainingKeyCounts:

@@ -144,7 +144,7 @@ class RotationLimits(msgspec.Struct, frozen=True):
     """Maximum number of operations under the newest domain key, by all members."""
 
     def get_due_cause(self, age: int, operations: int) -> RotationCause | None:
-        """Return why a rotation is due, or None."""
+        """Return which limit, age or number of operations, makes a rotation due; None if neither is reached."""
         if 0 < self.age <= age:
             return RotationCause.AGE
         if 0 < self.operations <= operations:

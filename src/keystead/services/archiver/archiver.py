@@ -116,7 +116,7 @@ class ArchivedTrail:
             )
 
     async def _find_position(self, status: archiving.TrailStatus) -> None:
-        """Find the archived trail that the module's trail continues, and its last file."""
+        """Find where archiving left off: the archived trail that matches the module's files, and its last file."""
         trails = _select_module_trails(status.module, await asyncio.to_thread(self._archive.list_trails))
         for count in range(len(trails), 0, -1):
             parts = await asyncio.to_thread(self._archive.list_parts, trails[count - 1], status.first - 1)
@@ -135,9 +135,10 @@ def _select_module_trails(module: bytes, trails: Iterable[str]) -> list[str]:
 
 
 def _verify_audit_file(reader: TrailReader, part: bytes) -> tuple[bytes, TrailReader | None]:
-    """Verify an audit file; return it without any partly written last block left by a crash, and the reader.
+    """Verify an audit file; return the bytes to archive, and the reader positioned at their end.
 
-    The reader is None if the file is damaged. Raises TrailBroken if the file does not follow the previous one.
+    A last block that a crash left incomplete is cut off. The reader is None if the file is damaged. Raises TrailBroken
+    if the file does not follow the previous one.
     """
     try:
         for _ in reader.read(part):

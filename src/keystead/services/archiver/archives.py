@@ -74,7 +74,7 @@ class DirectoryArchive:
             require_same_content(existing, content, trail, part)
 
     def _require_mounted(self) -> None:
-        """Raise FileNotFoundError if the directory does not exist, because its disk may not be mounted now."""
+        """Raise FileNotFoundError if the archive's directory is missing, as it is while its disk is not mounted."""
         if not self._directory.is_dir():
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), self.name)
 

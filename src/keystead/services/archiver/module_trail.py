@@ -20,7 +20,7 @@ class ModuleTrailClient:
         )
 
     async def read(self, part: int) -> bytes:
-        """Return a finished audit file, which may end with zeros."""
+        """Return the content of a finished audit file, including any zero padding at its end."""
         pieces: list[bytes] = []
         while not pieces or pieces[-1]:
             request = archiving.ReadAuditFileRequest(part, sum(map(len, pieces)))

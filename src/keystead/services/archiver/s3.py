@@ -26,7 +26,7 @@ class BucketArchive:
         """``url`` has the format ``s3://BUCKET/PREFIX``; raises FormatError, PeerUnavailable."""
         parts = urlsplit(url)
         if not parts.netloc or parts.query or parts.fragment:
-            raise FormatError("write s3://BUCKET/PREFIX")
+            raise FormatError("the URL of an archive must have the format s3://BUCKET/PREFIX")
         self.name = url
         self._bucket = parts.netloc
         self._prefix = f"{directory}/" if (directory := parts.path.strip("/")) else ""

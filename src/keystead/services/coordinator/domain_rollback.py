@@ -18,10 +18,10 @@ _SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_to
 
 
 async def is_operator_listed(operator: OperatorId, documents: DomainDirectory, database: Queries) -> bool:
-    """Whether the newest known state of the domain lists an operator; raises RepositoryUnavailable.
+    """Whether an operator is in the newest known domain state; raises RepositoryUnavailable.
 
-    The other hosts stop sending domain documents to a removed host, so it can only learn of its removal from the
-    database.
+    This also queries the database. A removed host gets no more domain documents from the other hosts, so its own files
+    would never show its removal.
     """
     state = documents.state
     for (token,) in await database.fetch(_SELECT_NEWEST_INSTALLED_TOKEN, (InstallationStage.INSTALLED,)):
@@ -32,7 +32,7 @@ async def is_operator_listed(operator: OperatorId, documents: DomainDirectory, d
 
 
 async def wait_for_lost_versions(ledger: DomainTokenChain, database: Queries) -> None:
-    """Return once the database lacks a version of the domain that this coordinator has stored there."""
+    """Return when a database rollback is detected: an installed domain version is no longer in the database."""
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         # Read this first: a version is stored in the database before it counts as installed in memory.

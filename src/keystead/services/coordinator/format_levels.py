@@ -47,7 +47,7 @@ class ConnectedModule(Protocol):
 
     @property
     def greeting(self) -> Greeting | None:
-        """The module's greeting; None while it is not connected."""
+        """The status message that the module sends when a connection opens; None while it is not connected."""
 
     async def control(self, request: Request) -> Response:
         """Send a request and return the response; raises the module's Refusal, or PeerUnavailable."""

@@ -71,7 +71,7 @@ class JournalManager:
         yield metrics.JOURNAL_FAILING.sample(not self._is_working)
 
     async def run(self) -> None:
-        """Keep the journal and the copy up to date until cancelled."""
+        """Maintain the change journal and this host's copy of it, until cancelled."""
         while True:
             try:
                 has_more = await self.update()

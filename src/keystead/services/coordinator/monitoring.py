@@ -44,7 +44,7 @@ class TamperNotice(msgspec.Struct, frozen=True):
 def build_alarm_notice(
     alarm: TamperAlarmResponse, previous: TamperAlarmResponse | None, names: Mapping[ModuleId, str]
 ) -> TamperNotice | None:
-    """Return a notice if the module has rejected more requests since the last alarm, else None."""
+    """Return a notice if the module has rejected more requests over tampered records since the last poll, else None."""
     before = previous.tampered_record_count if previous is not None and previous.incarnation == alarm.incarnation else 0
     if alarm.tampered_record_count <= before:
         return None
@@ -212,4 +212,6 @@ def create_webhooks(urls: Sequence[str], randomness: Randomness, report: EventLo
         return [Webhook(parse_webhook_url(text), randomness, report) for text in urls]
     except FormatError as error:
         # The URL may hold a secret, so it is not repeated.
-        raise OperatorError(f"a URL in notify cannot be used: {error}", "write https://host/path") from None
+        raise OperatorError(
+            f"a webhook URL in the notify setting is invalid: {error}", "use the format https://host/path"
+        ) from None

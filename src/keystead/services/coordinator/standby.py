@@ -65,7 +65,7 @@ class ForwardedConnection(ChannelHandler):
             self._operator.close()
 
     def on_channel_close(self) -> None:
-        """Close the other connection too."""
+        """Close the connection to the leader when the operator's connection closes."""
         self._operator = None
         if self._connecting is not None:
             self._connecting.cancel()

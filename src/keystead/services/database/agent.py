@@ -125,13 +125,13 @@ class Agent:
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def take_over_when_stalled(self, server: Queries) -> None:
-        """Take part in replacing a primary that no standby streams from, until cancelled."""
+        """Take part in failing over from a PostgreSQL primary that no standby replicates from, until cancelled."""
         await self._takeover.run(self.list_takeover_hosts, lambda: self.monitor.statuses, server)
 
     def list_takeover_hosts(self) -> list[str]:
-        """Return the names of the hosts that take part in a takeover from a stalled primary.
+        """Return the names of the hosts that vote on a failover from a stalled PostgreSQL primary.
 
-        The list is empty, which prevents a takeover, if the server of some other host may have the newest commits.
+        Returns an empty list, which prevents the failover, if a server outside these hosts may have the newest commits.
         """
         is_complete = (
             self._member_count == len(self._all_hosts) and self._disk.read(files.HOST_REMOVED_MARKER_FILE) is None
@@ -151,7 +151,7 @@ class Agent:
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def remove_expired_copies(self, clock: Clock, server: Queries) -> None:
-        """Delete this host's set-aside PostgreSQL data directories beyond the retention limits, until cancelled."""
+        """Delete this host's old PostgreSQL data directories once they exceed the retention limits, until cancelled."""
         while True:
             copies = await asyncio.to_thread(former_data.list_copies, self._folders.own / files.OLD_DATA_DIRECTORY)
             expired = former_data.select_expired(copies, clock.now(), shutil.disk_usage(self._folders.own).total)
@@ -278,7 +278,7 @@ class Agent:
 
 
 async def _may_lack_changes(server: Queries) -> bool:
-    """Return whether this host's server is unreadable, or records lost changes that were not recovered."""
+    """Return whether this host's database reports lost changes that were not recovered, or cannot be queried."""
     try:
         ((has_table,),) = await server.fetch("SELECT to_regclass('lost_changes') IS NOT NULL")
         return bool(has_table and await server.fetch("SELECT 1 FROM lost_changes WHERE recovered = 0 LIMIT 1"))

@@ -44,7 +44,7 @@ def decode_record(encoded: bytes, host: DatabaseHostAnnouncement) -> ClientRecor
     try:
         record = msgspec.msgpack.decode(encoded, type=ClientRecord)
     except msgspec.DecodeError:
-        raise FormatError("not a record of client certificates") from None
+        raise FormatError("the host's record of its client certificates is malformed") from None
     for role, pem in record.certificates.items():
         require_subject(pem, host.signer.hex(), service_users.format_user_name(role))
     return record
@@ -100,7 +100,7 @@ class ClientCertificates:
             self._records = records
 
     def is_active(self) -> bool:
-        """Return whether this host's services use their own certificates. That is never undone."""
+        """Return whether each service on this host has switched to its own client certificate, which is permanent."""
         return self._public.read(service_users.USERS_ACTIVE_MARKER_FILE) is not None
 
     def activate_if_admitted(self, serving: Collection[DatabaseHostAnnouncement]) -> None:

@@ -83,7 +83,11 @@ class EtcdSnapshot:
         return {key: self._entries[key].mod_revision if key in self._entries else 0 for key in keys}
 
     def find_highest_timeline(self) -> int:
-        """Return the highest PostgreSQL timeline in any vote, server, Patroni's history or the last takeover."""
+        """Return the highest PostgreSQL timeline number that etcd records anywhere.
+
+        The sources are the failover votes, the servers' states, Patroni's history, and the timeline that the last
+        takeover reserved.
+        """
         members = [
             self.decode(key, _Member) or _Member() for key in self._entries if key.startswith(_MEMBERS_ETCD_PREFIX)
         ]
@@ -110,18 +114,22 @@ class ClusterStateStore:
         self._etcd = etcd
 
     async def read(self) -> EtcdSnapshot:
-        """Return the current records, which a majority of etcd has confirmed."""
+        """Return a snapshot of the cluster's state in etcd, from a quorum read."""
         return EtcdSnapshot(await self._etcd.read_all())
 
     async def cast_vote(self, snapshot: EtcdSnapshot, vote: TakeoverVote) -> None:
-        """Publish this host's vote, unless the primary has changed or the vote was withdrawn since the snapshot."""
+        """Publish this host's failover vote, unless the primary or this host's vote changed since the snapshot."""
         entry = EtcdKeyValue((_VOTES_ETCD_PREFIX + self._host).encode(), msgspec.json.encode(vote))
         await self._etcd.put_if_unchanged(
             snapshot.get_revisions([_LEADER_ETCD_KEY, _SYNC_STATE_ETCD_KEY, _VOTES_ETCD_PREFIX + self._host]), [entry]
         )
 
     async def withdraw_vote(self) -> None:
-        """Withdraw this host's vote. Neither a delayed vote nor a takeover that counted it can succeed afterwards."""
+        """Withdraw this host's failover vote.
+
+        This changes the revision of the vote's etcd key. A delayed write of the vote, or a takeover that counted it,
+        therefore fails its compare-and-swap.
+        """
         # Write an empty value instead of deleting the key. A deletion would return its revision to 0, which a delayed
         # vote's compare-and-swap could match.
         await self._etcd.put(_VOTES_ETCD_PREFIX + self._host, b"")

@@ -129,7 +129,10 @@ class Etcd:
         await self._local.send("POST", f"/v3/cluster/member/{step.action}", body)
 
     async def read_prefix(self, prefix: str) -> dict[str, bytes]:
-        """Return the values under a prefix, which may be stale, by the rest of their keys; raises PeerUnavailable."""
+        """Return the values of all keys with this prefix, indexed by the key without the prefix.
+
+        Reads from the local etcd member, so the values may be stale. Raises PeerUnavailable.
+        """
         start = prefix.encode()
         request = {"key": start, "range_end": start + b"\xff", "serializable": True}
         found = await self._local.request_json("POST", "/v3/kv/range", _RangeResponse, request)
@@ -140,7 +143,7 @@ class Etcd:
         await self._local.send("POST", "/v3/kv/put", {"key": key.encode(), "value": value})
 
     async def read_all(self) -> dict[str, EtcdKeyValue]:
-        """Return all keys as a majority has them; raises PeerUnavailable."""
+        """Return all keys and values, from a quorum (linearizable) read; raises PeerUnavailable."""
         request = {"key": b"\0", "range_end": b"\0"}
         found = await self._local.request_json("POST", "/v3/kv/range", _RangeResponse, request)
         return {entry.key.decode(errors="replace"): entry for entry in found.kvs}

@@ -61,7 +61,7 @@ class DatabaseDirectories(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The path of that certificate's private key."""
+        """The path of the private key for this host's etcd, Patroni and PostgreSQL certificate."""
         return str(self.own / SERVER_PRIVATE_KEY_FILE)
 
     @property

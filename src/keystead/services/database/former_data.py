@@ -31,12 +31,12 @@ class OldDataDirectory(msgspec.Struct, frozen=True):
 
 
 def format_name(now_ms: int) -> str:
-    """Return the name for a directory that is set aside now."""
+    """Return the name, a timestamp, under which a replaced PostgreSQL data directory is kept."""
     return datetime.fromtimestamp(now_ms / 1000, UTC).strftime(_NAME_FORMAT)
 
 
 def list_paths(folder: Path) -> list[Path]:
-    """Return the set-aside data directories in ``folder``, oldest first.
+    """Return the paths of the old PostgreSQL data directories in ``folder``, oldest first.
 
     A directory that an operator has renamed is not listed, and is therefore never deleted.
     """
@@ -44,7 +44,7 @@ def list_paths(folder: Path) -> list[Path]:
 
 
 def list_copies(folder: Path) -> list[OldDataDirectory]:
-    """Return the set-aside data directories in ``folder`` with their ages and sizes, oldest first."""
+    """Return the old PostgreSQL data directories in ``folder`` with their ages and sizes, oldest first."""
     copies = []
     for path in list_paths(folder):
         with suppress(ValueError):
@@ -64,7 +64,10 @@ def measure_size(directory: Path) -> int:
 
 
 def select_expired(copies: Sequence[OldDataDirectory], now_ms: int, disk_bytes: int) -> list[OldDataDirectory]:
-    """Return the set-aside directories to delete, from a list sorted oldest first. The newest expires only by age."""
+    """Return the old data directories that exceed the limits on age, number or total size.
+
+    ``copies`` must be sorted oldest first. The newest directory expires only by age.
+    """
     kept = [copy for copy in copies if now_ms - copy.set_aside_at_ms < _RETENTION_MS][-MAX_OLD_DATA_DIRECTORIES:]
     while len(kept) > 1 and sum(copy.size_bytes for copy in kept) > MAX_DISK_FRACTION * disk_bytes:
         del kept[0]

@@ -82,7 +82,11 @@ def build_configuration(
     may_bootstrap: bool,
     is_fenced: bool = False,
 ) -> dict[str, Any]:
-    """Return Patroni's configuration. Patroni rereads the file ``servers`` only if its name has changed."""
+    """Return Patroni's configuration.
+
+    ``servers`` is the path of the trusted server certificates. Patroni reloads that file only when the path changes,
+    not when its content does.
+    """
     tls = {"certfile": folders.certificate, "keyfile": folders.key}
     settings = {
         "scope": "keystead",

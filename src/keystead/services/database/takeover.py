@@ -83,7 +83,10 @@ class TakeoverParticipant:
                 await self.poll(list_hosts(), get_statuses(), server)
 
     async def poll(self, hosts: Collection[str], statuses: Mapping[str, ServerStatus], server: Queries) -> None:
-        """Take the next step; raises PeerUnavailable, RepositoryUnavailable or OSError."""
+        """Run one step of the failover from a stalled primary.
+
+        Raises PeerUnavailable, RepositoryUnavailable or OSError.
+        """
         own = statuses.get(self._host)
         if not self.is_fenced and own is not None and (own.is_primary or own.replication_state == "streaming"):
             self._stalled_polls = 0
@@ -109,7 +112,10 @@ class TakeoverParticipant:
             self.is_fenced, self._previous_vote = False, None
 
     async def _vote(self, snapshot: EtcdSnapshot, server: Queries) -> bool:
-        """Publish this server's WAL position (its vote) once it is final; return whether the snapshot has it."""
+        """Publish this server's WAL position as its failover vote, once the position has stopped moving.
+
+        Returns whether ``snapshot`` already contains that vote.
+        """
         previous, self._previous_vote = self._previous_vote, None
         vote = self._previous_vote = await self._prepare_vote(snapshot.state.sync_revision, server)
         # Between two polls PostgreSQL has read its log directory again, so a position that has not moved is final.

@@ -153,9 +153,10 @@ class TrailFollower:
         return block.accounts if isinstance(block, AccountBlock) else ()
 
     def _check_account_ends(self, module: ModuleId, listed: AccountHashChainHeadsBlock) -> None:
-        """Drop the events that this reader split by account itself, if their hash chains differ from the module's.
+        """Discard the module's indexed events if this reader's per-account hash chains differ from the module's.
 
-        A difference means that the module computed its chains from a different set of audit files of format version 1.
+        Audit files of format version 1 have no per-account chains, so the reader and the module each compute them. The
+        results differ if they started from different sets of files.
         """
         if self._accounts.ends and self._accounts.ends != listed.ends:
             self._index.reset_module(module, self._position)

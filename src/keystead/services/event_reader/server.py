@@ -111,7 +111,10 @@ class EventReader:
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
 
     async def _upgrade_index(self) -> None:
-        """Count the events that an earlier version indexed, in batches so that queries are served in between."""
+        """Add the events that an earlier Keystead version indexed to the event counters.
+
+        Works in batches, so that queries are served in between.
+        """
         while True:
             with suppress(sqlite3.Error, OSError):  # retried in the next round
                 while self._index.upgrade_older_records():  # noqa: ASYNC110 - yields, and waits for nothing
@@ -120,7 +123,7 @@ class EventReader:
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
 
     async def handle_request(self, permit: bytes) -> bytes:
-        """Return the events or counts for a query that a module has signed (a permit); raises Refusal if invalid."""
+        """Return the events or counts for a query that a module has authorized by signing it; raises Refusal."""
         members, now = get_active_member_keys(self._state()), self._clock.now()
         try:
             query = verify_module_message(COUNT_PERMIT_CODEC, permit, members, now).query

@@ -37,7 +37,7 @@ class ForwardingProtocol(asyncio.Protocol):
         self.other: ForwardingProtocol | None = None
         """The end that receives this end's data."""
         self.early_data = bytearray()
-        """Data received before ``join`` or ``hand_over``."""
+        """Data received before ``join`` or ``switch_to_handler``."""
         self._on_connected = on_connected
         self._transport: asyncio.Transport | None = None
         self._linger_timer: asyncio.TimerHandle | None = None

@@ -58,7 +58,7 @@ class LinkAuthenticator:
                 end.abort()
 
     def is_listed(self, host: str) -> bool:
-        """Return whether the domain lists the link service of this host name, and it is not this host's own."""
+        """Return whether this name belongs to another host whose link service is an operator of the domain."""
         own = self._key.public.ed25519
         return any(link.name == host for key, link in self._links.items() if key != own)
 
@@ -67,7 +67,7 @@ class LinkAuthenticator:
         if host not in self._client_contexts:
             keys = [key for key, link in self._links.items() if link.name == host]
             if not keys:
-                raise PeerUnavailable(f"the domain lists no operator {host} with the permission link")
+                raise PeerUnavailable(f"the domain has no operator named {host} with the 'link' permission")
             self._client_contexts[host] = self._create_context(ssl.PROTOCOL_TLS_CLIENT, keys)
         return self._client_contexts[host]
 
@@ -85,10 +85,10 @@ class LinkAuthenticator:
             raise NotPermitted("the connection has closed")
         operator = self._links.get(operator_certificates.read_certificate_key(certificate))
         if operator is None or host not in {None, operator.name}:
-            raise NotPermitted("the other end is not a link of this domain, or not the expected one")
+            raise NotPermitted("the peer is not a link service of this domain, or not the expected one")
         connection = operator, host is None
         if host is None and list(self._connections.values()).count(connection) >= MAX_CONNECTIONS_PER_LINK:
-            raise NotPermitted(f"the link of {operator.name} has too many connections")
+            raise NotPermitted(f"the link service of host {operator.name} has opened too many connections")
         self._connections[end] = connection
         end.on_closed = self._remove_connection
         return operator.name

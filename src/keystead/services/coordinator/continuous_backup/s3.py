@@ -58,7 +58,7 @@ class BucketTarget:
         return True
 
     def read(self, name: str, max_bytes: int) -> bytes | None:
-        """Return the beginning of an object, or None."""
+        """Return at most the first ``max_bytes`` of an object; None if it does not exist."""
         try:
             with _convert_errors():
                 response = self._client.get_object(Bucket=self._bucket, Key=self._prefix + name)

@@ -100,7 +100,10 @@ class ContinuousBackup:
             return self._clock.now()
 
     def _read(self, name: str) -> bytes | None:
-        """Return a file's content. An unreadable file counts as damaged, which is reported, rather than as missing."""
+        """Return a state file's content.
+
+        An unreadable file is treated as damaged, not missing, so that it is reported.
+        """
         try:
             return self._disk.read(name)
         except OSError:

@@ -113,7 +113,10 @@ class JournalShipper:
         return segment.is_complete
 
     async def check_full_backup(self) -> None:
-        """Update ``needs_full_backup`` and ``was_rolled_back``; raises KeysteadError, OSError."""
+        """Determine whether a new full backup is needed, and whether the database was rolled back.
+
+        Sets ``needs_full_backup`` and ``was_rolled_back``. Raises KeysteadError, OSError.
+        """
         record = self._read_state_file(state_files.LAST_FULL_BACKUP_FILE, FullBackupRecord)
         if record is not None and record.stream_id != self._progress.stream_id:
             record = None
@@ -196,7 +199,10 @@ class JournalShipper:
         self._has_reported_loss = False
 
     async def _build_segment(self) -> Segment | None:
-        """Return the next segment without files; None if the journal no longer continues the chain."""
+        """Return the next backup segment with only its journal entries; ``_add_files`` adds the rest.
+
+        Returns None if the journal no longer continues from the last segment.
+        """
         last = None if self._last is None else self._last.segment
         await self._journal.sequence_pending_changes(self._context.clock.now())
         batch = await self._read_entries(None if last is None else last.checkpoint)
@@ -220,10 +226,10 @@ class JournalShipper:
         )
 
     async def _add_files(self, segment: Segment) -> Segment:
-        """Add the changed domain documents and sealed stores to a segment.
+        """Add the changed domain documents, identity store and key store registry to a backup segment.
 
-        They are read after the journal entries, so that they contain every domain key that the entries are encrypted
-        under.
+        They are read after the journal entries, so that the documents contain every domain key that the entries are
+        encrypted under.
         """
         version, documents, is_complete = self._read_documents(segment.domain_version)
         registers = self._select_changed(await self._files.read_sealed_stores()) if is_complete else {}
@@ -238,7 +244,7 @@ class JournalShipper:
         )
 
     async def _read_entries(self, after: Checkpoint | None) -> tuple[Checkpoint, tuple[JournalEntry, ...], bool] | None:
-        """Return the checkpoint that a batch of entries follows, the batch, and whether it reaches the present.
+        """Read a batch of journal entries; return the checkpoint before it, the batch, and whether it is the last.
 
         If ``after`` is None, the batch starts at the oldest entry. Returns None if the journal does not contain
         ``after``.
@@ -261,7 +267,7 @@ class JournalShipper:
         return after or Checkpoint(first.epoch, first.position - 1, first.previous), tuple(entries), reached == newest
 
     def _read_documents(self, version: int) -> tuple[int, dict[str, bytes], bool]:
-        """Return the last version in the next batch of domain documents, the batch, and whether it is current."""
+        """Read a batch of domain documents; return its last domain version, the batch, and whether it is the last."""
         # Read the token that is being installed first. The next token replaces it only after it has been published as
         # installed, so one of the two reads always finds it.
         installing = self._files.read_installing()

@@ -103,7 +103,7 @@ def list_store_key_ids(registers: Mapping[str, bytes]) -> dict[str, bytes]:
 
 
 def decode_state_file(name: str, content: bytes, kind: type[T]) -> T:
-    """Decode one of these files; raises FormatError, which does not repeat the content."""
+    """Decode a JSON state file of the continuous backup; raises FormatError, without quoting the content."""
     try:
         return msgspec.json.decode(content, type=kind)
     except msgspec.DecodeError:

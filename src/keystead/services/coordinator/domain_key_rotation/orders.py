@@ -107,7 +107,9 @@ class RotationHandler:
 
     async def _begin(self, order: coordination.RotationCommand) -> None:
         if order.orders:
-            raise RotationDenied("the command that starts a rotation must have a command count of 0")
+            raise RotationDenied(
+                "the command to start a rotation is invalid: its count of earlier commands for that rotation must be 0"
+            )
         await self._rotator.begin(order.rotation, RotationCause.ORDER, orders=1)
 
     def _describe_blocker(self, rotation: Rotation | None) -> str:

@@ -66,7 +66,7 @@ class RewrapRateLimiter:
         return sum(count for _, count in self._recent)
 
     def count_rewrapped(self, count: int) -> None:
-        """Count rewrapped keys."""
+        """Record that ``count`` more keys were rewrapped, for the rate and the number of remaining keys."""
         self.remaining_keys = max(0, self.remaining_keys - count)
         self._recent.append((self._clock.monotonic(), count))
         self._discard_old_counts()
@@ -88,7 +88,7 @@ class RewrapRateLimiter:
 
 
 def choose_frame_size(idle_seconds: float) -> int:
-    """Return the number of keys for the next frame, given the time since the last customer request."""
+    """Return how many keys to send to a module in one message, given the time since the last customer request."""
     return KEYS_PER_FRAME_WHILE_IDLE if idle_seconds >= IDLE_THRESHOLD_SECONDS else KEYS_PER_FRAME_WHILE_BUSY
 
 
@@ -147,8 +147,8 @@ class RewrappedRecordWriter:
         """Store pages until the pass ends; raises RepositoryError.
 
         Customers' changes need the same database lock. If other writers had to wait during a transaction, this method
-        then pauses for as long as the transaction took. That is long enough for them to get the lock, because a writer
-        that SQLite has blocked retries before its waiting time has doubled.
+        then pauses for as long as the transaction took. A blocked SQLite writer never sleeps longer between retries
+        than it has already waited, so it retries during that pause and gets the lock.
         """
         may_continue = True
         while may_continue:

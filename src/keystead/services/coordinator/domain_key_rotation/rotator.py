@@ -162,7 +162,7 @@ class Rotator:
         async with self._lock:
             before = await self._rotations.get_latest()
             if before is None or not before.is_open:
-                raise RotationDenied("no rotation is open")
+                raise RotationDenied("no domain key rotation is in progress")
             after = self.rotation = await self._rotations.update(change(before))
             self._rewrapper.pace.limit = after.limit
             if after.stage is not before.stage:
@@ -214,9 +214,9 @@ class Rotator:
         )
 
     async def _apply_event(self, seen: Rotation, event: RotationEvent, retired: int | None = None) -> bool:
-        """Apply an event to the rotation in which it was observed; always return True, so that the next step runs now.
+        """Advance the rotation ``seen`` by an event; always return True, so that the next step runs at once.
 
-        The event is discarded if the rotation changed in the meantime, because it may no longer be true.
+        The event is discarded if the stored rotation has changed since ``seen`` was read, because it may be outdated.
         """
 
         def apply_if_unchanged(newest: Rotation) -> Rotation:

@@ -26,7 +26,7 @@ class DocumentWriter(Protocol):
     """Publishes the domain documents, which every service can read. Changes are durable when a method returns."""
 
     def begin(self, token: bytes) -> None:
-        """Publish the token that is being installed, in place of the one before it."""
+        """Publish the domain token that is being installed, replacing any earlier pending token."""
 
     def withdraw(self) -> None:
         """Remove the token that was being installed, because it was abandoned."""
@@ -39,8 +39,8 @@ class Coordinator:
     """The only writer of the ledger, which is the coordinator's in-memory chain of verified domain tokens.
 
     Used on the event loop; a lock serializes changes of the ledger. ``install`` accepts a token. The installers then
-    deliver it to the modules, and report the responses through ``record_promise``, ``record_installation`` and
-    ``record_release``, which advance the installation.
+    deliver it to the modules, and report the responses through ``record_install_promise``, ``record_installation``
+    and ``record_abandon_confirmation``, which advance the installation.
     """
 
     def __init__(
@@ -65,10 +65,10 @@ class Coordinator:
         self._watchers: dict[Callable[[], None], None] = {}  # a dict keeps their order
 
     async def resume(self) -> None:
-        """Verify and add stored tokens that the ledger lacks, and continue their installation.
+        """Load and verify the stored domain tokens that are not in memory yet, and continue their installation.
 
-        Called at the start, and after another coordinator changed the repository. Raises what ``verify_successor`` and
-        ``LedgerEntry.check_promise`` raise, RepositoryUnavailable.
+        Called at startup, and after another coordinator changed the repository. Raises RepositoryUnavailable, and the
+        errors of ``verify_next_token`` and ``LedgerEntry.check_install_promise``.
         """
         async with self._lock:
             await self._catch_up()
@@ -81,7 +81,7 @@ class Coordinator:
 
         The installation continues even if the caller is cancelled. Submitting the same token again is harmless.
         ``reported`` has the versions and hashes of the tokens that modules report as installed. Raises UnknownOperator,
-        NotPermitted, SignatureError, InstallationDenied, and the errors of ``verify_successor``.
+        NotPermitted, SignatureError, InstallationDenied, and the errors of ``verify_next_token``.
         """
         # Shielded from cancellation: once the database has the token, the in-memory ledger must get it too, even if the
         # operator disconnects.
@@ -118,7 +118,7 @@ class Coordinator:
 
         Does nothing while another token is being installed. The coordinator takes over because the token's submitter
         may never return, and no other token can be installed before this one is installed or abandoned. Raises the
-        errors of ``verify_successor``, and InstallationDenied if another coordinator was first.
+        errors of ``verify_next_token``, and InstallationDenied if another coordinator was first.
         """
         await asyncio.shield(self._install_promised(token))
 
@@ -134,14 +134,17 @@ class Coordinator:
             await self._start_installation(entry, submission.decided)
 
     async def _start_installation(self, entry: LedgerEntry, decided: int) -> None:
-        """Add an accepted and stored token to the ledger, and start its installation."""
+        """Add an accepted and stored domain token to the in-memory chain, and start its installation."""
         entry.decided = decided
         self.ledger.append(entry)
         self._publish(entry)
         await self._advance()
 
     async def record_promise(self, member: ModuleId, promise: bytes) -> None:
-        """Store a member's promise to install the pending token; raises like ``LedgerEntry.check_promise``."""
+        """Verify and store a member's promise to install the pending domain token.
+
+        Raises the errors of ``LedgerEntry.check_install_promise``.
+        """
         async with self._lock:
             entry = self.ledger.in_flight
             if entry is None:
@@ -175,12 +178,12 @@ class Coordinator:
         async with self._lock:
             entry = self.ledger.in_flight
             if entry is None:
-                raise InstallationDenied("no token is being installed")
+                raise InstallationDenied("no token is being installed, so there is nothing to abandon")
             requested = verify_abandonment_request(
                 entry.predecessor, entry.successor.body.predecessor, approved, self._clock.now()
             )
             if requested.successor != entry.position.hash:
-                raise InstallationDenied("another token is being installed")
+                raise InstallationDenied("another token is being installed, not the one that the request would abandon")
             if entry.installed or (entry.promised_by_all and requested.lost):
                 raise InstallationDenied("a module has or may have installed the token, so it cannot be abandoned")
             if entry.abandonment != approved:
@@ -195,7 +198,10 @@ class Coordinator:
             return entry.position.version
 
     async def record_release(self, member: ModuleId, release: bytes) -> None:
-        """Store a module's statement that it gives up the abandoned token; raises like ``check_release``."""
+        """Verify and store a module's confirmation that it will not install the abandoned domain token.
+
+        Raises the errors of ``LedgerEntry.check_abandon_confirmation``.
+        """
         async with self._lock:
             entry = self.ledger.in_flight
             if entry is None or entry.stage is not installation.InstallationStage.ABANDONING:
@@ -226,7 +232,11 @@ class Coordinator:
     def save_new_member_keys(
         self, position: installation.DomainVersionReference, statement: bytes, sealed: bytes
     ) -> None:
-        """Save the domain keys that a member has encrypted for the new member who signed this statement."""
+        """Keep the domain keys that an existing member has encrypted for a new member, until they are delivered.
+
+        ``statement`` is the new member's signed confirmation that it installed the token, which identifies the
+        recipient.
+        """
         entry = self.ledger.in_flight
         if entry is not None and entry.position == position and entry.newcomer_statement == statement:
             entry.newcomer_keys = sealed
@@ -261,11 +271,11 @@ class Coordinator:
             self.unwatch(changed.set)
 
     def watch(self, changed: Callable[[], None]) -> None:
-        """Call ``changed`` after every change of the ledger. It must not block."""
+        """Call ``changed`` whenever the chain of domain tokens or an installation changes. It must not block."""
         self._watchers[changed] = None
 
     def unwatch(self, changed: Callable[[], None]) -> None:
-        """Stop calling ``changed``."""
+        """Remove a callback that ``watch`` registered."""
         self._watchers.pop(changed, None)
 
     async def _record_submission(self, submission: installation.TokenSubmission) -> None:
@@ -279,7 +289,7 @@ class Coordinator:
         self._report("installation_decided", version=version, decision=decision)
 
     async def _catch_up(self) -> None:
-        """Load the stored domain tokens that the ledger lacks, including those that another coordinator accepted."""
+        """Load the stored domain tokens that are not in memory yet, such as those another coordinator accepted."""
         for abandoned in await self._repository.list_abandoned():
             self.ledger.abandonment_proofs[domain_token.hash_token(abandoned.token)] = AbandonmentProof(
                 abandoned.token,
@@ -343,7 +353,10 @@ class Coordinator:
 
 
 def build_recovered_submission(entry: LedgerEntry, decided: int) -> installation.TokenSubmission:
-    """Build a submission record for a recovered domain token, with its first signer as the submitter."""
+    """Build a submission record for a domain token that was missing from the database and was found elsewhere.
+
+    The real submitter is unknown, so the first operator that signed the token's request is recorded.
+    """
     body = entry.successor.body
     return installation.TokenSubmission(
         token=entry.successor.encoded,
@@ -362,8 +375,8 @@ async def _allow_any_token(entry: LedgerEntry) -> None:
 def _restore_progress(entry: LedgerEntry, stored: installation.AcceptedToken) -> None:
     """Restore the stored progress of an installation.
 
-    The members' stored promises and releases (their signed statements that they will install, or give up, the token)
-    are verified again, because they will be sent to other members.
+    The members' signed promises to install the token, and their confirmations that they will not, are verified again,
+    because they will be sent to other members.
     """
     for member, promise in stored.promises.items():
         entry.check_promise(member, promise)

@@ -140,9 +140,9 @@ class Installer:
                 await connection.call(messages.Identify())
 
     async def _recover_installed_token(self, connection: ModuleConnection, position: DomainVersionReference) -> None:
-        """Complete the installation of a token that was lost with the coordinator's database.
+        """Fetch from the module an installed domain token that the database has lost, and finish installing it.
 
-        Raises WrongPredecessor if that token is not the successor of the newest token that the coordinator knows.
+        Raises WrongPredecessor if that token does not directly follow the newest token that the coordinator knows.
         """
         with suppress(Refusal):
             await self._coordinator.install_promised(await self._fetch_promised_token(connection))

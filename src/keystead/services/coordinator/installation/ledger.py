@@ -105,7 +105,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
 
     @property
     def wire_encoding(self) -> bytes:
-        """The token as sent to modules that have the previous one: only the difference, except after version 0."""
+        """The token as sent to modules: a delta from the previous token, or the whole token if it is the first."""
         return encode_difference(self.successor) if self.predecessor.version else self.successor.encoded
 
     def check_promise(self, member: ModuleId, promise: bytes) -> None:
@@ -128,7 +128,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
 
     @property
     def is_abandoned(self) -> bool:
-        """Whether the modules' signed statements (releases) prove that none has installed the token or ever will."""
+        """Whether the modules' signed confirmations prove that none has installed the token or ever will."""
         try:
             release.require_abandoned(self.predecessor, self.successor.body.predecessor, self.abandonment_proof)
         except PromiseBroken:
@@ -136,9 +136,9 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         return True
 
     def check_release(self, member: ModuleId, encoded: bytes) -> None:
-        """Verify a module's signed statement that it gives up the token, as the current abandonment request asks.
+        """Verify a module's confirmation that it will not install the abandoned token.
 
-        Raises FormatError, SignatureError, StateMismatch.
+        The confirmation must be for the current abandonment request. Raises FormatError, SignatureError, StateMismatch.
         """
         releaser = release.get_possible_installers(self.predecessor, self.successor).get(member)
         if releaser is None:
@@ -159,7 +159,7 @@ class LedgerEntry(msgspec.Struct, kw_only=True):
         return None
 
     def plan_delivery(self, member: ModuleId, abandonment_proof: release.AbandonmentProof | None) -> Delivery | None:
-        """Return the next message for a member that has installed the predecessor; None if it must wait."""
+        """Return the next message for a member that has installed the previous token; None if it must wait."""
         if self.stage is not InstallationStage.INSTALLED and member not in release.get_possible_installers(
             self.predecessor, self.successor
         ):
@@ -211,7 +211,7 @@ class DomainTokenChain:
         self._genesis = genesis
         self._initial = verify_genesis(genesis)
         if self._initial.domain != pin:
-            raise NotPinned("the genesis does not match the pinned domain")
+            raise NotPinned("the domain's founding document (genesis) does not match the configured domain id")
         self.entries: list[LedgerEntry] = []
         self.abandonment_proofs: dict[bytes, release.AbandonmentProof] = {}
         """Proofs of abandonment by token hash."""
@@ -237,7 +237,7 @@ class DomainTokenChain:
         return self.entries[-1] if self.entries and self.entries[-1].stage is not InstallationStage.INSTALLED else None
 
     def verify(self, token: bytes, now: int | None) -> LedgerEntry:
-        """Verify a token against the newest one and return its entry; raises what ``verify_successor`` raises."""
+        """Verify that a token follows the newest one, and return its entry; raises like ``verify_next_token``."""
         state, position = self.newest
         return LedgerEntry(predecessor=state, successor=verify_successor(state, position.hash, token, now))
 

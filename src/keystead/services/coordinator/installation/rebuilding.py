@@ -28,7 +28,7 @@ class PublishedDocuments(Protocol):
         """Return the installed token of a version, or None."""
 
     def promises(self, version: int, members: Iterable[ModuleId]) -> Mapping[ModuleId, bytes]:
-        """Return the published promises of these members for a version."""
+        """Return these members' signed promises to install the domain token of a version, as published."""
 
 
 async def rebuild_repository(
@@ -39,10 +39,11 @@ async def rebuild_repository(
     clock: Clock,
     report: EventLogger,
 ) -> None:
-    """Store the tokens that the repository lacks, before a coordinator reads it. Safe to repeat after a crash.
+    """Restore missing domain tokens to the database from the published documents. Safe to repeat after a crash.
 
-    ``ledger`` must contain only the first state (genesis) of the configured domain, and cannot be used afterwards.
-    Invalid documents are reported and ignored. Raises RepositoryUnavailable.
+    Call it before a coordinator reads the database. ``ledger`` must contain only the first state (genesis) of the
+    configured domain, and cannot be used afterwards. Invalid documents are reported and ignored. Raises
+    RepositoryUnavailable.
     """
     accepted = await repository.list_accepted()
     known = {hash_token(token.token) for token in (*accepted, *await repository.list_abandoned())}
@@ -83,12 +84,12 @@ class _RepositoryWriter:
     async def store_installed(self, entry: LedgerEntry, promises: Mapping[ModuleId, bytes], rival: bytes) -> None:
         """Store a domain token as installed, replacing any other accepted token of that version.
 
-        Raises PromiseMissing if promises are missing.
+        Raises PromiseMissing unless all required members have signed a promise to install it.
         """
         for member, promise in promises.items():
             entry.check_promise(member, promise)
         if entry.members_that_must_promise - promises.keys():
-            raise PromiseMissing("required promises for the token are missing")
+            raise PromiseMissing("some required members have not signed a promise to install the domain token")
         if rival != entry.position.hash:
             await self._repository.mark_abandoned(rival)
         await self.store_accepted(entry)
