@@ -294,9 +294,7 @@ def _replace_sealing_key(before: DomainState, renewed: Member) -> DomainState:
 def _recover_domain(before: DomainState, change: change_request.RecoverDomain, _: bytes) -> DomainState:
     listed = [member.id for member in change.members]
     if listed != sorted(set(listed)) or change.members == before.members:
-        raise StateMismatch(
-            "a recovery request must change the list of members, and list them sorted by id, without duplicates"
-        )
+        raise StateMismatch("the list of members in the recovery request is unchanged, unsorted or has duplicates")
     after = before
     for member in before.members:
         if member.id not in listed:

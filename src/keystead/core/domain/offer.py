@@ -69,7 +69,7 @@ def apply_offer(state: DomainState, predecessor: bytes, dropping: bytes, encoded
     # Stops the replay of an offer for another state or another change.
     if member is None or (offer.domain, offer.predecessor, offer.dropping) != expected:
         raise StateMismatch(
-            "the new sealing key was proposed for another state or change of the domain, or not by a member"
+            "the proposed sealing key is for another state or change of the domain, or is not from a member"
         )
     verify(member.identity, Label.OFFER, _build_signed_content(offer), offer.signature)
     renewed = msgspec.structs.replace(member, sealing=offer.sealing, slot=offer.slot)

@@ -67,7 +67,7 @@ class LinkAuthenticator:
         if host not in self._client_contexts:
             keys = [key for key, link in self._links.items() if link.name == host]
             if not keys:
-                raise PeerUnavailable(f"the domain has no operator named {host} with the 'link' permission")
+                raise PeerUnavailable(f"the domain lists no operator {host} with the 'link' permission")
             self._client_contexts[host] = self._create_context(ssl.PROTOCOL_TLS_CLIENT, keys)
         return self._client_contexts[host]
 

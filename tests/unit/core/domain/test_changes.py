@@ -217,7 +217,7 @@ def test_an_attestation_covers_keys_up_to_its_version(parties: Parties) -> None:
     change(parties, AddMember(msgspec.structs.replace(member("module-2"), sealing=fresh_key())))
     change(parties, RemoveMember(module("module-2").id))
     assert fates(parties, "module-2") == [HolderStatus.DESTROYED, HolderStatus.OUTSTANDING]
-    with pytest.raises(StateMismatch, match="outstanding"):
+    with pytest.raises(StateMismatch, match="destruction is still unconfirmed"):
         change(parties, word)
 
 
@@ -282,7 +282,7 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
         lambda one: DropDomainKey(one.state.newest_key_id, offers_of(one, *NAMES), ()),
     ),
     "a drop without a member's offer": (
-        "has no offer",
+        "has not proposed a new sealing key",
         lambda one: DropDomainKey(old_key(one), offers_of(one, *NAMES[:2]), ()),
     ),
     "a drop with offers out of order": (
@@ -367,7 +367,10 @@ WRONG: dict[str, tuple[str, Callable[[Parties], DomainChange]]] = {
         "cannot change the sealing key",
         lambda _: RecoverDomain((msgspec.structs.replace(member(NAMES[0]), slot=RootSecretStorageKind.MEMORY),)),
     ),
-    "an attestation of nothing outstanding": ("outstanding", lambda one: _attested(one, "module-1")),
+    "an attestation of nothing outstanding": (
+        "destruction is still unconfirmed",
+        lambda one: _attested(one, "module-1"),
+    ),
     "an attestation of a version to come": ("future version", lambda one: _attested(one, "module-1", 99)),
     "an attestation for another domain": (
         "another domain",

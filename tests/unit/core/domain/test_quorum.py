@@ -75,15 +75,15 @@ REFUSED: dict[str, tuple[Rule, str]] = {
     "nobody": (OperatorThreshold(1, ()), "more operators than it names"),
     "an operator twice": (OperatorThreshold(1, (A, A)), "twice"),
     "operators out of order": (OperatorThreshold(1, (B, A)), "unsorted"),
-    "a stranger": (OperatorThreshold(1, (A, STRANGER)), "permission to govern"),
-    "more parts than there are": (RuleThreshold(2, (OperatorThreshold(1, (A,)),)), "more parts than it has"),
+    "a stranger": (OperatorThreshold(1, (A, STRANGER)), "lacks the 'govern' permission"),
+    "more parts than there are": (RuleThreshold(2, (OperatorThreshold(1, (A,)),)), "more groups than it has"),
     "a part that cannot be met": (
         RuleThreshold(1, (OperatorThreshold(2, (A,)), OperatorThreshold(1, (B,)))),
         "more operators than it names",
     ),
     "somebody in two parts": (
         RuleThreshold(2, (OperatorThreshold(1, (A, B)), OperatorThreshold(1, (A, C)))),
-        "in two of its parts",
+        "in two of its groups",
     ),
 }
 

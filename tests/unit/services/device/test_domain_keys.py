@@ -170,7 +170,7 @@ def test_a_module_that_was_taken_over_cannot_export_domain_keys(domain: DeviceDo
     )
     answer = host.call(messages.Propose(domain.approved(RenewHolder(OFFERS.encode(offer)))))
     assert isinstance(answer, messages.ErrorResponse)
-    assert "cannot change the key in the member's device" in answer.detail
+    assert "must keep the RSA key of the member's HSM" in answer.detail
 
 
 def test_the_root_secret_is_not_wrapped(domain: DeviceDomain) -> None:

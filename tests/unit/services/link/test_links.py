@@ -204,7 +204,7 @@ def test_a_listed_key_cannot_let_others_in(tmp_path: Path) -> None:
             context = first.trust.get_client_context("host-b")
             context.load_cert_chain(file)
             assert await heard_by_stranger(second.address, context) == b""
-            assert "not a link of this domain" in str((await second.log.until("link_refused"))["reason"])
+            assert "not a link service of this domain" in str((await second.log.until("link_refused"))["reason"])
             assert service.connections == 0
 
     run_on_uvloop(main())

@@ -284,7 +284,7 @@ def test_each_order_is_executed_once_and_for_its_rotation() -> None:
         assert (aborted.stage, aborted.obstacles) == ("aborted", ())
         with pytest.raises(RotationDenied, match="is not the next one"):
             await rotation.handler.execute_order(begin)
-        with pytest.raises(RotationDenied, match="no rotation is open"):
+        with pytest.raises(RotationDenied, match="no domain key rotation is in progress"):
             await rotation.order(RotationAction.PAUSE)
         assert (await rotation.order(RotationAction.BEGIN)).number == 2
 
