@@ -216,7 +216,7 @@ def remove_identity(identities: Identities, name: str) -> Identities:
         and any(identity.account == removed.account for identity in remaining)
     ):
         raise ForbiddenError(
-            "this root user cannot be removed, because its policies still restrict other principals in the account",
+            "this root user cannot be removed, because its policies still apply to other principals in the account",
             "remove those principals first, or clear the policies: run keystead principal put without --policy",
         )
     return remaining
