@@ -38,7 +38,7 @@ def count_modules(cores: int, minimum: int = MIN_INITIAL_MODULES) -> int:
 
 
 def resolve_setting(cores: int) -> int:
-    """Return the number of cores that a ``cores`` setting means."""
+    """Return the number of cores to use: the ``cores`` setting, or all usable cores if it is ``ALL_CORES``."""
     return count_usable_cores() if cores == ALL_CORES else cores
 
 
@@ -76,5 +76,5 @@ def _read_v1_quota(group: Path) -> float:
     """Return the quota of a cgroup v1 group; raises ValueError if it has none."""
     quota, period = (int((group / f"cpu.cfs_{name}_us").read_text()) for name in ("quota", "period"))
     if quota < 0:
-        raise ValueError("no quota")
+        raise ValueError("the control group has no CPU quota")
     return quota / period

@@ -74,7 +74,7 @@ _NUMBERED_SERVICE_PATTERN: Final = re.compile(r"(module|device)-[0-9]+")
 
 
 class Installation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The settings chosen when the data directory was initialized (its *first start*).
+    """The settings chosen when the data directory was initialized (at the first start).
 
     The file is written last, so its presence shows that the initialization is complete.
     """
@@ -107,13 +107,13 @@ class RegionDirectory(msgspec.Struct, frozen=True):
 
 
 def find_top_directory(data: Path) -> Path:
-    """Return the directory to run ``keystead up`` on, given that directory or an additional region's."""
+    """Return the main data directory, given either that directory or the subdirectory of an additional region."""
     regions = data.absolute().parent
     return regions.parent if regions.name == str(REGIONS_DIRECTORY) else data
 
 
 def locate_repository(data: Path) -> str:
-    """Return the repository of a data directory: the path of a SQLite file, or a PostgreSQL URL."""
+    """Return the location of a data directory's key database: the path of a SQLite file, or a PostgreSQL URL."""
     installation = DataDirectory(data).read_installation()
     if installation is None or installation.repository is None:
         return str(data / SQLITE_FILE)
@@ -126,7 +126,7 @@ def locate_repository(data: Path) -> str:
 
 
 def list_region_directories(regions: Sequence[str]) -> tuple[RegionDirectory, ...]:
-    """Return the directory of each region. The first one must be the region of the first start."""
+    """Return the directory of each region. ``regions`` must begin with the installation's original region."""
     return tuple(
         RegionDirectory(region, REGIONS_DIRECTORY / region if number else Path())
         for number, region in enumerate(regions)
@@ -176,7 +176,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         return descriptor
 
     def read_installation(self) -> Installation | None:
-        """Return the installation record; None if the first start is not complete.
+        """Return the settings that the directory was initialized with; None if the initialization is not complete.
 
         Raises ForbiddenError if a newer version has used the directory.
         """
@@ -187,7 +187,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         return record
 
     def list_additional_regions(self) -> tuple[str, ...]:
-        """Return the additional regions whose first start is complete, sorted by name."""
+        """Return the additional regions that are fully initialized, sorted by name."""
         directories = (DataDirectory(path) for path in sorted((self.path / REGIONS_DIRECTORY).glob("*")))
         return tuple(entry.path.name for entry in directories if entry.read_installation() is not None)
 
@@ -200,10 +200,13 @@ class DataDirectory(msgspec.Struct, frozen=True):
         known = {*self.list_additional_regions(), *([] if record is None else [record.region])}
         for region in regions:
             if region not in known and "fips-" in region:
-                raise UsageError(f"AWS SDKs rewrite the region {region!r}", "give a name without fips with --region")
+                raise UsageError(
+                    f"the region name {region!r} cannot be used, because AWS SDKs remove 'fips-' from it",
+                    "pass a name without 'fips-' to --region",
+                )
 
     def begin_first_start(self) -> None:
-        """Durably record that a first start is in progress, and remove the leftovers of an interrupted one.
+        """Durably record that initialization has begun, and remove the leftovers of an interrupted attempt.
 
         Raises ForbiddenError if the directory contains files that Keystead did not create.
         """
@@ -220,7 +223,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
                 path.unlink()
 
     def complete_first_start(self, installation: Installation) -> None:
-        """Record durably that the first start is complete."""
+        """Durably record that the initialization of the directory is complete."""
         self._write_in_progress_file(dump(installation))
         (self.path / _IN_PROGRESS_FILE).rename(self.path / INSTALLATION_FILE)
         fsync_directory(self.path)
@@ -230,7 +233,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         HostDisk(self.path).write(str(INSTALLATION_FILE), dump(installation).encode())
 
     def _list_leftovers(self) -> set[str]:
-        """Return the names of the files that an interrupted first start left behind.
+        """Return the names of the files that an interrupted initialization left behind.
 
         No user had credentials yet, so no key can have been created, and the files are safe to delete. Raises
         ForbiddenError if the directory has other contents, such as keys without an installation record.
@@ -269,7 +272,7 @@ def _is_utf8(path: Path) -> bool:
 def check_account_and_regions(account_id: str, regions: Sequence[str]) -> None:
     """Raise UsageError unless the account ID and the region names are well-formed."""
     if not is_account_id(account_id):
-        raise UsageError(f"{account_id!r} is not an account id", "give twelve digits with --account-id")
+        raise UsageError(f"{account_id!r} is not an account id", "pass twelve digits to --account-id")
     for region in regions:
         if not is_region(region):
             raise UsageError(

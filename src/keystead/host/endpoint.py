@@ -66,7 +66,8 @@ def reject_production_directory(data: Path) -> None:
     """Raise ForbiddenError if a data directory belongs to a production host instead of ``keystead up``."""
     if is_production_directory(data):
         raise ForbiddenError(
-            f"the services of {data} run as separate users", "use the service manager, as docs/how-to/systemd.md says"
+            f"{data} belongs to a production host, whose services run as separate users",
+            "use the service manager, as docs/how-to/systemd.md says",
         )
 
 
@@ -96,7 +97,7 @@ def should_store_credentials(data: Path) -> bool:
 
 
 def suggest_adding_identity_operator(data: Path) -> str:
-    """Return instructions for adding this host's identity service to the domain."""
+    """Return instructions for having a quorum authorize the key of this host's identity service in the domain."""
     key = data / f"{locate_operator_key(IDENTITY)}.pub"
     return (
         f"have a quorum add its key: keystead domain request --data {shlex.quote(str(data))} add-operator {IDENTITY} "
@@ -107,7 +108,7 @@ def suggest_adding_identity_operator(data: Path) -> str:
 def is_managed_by_up_command(data: Path) -> bool:
     """Return whether a data directory is run by ``keystead up`` rather than by a service manager.
 
-    An unreadable endpoint file counts as a service manager's, because the services' own users cannot read it there.
+    Returns False if the endpoint file is unreadable: under a service manager, the services' Unix users cannot read it.
     """
     return (
         os.access(data / RUN_DIRECTORY / _ENDPOINT_FILE, os.R_OK)
@@ -116,7 +117,7 @@ def is_managed_by_up_command(data: Path) -> bool:
 
 
 def suggest_new_access_key(data: Path) -> str:
-    """Return instructions for a directory that does not store the root user's access key."""
+    """Return a hint on how to get an access key, for when the data directory does not store that of the root user."""
     return f"use the one that you have, or make another: {format_principal_command('key root', data)}"
 
 
@@ -180,7 +181,10 @@ async def wait_until_healthy(host: str, port: int, *, tls: bool) -> None:
 
 
 async def wait_for_identity_service(host: str, port: int, *, tls: bool) -> bool:
-    """Return True once the identity service is healthy, or False if it reports that its key is not in the domain."""
+    """Wait until the identity service is healthy, and return True.
+
+    Returns False as soon as the service reports that the domain has not authorized its key.
+    """
     while True:
         components = await fetch_component_health(host, port, tls=tls)
         if components and (all(components.values()) or not components[DOMAIN_MEMBERSHIP_HEALTH_COMPONENT]):
@@ -198,7 +202,8 @@ async def is_healthy(host: str, port: int, *, tls: bool) -> bool:
 async def fetch_component_health(host: str, port: int, *, tls: bool) -> Mapping[str, bool]:
     """Return the health of each component from ``GET /healthz``; empty without a valid response.
 
-    Front ends of version 0.1.0, which are restarted late in an upgrade, support only this path.
+    This path is used because it is the only one that front ends of version 0.1.0 support, and they may still be running
+    during an upgrade.
     """
     raw_response = await fetch_raw_response(host, port, "/healthz", _create_unverified_tls_context() if tls else None)
     try:

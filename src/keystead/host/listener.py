@@ -170,7 +170,7 @@ class _TlsContext(ssl.SSLContext):
     sslobject_class = _TlsConnection
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, *arguments: Any, **options: Any) -> ssl.SSLObject:  # noqa: ANN401
-        """Return a connection that knows its buffer of received data."""
+        """Return a TLS connection that keeps a reference to ``incoming``, the buffer of received ciphertext."""
         connection = cast(_TlsConnection, super().wrap_bio(incoming, *arguments, **options))
         connection.incoming = incoming
         return connection

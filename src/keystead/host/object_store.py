@@ -88,14 +88,17 @@ _STOP_TIMEOUT_SECONDS: Final = 1.0
 
 
 def find_weed_program() -> Path:
-    """Return the ``weed`` program of the storage extra; raises NotFoundError with the command that installs it."""
+    """Return the path of SeaweedFS's ``weed`` executable, which the optional storage packages install.
+
+    Raises NotFoundError, with the installation command, if it is missing.
+    """
     found = Path(sysconfig.get_path("scripts")) / "weed"
     require_packages(is_complete=found.is_file())
     return found
 
 
 def choose_seaweedfs_build(data: Path, supplied: Path | None) -> SeaweedFsBuild:
-    """Return the program that the operator supplied, or else that of the storage extra.
+    """Return the SeaweedFS executable that the operator supplied, or else the one from the storage packages.
 
     Raises OperatorError if it is missing, or cannot read the objects in this data directory.
     """

@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 def format_install_command(extra: str, *packages: str) -> str:
-    """Return the command that installs the packages of an extra into the environment of this process."""
+    """Return the command that installs a group of optional dependencies (an extra) into this Python environment."""
     environment = Path(sys.prefix)
     if (environment / "pipx_metadata.json").is_file():
         return shlex.join(("pipx", "inject", environment.name, *packages))

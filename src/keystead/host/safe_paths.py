@@ -86,7 +86,7 @@ def resolve_private_directory(directory: Path) -> Path:
     if resolved.risk:
         raise ForbiddenError(
             f"{resolved.real} {resolved.risk}: files in {directory} could be replaced there",
-            "choose a directory that only you can write to, and copy the file from there",
+            "use a directory that only you can write to, and copy the file from there afterwards",
         )
     return resolved.real
 
@@ -126,14 +126,19 @@ def resolve_safely(directory: Path) -> ResolvedPath:
 
 
 def require_trusted_link(path: Path) -> None:
-    """Raise ForbiddenError if the path is another user's symbolic link, which could point to a file of root."""
+    """Raise ForbiddenError if the path is another user's symbolic link.
+
+    Such a link could trick a command that runs as root into using a file that only root may access.
+    """
     if path.is_symlink():
         _require_own_link(path, path.lstat())
 
 
 def _require_own_link(path: Path, link: os.stat_result) -> None:
     if link.st_uid not in TrustedOwners.for_current_user().users:
-        raise ForbiddenError(f"{path} is a link that another user made", "remove it, or replace it with its target")
+        raise ForbiddenError(
+            f"{path} is a symbolic link that another user made", "remove it, or replace it with its target"
+        )
 
 
 def read_regular_file(path: Path, directory: int | None = None) -> bytes:

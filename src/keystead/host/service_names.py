@@ -47,7 +47,7 @@ _MODULE_NAME_PATTERN: Final = re.compile(r"module-([1-9][0-9]{0,4})")
 
 
 def list_initial_modules(count: int) -> tuple[str, ...]:
-    """Return the names ``module-1`` to ``module-N`` for a first start."""
+    """Return the names ``module-1`` to ``module-N`` for the security modules of a new installation."""
     return tuple(f"module-{index}" for index in range(1, count + 1))
 
 
@@ -82,7 +82,7 @@ def locate_domain_pin(module: str) -> Path:
 
 
 def format_device_name(module: str) -> str:
-    """Return the name of a module's device service."""
+    """Return the name of the device service, which accesses an HSM on behalf of this security module."""
     return f"{DEVICE}-{module.rpartition('-')[2]}"
 
 
@@ -112,7 +112,7 @@ def detect_root_slot(module: Path) -> Literal["file", "memory", "pkcs11"]:
 
 
 def locate_operator_key(name: str) -> Path:
-    """Return the operator key file of a service, or of ``HUMAN_OPERATOR``."""
+    """Return the path of the private key with which a service, or the first human operator, signs its requests."""
     return Path(name) / OPERATOR_KEY_FILE
 
 
@@ -130,7 +130,7 @@ def read_module_list(data: Path) -> tuple[str, ...]:
     names = tuple(load(path, ModuleList).names)
     if len(set(names)) < len(names) or any(_MODULE_NAME_PATTERN.fullmatch(name) is None for name in names):
         raise OperatorError(
-            f"{path} lists an invalid module name, or one twice", "write names such as module-3, each once"
+            f"{path} lists an invalid or duplicate module name", "use names such as module-3, and list each only once"
         )
     return names
 

@@ -187,7 +187,10 @@ class HostLog:
         return newest
 
     def read(self, number: int, start: int = 0, size: int = -1) -> bytes:
-        """Return the content of a file, which may end with zeros, or up to ``size`` bytes from ``start``."""
+        """Return a log file's content from offset ``start``, at most ``size`` bytes if that is given.
+
+        The content may end with zeros, because space is preallocated.
+        """
         with self._locate_file(number).open("rb") as file:
             file.seek(start)
             return file.read(size)
@@ -256,7 +259,10 @@ class HostLog:
         self._forget_file(number)
 
     def usage(self) -> LogUsage:
-        """Return the oldest file, and the disk space that is used and free. Files may have been deleted meanwhile."""
+        """Return the number and modification time of the oldest log file, and the used and free disk space.
+
+        Files that have been deleted since they were listed are skipped.
+        """
         changed = 0
         while (oldest := next(iter(self._sizes), 0)) and not (changed := self._read_modification_time(oldest)):
             self._forget_file(oldest)

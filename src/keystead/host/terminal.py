@@ -96,9 +96,9 @@ def try_print_lines(*lines: str) -> None:
 
 
 def open_standard_files() -> None:
-    """Open /dev/null in place of standard files that are closed.
+    """Open /dev/null for each of standard input, output and error that is closed.
 
-    Otherwise the next file that is opened would get their descriptors, and with them all messages.
+    Otherwise the next file that is opened would get that descriptor, and messages would be written into the file.
     """
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= _STDERR_DESCRIPTOR:
         os.set_inheritable(descriptor, True)  # noqa: FBT003  # positional only

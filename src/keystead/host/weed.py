@@ -85,7 +85,8 @@ def check_volumes(build: SeaweedFsBuild, directory: Path) -> None:
                 else 'a build without large_disk: "weed version" shows 30GB'
             )
             raise ForbiddenError(
-                f"{build.path} cannot read the objects in {directory}, which a build with another index format wrote",
+                f"{build.path} cannot read the objects in {directory}, "
+                "because they were written by a SeaweedFS build with another index format",
                 f"use {needed}",
             )
 

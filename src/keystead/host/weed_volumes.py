@@ -23,7 +23,10 @@ _COMPACTION_SUFFIXES: Final = (".cpc", ".cpd", ".cpx")
 
 
 def trim_interrupted_writes(directory: Path, offset_bytes: int) -> None:
-    """Trim all volumes in a directory, which no program may be using; raises OSError."""
+    """Remove any interrupted write from the end of each SeaweedFS volume in a directory.
+
+    No program may be using the volumes. Raises OSError.
+    """
     for volume in directory.glob("*.dat"):
         index = volume.with_suffix(".idx")
         if index.exists() and not any(volume.with_suffix(suffix).exists() for suffix in _COMPACTION_SUFFIXES):

@@ -62,10 +62,10 @@ def read_client_certificate(content: bytes) -> tuple[bytes, int]:
 
 
 def is_named_like_issuer(first: bytes, second: bytes) -> bool:
-    """Return whether one of two certificates in DER has the subject of the authority that issued the other.
+    """Return whether the subject name of one DER certificate equals the issuer name of the other, CA-issued one.
 
-    OpenSSL finds a certificate's issuer by name. If both are trust anchors, it would verify one with the key of the
-    other, and the handshake of that certificate's client would fail.
+    OpenSSL finds a certificate's issuer by name. If both are trust anchors, it would take the first for the issuer of
+    the second and verify the second with the wrong key, so that client's handshake would fail.
     """
     names = _read_names(first), _read_names(second)
     return any(subject != issuer == other for (subject, issuer), (other, _) in (names, names[::-1]))

@@ -31,7 +31,7 @@ def get_oaep_padding(algorithm: str) -> padding.OAEP:
 
 
 def get_signing_arguments(algorithm: str, *, prehashed: bool) -> tuple[object, ...]:
-    """Return the arguments that follow the message in the library's ``sign`` and ``verify``.
+    """Return the padding and hash arguments for the ``sign`` and ``verify`` methods of the cryptography library.
 
     ``prehashed`` means that the message is already a digest.
     """

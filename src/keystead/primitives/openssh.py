@@ -180,7 +180,7 @@ class OperatorKey:
 
     @property
     def private_key(self) -> Ed25519PrivateKey:
-        """The private key, for other files of this package."""
+        """The Ed25519 private key. Only code in the ``primitives`` package may use it."""
         return self._key
 
     @property

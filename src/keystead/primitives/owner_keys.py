@@ -27,9 +27,10 @@ def convert_public_key_to_der(encoded: bytes) -> bytes:
 
 
 def decrypt_lock(private_key: bytes, lock: bytes, read_passphrase: Callable[[], bytes]) -> bytes:
-    """Decrypt ``lock``, and return the key that encrypts the suspended key's material.
+    """Use the owner's RSA private key to decrypt ``lock``, the wrapped key that protects a suspended KMS key.
 
-    Raises FormatError for an unusable private key, and SealError for the wrong one.
+    The result decrypts the suspended key's material. Raises FormatError for an unusable private key, and SealError for
+    the wrong one.
     """
     load = serialization.load_pem_private_key if _PEM_MARKER in private_key else serialization.load_der_private_key
     try:

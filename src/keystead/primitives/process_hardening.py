@@ -87,8 +87,8 @@ def harden_process(*, strict: bool, confined: bool = False) -> HardeningStatus:
     )
     if strict and achieved.list_missing():
         raise OperatorError(
-            f"this host does not allow everything that strict = true requires: {', '.join(achieved.list_missing())}",
-            "allow it (docs/reference/configuration.md, strict) or set strict = false",
+            f"strict = true requires protections that this host does not allow: {', '.join(achieved.list_missing())}",
+            "enable them (see strict in docs/reference/configuration.md), or set strict = false",
         )
     return achieved
 

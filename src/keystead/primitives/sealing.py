@@ -100,7 +100,7 @@ def prepare_key(key: Buffer) -> PreparedKey:
 
 
 def derive_block(key: Key, label: Label, context: bytes) -> bytes:
-    """Return the 64 bytes that ``derive`` would write. The caller must ``erase`` them."""
+    """Derive 64 bytes like ``derive``, but return them instead of filling a buffer. The caller must ``erase`` them."""
     message = b"%b\x00%b%b\x01" % (label, context, _ENCODED_BIT_LENGTHS[MAX_DERIVED_BYTES])
     if isinstance(key, HMAC):
         keyed = key.copy()
@@ -131,7 +131,10 @@ class MessageKey:
         return self.cipher.encrypt(encode_gcm_nonce(number), plaintext, aad) + self._commitment
 
     def seal_in_parts(self, plaintext: Buffer, aad: bytes) -> tuple[bytes, bytes]:
-        """Return the result of ``seal`` in two parts, so that a caller with a large message avoids copying it."""
+        """Encrypt like ``seal``, but return the ciphertext with its tag and the key commitment separately.
+
+        This saves copying a large ciphertext to concatenate the two.
+        """
         return self.cipher.encrypt(encode_gcm_nonce(0), plaintext, aad), self._commitment
 
     def unseal(self, sealed: Buffer, aad: bytes, number: int = 0) -> bytes:

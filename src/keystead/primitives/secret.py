@@ -54,10 +54,10 @@ def _map_secret_memory(size: int) -> mmap.mmap | None:
 
 
 def _can_allocate_all_pages(mapping: mmap.mmap) -> bool:
-    """Whether the kernel can provide every page of the mapping. The check leaves nonzero bytes in the pages.
+    """Return whether the kernel can provide every page of the mapping. The check leaves nonzero bytes in the pages.
 
-    Newer kernels count a page when it is first written, against one limit for all processes of a user. Beyond that
-    limit, a direct write would kill this process with SIGBUS, whereas a system call that writes to the page only fails.
+    Newer kernels charge a page to the user's memory limit only when it is first written. Beyond that limit, a direct
+    write would kill this process with SIGBUS. The check therefore writes through a system call, which only fails.
     """
     address = ctypes.addressof(ctypes.c_char.from_buffer(mapping))
     pages = range(address, address + len(mapping), mmap.PAGESIZE)
@@ -245,7 +245,7 @@ _arena = ProtectedMemoryArena()
 
 
 def get_arena() -> ProtectedMemoryArena:
-    """Return this process's arena, to report its protections."""
+    """Return this process's allocator of protected memory, so that callers can report which protections it has."""
     return _arena
 
 

@@ -39,10 +39,10 @@ _AES_KEY_BYTES: Final = 32
 
 
 def validate_owner_key(public: bytes) -> bytes:
-    """Validate an owner's public key and return its SHA-256, by which the owner finds the private key.
+    """Validate the RSA public key under which an owner suspends a KMS key, and return its SHA-256 fingerprint.
 
-    Raises FormatError unless it is an RSA key of one of ``OWNER_KEY_SPECS`` with the exponent 65,537, canonically
-    encoded as SubjectPublicKeyInfo.
+    The fingerprint tells the owner which private key is needed later. Raises FormatError unless the key has one of
+    ``SUSPENSION_RSA_KEY_SPECS`` and the exponent 65,537, and is canonically encoded as SubjectPublicKeyInfo.
     """
     key = load_untrusted_public_key(public, PKCS1_OID_PREFIX)
     sizes = {RSA_BITS[spec] for spec in OWNER_KEY_SPECS}
@@ -59,9 +59,9 @@ def validate_owner_key(public: bytes) -> bytes:
 
 
 def wrap_new_key(public: bytes, source: RandomSource) -> tuple[Secret, bytes]:
-    """Return a new 32-byte key, and that key wrapped for the owner.
+    """Generate a 32-byte key for suspending a KMS key; return it in plaintext and wrapped under the owner's RSA key.
 
-    ``validate_owner_key`` must have accepted the public key.
+    ``validate_suspension_public_key`` must have accepted the public key.
     """
     key = Secret.random(_SUSPENSION_LOCK_KEY_BYTES, source)
     return key, encrypt(public, OWNER_WRAPPING_ALGORITHM, key.view)
@@ -85,7 +85,7 @@ def wrap_for_device(modulus: bytes, key: Buffer) -> bytes:
 def unwrap_for_owner(
     private: Buffer, lock: bytes, owner: bytes, validate: Callable[[str, Buffer], None] = validate_material
 ) -> Secret:
-    """Return the key that was wrapped for an owner.
+    """Unwrap the key that protects a suspended KMS key, with the RSA private key of the owner who suspended it.
 
     ``private`` is the owner's private key as PKCS #8 in DER, and ``owner`` is the digest of the public key.
     ``validate`` raises unless the private key is valid, which takes up to a second. Raises FormatError if the private

@@ -149,7 +149,7 @@ def get_rule(name: str) -> Rule:
 
 
 def is_known(name: str, version: Version) -> bool:
-    """Return whether this KMIP version defines the attribute. Clients fail on attributes from a newer version."""
+    """Return whether this KMIP version defines the attribute. Clients cannot parse attributes of a newer version."""
     return get_rule(name).since <= version
 
 
@@ -171,13 +171,19 @@ def find_value(attributes: Iterable[Attribute], name: str) -> Item | None:
 
 
 def list_unique_names(attributes: Iterable[Attribute]) -> list[str]:
-    """Return the names that are indexed, and that no other object of the same client may have."""
+    """Return the values of the Name attributes, each of which must be unique among a client's objects.
+
+    The default names that PyKMIP gives to unnamed objects are left out.
+    """
     names = [attribute.value.require(Tag.NAME_VALUE).as_text() for attribute in attributes if attribute.name == NAME]
     return [name for name in dict.fromkeys(names) if name not in _PLACEHOLDER_NAMES]
 
 
 def assign_index(new: Attribute, existing: Sequence[Attribute]) -> Attribute:
-    """Return an attribute as the next instance after the existing ones; raises KmipError if only one is allowed."""
+    """Return ``new`` with the next Attribute Index after those of the existing attributes of the same name.
+
+    Raises KmipError if the attribute already exists and an object may have it only once.
+    """
     indexes = [attribute.index for attribute in existing if attribute.name == new.name]
     if indexes and not get_rule(new.name).is_repeatable:
         raise KmipError(Reason.ILLEGAL_OPERATION, f"An object can have only one {new.name}.")
@@ -185,6 +191,6 @@ def assign_index(new: Attribute, existing: Sequence[Attribute]) -> Attribute:
 
 
 def replace_values(attributes: Iterable[Attribute], *replacements: Attribute) -> tuple[Attribute, ...]:
-    """Return the attributes with the replacements instead of all instances with the same names."""
+    """Return the attributes with ``replacements`` added, and any existing ones with those names removed."""
     names = {attribute.name for attribute in replacements}
     return (*[attribute for attribute in attributes if attribute.name not in names], *replacements)

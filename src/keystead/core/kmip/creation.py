@@ -31,21 +31,26 @@ _UNSPECIFIED_RNG_ALGORITHM: Final = 1
 
 
 def read_create(payload: Item, now: int) -> Description:
-    """Return the description of the AES key to generate."""
+    """Parse a Create request, and return the metadata of the AES key to generate."""
     payload.require_only((Tag.OBJECT_TYPE, Tag.TEMPLATE_ATTRIBUTE))
     if payload.require(Tag.OBJECT_TYPE).as_enumeration() != ObjectType.SYMMETRIC_KEY:
-        raise KmipError(Reason.INVALID_FIELD, "Create makes only symmetric keys. Use CreateKeyPair or Register.")
+        raise KmipError(
+            Reason.INVALID_FIELD, "The Create operation supports only symmetric keys. Use CreateKeyPair or Register."
+        )
     attributes = _read_template(payload.require(Tag.TEMPLATE_ATTRIBUTE))
     return _describe_generated_key(ObjectType.SYMMETRIC_KEY, attributes, now)
 
 
 def read_create_key_pair(payload: Item, now: int) -> tuple[Description, Description]:
-    """Return the descriptions of the private and the public half of the RSA key to generate."""
+    """Parse a CreateKeyPair request, and return the metadata of the RSA private key and public key to generate."""
     tags = (Tag.COMMON_TEMPLATE_ATTRIBUTE, Tag.PRIVATE_KEY_TEMPLATE_ATTRIBUTE, Tag.PUBLIC_KEY_TEMPLATE_ATTRIBUTE)
     payload.require_only(tags)
     common, private, public = (_read_template(payload.find(tag)) for tag in tags)
     if find_value([*common, *private, *public], names.LINK) is not None:
-        raise KmipError(Reason.INVALID_FIELD, "The server links the halves of a key pair. Add other links afterwards.")
+        raise KmipError(
+            Reason.INVALID_FIELD,
+            "CreateKeyPair sets the Link attribute itself. Add other links afterwards with AddAttribute.",
+        )
     pair = (
         _describe_generated_key(ObjectType.PRIVATE_KEY, _merge_templates(common, private), now),
         _describe_generated_key(ObjectType.PUBLIC_KEY, _merge_templates(common, public), now),
@@ -56,7 +61,7 @@ def read_create_key_pair(payload: Item, now: int) -> tuple[Description, Descript
 
 
 def read_register(payload: Item) -> tuple[Description, bytes]:
-    """Return the description and the value of the client's object."""
+    """Parse a Register request, and return the metadata and the key material or secret of the object to store."""
     number = payload.require(Tag.OBJECT_TYPE).as_enumeration()
     if number not in OBJECT_TAGS:
         problem = f"The object type {number} is not supported. Register AES keys, RSA keys or secret data."
@@ -67,7 +72,9 @@ def read_register(payload: Item) -> tuple[Description, bytes]:
     block, key_value = KeyBlock.from_item(item), item.require(Tag.KEY_BLOCK).require(Tag.KEY_VALUE)
     material = key_value.require(Tag.KEY_MATERIAL).as_bytes()
     if not 1 <= len(material) <= MAX_VALUE_BYTES:
-        raise KmipError(Reason.INVALID_FIELD, f"A value must have 1 to {MAX_VALUE_BYTES} bytes, not {len(material)}.")
+        raise KmipError(
+            Reason.INVALID_FIELD, f"The Key Material must have 1 to {MAX_VALUE_BYTES} bytes, not {len(material)}."
+        )
     attributes = _merge_templates(
         _read_attributes(key_value.find_all(Tag.ATTRIBUTE)), _read_template(payload.find(Tag.TEMPLATE_ATTRIBUTE))
     )
@@ -80,7 +87,7 @@ def read_register(payload: Item) -> tuple[Description, bytes]:
 
 
 def encode_new_aes_key(name: str, bits: int, now_seconds: int) -> bytes:
-    """Return the stored description of a named, active AES key that an operator creates for a client."""
+    """Return the encoded metadata of a named, active AES key that an operator creates for a KMIP client."""
     attributes = (
         names.build_name(name),
         Attribute.of(names.ALGORITHM, Algorithm.AES),
@@ -108,7 +115,7 @@ def _read_attributes(items: Iterable[Item]) -> tuple[Attribute, ...]:
 
 
 def _merge_templates(general: Sequence[Attribute], specific: Sequence[Attribute]) -> tuple[Attribute, ...]:
-    """Combine repeatable attributes, and prefer the specific value of the others."""
+    """Merge two attribute lists. If both have an attribute that may occur only once, the one in ``specific`` wins."""
     overridden = {attribute.name for attribute in specific if not get_rule(attribute.name).is_repeatable}
     return _assign_indexes([*[attribute for attribute in general if attribute.name not in overridden], *specific])
 

@@ -12,7 +12,10 @@ _MIN_VERSION_BY_OPERATION: Final = {Operation.DISCOVER_VERSIONS: V1_1, Operation
 
 
 def answer_query(payload: Item, version: Version) -> list[Item]:
-    """Return the response fields. Other functions, such as the list of extensions, have an empty answer."""
+    """Return the response fields for a KMIP Query request.
+
+    Only operations, object types and server information are reported. Other query functions return no fields.
+    """
     functions = {field.as_enumeration() for field in payload.find_all(Tag.QUERY_FUNCTION)}
     fields = []
     if QueryFunction.OPERATIONS in functions:

@@ -53,12 +53,14 @@ class _Parameters(msgspec.Struct, frozen=True, gc=False):
 
 
 def encrypt(payload: Item, key: ManagedObject, material: bytes, version: Version, randomness: Randomness) -> list[Item]:
-    """Carry out Encrypt."""
+    """Perform the KMIP Encrypt operation, and return the fields of its response."""
     _require_usable(key, material, Usage.ENCRYPT)
     # MongoDB never activates its keys, so a pre-active key may encrypt unless it has a later Activation Date.
     is_too_early = key.state is State.PRE_ACTIVE and key.has_passed(names.ACTIVATION_DATE) is False
     if is_too_early or key.state > State.ACTIVE or key.has_passed(names.PROTECT_STOP_DATE):
-        raise KmipError(Reason.PERMISSION_DENIED, "The key's state or dates do not allow Encrypt.")
+        raise KmipError(
+            Reason.PERMISSION_DENIED, "The key's State, Activation Date or Protect Stop Date does not allow Encrypt."
+        )
     parameters, data = _read_parameters(payload, key, version), payload.require(Tag.DATA).as_bytes()
     size = len(data) + len(_read_additional_data(payload))
     if size > MAX_PLAINTEXT_BYTES:
@@ -83,7 +85,7 @@ def encrypt(payload: Item, key: ManagedObject, material: bytes, version: Version
 
 
 def decrypt(payload: Item, key: ManagedObject, material: bytes, version: Version) -> list[Item]:
-    """Carry out Decrypt, which a revoked key still allows, so that old data stays readable."""
+    """Perform the KMIP Decrypt operation. A revoked key may still decrypt, so that existing data stays readable."""
     _require_usable(key, material, Usage.DECRYPT)
     if key.has_passed(names.PROCESS_START_DATE) is False:
         raise KmipError(Reason.PERMISSION_DENIED, "The key's Process Start Date has not been reached.")
@@ -99,7 +101,7 @@ def decrypt(payload: Item, key: ManagedObject, material: bytes, version: Version
             _require_whole_blocks(data)
             plaintext = kmip_keys.decrypt_blocks(material, iv or None, data, padded=parameters.is_padded)
     except SealError:
-        raise KmipError(Reason.CRYPTOGRAPHIC_FAILURE, "The data does not decrypt with this key.") from None
+        raise KmipError(Reason.CRYPTOGRAPHIC_FAILURE, "The data cannot be decrypted with this key.") from None
     return [ttlv.byte_string(Tag.DATA, plaintext)]
 
 
@@ -109,14 +111,19 @@ def _require_usable(key: ManagedObject, material: bytes, usage: Usage) -> None:
     if not is_raw_key or len(material) not in AES_KEY_SIZES_BYTES:
         raise KmipError(Reason.FEATURE_NOT_SUPPORTED, "Encrypt and Decrypt need a raw AES key of 128, 192 or 256 bits.")
     if mask is not None and not mask.as_integer() & usage:
-        raise KmipError(Reason.PERMISSION_DENIED, f"The key's Cryptographic Usage Mask lacks {usage.name.title()}.")
+        raise KmipError(
+            Reason.PERMISSION_DENIED, f"The key's Cryptographic Usage Mask does not allow {usage.name.title()}."
+        )
 
 
 def _read_parameters(payload: Item, key: ManagedObject, version: Version) -> _Parameters:
     """Read the request's Cryptographic Parameters, or else the key's."""
     item = payload.find(Tag.CRYPTOGRAPHIC_PARAMETERS) or key.find_value(names.PARAMETERS)
     if item is None or item.find(Tag.BLOCK_CIPHER_MODE) is None:
-        raise KmipError(Reason.MISSING_DATA, "The request or the key must give a Block Cipher Mode.")
+        raise KmipError(
+            Reason.MISSING_DATA,
+            "Specify a Block Cipher Mode in the Cryptographic Parameters of the request or of the key.",
+        )
     _read_choice(item, Tag.CRYPTOGRAPHIC_ALGORITHM, (Algorithm.AES,))
     mode = CipherMode(_read_choice(item, Tag.BLOCK_CIPHER_MODE, tuple(CipherMode)))
     is_padded = _read_choice(item, Tag.PADDING_METHOD, (Padding.NONE, Padding.PKCS5)) == Padding.PKCS5
@@ -125,16 +132,22 @@ def _read_parameters(payload: Item, key: ManagedObject, version: Version) -> _Pa
     if mode is not CipherMode.GCM:
         # Ignoring these fields would let the client believe that its data is authenticated.
         if _read_additional_data(payload) or payload.find(Tag.AUTHENTICATED_ENCRYPTION_TAG):
-            raise KmipError(Reason.INVALID_FIELD, f"{mode.name} authenticates nothing. Use GCM.")
+            raise KmipError(
+                Reason.INVALID_FIELD,
+                f"{mode.name} mode does not support additional authenticated data or an authentication tag. Use GCM.",
+            )
     elif version < V1_4:
-        raise KmipError(Reason.FEATURE_NOT_SUPPORTED, "GCM needs KMIP 1.4, which has a field for the tag.")
+        raise KmipError(
+            Reason.FEATURE_NOT_SUPPORTED,
+            "GCM needs KMIP 1.4, because earlier versions have no field for the authentication tag.",
+        )
     elif tag_bytes is not None and tag_bytes not in _TAG_SIZES_BYTES:
         raise KmipError(Reason.INVALID_FIELD, f"The Tag Length must be 12 to 16 bytes, not {tag_bytes}.")
     return _Parameters(mode, is_padded, random_iv is not None and random_iv.as_boolean(), tag_bytes)
 
 
 def _read_choice(parameters: Item, tag: Tag, supported: tuple[Algorithm | CipherMode | Padding, ...]) -> int:
-    """Return an enumeration's value, which defaults to the first supported one."""
+    """Return the value of an enumeration field, or the first supported value if the field is absent."""
     field = parameters.find(tag)
     value = supported[0] if field is None else field.as_enumeration()
     if value not in supported:

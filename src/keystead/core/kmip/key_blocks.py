@@ -42,7 +42,7 @@ class KeyBlock(msgspec.Struct, frozen=True, gc=False):
 
     @classmethod
     def from_item(cls, item: Item) -> "KeyBlock":
-        """Read an object's structure; raises KmipError, for example if the key is wrapped."""
+        """Parse the TTLV structure of a key or secret; raises KmipError, for example if the key is wrapped."""
         object_type = _OBJECT_TYPES.get(item.tag)
         if object_type is None:
             raise KmipError(Reason.INVALID_FIELD, f"{ttlv.describe_tag(item.tag)} is not a supported object.")
@@ -63,7 +63,10 @@ class KeyBlock(msgspec.Struct, frozen=True, gc=False):
         return self.object_type in {ObjectType.PUBLIC_KEY, ObjectType.PRIVATE_KEY}
 
     def to_item(self, material: bytes) -> Item:
-        """Return the object's structure. The key value contains no attributes, because Veeam fails on them."""
+        """Return the TTLV structure of the key or secret.
+
+        Its Key Value contains no attributes, because the KMIP client of Veeam fails if it does.
+        """
         block = ttlv.structure(
             Tag.KEY_BLOCK,
             ttlv.enumeration(Tag.KEY_FORMAT_TYPE, self.key_format),
@@ -75,17 +78,26 @@ class KeyBlock(msgspec.Struct, frozen=True, gc=False):
         return ttlv.structure(OBJECT_TAGS[self.object_type], secret_type, block)
 
     def export(self, material: bytes, requested_format: Item | None) -> Item:
-        """Return the object as it was registered, or an RSA key in its other format; raises KmipError."""
+        """Return the object's TTLV structure in the requested key format, by default the one it was stored in.
+
+        Only RSA keys can be converted to another format. Raises KmipError for an unsupported format.
+        """
         if requested_format is None or requested_format.as_enumeration() == self.key_format:
             return self.to_item(material)
         key_format = _read_key_format(requested_format, self.object_type)
         if not self.is_asymmetric:
-            raise KmipError(Reason.KEY_FORMAT_TYPE_NOT_SUPPORTED, f"The object has the format {self.key_format.name}.")
+            raise KmipError(
+                Reason.KEY_FORMAT_TYPE_NOT_SUPPORTED,
+                f"The object has the key format {self.key_format.name}, and cannot be converted to another one.",
+            )
         converted, _ = self.convert_rsa_key(material, key_format)
         return structs.replace(self, key_format=key_format).to_item(converted)
 
     def convert_rsa_key(self, material: bytes, key_format: KeyFormat) -> tuple[bytes, int]:
-        """Return an RSA key in a format, and its length in bits; raises KmipError if it is not an RSA key."""
+        """Convert an RSA key to ``key_format``, and return it with its length in bits.
+
+        Raises KmipError if the material is not an RSA key.
+        """
         is_private = self.object_type is ObjectType.PRIVATE_KEY
         convert = kmip_keys.convert_rsa_private_key if is_private else kmip_keys.convert_rsa_public_key
         try:
@@ -94,7 +106,10 @@ class KeyBlock(msgspec.Struct, frozen=True, gc=False):
             raise KmipError(Reason.INVALID_FIELD, "The key material is not an unencrypted RSA key in DER.") from None
 
     def compute_digest(self, material: bytes, version: Version) -> attributes.Attribute:
-        """Return the Digest attribute, which names the key format from version 1.1 on."""
+        """Return the Digest attribute with the SHA-256 of the material.
+
+        Since KMIP 1.1, it also includes the key format.
+        """
         algorithm = ttlv.enumeration(Tag.HASHING_ALGORITHM, _SHA_256_ALGORITHM)
         key_format = ttlv.enumeration(Tag.KEY_FORMAT_TYPE, self.key_format)
         digest = ttlv.byte_string(Tag.DIGEST_VALUE, sha256(material))

@@ -76,7 +76,7 @@ def read_request_length(header: bytes) -> int:
 
 
 def read_version(message: Item) -> Version:
-    """Return the version of a request, which may differ from that of the connection's last one; raises KmipError."""
+    """Return the KMIP version of a request; raises KmipError. Each request on a connection may use a different one."""
     version = Version.from_item(message.require(Tag.REQUEST_HEADER).require(Tag.PROTOCOL_VERSION))
     if version not in VERSIONS:
         problem = f"KMIP {version.major}.{version.minor} is not supported. Use a version from 1.0 to 1.4."

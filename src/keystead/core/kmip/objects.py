@@ -1,7 +1,8 @@
-"""A KMIP object without its value: its stored description, its state, and the changes that clients may make.
+"""A KMIP object without its value: its stored metadata, its state, and the changes that clients may make.
 
-The description is stored unencrypted, so it must contain nothing that is derived from the value. Even a digest would
-let anyone who reads the database guess a stored password offline. ``spec/kmip.md`` defines the format.
+The metadata (the *description* in ``spec/kmip.md``, which defines the format) is stored unencrypted, so it must contain
+nothing that is derived from the value. Even a digest would let anyone who reads the database guess a stored password
+offline.
 """
 
 from typing import Final
@@ -44,7 +45,7 @@ class Description(msgspec.Struct, frozen=True, gc=False):
     attributes: tuple[Attribute, ...]
 
     def encode(self) -> bytes:
-        """Return the stored format; raises KmipError if it is too large."""
+        """Serialize the metadata for storage; raises KmipError if it is too large."""
         fields = [attribute.to_item() for attribute in self.attributes]
         encoded = _FORMAT_VERSION + ttlv.encode(ttlv.structure(_DESCRIPTION_TAG, self.block.to_item(b""), *fields))
         if len(encoded) > MAX_DESCRIPTION_BYTES:
@@ -54,18 +55,18 @@ class Description(msgspec.Struct, frozen=True, gc=False):
 
     @classmethod
     def decode(cls, encoded: bytes) -> "Description":
-        """Read the stored format; raises FormatError."""
+        """Parse stored metadata; raises FormatError."""
         try:
             item = ttlv.decode(encoded[1:])
             if encoded[:1] != _FORMAT_VERSION or item.tag != _DESCRIPTION_TAG or not item.fields:
-                raise FormatError("not the description of a KMIP object, or one of a later version")
+                raise FormatError("the data is not KMIP object metadata, or was written by a newer version of Keystead")
             attributes = tuple(map(Attribute.from_item, item.fields[1:]))
             state = find_value(attributes, names.STATE)
             if state is not None and not State.PRE_ACTIVE <= state.as_enumeration() <= State.COMPROMISED:
-                raise FormatError("the description of a KMIP object has an unknown state")
+                raise FormatError("the metadata of a KMIP object has an unknown state")
             return cls(KeyBlock.from_item(item.fields[0]), attributes)
         except KmipError as error:
-            raise FormatError(f"the description of a KMIP object is invalid: {error}") from None
+            raise FormatError(f"the metadata of a KMIP object is invalid: {error}") from None
 
 
 class ManagedObject(msgspec.Struct, frozen=True, gc=False):
@@ -81,7 +82,7 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def state(self) -> State:
-        """The later of the state that an operation has set, and the state that the object's dates imply.
+        """The lifecycle state: the stored State or the one that the dates imply, whichever is more advanced.
 
         An operation such as Activate stores the new state as well as the date. Otherwise a host with a slower clock
         would see the old state until it reached that date.
@@ -102,7 +103,7 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         return None if date is None else date.as_date() <= self.now
 
     def list_attributes(self) -> list[Attribute]:
-        """Return the stored and the computed attributes, except Digest, which needs the value."""
+        """Return the stored and the computed attributes, except Digest, which is computed from the key material."""
         is_sensitive, is_extractable = self._get_flag(names.SENSITIVE, 0), self._get_flag(names.EXTRACTABLE, 1)
         changed = self.find_value(names.LAST_CHANGE_DATE)
         computed = replace_values(
@@ -120,11 +121,17 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         return [identifier, object_type, *self._list_pair_links(), *computed]
 
     def require_readable(self) -> None:
-        """Raise KmipError if the client has asked that Get never returns the value. Every state allows Get."""
+        """Raise KmipError if Get may not return the object's value, because it is sensitive or not extractable.
+
+        The object's lifecycle state never prevents Get.
+        """
         if not self._get_flag(names.EXTRACTABLE, 1):
             raise KmipError(Reason.NOT_EXTRACTABLE, "The object was created as not extractable.")
         if self._get_flag(names.SENSITIVE, 0):
-            raise KmipError(Reason.SENSITIVE, "The object was created as sensitive, and wrapping is not supported.")
+            raise KmipError(
+                Reason.SENSITIVE,
+                "The object is marked Sensitive, so it may only be returned wrapped. Key wrapping is not supported.",
+            )
 
     def require_destroyable(self) -> None:
         """Raise KmipError if the object is active (section 4.21)."""
@@ -132,13 +139,13 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
             raise KmipError(Reason.PERMISSION_DENIED, "The object is active. Revoke it before you destroy it.")
 
     def activate(self) -> "ManagedObject":
-        """Carry out Activate (section 4.19)."""
+        """Return the object after the KMIP Activate operation (section 4.19)."""
         if self.state is not State.PRE_ACTIVE:
             raise KmipError(Reason.PERMISSION_DENIED, f"The object is {self.state.name}, and cannot be activated.")
         return self._set(Attribute.of(names.STATE, State.ACTIVE), Attribute.of(names.ACTIVATION_DATE, self.now))
 
     def revoke(self, reason: Item, occurred: Item | None) -> "ManagedObject":
-        """Carry out Revoke (section 4.20). A repeated request changes nothing."""
+        """Return the object after the KMIP Revoke operation (section 4.20). A repeated request changes nothing."""
         reason.require_only((Tag.REVOCATION_REASON_CODE, Tag.REVOCATION_MESSAGE))
         code = reason.require(Tag.REVOCATION_REASON_CODE).as_enumeration()
         if code not in _REVOCATION_REASON_CODES:
@@ -158,20 +165,20 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         )
 
     def add_attribute(self, attribute: Attribute) -> tuple["ManagedObject", Attribute]:
-        """Carry out AddAttribute, and also return the attribute with its index."""
+        """Perform AddAttribute; return the changed object, and the new attribute with its index."""
         self._require_changeable(attribute.name)
         added = assign_index(attribute, self.list_attributes())
         return self._with_attributes((*self.description.attributes, added)), added
 
     def modify_attribute(self, attribute: Attribute) -> tuple["ManagedObject", Attribute]:
-        """Carry out ModifyAttribute, and also return the new attribute."""
+        """Perform ModifyAttribute; return the changed object and the new attribute."""
         self._require_changeable(attribute.name)
         old = self._require_instance(attribute.name, attribute.index, Reason.INVALID_FIELD)
         changed = tuple([attribute if other is old else other for other in self.description.attributes])
         return self._with_attributes(changed), attribute
 
     def delete_attribute(self, name: str, index: int) -> tuple["ManagedObject", Attribute]:
-        """Carry out DeleteAttribute, and also return the deleted attribute."""
+        """Perform DeleteAttribute; return the changed object and the deleted attribute."""
         if get_rule(name).access is not AttributeMutability.ALWAYS:
             raise KmipError(Reason.PERMISSION_DENIED, f"The attribute {name} cannot be deleted.")
         old = self._require_instance(name, index, Reason.ITEM_NOT_FOUND)
@@ -197,7 +204,10 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
 
     def _require_instance(self, name: str, index: int, reason_if_missing: Reason) -> Attribute:
         if (name, index) == (names.LINK, 0) and self.linked_identifier is not None:
-            raise KmipError(Reason.PERMISSION_DENIED, "The link between the halves of a key pair cannot change.")
+            raise KmipError(
+                Reason.PERMISSION_DENIED,
+                "The Link attribute between the private and the public key of a key pair cannot be changed.",
+            )
         for attribute in self.description.attributes:
             if (attribute.name, attribute.index) == (name, index):
                 return attribute

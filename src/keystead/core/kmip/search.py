@@ -52,7 +52,7 @@ class Search(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def identifier(self) -> str | None:
-        """The Unique Identifier in the filters."""
+        """The Unique Identifier that the request searches for, if any."""
         value = names.find_value(self.filters, names.UNIQUE_IDENTIFIER)
         return None if value is None else value.as_text()
 

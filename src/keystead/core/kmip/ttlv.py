@@ -80,7 +80,10 @@ class Item(msgspec.Struct, frozen=True, gc=False):
         return [field for field in self.fields if field.tag == tag]
 
     def find(self, tag: int) -> "Item | None":
-        """Return an optional field. A repeated one is an error, because the request would have two meanings."""
+        """Return the structure's field with this tag, or None.
+
+        Raises KmipError if it is repeated, which is ambiguous.
+        """
         found = self.find_all(tag)
         if len(found) > 1:
             raise KmipError(Reason.INVALID_MESSAGE, f"{describe_tag(self.tag)} has more than one {describe_tag(tag)}.")
@@ -94,7 +97,10 @@ class Item(msgspec.Struct, frozen=True, gc=False):
         return found
 
     def require_only(self, tags: Container[int]) -> None:
-        """Reject all other fields. Ignoring one, such as key wrapping, would change the request's meaning."""
+        """Raise KmipError if the structure has a field that is not one of these.
+
+        Silently ignoring a field, such as one that requests key wrapping, would change the request's meaning.
+        """
         for field in self.fields:
             if field.tag not in tags:
                 message = f"{describe_tag(field.tag)} is not supported in this {describe_tag(self.tag)}."
@@ -194,7 +200,10 @@ def decode(data: bytes) -> Item:
     """Return the single item that ``data`` encodes; raises KmipError."""
     items = _decode_items(data, 0, len(data), 0)
     if len(items) != 1:
-        raise KmipError(Reason.INVALID_MESSAGE, f"A message must be one item, but this one has {len(items)}.")
+        raise KmipError(
+            Reason.INVALID_MESSAGE,
+            f"A message must have exactly one top-level TTLV item, but this one has {len(items)}.",
+        )
     return items[0]
 
 

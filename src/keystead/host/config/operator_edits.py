@@ -13,7 +13,7 @@ from keystead.host.config.toml_io import Configuration
 
 
 def find_editable_fields(schema_type: type[msgspec.Struct]) -> list[str]:
-    """Return the fields of a configuration type that ``keystead up`` leaves to the operator."""
+    """Return the fields of a configuration type that an operator may edit without ``keystead up`` overwriting them."""
     hints = get_type_hints(schema_type, include_extras=True)
     return [
         field.name
@@ -23,7 +23,10 @@ def find_editable_fields(schema_type: type[msgspec.Struct]) -> list[str]:
 
 
 def preserve_edits(generated: Configuration, previous: Configuration) -> Configuration:
-    """Return the generated configuration with the editable fields of the previous one, including within regions."""
+    """Copy the fields that operators may edit from the previous configuration into a newly generated one.
+
+    The same is done for the section of each region.
+    """
     preserved: dict[str, Any] = {name: getattr(previous, name) for name in find_editable_fields(type(generated))}
     if regions := getattr(generated, "regions", None):
         former_regions = {region.region: region for region in getattr(previous, "regions", ())}

@@ -55,7 +55,7 @@ class PeerHostAddresses(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
 
     @property
     def modules(self) -> list[str]:
-        """The addresses of all modules."""
+        """The addresses of the security modules on all other hosts."""
         return [self._format_address(host, module) for host in self.hosts for module in host.modules]
 
     @property
@@ -69,7 +69,10 @@ class PeerHostAddresses(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
 
     @property
     def own_link(self) -> str:
-        """The socket on which local front ends report to this host's link service. No host name can collide with it."""
+        """The address of the socket on which this host's front ends report to its link service.
+
+        Its name starts with a dot, so it cannot clash with the sockets that are named after other hosts.
+        """
         return self.sockets.partition("HOST")[0] + ".front-ends"
 
     def _format_address(self, host: PeerHost, service: str) -> str:

@@ -103,13 +103,16 @@ def _adapt_to_pods(configuration: msgspec.Struct, modules: list[str], others: li
 
 
 def _use_remote_modules(region: schema.KeyRegionConfiguration, modules: list[str]) -> schema.KeyRegionConfiguration:
-    """Return a region whose modules are in other pods, each with an event reader if events are enabled."""
+    """Return a region's configuration with the addresses of the security modules in other pods.
+
+    If events are enabled, it also gets the address of the event reader in each of those pods.
+    """
     readers = [f"{entry.rpartition('/')[0]}/{service_names.EVENTS}" for entry in modules] if region.events else []
     return replace(region, modules=modules, events="", remote_events=readers)
 
 
 def _format_remote_address(service: str) -> str:
-    """Return the local address that this pod's link forwards to a service in another pod."""
+    """Return the address of the local socket that forwards connections to a service in another pod."""
     link_directory = production.RUNTIME_DIRECTORY / service_names.LINK
     return f"unix:{link_directory / format_host_name(service) / get_base_service(service)}"
 
@@ -141,7 +144,10 @@ def _configure_link(
 
 
 def get_base_service(service: str) -> str:
-    """Return the service name under which a pod stores its files and is reached by other pods."""
+    """Return the name under which a service stores its files and is reached by other pods.
+
+    The standby authentication service uses the name of the primary one. Every other service uses its own name.
+    """
     return service_names.AUTHENTICATION if service in AUTHENTICATION_SERVICES else service
 
 

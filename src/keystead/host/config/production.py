@@ -96,7 +96,10 @@ class UnixAccounts(msgspec.Struct, frozen=True):
 
 
 def read_accounts(root: Path) -> UnixAccounts:
-    """Return the users and groups of the host in ``root``; raises NotFoundError if their files are missing."""
+    """Return the Unix users and groups from ``etc/passwd`` and ``etc/group`` under the directory ``root``.
+
+    Raises NotFoundError if a file cannot be read.
+    """
     return UnixAccounts(_read_ids(root / "etc" / "passwd"), _read_ids(root / "etc" / "group"))
 
 
@@ -105,7 +108,9 @@ def _read_ids(file: Path) -> dict[str, int]:
     try:
         lines = file.read_text(errors="replace").splitlines()
     except OSError as error:
-        raise NotFoundError(f"cannot read {file}: {error.strerror}", "name the root of a host with --root") from None
+        raise NotFoundError(
+            f"cannot read {file}: {error.strerror}", "pass the root directory of the host's file system with --root"
+        ) from None
     fields = [line.split(":") for line in lines]
     return {entry[0]: int(entry[2]) for entry in fields if len(entry) > 2 and entry[2].isdecimal()}  # noqa: PLR2004 - the format
 
@@ -213,7 +218,7 @@ class ProductionSettings(HostSettings, frozen=True, kw_only=True):
         return builtin_database.is_builtin_url(self.database)
 
     def locate_repository(self, service_name: str) -> str:
-        """Return the path or URL with which a service opens the repository."""
+        """Return the SQLite path or PostgreSQL URL with which a service opens the key database."""
         if self.database is None:
             return str(SQLITE_FILE)
         return add_credentials_to_url(
@@ -375,7 +380,10 @@ def configure_link(
 
 
 def _configure_device(module: str, device: schema.HardwareSecurityModule) -> schema.DeviceConfiguration:
-    """Return the configuration of a device service, which has its own copies of the PIN and the domain ID."""
+    """Return the configuration of the service that accesses an HSM on behalf of a security module.
+
+    That service has its own copies of the HSM's PIN and of the domain ID.
+    """
     directory = STATE_DIRECTORY / service_names.format_device_name(module)
     return service_table.configure_device(
         module,

@@ -28,7 +28,7 @@ def parse_options(options: Iterable[str]) -> dict[str, float]:
 
 
 def compute_rates(configured: Mapping[str, float], front_ends: int = 1) -> dict[str, float]:
-    """Return each quota's rate, in requests per second, for one of several front ends that share it.
+    """Return each request quota as requests per second for one front end, dividing it among ``front_ends``.
 
     Raises UsageError for an unknown name or an invalid rate.
     """

@@ -162,7 +162,7 @@ def _build_audit_fields(service: str, settings: HostSettings, paths: LayoutPaths
 def configure_device(
     module: str, hsm: config_schema.HardwareSecurityModule, domain_file: Path, paths: LayoutPaths
 ) -> config_schema.DeviceConfiguration:
-    """Return the configuration of a module's device service."""
+    """Return the configuration of the device service, which accesses an HSM on behalf of a security module."""
     name = service_names.format_device_name(module)
     return config_schema.DeviceConfiguration(
         library=hsm.library,
@@ -231,7 +231,7 @@ def configure_authentication(
 def configure_fetcher(
     settings: HostSettings, _region: config_schema.RegionConfiguration, paths: LayoutPaths
 ) -> config_schema.FetcherConfiguration:
-    """Return the configuration of the fetcher."""
+    """Return the configuration of the fetcher, the service that downloads the public keys of identity providers."""
     return config_schema.FetcherConfiguration(
         listen=paths.address(service_names.FETCHER),
         hosts=list(settings.issuer_hosts),
@@ -274,7 +274,10 @@ def configure_storage(
     known_as: str,
     listener: int | None = None,
 ) -> config_schema.StorageConfiguration:
-    """Return the configuration of the storage service. ``settings`` must have its port and TLS key."""
+    """Return the configuration of the storage service.
+
+    The port and the TLS key in ``settings`` must be those of this service, not those of the front end.
+    """
     return config_schema.StorageConfiguration(
         operator_key=str(paths.storage_key),
         regions=list(regions),
@@ -297,7 +300,10 @@ def configure_storage(
 def configure_identity(
     settings: HostSettings, region: config_schema.RegionConfiguration, paths: LayoutPaths, listener: int | None = None
 ) -> config_schema.IdentityConfiguration:
-    """Return the configuration of the identity service. ``settings`` must have its port and certificate."""
+    """Return the configuration of the identity service.
+
+    The port and the certificate in ``settings`` must be those of this service, not those of the front end.
+    """
     return config_schema.IdentityConfiguration(
         operator_key=paths.locate_operator_key(service_names.IDENTITY),
         domain_directory=region.domain_directory,
@@ -368,7 +374,7 @@ def configure_key_stores(
 def configure_archiver(
     settings: HostSettings, _region: config_schema.RegionConfiguration, paths: LayoutPaths
 ) -> config_schema.AuditConfiguration:
-    """Return the configuration of the archiver."""
+    """Return the configuration of the archiver, the service that copies audit trails to their archives."""
     return config_schema.AuditConfiguration(
         directory=str(paths.state / service_names.AUDIT),
         trails=str(paths.audit_socket_pattern),
@@ -382,7 +388,7 @@ def configure_archiver(
 def configure_event_reader(
     _settings: HostSettings, region: config_schema.RegionConfiguration, paths: LayoutPaths
 ) -> config_schema.EventsConfiguration:
-    """Return the configuration of a region's event reader."""
+    """Return the configuration of a region's event reader, which lets accounts look up who used their keys."""
     return config_schema.EventsConfiguration(
         directory=str(paths.state / service_names.EVENTS),
         listen=paths.address(service_names.EVENTS),

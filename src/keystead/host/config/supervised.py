@@ -64,7 +64,7 @@ class RegionSpec(msgspec.Struct, frozen=True):
     def build_shared_configuration(
         self, *, key_stores: bool = False, events: bool = False
     ) -> schema.KeyRegionConfiguration:
-        """Return the region's configuration for services that run in the top data directory."""
+        """Return the region's configuration with paths relative to the data directory, for services of all regions."""
         directory = self.location.directory
         return schema.KeyRegionConfiguration(
             region=self.location.region,
@@ -79,12 +79,15 @@ class RegionSpec(msgspec.Struct, frozen=True):
         )
 
     def build_local_configuration(self) -> schema.KeyRegionConfiguration:
-        """Return the region's configuration for services that run in the region's own directory."""
+        """Return the region's configuration with paths relative to its own directory, for services that run there."""
         return replace(self, location=RegionDirectory(self.location.region, Path())).build_shared_configuration()
 
 
 def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> tuple[ProcessSpec, ...]:
-    """Write a security module's configuration, and return its process, preceded by any device service."""
+    """Write a security module's configuration, and return the processes to start for it.
+
+    If the module uses an HSM, the service that accesses the HSM comes first.
+    """
     root_slot = service_names.detect_root_slot(location.directory / name)
     module = _prepare_process(
         name,
@@ -96,7 +99,7 @@ def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> t
 
 
 def prepare_device(module: str, location: RegionDirectory) -> ProcessSpec:
-    """Write the configuration of a module's device service, and return its process."""
+    """Write the configuration of the service that accesses a security module's HSM, and return the process to start."""
     device = load(location.directory / module / service_names.HSM_CONFIG_FILE, schema.HardwareSecurityModule)
     configuration = service_table.configure_device(
         module, device, service_names.locate_domain_pin(module), _SUPERVISED_LAYOUT_PATHS
@@ -121,7 +124,7 @@ def write_partner_domains_file(regions: Sequence[RegionSpec]) -> None:
 
 
 def prepare_coordinator(served: RegionSpec) -> ProcessSpec:
-    """Write the configuration of a region's coordinator, and return its process."""
+    """Write the configuration of a region's coordinator, and return the process to start."""
     configuration = service_table.configure_coordinator(served.build_local_configuration(), _SUPERVISED_LAYOUT_PATHS)
     return _prepare_process(service_names.COORDINATOR, service_names.COORDINATOR, configuration, served.location)
 
@@ -208,7 +211,7 @@ def _list_monitoring_addresses(plan: StartupPlan, regions: Sequence[RegionSpec])
 
 
 def format_process_name(name: str, location: RegionDirectory) -> str:
-    """Return a process's name for messages, which includes the region unless it is the first."""
+    """Return a process's name for messages: ``NAME`` in the installation's original region, else ``REGION/NAME``."""
     return name if location.is_first else f"{location.region}/{name}"
 
 

@@ -28,7 +28,10 @@ def edit_text(text: str, before: msgspec.Struct, after: msgspec.Struct) -> str |
 
 
 def _list_changes(before: msgspec.Struct, after: msgspec.Struct, header: str = "") -> Iterator[tuple[str, str, object]]:
-    """Yield the table header, name and value of each new or changed field. Only the first region is compared."""
+    """Yield the table header, name and value of each new or changed field.
+
+    In the list of regions, only the first entry is compared.
+    """
     for name in after.__struct_fields__:
         old, new = getattr(before, name), getattr(after, name)
         if old == new:

@@ -67,7 +67,10 @@ class KmipApplication:
         return messages.encode_response(version, self._clock.now() // 1000, results)
 
     def reject(self, error: KmipError, version: messages.Version = messages.V1_0) -> bytes:
-        """Return the response to a message that cannot be read. Every client understands version 1.0."""
+        """Return the error response to a message that cannot be parsed.
+
+        It uses KMIP 1.0, which every client understands, unless the message's version is known.
+        """
         self._outcomes[_UNKNOWN_OPERATION_LABEL, "client_error"] += 1
         failure = messages.encode_failure(None, error, version)
         return messages.encode_response(version, self._clock.now() // 1000, [failure])
@@ -95,9 +98,15 @@ class KmipApplication:
         if handler is None:
             raise KmipError(Reason.OPERATION_NOT_SUPPORTED, f"The operation {item.operation} is not supported.")
         if request.on_error is BatchOption.UNDO and len(request.items) > 1:
-            raise KmipError(Reason.FEATURE_NOT_SUPPORTED, "A batch cannot be undone. Use the option Stop or Continue.")
+            raise KmipError(
+                Reason.FEATURE_NOT_SUPPORTED,
+                "The Batch Error Continuation Option Undo is not supported. Use Stop or Continue.",
+            )
         if any(other.has_critical_extension for other in request.items):
-            raise KmipError(Reason.FEATURE_NOT_SUPPORTED, "The request has a critical Message Extension.")
+            raise KmipError(
+                Reason.FEATURE_NOT_SUPPORTED,
+                "The request has a critical Message Extension, but this server supports no extensions.",
+            )
         result = messages.encode_success(item, await handler(context, item.payload))
         # Skip the size limit for changes. They are stored by now, and an error would make the client believe that they
         # are not.

@@ -60,7 +60,10 @@ class BlockingRateLimiter:
         self._booked_until: dict[tuple[str, str], float] = {}
 
     def reserve(self, account: str, quota: str, now: float, deadline: float) -> float | None:
-        """Count a request and return the seconds that it must wait, or None if its turn comes after the deadline."""
+        """Count a request against its quota, and return the seconds that it must wait before it runs.
+
+        Returns None, without counting the request, if the wait would end after the deadline.
+        """
         interval = 1 / self._rates[quota]
         booked_until = max(self._booked_until.get((account, quota), now), now) + interval
         delay = max(0.0, booked_until - max(_QUOTA_BURST_SECONDS, interval) - now)
@@ -91,7 +94,7 @@ class KmipObjectStore:
         """The owner of each certificate, as of its last successful authentication."""
 
     async def authenticate(self, caller: KmipCaller) -> str:
-        """Return the ARN of the client's user."""
+        """Authenticate a client by its certificate, and return the ARN of the certificate's IAM user."""
         deadline, backoff = self._clock.monotonic() + MAX_WAIT_SECONDS, Backoff()
         while True:
             try:
@@ -103,7 +106,7 @@ class KmipObjectStore:
                 await self._wait_or_raise(error, backoff, deadline, mutates=False)
 
     async def create(self, caller: KmipCaller, objects: Sequence[NewKmipObject]) -> list[KmipObject]:
-        """Create one object, or a linked pair. Either all are stored or none."""
+        """Create one object, or both keys of a key pair. Either all are stored or none."""
         request = kmip.CreateKmipObjectsRequest(objects=list(objects))
         return (await self._call(caller, kmip.CREATE_KMIP_OBJECTS, lambda _: request, kmip.KmipObjectList)).objects
 
@@ -113,7 +116,7 @@ class KmipObjectStore:
         return await self._call(caller, kmip.GET_KMIP_OBJECT, lambda _: request, KmipObject)
 
     async def describe(self, caller: KmipCaller, key_id: str) -> KmipObject:
-        """Return an object without its value, even if its key is disabled."""
+        """Return an object's metadata without its value, even if the KMS key that stores it is disabled."""
         request = kmip.DescribeKmipObjectRequest(key_id=_require_key_id(key_id))
         return await self._call(caller, kmip.DESCRIBE_KMIP_OBJECT, lambda _: request, KmipObject)
 
@@ -155,7 +158,7 @@ class KmipObjectStore:
         return await self._call(caller, kmip.UPDATE_KMIP_OBJECT, lambda _: request, KmipObject)
 
     async def destroy(self, caller: KmipCaller, key_id: str) -> None:
-        """Schedule the deletion of an object's key, and free the object's names."""
+        """Schedule the deletion of the KMS key that stores an object, and make the object's names available again."""
         request = kmip.KmipObjectRequest(key_id=_require_key_id(key_id))
         await self._call(caller, kmip.DESTROY_KMIP_OBJECT, lambda _: request, shapes.ScheduleKeyDeletionResponse)
 
@@ -170,7 +173,10 @@ class KmipObjectStore:
     async def _call(
         self, caller: KmipCaller, action: str, build_request: Callable[[str], Shape], response: type[ResponseT]
     ) -> ResponseT:
-        """Execute the request that ``build_request`` returns for the owner's name, and retry it if that is safe."""
+        """Execute a request on behalf of a client, and retry it after a transient error if that is safe.
+
+        ``build_request`` builds the request from the name of the user who owns the client's certificate.
+        """
         operation = find_operation(action)
         deadline, backoff = self._clock.monotonic() + MAX_WAIT_SECONDS, Backoff()
         while True:
@@ -202,7 +208,8 @@ class KmipObjectStore:
         delay = self._quotas.reserve(authenticated.account, quota, self._clock.monotonic(), deadline)
         if delay is None:
             raise ServiceError(
-                "LimitExceededException", f"The account has too many requests waiting for its quota {quota}."
+                "LimitExceededException",
+                f"The account exceeds its request quota {quota}, and too many requests are already waiting.",
             )
         if delay:
             await asyncio.sleep(delay)
@@ -217,7 +224,7 @@ class KmipObjectStore:
     async def _wait_or_raise(
         self, error: errors.KeysteadError, backoff: Backoff, deadline: float, *, mutates: bool
     ) -> None:
-        """Wait before the next attempt, or raise the error for the client if there must be none."""
+        """Wait before the next attempt, or raise the error for the client if the request cannot be retried."""
         client_error, delay = _convert_error(error), backoff.next_delay()
         # A database that fails during a commit may have stored the change, so a retry could create a second object.
         may_be_stored = mutates and isinstance(error, errors.RepositoryError)

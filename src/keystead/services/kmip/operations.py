@@ -45,7 +45,10 @@ class BatchContext(msgspec.Struct):
         if field is not None:
             return field.as_text()
         if self.placeholder is None:
-            raise KmipError(Reason.ITEM_NOT_FOUND, "No Unique Identifier is given, and no earlier item has set one.")
+            raise KmipError(
+                Reason.ITEM_NOT_FOUND,
+                "The request has no Unique Identifier, and no earlier batch item has set the ID Placeholder.",
+            )
         return self.placeholder
 
 
@@ -254,7 +257,7 @@ class KmipOperations:
     async def _update(
         self, caller: KmipCaller, identifier: str, change: Callable[[ManagedObject], tuple[ManagedObject, ResultT]]
     ) -> ResultT:
-        """Apply a change to the newest version of an object, and repeat that if another request came first."""
+        """Apply a change to the newest version of an object, and retry after a concurrent update."""
         for attempt in range(_MAX_UPDATE_ATTEMPTS):
             stored = await self._store.describe(caller, identifier)
             old = self._decode(stored)
@@ -280,7 +283,7 @@ class KmipOperations:
 
 
 def _build_new_object(description: Description, value: bytes | None) -> NewKmipObject:
-    """Return an object to store. Without a value, a module generates one."""
+    """Return an object to store. If ``value`` is None, a security module generates the key material."""
     return NewKmipObject(
         attributes=description.encode(),
         names=attributes.list_unique_names(description.attributes),

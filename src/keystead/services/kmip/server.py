@@ -142,7 +142,7 @@ class KmipServer:
             self._connection_counts -= Counter((caller.fingerprint,))
 
     def _admit(self, writer: asyncio.StreamWriter) -> KmipCaller | None:
-        """Return the connection's client, or None if the connection must be closed."""
+        """Identify the client of a new connection; return None if the connection must be closed instead."""
         tls, peer = writer.get_extra_info("ssl_object"), writer.get_extra_info("peername")
         certificate = None if tls is None else tls.getpeercert(binary_form=True)
         if certificate is None or peer is None or self._stopping.is_set():
@@ -161,7 +161,7 @@ class KmipServer:
         return None
 
     async def _answer_requests(self, connection: _Connection, reader: asyncio.StreamReader) -> None:
-        """Answer one request after the other, until the connection must be closed."""
+        """Serve a connection's requests one at a time, until the connection must be closed."""
         while not self._stopping.is_set() and connection.caller.fingerprint in self._trust.fingerprints:
             connection.is_idle = True
             async with asyncio.timeout(self._limits.idle_timeout_seconds):
