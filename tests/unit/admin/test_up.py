@@ -73,7 +73,7 @@ def test_later_starts_serve_what_is_there_and_what_comes(tmp_path: Path) -> None
 @pytest.mark.parametrize("name", ["eu-fips-1", "fips-eu-1"])
 def test_a_new_region_has_a_name_that_clients_keep(tmp_path: Path, name: str) -> None:
     """AWS SDKs rewrite these. A region that has such a name already still starts."""
-    with pytest.raises(OperatorError, match="AWS SDKs rewrite"):
+    with pytest.raises(OperatorError, match="AWS SDKs remove 'fips-'"):
         regions(DataDirectory(tmp_path / "new"), name)
     assert regions(completed(tmp_path / "old", name)) == (name,)
 

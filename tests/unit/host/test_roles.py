@@ -21,7 +21,7 @@ def test_without_a_roster_the_modules_are_those_of_the_first_start(tmp_path: Pat
 def test_a_roster_names_modules_alone(tmp_path: Path, names: list[str]) -> None:
     """No other directory is mistaken for a module's."""
     write_module_list(tmp_path, names)
-    with pytest.raises(OperatorError, match="an invalid module name, or one twice"):
+    with pytest.raises(OperatorError, match="an invalid or duplicate module name"):
         read_module_list(tmp_path)
 
 

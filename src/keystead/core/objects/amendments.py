@@ -1,9 +1,9 @@
-"""The amendment: a record of changes to a stored object's encrypted data key, tags and metadata.
+"""The metadata update: a record of later changes to a stored object's encrypted data key, tags and metadata.
 
-An amendment is stored as a separate object. Updating the original object in place is unsafe, because some object stores
-lose a concurrent upload while they change an object's tags or metadata. An amendment is tied to one particular upload
-rather than to the object's name, so it never applies to a later object with that name (``spec/storage-service.md``,
-section 6).
+The specification and the paths in the object store call this record an *amendment*. It is stored as a separate object.
+Updating the original object in place is unsafe, because some object stores lose a concurrent upload while they change
+an object's tags or metadata. The record is tied to one particular upload rather than to the object's name, so it never
+applies to a later object with that name (``spec/storage-service.md``, section 6).
 """
 
 from collections.abc import Mapping
@@ -19,7 +19,7 @@ from keystead.core.objects.requests import SYSTEM_BUCKET, ObjectName
 from keystead.primitives.digest import sha256
 
 AMENDMENTS_FORMAT_LEVEL: Final = 3
-"""The first format level that has amendments."""
+"""The first format level that has metadata update records."""
 AMENDMENTS_PREFIX: Final = "amendments/"
 """In the system bucket."""
 MAX_DATA_KEYS: Final = 32
@@ -41,10 +41,10 @@ class ObjectMetadataAmendment(msgspec.Struct, frozen=True, array_like=True, gc=F
     """Authentication tag over ``description``. Empty if the object was stored without authenticated headers."""
 
     def with_data_key(self, new: StoredDataKey) -> "ObjectMetadataAmendment":
-        """Return this amendment with a newly encrypted data key.
+        """Return this record with a re-encrypted copy of the object's data key added in first place.
 
-        Earlier ones under the same KMS key are kept, one per key material, because a restored backup may lack the
-        newest material.
+        Copies under older versions of the same KMS key are kept, one per version, because a key database restored from
+        a backup may lack the newest version.
         """
         former = [
             data_key
@@ -63,16 +63,19 @@ decode_amendment: Final = _codec.decode
 
 
 def build_amendment_marker_path(bucket: str) -> str:
-    """Return the path of the marker object that shows that a bucket has amendments."""
+    """Return the path of the marker object whose presence shows that a bucket has metadata update records."""
     return f"{SYSTEM_BUCKET}/amended/{bucket}"
 
 
 def build_amendment_path_prefix(name: ObjectName) -> str:
-    """Return the path prefix of all amendments for an object key, or for the whole bucket if the key is empty."""
+    """Return the path prefix of the metadata update records of an object key, or of a bucket if the key is empty."""
     digest = f"{sha256(encode_object_key(name.key).encode()).hex()}-" if name.key else ""
     return f"{SYSTEM_BUCKET}/{AMENDMENTS_PREFIX}{name.bucket}/{digest}"
 
 
 def build_amendment_path(name: ObjectName, envelope: str) -> str:
-    """Return the path of an object's amendment, which is derived from the object's unique envelope metadata."""
+    """Return the path of the record that stores later changes to an object's metadata.
+
+    The path includes a hash of the object's encryption header (``envelope``), which is unique to each upload.
+    """
     return build_amendment_path_prefix(name) + sha256(envelope.encode()).hex()

@@ -31,9 +31,10 @@ _BLOCKED_ENCRYPTION_TYPES: Final = frozenset({"NONE", "SSE-C"})
 
 
 def change_setting(bucket: Bucket, operation: str, body: bytes, level: int) -> Bucket:
-    """Return the bucket after one of ``SETTING_CHANGES``, in a form that the format level allows.
+    """Apply an operation such as PutBucketEncryption to a bucket record, and return the changed record.
 
-    Raises ServiceError for an invalid or unsupported setting, and for one that needs a higher level.
+    ``level`` is the installation's data format level; the result has no fields that need a higher one. Raises
+    ServiceError for an invalid or unsupported setting, and for one that needs a higher level.
     """
     changed = SETTING_CHANGES[operation](bucket, body)
     if level >= SETTINGS_FORMAT_LEVEL:

@@ -97,11 +97,10 @@ _copies_codec: Final[StrictCodec[tuple[_SealedBucketRecord, ...]]] = StrictCodec
 
 
 def seal_bucket(bucket: Bucket, keys: SealingKeys, randomness: Randomness, previous: bytes = b"") -> bytes:
-    """Seal a bucket record that replaces the sealed record ``previous``.
+    """Encrypt and authenticate a bucket record under the newest key, as the replacement for ``previous``.
 
-    The result also keeps the last version of the record under each former key. The running installation no longer uses
-    those keys, but an installation restored from an older backup has only them, and must still be able to read the
-    records in the current object store.
+    The result also includes the copies in ``previous`` that are encrypted under older keys. An installation restored
+    from an older backup has only those keys, and must still be able to read the records in the object store.
     """
     generation, nonce = keys[0].generation, randomness.token(NONCE_BYTES)
     sealed = seal(
@@ -136,11 +135,14 @@ def open_bucket(sealed: bytes, name: str, keys: SealingKeys) -> Bucket:
                 )
         if secrets:  # if this copy is damaged, do not fall back to an older one
             raise SealError("the bucket record failed authentication")
-    raise SealError("the bucket record is sealed under a key that is not in use")
+    raise SealError("the bucket record is encrypted under a key that the authentication service does not have")
 
 
 def reseal_bucket(sealed: bytes, name: str, keys: SealingKeys, randomness: Randomness) -> bytes:
-    """Reseal a bucket record under the newest key; return empty bytes if it is current or cannot be decrypted."""
+    """Re-encrypt a bucket record under the newest key.
+
+    Returns empty bytes if the record already uses that key, or cannot be decrypted.
+    """
     try:
         if _parse_sealed_copies(sealed)[0].generation >= keys[0].generation:
             return b""
@@ -150,7 +152,7 @@ def reseal_bucket(sealed: bytes, name: str, keys: SealingKeys, randomness: Rando
 
 
 def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedBucketRecord, ...]:
-    """Return the sealed copies in a record, newest first."""
+    """Return the encrypted copies of a bucket record, one per generation of the encryption key, newest first."""
     if sealed[:1] == _FORMAT_SINGLE_KEY:
         return (_SealedBucketRecord(1, sealed[1:]),)
     if sealed[:1] != _FORMAT_ROTATED_KEYS:
@@ -158,7 +160,7 @@ def _parse_sealed_copies(sealed: bytes) -> tuple[_SealedBucketRecord, ...]:
     copies = _copies_codec.decode(sealed[1:])
     generations = [copy.generation for copy in copies]
     if not copies or generations != sorted(set(generations), reverse=True):
-        raise FormatError("the sealed copies in a bucket record are out of order")
+        raise FormatError("the encrypted copies of a bucket record are not in descending order of key generation")
     return copies
 
 

@@ -31,7 +31,8 @@ def check_cors_rules(document: bytes) -> None:
 def build_cors_headers(rules: bytes, origin: str, method: str, headers: Collection[str] = ()) -> dict[str, str]:
     """Return the CORS response headers of the first matching rule, or none if no rule matches.
 
-    ``headers`` are the lower-case names that the page wants to send. Raises ServiceError for malformed rules.
+    ``headers`` are the lower-case names of the request headers that the browser wants to send. Raises ServiceError for
+    malformed rules.
     """
     for rule in parse_document(rules).iterfind("{*}CORSRule"):
         origins, methods, allowed = (

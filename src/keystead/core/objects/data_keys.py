@@ -75,7 +75,7 @@ class EnvelopeMetadata(msgspec.Struct, frozen=True, gc=False):
     """The metadata headers that have an empty value, which object stores drop."""
 
     def encode(self) -> str:
-        """Return the value of the envelope header."""
+        """Return the value of ``x-amz-meta-keystead``, the header that stores this metadata with the object."""
         if not self.seal:
             return self.data_key.encode()
         return b64encode(_sealed_envelope_codec.encode((2, self.data_key, self.seal, self.empty_headers))).decode()
@@ -91,12 +91,12 @@ class EnvelopeMetadata(msgspec.Struct, frozen=True, gc=False):
 
 
 def decode_data_key(text: str | bytes) -> StoredDataKey:
-    """Return the data key in a tag; raises FormatError."""
+    """Parse an encrypted data key from the object tag in which version 0.2.0 stored it; raises FormatError."""
     return _codec.decode(_decode_base64(text))
 
 
 def decode_envelope(text: str | bytes) -> EnvelopeMetadata:
-    """Parse the value of the envelope header; raises FormatError."""
+    """Parse ``x-amz-meta-keystead``, the header with an object's encrypted data key; raises FormatError."""
     content = _decode_base64(text)
     if not content.startswith(_SEALED_ENVELOPE_PREFIX):
         return EnvelopeMetadata(_codec.decode(content))

@@ -90,7 +90,7 @@ def build_decrypt_request(name: ObjectName, data_key: StoredDataKey) -> KeyReque
 
 
 def _needs_manifest(request: ObjectRequest) -> bool:
-    """Whether a metadata-only request must decrypt the part manifest, and therefore needs the data key."""
+    """Whether a request that reads no content still needs the data key, to decrypt the object's list of parts."""
     if request.operation.name == "GetObjectAttributes":
         return PARTS_ATTRIBUTE in parse_requested_attributes(request.headers)
     return "partNumber" in request.parameters
@@ -124,10 +124,10 @@ def build_default_key_policy(bucket: Bucket) -> str:
 
 
 def build_default_key_request(bucket: Bucket) -> KeyRequest:
-    """Return the request that creates the bucket owner's default key. It is made on behalf of the owner.
+    """Return the KMS request that creates an account's default storage key, on behalf of the bucket's owner.
 
-    This is called after a KMS key was not found. If the bucket has its own default key configured, that key is the
-    missing one and cannot be created here, so this raises ServiceError NotFoundException.
+    Call this after a request failed because its KMS key does not exist. If the bucket is configured with a different
+    default key, creating the account's key would not help, so this raises ServiceError NotFoundException.
     """
     if bucket.default_key:
         raise ServiceError("NotFoundException", f"The default key of the bucket does not exist: {bucket.default_key}")

@@ -102,7 +102,7 @@ def encode_manifest(parts: Sequence[Part]) -> bytes:
 
 
 def build_trailer(parts: Sequence[Part], manifest: bytes) -> bytes:
-    """Return the bytes that follow the streams of the parts: zeros, the sealed manifest, and its length."""
+    """Return the end of a multipart object: zero padding, the encrypted list of parts, and that list's length."""
     zeros = compute_object_size(sum(part.size for part in parts)) - sum(
         compute_encrypted_stream_size(part.size) for part in parts
     )

@@ -19,7 +19,7 @@ object to any caller, as Amazon S3 documents.
 
 
 def find_required_object(request: ObjectRequest) -> ObjectName | None:
-    """Return the object that must exist for this request; None if there is none."""
+    """Return the object that must exist for this request to succeed; None if the request needs no existing object."""
     if request.source is not None:
         return request.source
     return request.target if request.target.key and request.operation.name not in _WRITING_OPERATIONS else None

@@ -28,7 +28,7 @@ _REGIONAL_S3_RESOURCES: Final = ("accesspoint/", "access-grants/", "async-reques
 
 
 def find_impossible_arns(document: PolicyDocument) -> Iterator[str]:
-    """Yield ARNs of buckets, objects and IAM resources with a region or account that such ARNs never have."""
+    """Yield the S3 and IAM resource ARNs in a policy that can never match, because of their region or account field."""
     for statement in document.statements:
         for text in statement.resources.texts if statement.resources else ():
             if text == "*" or "${" in ":".join(text.split(":")[:5]):
@@ -96,7 +96,7 @@ def _is_inapplicable(statement: Statement) -> bool:
 
 
 def _may_match(resource: str, scope: Scope) -> bool:
-    """Whether a resource in a policy can be of this kind."""
+    """Whether a policy's resource ARN can match a resource of this scope: the service, a bucket or an object."""
     name = resource.split(":", 5)[-1]
     if scope == "service":
         return not name.strip("*")

@@ -94,7 +94,7 @@ def check_bucket_name(bucket: str) -> None:
     if _BUCKET_NAME_PATTERN.fullmatch(bucket) is None:
         raise ServiceError("InvalidBucketName", "The specified bucket is not valid.")
     if bucket == SYSTEM_BUCKET:
-        raise ServiceError("AccessDenied", "This bucket belongs to the storage service.")
+        raise ServiceError("AccessDenied", "This bucket is reserved for the storage service's internal data.")
 
 
 def parse_query(query: bytes) -> dict[str, str]:

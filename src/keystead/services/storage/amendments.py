@@ -1,7 +1,7 @@
-"""Reads and writes amendments: separate records of an object's data key, tags and metadata, if these have changed.
+"""Reads and writes metadata update records (amendments): an object's data key, tags and metadata after a change.
 
-Every write is conditional on the amendment being unchanged since it was read. Processes therefore need no shared lock,
-and a killed process leaves no partial update.
+Every write is conditional on the record being unchanged since it was read. Processes therefore need no shared lock, and
+a killed process leaves no partial update.
 """
 
 import asyncio
@@ -45,7 +45,7 @@ class DamagedAmendment(ServiceError):
 
 
 class AmendmentStore:
-    """Stores amendments, the records of later changes to objects, for all buckets. Owned by one event loop."""
+    """Stores the records of later changes to objects' metadata, for all buckets. Owned by one event loop."""
 
     def __init__(self, store: ObjectStore, cache: TtlCache, level: FormatLevelReader) -> None:
         self._store = store
@@ -54,15 +54,18 @@ class AmendmentStore:
         self._is_enabled = False
 
     async def is_enabled(self) -> bool:
-        """Whether the format level allows amendments, so that all services read them. Once true, it stays true."""
+        """Whether the installation's data format level is high enough for metadata update records.
+
+        Below that level, services of an older version may be running, which ignore them. Once true, it stays true.
+        """
         self._is_enabled = self._is_enabled or await self._read_format_level() >= AMENDMENTS_FORMAT_LEVEL
         return self._is_enabled
 
     async def read(self, name: ObjectName, envelope: str) -> tuple[ObjectMetadataAmendment | None, str]:
-        """Return the amendment of a stored object and the amendment's ETag, or ``(None, "")`` if there is none.
+        """Return an object's metadata update record and the record's ETag, or ``(None, "")`` if it has none.
 
         ``envelope`` is the object's encryption header, which distinguishes it from other objects with the same name.
-        Raises DamagedAmendment if the amendment is corrupt.
+        Raises DamagedAmendment if the record is corrupt.
         """
         if not await self.may_exist(name.bucket):
             return None, ""
@@ -78,7 +81,7 @@ class AmendmentStore:
         return amendment, etag
 
     async def may_exist(self, bucket: str, /) -> bool:
-        """Whether a bucket has amendments, or is about to get its first one."""
+        """Whether a bucket has metadata update records, or is about to get its first one."""
         # Also look for the amendments themselves. If only the bucket's marker object were checked and it got lost, all
         # objects would fall back to their original keys and tags.
         return bool(await self._cache.read(build_amendment_marker_path(bucket))) or await self._cache.has_objects(
@@ -86,9 +89,9 @@ class AmendmentStore:
         )
 
     async def enable_for_bucket(self, bucket: str) -> None:
-        """Make every storage service look for amendments in a bucket, before the first one is written.
+        """Make every storage service check for metadata update records in a bucket, before the first is written.
 
-        Services skip the lookup in buckets that have no amendments, because it costs one more object store request per
+        Services skip that check in buckets without such records, because it costs one more object store request per
         client request.
         """
         marker = build_amendment_marker_path(bucket)
@@ -103,7 +106,10 @@ class AmendmentStore:
     async def write(
         self, name: ObjectName, envelope: str, amendment: ObjectMetadataAmendment, expected_etag: str
     ) -> bool:
-        """Replace the amendment that has the expected ETag, or create it if that is empty; False on a conflict."""
+        """Store a metadata update record if the current one has ``expected_etag``; return False on a conflict.
+
+        An empty ``expected_etag`` means that the object must not have such a record yet.
+        """
         condition = {"if-match": expected_etag} if expected_etag else {"if-none-match": "*"}
         path, content = build_amendment_path(name, envelope), encode_amendment(amendment)
         for _ in range(_MAX_WRITE_ATTEMPTS - 1):
@@ -120,7 +126,7 @@ class AmendmentStore:
         return await self._store.put(path, content, condition)
 
     async def list_paths(self, name: ObjectName) -> tuple[str, ...]:
-        """Return the paths of all amendments for an object key, or for the whole bucket if the key is empty."""
+        """Return the paths of the metadata update records of an object key, or of a bucket if the key is empty."""
         if not await self.may_exist(name.bucket):
             return ()
         prefix = quote_name(build_amendment_path_prefix(name).partition("/")[2])
@@ -133,6 +139,6 @@ class AmendmentStore:
         )
 
     async def delete(self, paths: Iterable[str]) -> None:
-        """Delete the amendments at these paths. Their objects must already be gone."""
+        """Delete the metadata update records at these paths. Their objects must already have been deleted."""
         for path in paths:
             await self._store.read("DELETE", path)

@@ -69,7 +69,7 @@ class AmendmentHandler:
             ):
                 raise ServiceError(
                     "AccessDenied",
-                    "The key of this version cannot be changed while a retention period or a legal hold protects it.",
+                    "This version's KMS key cannot be changed while a retention period or a legal hold protects it.",
                 )
             return stored_object.state.with_data_key(new)
 
@@ -127,10 +127,10 @@ class AmendmentHandler:
     async def amend(
         self, name: ObjectName, find: FindObject, change: Callable[[StoredObject], Awaitable[ObjectMetadataAmendment]]
     ) -> ObjectMetadataAmendment:
-        """Apply ``change`` to an object's tags, metadata and data key; store and return the result (the amendment).
+        """Apply ``change`` to an object's tags, metadata and data key; store and return the resulting record.
 
-        Retries if another request amends the object concurrently. If another request replaces the object, the amendment
-        has no effect, as if it had been written first.
+        Retries if another request updates the metadata concurrently. If another request replaces the object, the update
+        has no effect, as if it had happened before the replacement.
         """
         await self._amendments.enable_for_bucket(name.bucket)
 
@@ -160,7 +160,7 @@ class AmendmentHandler:
             raise
 
     async def delete_orphans(self, name: ObjectName) -> None:
-        """Delete the change records (amendments) of deleted or replaced objects with this key.
+        """Delete the metadata update records of deleted or overwritten objects that had this object key.
 
         If that fails, the daily cleanup deletes them.
         """

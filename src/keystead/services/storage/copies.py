@@ -55,7 +55,10 @@ class CopyHandler(ObjectHandlerBase):
     """Serves CopyObject. Owned by one event loop."""
 
     async def copy(self, received: ReceivedRequest, http: BaseRequest) -> Response:
-        """Copy an object. If the copy would replace its own source, only record the new metadata, tags and key."""
+        """Serve CopyObject.
+
+        If an object is copied onto itself, only update its metadata, tags and KMS key if possible.
+        """
         if _is_unchanged_self_copy(received.parsed):
             raise ServiceError(
                 "InvalidRequest",
@@ -165,15 +168,16 @@ class CopyHandler(ObjectHandlerBase):
 
 
 def _build_put_headers(state: ObjectMetadataAmendment) -> dict[str, str]:
-    """Return the headers that store a new object with this state.
+    """Return the PutObject headers that store a copy with this data key, tags and metadata.
 
-    Raises ServiceError if one of them would make the object unreadable.
+    Raises ServiceError for a header that the object store may drop, because the copy would then fail authentication.
     """
     described = state.description or {}
     for name in described:
         if not is_persistent_header(name):
             raise ServiceError(
-                "InvalidRequest", f"The source has the header {name}, which a copy cannot keep. Replace its metadata."
+                "InvalidRequest",
+                f"The header {name} of the source object cannot be copied. Use the metadata directive REPLACE.",
             )
     headers = {name: value.encode().decode("latin-1") for name, value in described.items()}
     headers[ENVELOPE_HEADER] = EnvelopeMetadata(state.data_keys[0], state.seal, list_empty_metadata(described)).encode()

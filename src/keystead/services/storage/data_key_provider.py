@@ -96,8 +96,8 @@ class DataKeyProvider:
     async def decrypt_data_keys(self, received: ReceivedRequest, *stored: Sequence[StoredDataKey]) -> list[Secret]:
         """Return the plaintext data keys that the request uses; the caller wipes them.
 
-        For each object, ``stored`` has the current encrypted data key, followed by fallbacks to try if the modules lack
-        its key material. Raises as ``authorize_request`` does.
+        For each object, ``stored`` has its encrypted data key, followed by copies under older versions of the KMS key.
+        Those are tried if the security modules lack the newest version. Raises as ``authorize_request`` does.
         """
         return await _try_newest_first(stored, lambda chosen: self._decrypt(received, chosen))
 
@@ -175,9 +175,9 @@ class DataKeyProvider:
 async def _try_newest_first(
     stored: Sequence[Sequence[StoredDataKey]], use: Callable[[tuple[StoredDataKey, ...]], Awaitable[T]]
 ) -> T:
-    """Call ``use`` with the newest data keys that the modules can decrypt.
+    """Call ``use`` with the newest encrypted copies of the data keys, and fall back to older copies if needed.
 
-    After a restore from a backup, the modules may lack newer key material.
+    After a restore from a backup, the security modules may lack the KMS key version of the newest copy.
     """
     oldest = max(map(len, stored)) - 1
     for age in range(oldest):

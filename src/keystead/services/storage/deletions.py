@@ -136,7 +136,10 @@ async def delete_objects(
 
 @asynccontextmanager
 async def _run_deletions(store: ObjectStore, deletions: Sequence[Deletion]) -> AsyncIterator[_DeletionPlan]:
-    """Plan the deletions and yield the plan. The caller sends the accepted ones, and this then cleans up after them."""
+    """Yield a plan that splits deletions into accepted and rejected ones, and clean up when the context ends.
+
+    Within the context, the caller sends the accepted deletions to the object store.
+    """
     async with track_write(store, [deletion.name for deletion in deletions]) as write:
         # Wait for exclusive access before planning, so that two conditional deletions take turns instead of rejecting
         # each other.
@@ -174,7 +177,10 @@ async def _plan_deletions(store: ObjectStore, deletions: Sequence[Deletion], wri
 
 
 def _plan_deletion_without_null_marker(deletion: Deletion, stack: VersionStack) -> Deletion:
-    """Return a deletion that removes an object while versioning is suspended, without a delete marker ``null``."""
+    """Rewrite a deletion in a bucket with suspended versioning so that it creates no delete marker.
+
+    Such a marker would have the version ID ``null``, which SeaweedFS mishandles.
+    """
     if deletion.etag and not stack.is_null_current and not stack.needs_delete_marker:
         raise ServiceError("PreconditionFailed", "At least one of the pre-conditions you specified did not hold")
     if stack.has_null_marker:

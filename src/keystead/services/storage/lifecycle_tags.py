@@ -125,7 +125,8 @@ async def _list_versions(store: ObjectStore, bucket: str, prefix: str) -> AsyncI
             raise ServiceError(
                 "NotImplemented",
                 f"A new lifecycle rule with tags can cover at most {_MAX_CHECKED_VERSIONS:,} versions, because objects "
-                "of this bucket were changed after they were stored. Add rules with longer prefixes.",
+                "of this bucket had their tags or metadata changed, so each version must be checked. Add rules with "
+                "longer prefixes.",
             )
         async for name, entry in listing.read_page(prefix, *marker):
             marker, count = (name, entry.findtext("{*}VersionId", "")), count + 1

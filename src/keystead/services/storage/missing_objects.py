@@ -30,9 +30,10 @@ async def hide_missing_object(key_provider: DataKeyProvider, received: ReceivedR
 
 @asynccontextmanager
 async def report_delete_marker(store: ObjectStore, received: ReceivedRequest) -> AsyncIterator[None]:
-    """Raise Amazon S3's error in place of NoSuchKey if a request wants the tags, lock or a copy of a delete marker.
+    """Replace NoSuchKey with the error that Amazon S3 returns if the requested version is a delete marker.
 
-    This must enclose ``hide_missing_object``, so that only callers who may list the bucket learn of the marker.
+    This applies to requests for tags, retention or a legal hold, and to the source of a copy. It must enclose
+    ``hide_missing_object``, so that only callers who may list the bucket learn of the marker.
     """
     try:
         yield

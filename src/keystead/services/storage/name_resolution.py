@@ -26,14 +26,14 @@ class NameResolver:
 
     @property
     def is_budget_low(self) -> bool:
-        """Whether the page should end, because the remaining queries may not be enough for another name."""
+        """Whether too few object store queries are left to resolve another name, so the listing page should end."""
         return self._query_count > _MAX_QUERIES_PER_PAGE // 2
 
     async def resolve(self, listed_name: str, has_prefix: Callable[[str], Awaitable[bool]]) -> str:
-        """Return the real name of an entry, or the listed name if the query limit is reached.
+        """Recover an object's real name from a listing in which control characters were replaced with U+FFFD.
 
-        ``has_prefix`` queries whether the object store lists the entry under a prefix. Raises ServiceError
-        ServiceUnavailable if the entry has been deleted in the meantime.
+        Returns the listed name if the query limit is reached. ``has_prefix`` queries whether the object store lists the
+        entry under a prefix. Raises ServiceError ServiceUnavailable if the entry has been deleted in the meantime.
         """
         name, *rest = listed_name.split(_REPLACEMENT_CHARACTER)
         if (

@@ -50,16 +50,16 @@ class VersionStack(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def is_null_current(self) -> bool:
-        """Whether the version ``null`` has content and is the current one."""
+        """Whether the object's current version has the version ID ``null`` and is not a delete marker."""
         return self.null_modified is not None and not any(version.is_latest for version in self.versions)
 
     @property
     def needs_delete_marker(self) -> bool:
-        """Whether the object would still be there if only its version ``null`` were removed."""
+        """Whether deleting the object needs a delete marker, because another version would otherwise be current."""
         return not self.has_null_marker and any(not version.is_delete_marker for version in self.versions[:1])
 
     def check_deletion(self, version_id: str, deleted_together: Collection[str]) -> None:
-        """Raise ServiceError NotImplemented if the wrong version would be current after these are deleted."""
+        """Raise ServiceError NotImplemented if deleting these versions would make SeaweedFS serve the wrong one."""
         remaining = [version for version in self.versions if version.id not in deleted_together]
         if (
             version_id == NULL_VERSION
@@ -67,22 +67,22 @@ class VersionStack(msgspec.Struct, frozen=True, gc=False):
             and len({_is_ascending_version_id(v.id) for v in remaining}) > 1
         ):
             raise _build_unsupported_error(
-                "remove this delete marker while it hides versions that were written after it",
-                "Save those versions, delete them by their ids, and try again.",
+                "remove this delete marker while it hides versions that are newer than the marker",
+                "Download those versions, delete them by their version IDs, and try again.",
             )
         is_current = any(version.is_latest and version.id == version_id for version in self.versions)
         null_modified = None if NULL_VERSION in deleted_together else self.null_modified
-        # If the times are equal, the version ``null`` is the older one: ``wait_after_suspending`` gives newer ones a
-        # later timestamp.
+        # If the times are equal, the version ``null`` is the older one: ``wait_after_suspending_versioning`` gives
+        # newer ones a later timestamp.
         if is_current and remaining and null_modified is not None and null_modified > remaining[0].modified:
             raise _build_unsupported_error(
-                "make the version null current again while there are older versions",
-                "Copy the version null onto its key to restore it, or first delete it or the older versions.",
+                "make the version with the ID null current again while there are older versions",
+                "To restore that version, copy it to the same object key. Or first delete it or the older versions.",
             )
 
 
 def build_null_delete_marker_error() -> ServiceError:
-    """Return the error for a deletion that needs a delete marker ``null``."""
+    """Return the error for a deletion that would create a delete marker with the version ID ``null``."""
     return _build_unsupported_error(
         "delete an object that has versions while versioning is suspended",
         "Enable versioning for the deletion, or delete the versions by their ids.",
@@ -111,7 +111,7 @@ async def read_version_stack(store: ObjectStore, name: ObjectName) -> VersionSta
 
 
 async def finish_null_version_deletion(store: ObjectStore, name: ObjectName, stack: VersionStack) -> None:
-    """Complete a deletion of the version ``null``, which SeaweedFS leaves unfinished."""
+    """Clean up after deleting the version with the ID ``null``, because SeaweedFS deletes it only partly."""
     if stack.has_null_marker:
         marker = f"{build_object_path(name)}{SEAWEEDFS_VERSIONS_SUFFIX}/v_{NULL_VERSION}"
         require_success(*await store.read("DELETE", marker, _NULL_VERSION_QUERY_STRING))
@@ -130,7 +130,10 @@ async def can_evaluate_conditions(store: ObjectStore, name: ObjectName) -> bool:
 
 
 async def require_new_version_visible(store: ObjectStore, name: ObjectName, version_id: str) -> None:
-    """Remove a version that was just written and raise ServiceError, if a delete marker ``null`` hides it."""
+    """Check that a newly written version is not hidden by a delete marker with the version ID ``null``.
+
+    If it is, delete the new version and raise ServiceError.
+    """
     if store.product is not StoreProduct.SEAWEEDFS or not version_id or not _is_ascending_version_id(version_id):
         return
     if VersionStack(await list_versions(store, name)).has_null_marker:

@@ -119,7 +119,10 @@ class ObjectHandler(ObjectHandlerBase):
         """
         keys = await self._key_provider.decrypt_data_keys(received, stored_object.data_keys)
         if not keys:  # an authentication service of version 0.2.0 grants none
-            raise ServiceError("NotImplemented", "The sizes of parts are encrypted. Read a part instead.")
+            raise ServiceError(
+                "NotImplemented",
+                "Reading part sizes needs a newer authentication service. Use GetObject with partNumber.",
+            )
         with keys[0] as key:
             return await self._read_parts(stored_object, key)
 

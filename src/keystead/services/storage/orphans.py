@@ -42,9 +42,9 @@ class _Inconclusive(Exception):
 
 
 async def find_orphans(store: ObjectStore, scope: ObjectName, amendments: Collection[str]) -> set[str]:
-    """Return the amendments (records of later changes to objects) whose objects are provably gone.
+    """Return the paths of those metadata update records whose objects have certainly been deleted or overwritten.
 
-    ``scope`` names the object key that all of them belong to. If its key is empty, it names their bucket.
+    ``scope`` names the object key that all the records belong to. If its key is empty, it names their bucket.
     """
     candidates = set(amendments)
     try:
@@ -59,7 +59,7 @@ async def find_orphans(store: ObjectStore, scope: ObjectName, amendments: Collec
 async def _find_amendments_in_use(
     store: ObjectStore, scope: ObjectName, kind: ListingKind, amendments: set[str]
 ) -> set[str]:
-    """Return the amendments that belong, or might belong, to an object in one listing."""
+    """Return the metadata update records that belong, or might belong, to an object in one listing of the bucket."""
     by_key_prefix: defaultdict[str, set[str]] = defaultdict(set)
     for name in amendments:
         by_key_prefix[name[: name.rfind("-") + 1]].add(name)
@@ -84,7 +84,10 @@ async def _find_amendments_in_use(
 
 
 async def _select_amendments_of_object(store: ObjectStore, listed: ObjectName, amendments: set[str]) -> set[str]:
-    """Return the amendment of a listed object, or all of ``amendments`` if its encryption header is unavailable."""
+    """Return the metadata update record that belongs to a listed object, from among the candidates.
+
+    If the object's encryption header cannot be read, any of them might belong to it, so all are returned.
+    """
     response = await store.send("HEAD", build_object_path(listed), build_version_query(listed))
     response.close()
     metadata = response.headers.get(ENVELOPE_HEADER)

@@ -28,7 +28,7 @@ class BucketRecordResealer:
         """All records are sealed under a key of this generation or a later one."""
 
     async def run(self, report: Callable[[str], object]) -> None:
-        """Poll for a new sealing key until canceled."""
+        """Poll for a rotation of the key that encrypts bucket records, until canceled."""
         while True:
             try:
                 await self.poll()
@@ -39,9 +39,9 @@ class BucketRecordResealer:
             await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
     async def poll(self) -> None:
-        """Reseal all records if there is a new key; raises PeerUnavailable, ServiceError.
+        """Re-encrypt all bucket records if their key has been rotated; raises PeerUnavailable, ServiceError.
 
-        The next poll reports to the authentication service that no record is left under a former key.
+        Once a later poll finds no record under an older key, it reports that to the authentication service.
         """
         newest = (await self._renew(self._generation, ())).generation
         if newest > self._generation and (newest == 1 or await self._renew_all()):

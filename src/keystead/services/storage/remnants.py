@@ -21,7 +21,10 @@ def is_remnant(store: ObjectStore, response: ClientResponse) -> bool:
 
 
 async def remove_remnant(store: ObjectStore, path: str) -> None:
-    """Make Ceph finish the deletion of a version ``null``, by adding a delete marker and deleting it again."""
+    """Remove the empty object that Ceph can leave after deleting the version with the ID ``null``.
+
+    Adding a delete marker and deleting it again makes Ceph finish the deletion.
+    """
     if await _has_remnant(store, path):
         response, body = await store.read("DELETE", path)
         require_success(response, body)
@@ -35,7 +38,7 @@ async def require_content_kept(store: ObjectStore, path: str, version_id: str) -
     if version_id in ("", NULL_VERSION) and await _has_remnant(store, path):
         raise ServiceError(
             "ServiceUnavailable",
-            "The object store (Ceph) applied a deletion of this key to the new object. Upload the object again.",
+            "The object store (Ceph) applied an earlier deletion of the object to this upload. Upload it again.",
         )
 
 

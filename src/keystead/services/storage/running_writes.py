@@ -35,7 +35,10 @@ class RunningWrites:
 
     @asynccontextmanager
     async def track(self, paths: Collection[str], *, is_conditional_upload: bool) -> AsyncIterator[RunningWrite]:
-        """Wait until no other request is committing one of these objects, then track a write within the context."""
+        """Register a write or deletion of these objects as running, for the duration of the context.
+
+        First waits until no other request is committing a change to any of them.
+        """
         write = RunningWrite(paths, is_conditional_upload=is_conditional_upload)
         await self._wait_for_commits(write)
         for path, other in self._find_conflicts(write):
@@ -53,7 +56,7 @@ class RunningWrites:
                     del self._by_path[path]
 
     async def begin_commit(self, write: RunningWrite) -> None:
-        """Wait until no other request is committing one of a write's objects, then make the others wait for it."""
+        """Give a write exclusive access to its objects until it ends, waiting for any other write that has it."""
         await self._wait_for_commits(write)
         write.is_committing = True
 

@@ -164,7 +164,7 @@ class StoredListing:
         return [element for element in page if get_local_name(element) in self._kind.entry_elements]
 
     async def _is_listed(self, entry: Element, name: str, identifier: str, prefix: str) -> bool:
-        """Whether an entry is listed under a prefix, after this name and version ID."""
+        """Whether an entry appears on the listing page for ``prefix`` that starts after this name and version ID."""
         return _identify_entry(entry) in map(_identify_entry, await self._fetch_page(prefix, name, identifier))
 
     async def _has_upload(self, upload: str, prefix: str) -> bool:
@@ -200,9 +200,9 @@ def _decode_listed_name(entry: Element) -> str:
 
 
 def _find_names_listed_out_of_order(name: str) -> Iterator[str]:
-    """Yield the names that sort before this one but that SeaweedFS would list after it, shortest first.
+    """Yield the prefixes of ``name`` that sort before it but that SeaweedFS would list after it, shortest first.
 
-    This happens when their directories sort after this name's directory.
+    SeaweedFS selects entries by the name of their directory, ``NAME.versions``, so that ``a.1txt`` comes before ``a``.
     """
     return (name[:size] for size in range(1, len(name)) if name[size:] < _VERSIONS_DIRECTORY_SUFFIX)
 

@@ -171,9 +171,9 @@ class ObjectReader:
     async def _read_unamended_state(
         self, name: ObjectName, response: aiohttp.ClientResponse
     ) -> ObjectMetadataAmendment:
-        """Return the state of an object without a record of later changes (an amendment).
+        """Return the tags and data key of an object that has no metadata update record.
 
-        That is its original tags, and the re-encrypted data key that version 0.2.0 may have stored in a tag.
+        These are its original tags, and the re-encrypted data key that version 0.2.0 may have stored in a tag.
         """
         if response.headers.get(_TAG_COUNT_HEADER, "0") == "0":
             return ObjectMetadataAmendment(tags={})
@@ -197,7 +197,7 @@ class ObjectReader:
         return parse_tagging_document(tagging)
 
     async def _require_unchanged(self, name: ObjectName, response: aiohttp.ClientResponse) -> None:
-        """Raise Replaced unless the name still belongs to the stored object that an earlier response described."""
+        """Raise Replaced if the object has been overwritten or deleted since ``response`` was received."""
         current = await self._store.send("HEAD", build_object_path(name), build_version_query(name))
         current.close()
         if current.status >= HTTPStatus.INTERNAL_SERVER_ERROR:

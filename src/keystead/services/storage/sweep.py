@@ -51,7 +51,7 @@ class OrphanRecordSweeper:
             await asyncio.sleep(SWEEP_INTERVAL_SECONDS)
 
     async def sweep_amendments(self) -> None:
-        """Delete the records of changes (amendments) to objects that are provably gone; raises ServiceError."""
+        """Delete the metadata update records whose objects certainly no longer exist; raises ServiceError."""
         by_bucket: defaultdict[str, list[str]] = defaultdict(list)
         for key in await self._list_old_records(AMENDMENTS_PREFIX):
             by_bucket[key.split("/")[1]].append(f"{SYSTEM_BUCKET}/{key}")

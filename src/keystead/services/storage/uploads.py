@@ -209,7 +209,7 @@ class MultipartUploadHandler:
         )
 
     async def _find_completed_etag(self, target: ObjectName, envelope: EnvelopeMetadata) -> str:
-        """Return the object's ETag if this upload created the object, or else an empty string.
+        """Return the object's ETag if this upload has already been completed, or else an empty string.
 
         That happens when an earlier attempt completed the upload and was killed before it could record that.
         """
@@ -367,7 +367,11 @@ def _build_completion_response(
 
 
 def _build_part_record_path(target: ObjectName, upload: str, part: ListedPart, suffix: str = "") -> str:
-    """Return the path of the record with a copy of an undersized part or, with a suffix, other data about a part."""
+    """Return the path of a record about one part of an upload.
+
+    Without a suffix, the record is a copy of a part that is below the minimum size. With one, it has other data about
+    the part.
+    """
     return (
         f"{_build_envelope_record_path(target, upload)}-{part.number}-{sha256(part.etag.encode()).hex()[:32]}{suffix}"
     )
