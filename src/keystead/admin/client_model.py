@@ -125,7 +125,7 @@ def build_paginators() -> dict[str, Any]:
 
 
 def build_waiters() -> dict[str, Any]:
-    """Return the botocore waiter definitions, for key states that depend on action by the operators."""
+    """Return the botocore waiters, which poll a key until the operators have brought it into a given state."""
     return {
         "version": 2,
         "waiters": {

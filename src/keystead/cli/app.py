@@ -88,7 +88,7 @@ app.command()(host.join)
 host.app.add_typer(host_service.app)
 
 
-@app.command()
+@app.command("env")
 def env(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Print the environment variables for AWS clients. Usage: eval "$(keystead env)"."""
     from keystead.admin.provision.up import show_environment
@@ -97,10 +97,10 @@ def env(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = Fals
 
 
 app.command()(login.login)
-app.command()(login.signer)
+app.command("signer")(login.signer)
 
 
-@app.command()
+@app.command("console")
 def console(
     *,
     profile: ProfileOption = None,
@@ -133,7 +133,7 @@ def client_model(
     raise typer.Exit(write_model(directory.expanduser(), as_json=as_json))
 
 
-@app.command()
+@app.command("status")
 def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show the modules, the domain version and the number of keys. Exits with 0 if keys can be used."""
     from keystead.admin.status.host_status import show_status
@@ -141,7 +141,7 @@ def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = F
     raise typer.Exit(show_status(data, as_json=as_json))
 
 
-@app.command()
+@app.command("health")
 def health(
     *,
     config: Annotated[Path, typer.Option(help="The service's configuration file (TOML).")],
@@ -158,7 +158,7 @@ def health(
     raise typer.Exit(show_health(config, live=live, newest_domain=newest_domain, as_json=as_json))
 
 
-@app.command()
+@app.command("identify")
 def identify(
     address: Annotated[str, typer.Argument(help="Address of the module, such as unix:run/module-1.sock.")],
     *,
@@ -171,7 +171,7 @@ def identify(
 
 
 app.command()(backup.restore)
-app.command()(audit.usage)
+app.command("usage")(audit.usage)
 
 
 @app.command()

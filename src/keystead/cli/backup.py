@@ -53,7 +53,7 @@ def verify(archive: BackupFileArgument, *, as_json: JsonOption = False) -> None:
     raise typer.Exit(verify_backup(archive, as_json=as_json))
 
 
-@app.command()
+@app.command("continuous")
 def continuous(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,

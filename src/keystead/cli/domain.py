@@ -21,7 +21,7 @@ def show(
     domain: DomainIdOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Verify the newest domain token, and show its members, operators, rules, domain keys and key holders."""
+    """Verify the domain, and show its members, operators, quorum rules, domain keys, and who can decrypt those."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.overview import show_domain
 
@@ -29,7 +29,7 @@ def show(
     raise typer.Exit(show_domain(source, as_json=as_json))
 
 
-@app.command()
+@app.command("status")
 def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show each module's domain version. Exits with 6 while a change is pending or a member is unavailable."""
     from keystead.admin.domain.overview import show_installation
@@ -37,7 +37,7 @@ def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = F
     raise typer.Exit(show_installation(data, as_json=as_json))
 
 
-@app.command()
+@app.command("history")
 def history(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,

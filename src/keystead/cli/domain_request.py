@@ -219,10 +219,10 @@ def change_rules(
     ],
     rule: Annotated[
         list[str] | None,
-        typer.Option(help='Quorum for one routine kind of change: "add-domain-key=1 of (ada, ben)". Can be repeated.'),
+        typer.Option(help='Quorum for one kind of change: "add-domain-key=1 of (ada, ben)". Can be repeated.'),
     ] = None,
 ) -> None:
-    """Replace all quorum rules. The constitutional rule applies to every kind of change without its own rule."""
+    """Replace all quorum rules. --constitutional is the default, for every kind of change without its own rule."""
     from keystead.admin.domain.changes import build_rules_change
 
     _request_change(context, lambda state, _: build_rules_change(state, constitutional, rule or []))
@@ -282,7 +282,7 @@ def drop_domain_key(
     *,
     lose_keys: LoseKeysOption = False,
 ) -> None:
-    """Destroy a retired domain key on every member. Each remaining member renews its sealing key."""
+    """Destroy a retired domain key on every member. Each also replaces the key pair that receives domain keys."""
     from keystead.admin.domain.changes import build_domain_key_drop
 
     _request_change(
@@ -292,7 +292,7 @@ def drop_domain_key(
 
 @app.command("renew-holder")
 def renew_holder(context: typer.Context, address: ModuleAddressArgument) -> None:
-    """Renew the sealing key of one member, such as the recovery member."""
+    """Replace the key pair with which one member, such as the recovery member, receives domain keys."""
     from keystead.core.domain.change_request import RenewHolder
 
     _request_change(context, lambda _, peers: RenewHolder(peers.fetch_offer(address)))
@@ -300,7 +300,7 @@ def renew_holder(context: typer.Context, address: ModuleAddressArgument) -> None
 
 @app.command("record-destruction")
 def record_destruction(context: typer.Context, address: ModuleAddressArgument) -> None:
-    """Tell a removed module to destroy its sealing key, and record its signed confirmation."""
+    """Make a removed module destroy the private key that decrypts domain keys, and record its signed confirmation."""
     from keystead.core.domain.change_request import RecordDestruction
 
     _request_change(context, lambda _, peers: RecordDestruction(peers.request_destruction(address)))

@@ -197,7 +197,7 @@ def accept(
     raise typer.Exit(accept_join_request(root, application, fingerprint, as_json=as_json))
 
 
-@app.command()
+@app.command("password")
 def password(
     file: Annotated[Path, typer.Argument(help="File with the new password of the database.")],
     *,
@@ -210,7 +210,7 @@ def password(
     raise typer.Exit(replace_password(root, file, as_json=as_json))
 
 
-@app.command()
+@app.command("cores")
 def cores(
     number: Annotated[
         int | None, typer.Argument(min=1, help="Number of cores.", show_default="all that the host allows")
@@ -545,7 +545,7 @@ def join(  # noqa: PLR0913, options of a command
     start: StartOption = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Set up an additional host, and write its application to join the domain."""
+    """Set up an additional host, and write its request to join the domain."""
     from keystead.admin.provision import storage_setup
     from keystead.admin.provision.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.host_options import HostOptions

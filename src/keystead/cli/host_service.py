@@ -14,7 +14,7 @@ from keystead.host.config.schema import DEFAULT_AUDIT_RETENTION_DAYS
 app = typer.Typer(name="add-service", help="Set up and start another service on this host.", no_args_is_help=True)
 
 
-@app.command()
+@app.command("storage")
 def storage(
     *,
     object_store: Annotated[str, typer.Option(metavar="URL", help="The S3-compatible store that holds the objects.")],
@@ -43,7 +43,7 @@ def storage(
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 
-@app.command()
+@app.command("identity")
 def identity(
     *,
     identity_tls_cert: IdentityTlsCert = None,
@@ -68,7 +68,7 @@ def identity(
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 
-@app.command()
+@app.command("kmip")
 def kmip(  # noqa: PLR0913, options of a command
     *,
     kmip_port: host.KmipPort = None,
@@ -91,7 +91,7 @@ def kmip(  # noqa: PLR0913, options of a command
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 
-@app.command()
+@app.command("events")
 def events(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
     """Add the event reader, so that accounts can look up who used their keys. Restarts the modules one at a time."""
     from keystead.admin.provision.add_service import ServiceOptions, add_service
@@ -99,7 +99,7 @@ def events(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None
     raise typer.Exit(add_service(ServiceOptions(service_name=service_names.EVENTS, root=root), None, as_json=as_json))
 
 
-@app.command()
+@app.command("fetcher")
 def fetcher(
     *,
     issuer_host: Annotated[
@@ -109,14 +109,14 @@ def fetcher(
     root: RootOption = Path("/"),
     as_json: JsonOption = False,
 ) -> None:
-    """Add the fetcher, which downloads identity providers' public keys. Restarts the authentication service."""
+    """Add the service that downloads identity providers' public keys. Restarts the authentication service."""
     from keystead.admin.provision.add_service import ServiceOptions, add_service
 
     service = ServiceOptions(service_name=service_names.FETCHER, root=root, issuer_hosts=tuple(issuer_host))
     raise typer.Exit(add_service(service, None, as_json=as_json))
 
 
-@app.command()
+@app.command("audit")
 def audit(
     *,
     audit_archive: Annotated[
@@ -139,7 +139,7 @@ def audit(
     raise typer.Exit(add_service(service, None, as_json=as_json))
 
 
-@app.command()
+@app.command("keystores")
 def keystores(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
     """Add the key store service for /etc/keystead/key-stores.toml. Restarts the services that use it, one by one."""
     from keystead.admin.provision.add_service import ServiceOptions, add_service

@@ -52,7 +52,7 @@ def sign(
     raise typer.Exit(sign_request(request, key, agent, output, as_json=as_json))
 
 
-@app.command()
+@app.command("gather")
 def gather(
     request: RequestFileArgument,
     signatures: Annotated[list[Path], typer.Argument(help="Signature files (.sig) for the request.")],

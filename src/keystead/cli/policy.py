@@ -14,7 +14,7 @@ app = typer.Typer(name="policy", help="Evaluate policies and grants.", no_args_i
 
 @app.callback()
 def _keep_as_group() -> None:
-    """Make Typer treat the only command as a subcommand."""
+    """Do nothing. Without a callback, Typer would collapse a group that has one command into that command."""
 
 
 @app.command()

@@ -144,7 +144,7 @@ def update(  # noqa: PLR0913, options of a command
     raise typer.Exit(update_principal(data, name, options, as_json=as_json))
 
 
-@app.command()
+@app.command("key")
 def key(
     name: PrincipalNameArgument,
     *,
@@ -165,7 +165,7 @@ def key(
     raise typer.Exit(create_access_key(data, name, as_json=as_json))
 
 
-@app.command()
+@app.command("session")
 def session(
     name: PrincipalNameArgument,
     *,

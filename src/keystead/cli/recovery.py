@@ -29,7 +29,7 @@ app = typer.Typer(
 )
 
 
-@app.command()
+@app.command("make")
 def make(
     medium: MediumArgument,
     *,
@@ -50,7 +50,7 @@ def make(
     )
 
 
-@app.command()
+@app.command("offer")
 def offer(
     medium: MediumArgument,
     *,
@@ -61,7 +61,7 @@ def offer(
     output: ResponseFileOption = Path("recovery.offer"),
     as_json: JsonOption = False,
 ) -> None:
-    """Write the member's next public sealing key, to renew the member after a domain key was dropped."""
+    """Write a new public key with which the recovery member receives domain keys. Needed after drop-domain-key."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.recovery.commands import RecoveryMemberFiles, write_offer
 
@@ -69,7 +69,7 @@ def offer(
     raise typer.Exit(write_offer(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json))
 
 
-@app.command()
+@app.command("attest")
 def attest(
     medium: MediumArgument,
     *,
@@ -80,7 +80,10 @@ def attest(
     output: ResponseFileOption = Path("recovery.destruction"),
     as_json: JsonOption = False,
 ) -> None:
-    """Destroy the member's old sealing keys, or all of them if it was removed, and write a signed confirmation."""
+    """Destroy the member's old private keys for receiving domain keys, and write a signed confirmation.
+
+    If the member was removed from the domain, its current key is destroyed too.
+    """
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.recovery.commands import RecoveryMemberFiles, write_attestation
 

@@ -26,7 +26,7 @@ def move(
     raise typer.Exit(move_repository(url, data, as_json=as_json))
 
 
-@app.command()
+@app.command("losses")
 def losses(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show the committed changes that the database has lost, and the affected keys."""
     from keystead.admin.repository.lost_changes import show_losses

@@ -25,7 +25,7 @@ COMMANDS_WITHOUT_ARGUMENTS: Final = (
 app = typer.Typer(name="rotation", help="Rotate domain keys without downtime.", no_args_is_help=True)
 
 
-@app.command()
+@app.command("status")
 def status(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,

@@ -11,7 +11,7 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 app = typer.Typer(name="shred", help="Create and verify receipts for shredded keys.", no_args_is_help=True)
 
 
-@app.command()
+@app.command("receipt")
 def receipt(
     key_id: Annotated[str, typer.Argument(help="ID of the shredded key.")],
     *,
@@ -24,7 +24,7 @@ def receipt(
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Create a receipt signed by every active member. The key's domain key must have been dropped."""
+    """Create a signed receipt for a shredded key. The domain key that encrypted it must already be destroyed."""
     from keystead.admin.domain.shred_receipts import create_receipt
 
     raise typer.Exit(create_receipt(data, key_id, key, output, as_json=as_json))

@@ -10,7 +10,7 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 app = typer.Typer(name="upgrade", help="Upgrade without downtime, or roll an upgrade back.", no_args_is_help=True)
 
 
-@app.command()
+@app.command("status")
 def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """Show which older version you can still roll back to. Exits with 6 until the upgrade is finished."""
     from keystead.admin.provision.format_upgrade import show_upgrade
@@ -18,7 +18,7 @@ def status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = F
     raise typer.Exit(show_upgrade(data, as_json=as_json))
 
 
-@app.command()
+@app.command("host")
 def host(
     *,
     back: Annotated[bool, typer.Option("--back", help="Roll back to the previous version.")] = False,

@@ -93,7 +93,7 @@ class StoredTrail:
             self._mark_broken(_TORN_WRITE_REASON if self.reader.is_torn else "what follows was changed")
 
     def check_signer(self, authors: Collection[Author]) -> None:
-        """Record a problem with the trail unless one of ``authors`` signed it."""
+        """Set ``problem`` if the audit trail was signed by a module or service that is not in ``authors``."""
         if self.reader.module is not None and self.reader.module not in authors:
             self.problem = "signed by another process than the domain lists"
 
@@ -101,7 +101,11 @@ class StoredTrail:
         self.problem = f"broken in part {self.reader.part or self.first_part} after use {self.reader.uses}: {reason}"
 
     def _select_files(self, since: int) -> list[tuple[int, ReadAuditFile]]:
-        """Return the audit files to read. Archived copies take precedence, so that they are verified too."""
+        """Return the audit files to read, from the time ``since`` on.
+
+        If a file exists both locally and in the archive, the archived copy is used, so that the archive gets verified
+        too.
+        """
         parts = sorted({**_list_audit_files(self.directory), **self._archived}.items())
         first_later_index = bisect_left(parts, 1, key=lambda part: not _file_starts_before(since, part[1]))
         return parts[max(first_later_index - 1, 0) :]
@@ -132,7 +136,10 @@ def _read_file(path: Path, size: int) -> bytes:
 
 
 def _file_starts_before(time_ms: int, read: ReadAuditFile) -> bool:
-    """Return whether an audit file starts before ``time_ms``, in which case all older files end before it."""
+    """Return whether the first record of an audit file is older than ``time_ms``.
+
+    If it is, all earlier files can be skipped in a search for records from that time on.
+    """
     if not time_ms:
         return False
     with suppress(Refusal):
@@ -302,7 +309,10 @@ def verify_trails(
     *,
     as_json: bool,
 ) -> int:
-    """Print the extent of each trail and how much of it is signed; raises OperatorError if one is incomplete."""
+    """Verify the audit trails, and print how many records each has and how many of them are signed.
+
+    Raises OperatorError if a trail is incomplete.
+    """
     digests = frozenset(map(_parse_head_digest, heads))
     ends = () if directories else _read_trail_checkpoints(source.data)
     trails = find_trails(source.data, directories, archive, digests.union([end.digest for end in ends]))
@@ -382,6 +392,7 @@ def _parse_request_id(text: str) -> bytes:
 
 
 def _parse_head_digest(text: str) -> bytes:
+    """Parse the digest of an audit trail's last block, which ``keystead audit verify`` prints as "head"."""
     try:
         digest = bytes.fromhex(text)
     except ValueError:
@@ -407,7 +418,10 @@ def _read_domain_states(source: DomainDocumentLocation) -> list[DomainState]:
 
 
 def _read_trail_checkpoints(data: Path) -> Collection[AuditTrailPosition]:
-    """Return the ends of the authentication services' audit trails, as recorded in the identity store's last change."""
+    """Return how far each authentication service's audit trail must reach at least.
+
+    The identity store records these positions whenever it changes, so that a truncated trail can be detected.
+    """
     if not (data / service_names.AUTHENTICATION).is_dir():
         return ()
     from keystead.admin.iam.principals import read_audit_trail_positions  # noqa: PLC0415  # most commands do not need the identity store
@@ -423,9 +437,10 @@ def _verify_trail(trail: StoredTrail, states: Sequence[DomainState]) -> None:
 
 
 def _check_not_truncated(trails: Sequence[StoredTrail], end: AuditTrailPosition) -> None:
-    """Set ``problem`` on a trail that lacks a block which the identity store says it has, and so was truncated.
+    """Set ``problem`` on an audit trail that ends before the position ``end``, and so was truncated.
 
-    If no trail matches, the checkpoint belongs to another host and is ignored.
+    The position comes from the identity store. It is ignored if it refers to none of these trails, because it then
+    belongs to another host.
     """
     directory_name = format_trail_directory_name(end.operator)
     matching = [
@@ -454,10 +469,11 @@ def _build_report(trail: StoredTrail) -> TrailReport:
 
 
 def _find_allowed_signers(states: Sequence[DomainState], name: str) -> Collection[Author]:
-    """Return the IDs that may have signed the trail with this name.
+    """Return the IDs of the modules or services that may have signed the audit trail with this name.
 
-    These are the modules that ever had the name or, if none did, all modules and authentication services that the
-    domain ever had.
+    An authentication service's trail may be signed by any past or present authentication service. A module's trail may
+    be signed by any module that ever had this name. For an unknown name, all past and present modules and
+    authentication services are accepted.
     """
     services: set[Author] = {
         party.id for state in states for party in state.operators if Permission.VOUCH in party.permissions

@@ -156,9 +156,10 @@ def restore_to_directory(
 
 
 def _start_epoch(repository: Path) -> None:
-    """Start a new period (epoch) of the restored change journal, so that older copies of it are ignored.
+    """Start a new epoch (numbered period) in the restored database's change journal; raises OperatorError.
 
-    Otherwise hosts would report the changes since the backup as lost. Raises OperatorError.
+    Hosts detect lost changes by comparing the database with their own copies of the journal, but only within one epoch.
+    Without a new epoch, they would report all changes since the backup as lost.
     """
 
     async def start() -> None:

@@ -92,7 +92,10 @@ def _is_endpoint(text: str) -> bool:
 
 
 def enable_continuous_backup(data: Path, target: str, s3_settings: Path | None, *, as_json: bool) -> int:
-    """Configure the coordinator to upload changes to a target, and wait for its first write; raises OperatorError."""
+    """Make the coordinator upload every change to ``target``, and wait for the first upload.
+
+    Raises OperatorError.
+    """
     _require_installation(data)
     has_units = continuous_units.require_supported_layout(data)
     if read_format_level(HostDisk(data / DOMAIN_DIRECTORY)) < journal.MIN_FORMAT_LEVEL:
@@ -171,7 +174,7 @@ def _resolve_directory(target: Path, data: Path, *, has_units: bool) -> str:
 
 
 def _create_stream_directory(target: Path, stream_id: str, data: Path) -> None:
-    """Create the directory for this host's segments, owned by the user that runs the coordinator."""
+    """Create the directory for this host's continuous backup files, owned by the coordinator's Unix user."""
     owner = (data / service_names.COORDINATOR).stat().st_uid
     with (
         open_directories.open_or_create_directory(target) as parent,

@@ -53,9 +53,9 @@ def write_state_file(data: Path, name: str, content: object) -> None:
 
 
 def read_restore_start(data: Path) -> RestoreStartingPoint | None:
-    """Return the position in the continuous backup from which to replay onto a full backup taken after this call.
+    """Return how far the continuous backup has got; None if it is off.
 
-    Returns None if continuous backup is off.
+    A full backup that is taken after this call stores the result. A restore replays the continuous backup from there.
     """
     settings = read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
     if settings is None:
@@ -67,7 +67,10 @@ def read_restore_start(data: Path) -> RestoreStartingPoint | None:
 
 
 def store_restore_start(copy: Path, start: RestoreStartingPoint | None) -> None:
-    """Store the replay starting point in a data directory copy, replacing any left by an earlier restore."""
+    """Record in a backup's copy of the data directory where the replay of the continuous backup must start.
+
+    This replaces any such record that an earlier restore left in the directory.
+    """
     path = copy / service_names.COORDINATOR / state_files.RESTORE_START_FILE
     path.unlink(missing_ok=True)
     if start is not None:

@@ -70,7 +70,7 @@ def require_supported_layout(data: Path) -> bool:
 
 
 def require_visible_to_coordinator(directory: Path) -> None:
-    """Raise UsageError if the coordinator's unit could not write to a directory."""
+    """Raise UsageError if the coordinator's systemd sandbox would prevent it from writing to a directory."""
     if (
         any(directory.is_relative_to(hidden) for hidden in _SANDBOX_HIDDEN_DIRECTORIES)
         or not str(directory).isprintable()

@@ -125,7 +125,7 @@ def _require_local_modules(data: Path) -> None:
     names = service_names.read_module_list(data)
     if not any((data / name).is_dir() for name in names):
         raise ForbiddenError(
-            f"the files of {', '.join(names)} are not in {data}",
+            f"cannot back up the root secrets: the files of {', '.join(names)} are not in {data}",
             "omit --with-root-slots, and keep a recovery member: docs/how-to/disaster-recovery.md",
         )
 
@@ -140,7 +140,8 @@ def _write_backup(
 ) -> tuple[Manifest, DomainState, state_files.FullBackupRecord | None]:
     """Copy the data to a new directory, and archive the copy.
 
-    The third result is the record for the continuous backup, or None if that is off.
+    Returns the manifest, the domain state, and the record of this backup that the continuous backup needs (None if
+    continuous backup is off).
     """
     start = continuous_files.read_restore_start(data)  # first, so that the copy has everything shipped up to there
     started_at = _copy_snapshot(data, domain, copy, root_slots=root_slots)
@@ -197,7 +198,7 @@ def find_needed_domain_keys(directory: Path, state: DomainState) -> list[str]:
     known = {entry.id for entry in state.domain_keys} | _read_pending_domain_keys(directory)
     if dropped := sorted(heads - known):
         raise ForbiddenError(
-            f"records need domain keys that were dropped: {', '.join(key.hex()[:16] for key in dropped)}",
+            f"key records need domain keys that were destroyed: {', '.join(key.hex()[:16] for key in dropped)}",
             "use a newer backup: these records cannot be decrypted any more",
         )
     return sorted(key.hex() for key in (heads | tokens) & known)
@@ -265,8 +266,8 @@ def _build_record_error(error: Exception) -> OperatorError:
 def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> int:
     """Copy a consistent snapshot of the data to a new directory; return the time when the copy began.
 
-    If the domain changes meanwhile, everything is copied again, because records might be under a domain key that the
-    copied documents do not list as usable.
+    If the domain changes meanwhile, everything is copied again. Otherwise the copy could contain key records that are
+    encrypted under a domain key which its older domain documents do not list as usable.
     """
     _wait_for_documents(data, domain)
     for _ in range(_MAX_COPY_ATTEMPTS):
@@ -280,14 +281,15 @@ def _copy_snapshot(data: Path, domain: str, copy: Path, *, root_slots: bool) -> 
             return started_at
         shutil.rmtree(copy)
     raise OperatorError(
-        "the domain keeps changing", "take the backup again when keystead domain status shows no change in progress"
+        "the domain changed during every attempt to copy the data",
+        "take the backup again when keystead domain status shows no change in progress",
     )
 
 
 def _wait_for_documents(data: Path, domain: str) -> None:
-    """Wait until the domain's documents are as new as the shared database; raises OperatorError on timeout.
+    """Wait until this host has the domain version that the shared database has; raises OperatorError on timeout.
 
-    Another host may have written them, in which case the link service has yet to copy them to this host.
+    If another host made the latest domain change, the link service must first copy its documents to this host.
     """
     repository = locate_repository(data)
     if not is_url(repository):
@@ -302,7 +304,7 @@ def _wait_for_documents(data: Path, domain: str) -> None:
         time.sleep(1)
     raise OperatorError(
         f"the documents in {data / DOMAIN_DIRECTORY} are older than version {newest} of the domain",
-        "check the link of this host and the coordinator",
+        "check that this host's link service and the coordinator are running",
     )
 
 
@@ -340,7 +342,10 @@ def _trim_journal(repository: Path) -> None:
 
 
 def _point_backup_at_copied_database(directory: DataDirectory) -> None:
-    """Point the copied installation at its copied database, since the original may still be in use elsewhere."""
+    """Remove the database URL from the backup's settings, so that a restore uses the backup's own SQLite file.
+
+    The original database may still be in use by other hosts.
+    """
     installation = directory.read_installation()
     if installation is not None and installation.repository is not None:
         directory.replace_installation(replace(installation, repository=None))
@@ -389,7 +394,7 @@ def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:
         if before == _read_files(source):
             break
     else:
-        raise OperatorError(f"{source} keeps changing", "take the backup again")
+        raise OperatorError(f"{source} changed during every attempt to copy it", "take the backup again")
     for path, content in before.items():
         if root_slots or not path.match(service_names.ROOT_SLOT_PATTERN):
             (target / path).parent.mkdir(parents=True, exist_ok=True)

@@ -116,7 +116,10 @@ def replay_changes(directory: Path, manifest: Manifest, source: ReplayOptions) -
 
 
 def _list_segments_after_backup(store: SegmentStore, start: RestoreStartingPoint, target: str) -> list[int]:
-    """Return the numbers of the segments after the backup; raises NotFoundError if this host has none there."""
+    """Return the numbers of the continuous backup segments that were uploaded after the full backup began.
+
+    Raises NotFoundError if the backup target has no segments from this host at all.
+    """
     with suppress(FileNotFoundError):
         numbers = store.list_numbers(start.segment.number)
         if numbers or store.list_numbers(0):
@@ -160,7 +163,10 @@ async def _replay_chains(
 
 
 def _list_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_ChainSegments]:
-    """Yield the segment chains that have an authentic segment with one of these numbers, newest first."""
+    """Group these segment numbers into chains (unbroken series of backup segments), and yield the newest first.
+
+    A chain is found only if at least one of its segments is authentic.
+    """
     is_newest = True
     while (newest := store.read_newest(numbers)) is not None:
         first = bisect_left(numbers, newest.segment.chain.first_number)
@@ -169,7 +175,7 @@ def _list_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_Chain
 
 
 def _read_chain(store: SegmentStore, numbers: Sequence[int], previous: SegmentReference) -> Iterator[Segment]:
-    """Yield consecutive segments of a chain; raises ReplayStoppedError at a gap."""
+    """Yield consecutive segments of a continuous backup; raises ReplayStoppedError if one is missing."""
     stored: StoredSegment | None = None
     for number in numbers:
         stored = store.read(number)
@@ -215,9 +221,9 @@ class _SegmentReplayer:
             self._files.apply({}, {row[0]: row[1] for row in await self._database.fetch(_SELECT_SEALED_STORES)}, 0)
 
     async def apply_chain(self, segments: Iterator[Segment], until: int | None) -> bool:
-        """Apply a chain's segments from the end of the full backup on, and return whether they reached ``until``.
+        """Apply the changes in these consecutive segments that are newer than the full backup.
 
-        Raises ReplayStoppedError.
+        Returns whether the replay reached the time ``until``. Raises ReplayStoppedError.
         """
         for segment in segments:
             entries = self._select_new_entries(segment)

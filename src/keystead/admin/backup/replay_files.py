@@ -72,7 +72,10 @@ class FileReplayer:
         return known | _list_added_keys(self._documents.disk.read(INSTALLING_TOKEN_FILE), self.state)
 
     def apply(self, documents: Mapping[str, bytes], registers: Mapping[str, bytes], time: int) -> None:
-        """Apply all files of a segment, or none and raise ReplayStoppedError. Do not call it again after that."""
+        """Write the domain documents, identity store and key store registry from one backup segment.
+
+        If any of them cannot be used, this writes nothing and raises ReplayStoppedError; the replay must then end.
+        """
         state = self._stage_documents(documents)
         newer = {name: sealed for name, sealed in registers.items() if self._is_newer_store(name, sealed, time)}
         for name, sealed in newer.items():
@@ -87,7 +90,7 @@ class FileReplayer:
         self.replaced_stores |= newer
 
     def _stage_documents(self, documents: Mapping[str, bytes]) -> DomainState:
-        """Verify new documents, and return the state that they lead to."""
+        """Verify new domain documents in memory, without writing them, and return the resulting domain state."""
         if not documents:
             return self.state
         for name in filter(_DOCUMENT_FILE_NAME_PATTERN.fullmatch, documents):
@@ -146,7 +149,7 @@ class FileReplayer:
 
 
 def _list_own_modules(directory: Path, state: DomainState) -> set[ModuleId]:
-    """Return the members whose files are in a data directory."""
+    """Return the IDs of the security modules whose files are in a data directory."""
     link_key = directory / service_names.locate_operator_key(service_names.LINK)
     # Member names start with the host's name, which is the operator name of its link service. Modules that were created
     # before the host had a name lack that prefix.
@@ -158,7 +161,10 @@ def _list_own_modules(directory: Path, state: DomainState) -> set[ModuleId]:
 
 
 def _list_added_keys(token: bytes | None, state: DomainState) -> set[bytes]:
-    """Return the domain keys that a token would add. It is not verified here; the coordinator does that later."""
+    """Return the IDs of the domain keys that a pending domain token would add.
+
+    The token is not verified here; the coordinator does that later.
+    """
     try:
         successor = None if token is None else domain_token.BODY_CODEC.decode(domain_token.CODEC.decode(token).body)
     except FormatError:

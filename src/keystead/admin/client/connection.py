@@ -78,7 +78,7 @@ def require_packages(*packages: str) -> None:
 
 @contextmanager
 def connect(options: ConnectionOptions) -> Iterator["KmsClient"]:
-    """Yield a client, and convert each ServiceError of the block into an OperatorError."""
+    """Yield a KMS client, and convert any ServiceError raised in the ``with`` block into an OperatorError."""
     try:
         yield create_client(options, user_agent="keystead")
     except errors.ServiceError as error:
@@ -108,7 +108,7 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
 
 
 def _require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptions, advice: str) -> tuple[str, str]:
-    """Return the URL and the region that belong to configured credentials."""
+    """Return the endpoint URL and region to use with an AWS profile; raises OperatorError if one is missing."""
     if profile.endpoint is None:
         raise errors.NotFoundError(
             "there are AWS credentials but no endpoint_url of Keystead, so requests would go to AWS", advice

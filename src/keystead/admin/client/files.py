@@ -72,7 +72,7 @@ def _convert(
     result: str,
 ) -> int:
     if options.as_json and options.output == STANDARD_STREAM:
-        raise errors.UsageError("--json and the data cannot share standard output", "name a file with --output")
+        raise errors.UsageError("with --json, the data cannot also go to standard output", "name a file with --output")
     open_standard_files()
     with _open_source(options.source) as source, connect(connection) as client, _open_output(options) as target:
         key = None if options.key is None else expand_key_name(options.key)

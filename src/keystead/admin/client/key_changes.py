@@ -53,7 +53,8 @@ def read_policy_file(path: Path) -> str:
 def create_key(options: ConnectionOptions, key: NewKey, *, as_json: bool) -> int:
     """Create a key with an alias, and print its ARN.
 
-    Keystead.CreateKey would do both in one request, but it rotates the key if the name exists.
+    This calls CreateKey and then CreateAlias. The extension Keystead.CreateKey would do both in one request, but if the
+    name already exists, it rotates that key instead of failing.
     """
     alias = build_new_alias(key.name)
     tags = [{"TagKey": name, "TagValue": value} for name, value in key.tags.items()]
@@ -97,7 +98,10 @@ def _is_known_alias(client: "KmsClient", alias: str) -> bool:
 
 
 def _discard_unnamed_key(client: "KmsClient", arn: str, cause: errors.ServiceError) -> None:
-    """Schedule the deletion of a new key, but only if it is certain that the key did not get its alias."""
+    """Schedule the deletion of a new key after CreateAlias has failed for it.
+
+    The key is kept if the error leaves open whether the alias was created.
+    """
     if cause.code not in {"AlreadyExistsException", "AccessDeniedException", "LimitExceededException"}:
         print_message(f"{arn} was created, but may have no name")
         return
@@ -116,7 +120,10 @@ def _build_name_taken_error(name: str) -> errors.OperatorError:
 
 
 def change_key(options: ConnectionOptions, key: str, operation: str, result: str, *, as_json: bool) -> int:
-    """Call an operation that takes only the key. ``result`` says what happened, such as "disabled"."""
+    """Call a KMS operation whose only parameter is the key ID, such as DisableKey, and report the result.
+
+    ``result`` is the word for the report, such as "disabled".
+    """
     with connect(options) as client:
         key_id = resolve_key(client, key)
         client.request(operation, KeyId=key_id)
@@ -223,7 +230,10 @@ def _ask_passphrase(file: Path) -> bytes:
 
 
 def _require_permission(client: "KmsClient", key: str, key_id: str, action: str, permission: str = "") -> None:
-    """Raise ForbiddenError if the caller lacks a permission, so that nobody confirms an action in vain."""
+    """Raise ForbiddenError if the caller lacks a permission.
+
+    This is checked first, so that the user is not asked to confirm an action that would then be denied.
+    """
     permissions = [permission or _EXTRA_PERMISSIONS[action][0]]
     (decision,) = client.request("Keystead.CheckPermissions", KeyId=key_id, Actions=permissions)["Permissions"]
     if not decision["IsAllowed"]:

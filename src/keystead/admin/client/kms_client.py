@@ -64,9 +64,10 @@ class KmsClient:
         return self._send("kms", {"Content-Type": "application/x-amz-json-1.1", "X-Amz-Target": target}, body)
 
     def request(self, operation: str, **members: object) -> dict[str, Any]:
-        """Return the members of an operation's response; raises ServiceError and OperatorError.
+        """Call a KMS operation and return its decoded JSON response; raises ServiceError and OperatorError.
 
-        Members that are None are left out. Only throttled requests are retried, because others may have taken effect.
+        Parameters that are None are left out. Only throttled requests are retried, because other failed requests may
+        have taken effect.
         """
         body = msgspec.json.encode({name: value for name, value in members.items() if value is not None})
         backoff = Backoff(_INITIAL_RETRY_DELAY_SECONDS, _MAX_RETRY_DELAY_SECONDS, jitter=SystemRandomness())
@@ -80,7 +81,10 @@ class KmsClient:
         return self._decode(self.call(operation, body))
 
     def list_all(self, operation: str, member: str, **members: object) -> list[dict[str, Any]]:
-        """Return the items in ``member`` of all pages of an operation; raises like ``request``."""
+        """Call a paginated operation, and return the items in the response field ``member`` from all pages.
+
+        Raises ServiceError and OperatorError.
+        """
         page = self.request(operation, **members)
         items: list[dict[str, Any]] = page[member]
         while page.get("Truncated"):

@@ -28,7 +28,7 @@ class Source(Protocol):
     """The input of a stream."""
 
     def read(self, size: int, /) -> bytes:
-        """Return up to ``size`` bytes, and none only at the end."""
+        """Return up to ``size`` bytes. An empty result means the end of the input."""
 
 
 class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library has no types
@@ -113,12 +113,18 @@ class DataKeyProvider(MasterKeyProvider):  # type: ignore[misc]  # the library h
         return DataKey(MasterKeyInfo(self.provider_id, self.key_arn), b64decode(response["Plaintext"]), encrypted)
 
     def _new_master_key(self, key_id: str) -> None:
-        """Reject the call, which the base class makes only from the methods that this class replaces."""
+        """Raise an error.
+
+        The base class requires this method, but calls it only from methods that are overridden here.
+        """
         raise exceptions.InvalidKeyIdError(key_id)
 
 
 def encrypt_stream(source: Source, keys: DataKeyProvider) -> Iterator[bytes]:
-    """Yield the message for a plaintext, with the default algorithms; raises FormatError for a bad context."""
+    """Encrypt the input in chunks, in the AWS Encryption SDK's message format and with its default algorithms.
+
+    Raises FormatError for an invalid encryption context.
+    """
     try:
         yield from _read_stream(
             mode="e", source=source, key_provider=keys, encryption_context=dict(keys.context), frame_length=_FRAME_BYTES
@@ -128,8 +134,9 @@ def encrypt_stream(source: Source, keys: DataKeyProvider) -> Iterator[bytes]:
 
 
 def decrypt_stream(source: Source, keys: DataKeyProvider) -> Iterator[bytes]:
-    """Yield the plaintext of a message. It is complete and its signature is valid only if no error follows.
+    """Decrypt an AWS Encryption SDK message, and yield the plaintext in chunks.
 
+    The signature is verified last, so the plaintext can be trusted only once the iteration ends without an error.
     Raises FormatError if the message is damaged, and the errors of ``DataKeyProvider``.
     """
     try:

@@ -22,10 +22,10 @@ def require_unused_path(path: Path, advice: str) -> None:
 
 @contextmanager
 def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[BinaryIO]:
-    """Yield a file that only this user can read, and give it its name if the block succeeds; raises OperatorError.
+    """Yield a temporary file that only this user can read, and move it to its path if the ``with`` block succeeds.
 
-    If the block fails, nothing remains and an existing file is unchanged. ``advice`` is the next step if the file
-    exists and ``overwrite`` is not set.
+    If the block fails, nothing remains and an existing file is unchanged. Raises OperatorError. ``advice`` is the next
+    step in that error if the file exists and ``overwrite`` is not set.
     """
     if not overwrite:
         require_unused_path(path, advice)
@@ -58,7 +58,10 @@ def create_output_file(path: Path, *, overwrite: bool, advice: str) -> Iterator[
 
 
 def _open_hidden_file(temporary: Path) -> int:
-    """Open a file without a name, which vanishes even if this process is killed, or else the temporary file."""
+    """Open an unnamed file (``O_TMPFILE``), which vanishes even if this process is killed.
+
+    If the file system does not support that, create the file ``temporary`` instead.
+    """
     try:
         return os.open(temporary.parent, os.O_TMPFILE | os.O_WRONLY, _FILE_MODE)
     except OSError:  # NFS and FAT do not support such files

@@ -67,7 +67,11 @@ class AwsProfile:
         return None if is_aws else str(configured)
 
     def _require_identity_service(self, request: Any, event_name: str, **_: object) -> None:  # noqa: ANN401 - untyped
-        """Let botocore send only the requests that assume a role at a configured endpoint; raises ForbiddenError."""
+        """Raise ForbiddenError if botocore is about to fetch credentials from AWS.
+
+        Only STS requests to a configured endpoint outside AWS are allowed, so that a profile can assume a role in
+        Keystead.
+        """
         if event_name.split(".")[1] != "sts" or self._find_endpoint("sts") is None:
             raise ForbiddenError(
                 f"the profile would get its credentials from AWS, at {urlsplit(request.url).hostname}",

@@ -44,7 +44,10 @@ def find_module_id(state: DomainState, name: str) -> bytes:
 def build_member_removal(
     state: DomainState, name: str, *, lost: bool, loses_keys: bool = False
 ) -> change_request.RemoveMember:
-    """Return the change that removes a module. For a ``lost`` one, first check that no HSM keys are lost with it."""
+    """Return the change that removes a security module from the domain.
+
+    If the module is declared ``lost``, first check that its HSM does not hold the only copy of any customer key.
+    """
     leaving = find_module_id(state, name)
     if lost:
         check_hsm_keys(state, (leaving,), loses_keys=loses_keys)
@@ -52,7 +55,10 @@ def build_member_removal(
 
 
 def check_hsm_keys(state: DomainState, leaving: Collection[bytes], *, loses_keys: bool) -> None:
-    """Raise ForbiddenError if customer keys would be lost with these members, unless ``loses_keys`` accepts it."""
+    """Raise ForbiddenError if removing these modules may remove the only HSM that holds some customer keys.
+
+    With ``loses_keys``, the operator accepts that loss, and nothing is raised.
+    """
     if may_lose_hsm_keys(state, leaving) and not loses_keys:
         raise ForbiddenError(
             "customer keys and all data under them may be lost: no other hardware security module has them",
@@ -82,20 +88,30 @@ def _read_public_key(file: Path) -> OperatorPublicKey:
 
 
 def build_rules_change(state: DomainState, constitutional: str, routine: Sequence[str]) -> change_request.ChangeRules:
-    """Return the change that replaces all quorum rules. Each routine rule has the format ``KIND=RULE``."""
+    """Return the change that replaces all quorum rules.
+
+    ``constitutional`` is the default rule. Each entry of ``routine`` is the rule for one kind of change, as
+    ``KIND=RULE``.
+    """
     kinds = {change_preview.format_request_kind(kind): kind for kind in quorum.ROUTINE_REQUEST_KINDS}
     rules = []
     for text in routine:
         kind, separator, words = text.partition("=")
         if not separator or kind not in kinds:
-            raise FormatError(f"{kind!r} is not a routine kind of request; choose from: {', '.join(sorted(kinds))}")
+            raise FormatError(
+                f"{kind!r} is not a kind of change that can have its own quorum rule; "
+                f"choose from: {', '.join(sorted(kinds))}"
+            )
         rules.append(quorum.RoutineRequestRule(kinds[kind], rule_syntax.parse_rule(words, state)))
     ordered = tuple(sorted(rules, key=lambda rule: rule.kind))
     return change_request.ChangeRules(quorum.QuorumRules(rule_syntax.parse_rule(constitutional, state), ordered))
 
 
 def build_attributes_change(state: DomainState, name: str, attributes: Sequence[str]) -> change_request.ChangePlacement:
-    """Return the change that replaces a module's or operator's attributes. ``name`` may be an ID not yet added."""
+    """Return the change that replaces the attributes (such as ``place=frankfurt``) of a module or operator.
+
+    ``name`` may also be the full ID of a module or operator that is not in the domain yet.
+    """
     party_id, placement = _find_party_id(state, name), state.placement
     others = [entry for entry in placement.parties if entry.id != party_id]
     given = [PlacementAttributes(party_id, _parse_attributes(attributes))] if attributes else []
@@ -139,7 +155,7 @@ def build_domain_key_drop(
     """Return the change that permanently destroys (drops) a domain key.
 
     Every active member must supply a new key pair for receiving domain keys, so that its old one can be destroyed too.
-    Members named in ``park`` are removed from the domain instead. Raises ForbiddenError as ``check_hsm_keys`` does.
+    Members named in ``park`` are removed from the domain instead. Raises ForbiddenError if HSM keys would be lost.
     """
     parked = frozenset(find_module_id(state, name) for name in park)
     if parked:
@@ -158,15 +174,16 @@ def build_domain_key_drop(
 def build_abandon_token_change(
     state: DomainState, peers: LocalServicesClient, token: str | None, lost: Sequence[str]
 ) -> change_request.AbandonToken:
-    """Return the change that cancels the approved but not yet installed domain token with this hexadecimal hash.
+    """Return the change that cancels a domain change which was approved, but is not yet installed.
 
-    The default is the token being installed. A lost module that this token would add is not in the state yet, so its ID
-    is queried from the coordinator.
+    ``token`` is the hexadecimal hash of its domain token; by default, that of the token being installed. If a module in
+    ``lost`` would only have been added by that token, the domain does not list it, so its ID is queried from the
+    coordinator.
     """
     try:
         successor = peers.fetch_pending_token_hash() if token is None else bytes.fromhex(token)
     except ValueError:
-        raise FormatError(f"{token!r} is not a hash") from None
+        raise FormatError(f"{token!r} is not a hexadecimal hash of a domain token") from None
     ids = {_find_lost_module(state, peers, name) for name in lost}
     return change_request.AbandonToken(successor, tuple(sorted(ids)))
 
@@ -184,7 +201,10 @@ def _find_lost_module(state: DomainState, peers: LocalServicesClient, name: str)
 
 
 def build_discard_damaged_change(peers: LocalServicesClient, keys: Sequence[str]) -> change_request.DiscardDamagedKeys:
-    """Return the change that discards damaged parts of customer keys; raises NotFoundError for an intact key."""
+    """Return the change that discards whatever can no longer be decrypted in these customer keys' records.
+
+    Raises NotFoundError if one of the keys is not damaged.
+    """
     damage_by_key = {damaged.key: damaged for damaged in map(peers.find_damage, keys)}
     return change_request.DiscardDamagedKeys(tuple(damage_by_key[key] for key in sorted(damage_by_key)))
 

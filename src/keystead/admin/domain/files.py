@@ -88,7 +88,10 @@ def _read_signature(path: Path) -> OperatorSignature:
 
 
 def read_document(path: Path) -> bytes:
-    """Return the content of a file, reading at most one byte more than a document may have; raises OperatorError."""
+    """Return the content of a file; raises OperatorError.
+
+    Reading stops one byte after the size limit for domain documents, so that a huge file cannot exhaust memory.
+    """
     try:
         with path.open("rb") as file:
             return file.read(MAX_DOCUMENT_BYTES + 1)

@@ -51,7 +51,9 @@ def build_host_removal(
     known = hosts.assign_to_hosts(state, history)
     for name in names:
         if name not in known:
-            raise FormatError(f"there is no host {name!r}; the hosts are {', '.join(sorted(known)) or 'not joined'}")
+            raise FormatError(
+                f"there is no host {name!r}; the hosts are {', '.join(sorted(known)) or 'not named in this domain'}"
+            )
     unassigned = hosts.find_services_without_host(state, history)
     parts = [
         *(part for name in names for part in known[name]),
@@ -74,7 +76,10 @@ def _find_unassigned_module_or_service(unassigned: Sequence[hosts.HostPart], nam
 
 
 def require_format_level(state: DomainState, removal: RemoveHost, level: int, data: Path) -> None:
-    """Raise ForbiddenError if version 0.3.0 may still be running and could not read a request this large."""
+    """Raise ForbiddenError if the request removes more services than version 0.3.0 can decode.
+
+    The limit applies until the upgrade is finished, because that version may still be running.
+    """
     if len(removal.operators) <= MAX_OPERATORS_PER_HOST or level >= _MULTI_HOST_REMOVAL_FORMAT_LEVEL:
         return
     one_by_one = "remove the hosts one at a time"
@@ -117,7 +122,7 @@ def check_remaining_members(
 
 
 async def _wait_for_members(members: Collection[bytes], data: Path, timeout_seconds: float) -> set[bytes]:
-    """Return the members that the coordinator has not reached at any time before the timeout."""
+    """Wait until the coordinator has reached each of these members; return those still missing at the timeout."""
     address = f"unix:{data / parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR))}"
     missing, deadline = set(members), time.monotonic() + timeout_seconds
     while True:

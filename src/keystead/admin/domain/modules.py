@@ -46,7 +46,9 @@ def add_module(
     ``device`` is a file that describes the hardware security module in which to store the root secret.
     """
     if device is not None and root_slot is not None:
-        raise errors.UsageError("a module can have only one root slot", "pass either --root-slot or --device")
+        raise errors.UsageError(
+            "a module can store its root secret in only one place", "pass either --root-slot or --device"
+        )
     root_slot, hardware = (root_slot, None) if device is None else ("pkcs11", service_names.read_device(device))
     source, options = _make_paths_absolute(data, options)
     state = documents.read_domain(source).state
@@ -61,7 +63,7 @@ def add_module(
         supervised.prepare_device(name, data_directory.RegionDirectory("", Path()))
     elif root_slot not in (None, detect_root_slot(Path(name))):
         raise errors.ForbiddenError(
-            f"{name} was already started with another root slot",
+            f"{name} was already started with a different storage for its root secret",
             f"omit that option, or remove the module first: {format_command('module', 'remove', name, data=data)}",
         )
     actual_fingerprint = asyncio.run(_wait_for_fingerprint(name))

@@ -53,7 +53,11 @@ class LocalServicesClient:
         return [*map(format_socket_address, read_module_list(self._data)), *(others.modules if others else ())]
 
     def collect_offers(self, dropping: bytes) -> dict[bytes, bytes]:
-        """Return, by member ID, the new public key that each responding module proposes for a domain key drop."""
+        """Return the new sealing key that each responding module proposes, by member ID.
+
+        A sealing key is the key pair with which a module receives domain keys. It must be replaced when the domain key
+        ``dropping`` is destroyed, because it could still decrypt old copies of that domain key.
+        """
         offers_by_member: dict[bytes, bytes] = {}
         for address in self.list_module_addresses():
             try:
@@ -64,7 +68,7 @@ class LocalServicesClient:
         return offers_by_member
 
     def fetch_offer(self, address: str, dropping: bytes = b"") -> bytes:
-        """Fetch a module's proposed new public key for receiving domain keys, which a key drop or a renewal needs."""
+        """Fetch the public key that a module proposes as its next sealing key, with which it receives domain keys."""
         return self._call(address, messages.MakeOffer(dropping), messages.OfferResponse).offer
 
     def request_destruction(self, address: str) -> bytes:
@@ -103,7 +107,7 @@ class LocalServicesClient:
             )
         )
         if status.in_flight_hash is None:
-            raise FormatError("nothing is being installed")
+            raise FormatError("no domain change is being installed")
         return status.in_flight_hash
 
     def find_modules(self, name: str) -> list[bytes]:
@@ -131,7 +135,7 @@ class LocalServicesClient:
 
 
 async def _read_key_record(repository: str, key_id: KeyId) -> tuple[str, KeyRecord]:
-    """Return the ARN and the record of a key, without its attachments."""
+    """Return the ARN and the stored record of a key, without the key's policy, grants and tags."""
     try:
         async with open_database_context(repository) as database:
             owners = await database.fetch(_SELECT_KEY_OWNER, (key_id,))

@@ -43,7 +43,7 @@ class ReceiptReport(msgspec.Struct, frozen=True):
 
 
 def create_receipt(data: Path, key_id: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
-    """Collect every active member's signature on a shredded key's receipt, and write the receipt to a file."""
+    """Write a receipt, signed by every active security module, that confirms the destruction of a shredded key."""
     target = (output or Path(f"{key_id}{_RECEIPT_SUFFIX}")).resolve()
     domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
     operator = signing.load_human_operator_key(data, key)
@@ -102,7 +102,7 @@ def _collect_signatures(
         except errors.Refusal as refusal:
             raise errors.ForbiddenError(
                 f"a module refused to sign: {refusal}",
-                "wait until DescribeShredding shows that nothing is outstanding, then try again",
+                "wait until DescribeShredding shows that the shredding is complete, then try again",
             ) from None
         signed |= {member.id: response for member in state.members if _is_signed_by(member, response)}
     missing = [

@@ -43,7 +43,7 @@ def sign_with_ssh_keygen(key: Path, namespace: str, message: bytes, *, in_agent:
     except FileNotFoundError:
         raise PeerUnavailable("ssh-keygen (OpenSSH) is not installed") from None
     except subprocess.TimeoutExpired:
-        raise PeerUnavailable("timed out waiting for the passphrase or a touch") from None
+        raise PeerUnavailable("timed out waiting for the passphrase, or for a touch of the security key") from None
     if result.returncode:
         raise PeerUnavailable("ssh-keygen failed")
     signature = dearmor(result.stdout.decode("ascii", "replace"))
@@ -117,7 +117,7 @@ def _sign_request_with_ssh_keygen(key: Path, encoded: bytes, next_step: str, *, 
     except SignatureError as error:
         raise ForbiddenError(
             f"the signature is not valid: {error}",
-            f"sign again and touch the device; {key} must belong to the key on it",
+            f"sign again and touch the security key; check that {key} belongs to that device",
         ) from None
     except (PeerUnavailable, Refusal) as error:
         raise choose_error_type(error)(f"cannot sign with {key}: {error}", next_step) from None

@@ -115,7 +115,7 @@ def describe_evaluation_changes(document: PolicyDocument) -> Iterator[str]:
 
 
 def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str]:
-    """Yield how the evaluation has changed for a trust policy that has a single statement."""
+    """Describe how versions before 0.4 evaluated this single-statement trust policy differently, if they did."""
     (statement,) = document.statements
     for provider in list_providers(statement):
         claims = [
@@ -132,7 +132,7 @@ def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str
 
 
 def _matches_all_buckets_arn(statement: Statement) -> bool:
-    """Whether the resources match the ARN of all buckets, although none of them is ``*``."""
+    """Return whether a statement's resources match the ARN that s3:ListAllMyBuckets uses, without listing ``*``."""
     texts = statement.resources.texts if statement.resources else ()
     return "*" not in texts and any(
         compile_resource_pattern(text, variables=False)(ALL_BUCKETS_ARN, {}, Budget()) for text in texts

@@ -216,7 +216,8 @@ def revoke_access_key(data: Path, access_key_id: str, *, as_json: bool) -> int:
         root_credentials = endpoint.read_credentials(data)
         if root_credentials is not None and root_credentials.access_key_id == access_key_id:
             raise errors.ForbiddenError(
-                "keystead env still prints this access key", "create another one first: keystead principal key root"
+                "this access key is still in use: keystead env prints it for clients",
+                "create another one first: keystead principal key root",
             )
         credentials.replace_identities(remaining)
     if as_json:
@@ -345,7 +346,10 @@ def read_identity_store(data: Path) -> IdentityStore:
 
 
 def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
-    """Return where the identity audit trails ended at the identity store's last change; none if there is no store."""
+    """Return how far each authentication service's audit trail reached when the identity store last changed.
+
+    The result is empty if there is no identity store.
+    """
     directory = data / service_names.AUTHENTICATION
     if not (directory / format_sealed_file_name(IDENTITY_STORE_NAME)).exists():
         return ()
@@ -389,7 +393,8 @@ def translate_store_errors() -> Iterator[None]:
     except errors.UnknownSealingKey as error:
         raise errors.OperatorError(
             str(error),
-            f"repeat the command in a second; if no host has the key, see {format_command('principal', 'reinstate')}",
+            "repeat the command in a second; if no host has the identity store's encryption key, "
+            f"see {format_command('principal', 'reinstate')}",
         ) from None
     except errors.ConflictError:
         raise errors.OperatorError(

@@ -27,7 +27,10 @@ class RevocationReport(msgspec.Struct, frozen=True):
 
 
 def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int:
-    """Revoke all sessions obtained through ``name`` that began before a cutoff time; raises OperatorError."""
+    """Revoke the sessions of a principal, access key or federated user that began before a cutoff time.
+
+    Sessions that were obtained with those sessions are revoked too. Raises OperatorError.
+    """
     now = HostClock().now()
     cutoff = _parse_cutoff(before, now) if before else now
     with lock_credentials(data, "end-sessions") as credentials:
@@ -48,10 +51,10 @@ def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int
 
 
 def _resolve_name(stored: IdentityStore, name: str) -> str:
-    """Return the ID under which sessions record ``name``; raises NotFoundError or UsageError if it is unknown.
+    """Return the ID by which to revoke the sessions of ``name``; raises NotFoundError or UsageError.
 
-    Sessions and token subjects are not stored, so a session ID is checked only for its syntax, and an
-    ``ISSUER|SUBJECT`` only for a known issuer.
+    ``name`` is a principal, an access key, a session or an ``ISSUER|SUBJECT``. Keystead stores no list of sessions or
+    subjects, so it can check only the syntax of a session's ID, and only that a subject's issuer exists.
     """
     issuer, has_subject, _ = name.partition("|")
     if has_subject and not name.startswith(("arn:", "user/", "role/")):

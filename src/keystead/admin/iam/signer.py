@@ -24,7 +24,10 @@ class SignerReport(ProcessCredentials, frozen=True, rename="pascal", kw_only=Tru
 
 
 def create_signer(name: str, data: Path, *, as_json: bool) -> int:
-    """Print a new access key and the key policy condition for it. If ``name`` is given, register its public key."""
+    """Generate an access key locally, and print it with a key policy condition that requires its signature.
+
+    If ``name`` is given, also register the access key's public key for that user. Its secret is never stored.
+    """
     access_key = generate_access_key("AKIA", SystemRandomness())
     public = derive_public_key(access_key.id, access_key.secret)
     public_key_text, digest = format_signer_public_key(access_key.id, public), sha256(public).hex()

@@ -188,7 +188,7 @@ def _require_compatible_names(identities: Identities, added: ClientCertificate) 
 
 @contextmanager
 def _write_files(directory: Path | None, contents: Mapping[str, bytes]) -> Iterator[dict[str, Path]]:
-    """Write the client's files before the block registers them, and remove them if anything fails."""
+    """Write the client's key and certificate files, and delete them again if the ``with`` block fails."""
     written: dict[str, Path] = {}
     try:
         if directory is not None:

@@ -44,7 +44,10 @@ def create_named_key(options: ConnectionOptions, owner: str, name: str, bits: in
 
 
 def _list_client_names(data: Path, url: str) -> set[str] | None:
-    """Return the KMIP clients' names in lower case; None unless ``data`` is readable and belongs to ``url``."""
+    """Return the KMIP clients' names in lower case, from the data directory ``data``.
+
+    Returns None if that directory is unreadable, or belongs to an installation other than the one at ``url``.
+    """
     with suppress(OperatorError, OSError):
         if endpoint.read_endpoint(data).url == url:
             return {user.name[2].lower() for user in read_identity_store(data).identities if user.certificates}

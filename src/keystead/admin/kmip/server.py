@@ -23,7 +23,7 @@ class ServerDescription(msgspec.Struct, frozen=True):
 
 
 def describe_server(data: Path) -> ServerDescription:
-    """Describe the KMIP service from its configuration, which the authentication service's user can read."""
+    """Return the KMIP service's host name, port and certificate, as far as its configuration gives them."""
     configured = production.find_configuration_directory(data)
     path = (configured or data / RUN_DIRECTORY) / f"{service_names.KMIP}.toml"
     if not path.exists():

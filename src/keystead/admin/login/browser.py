@@ -60,7 +60,7 @@ def check_redirect_uri(uri: str, port: int) -> None:
         parts = urlsplit(uri)
         if parts.scheme == "http" and parts.hostname in _LOOPBACK_ADDRESSES and not set(uri) & set("@?#"):
             if parts.port is not None and (not parts.port or port not in (0, parts.port)):
-                raise UsageError(f"{uri} has another port than the one to listen on", "omit one of the two ports")
+                raise UsageError(f"the port in {uri} does not match --port", "omit one of the two ports")
             return
     raise UsageError(
         f"{uri} is not a redirect URI on this computer", "write http://localhost or http://127.0.0.1, a port and a path"

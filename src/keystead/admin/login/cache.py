@@ -34,7 +34,7 @@ class LoginCache:
 
     @contextmanager
     def announce_sign_in(self, instruction: str) -> Iterator[None]:
-        """Tell the commands that wait for the lock how the user can finish the sign-in."""
+        """Store the instruction for finishing the sign-in, so that other commands waiting for the cache can show it."""
         self._disk.write(_INSTRUCTION_FILE, instruction.encode())
         try:
             yield

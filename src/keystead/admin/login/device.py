@@ -70,7 +70,7 @@ def begin_sign_in(
 def _request_code(
     provider: providers.ProviderMetadata, client: providers.OidcClient, challenge: Mapping[str, str]
 ) -> tuple[bytes, providers.TokenAnswer]:
-    """Return the response's body, and the error in it."""
+    """Request a device code from the provider; return the raw response body, and its OAuth error fields if any."""
     form = {"scope": client.scope, **providers.build_client_parameters(client), **challenge}
     body = send_form_request(provider.device_authorization_endpoint, form, client.ca_bundle).body
     return body, providers.decode_response(body, providers.TokenAnswer, client)

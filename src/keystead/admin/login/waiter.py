@@ -38,7 +38,10 @@ class _Failure(msgspec.Struct, frozen=True):
 
 
 def wait_for_sign_in(pending: PendingSignIn, cache: LoginCache) -> TokenAnswer:
-    """Return the tokens once the waiting process has cached them; raises OperatorError."""
+    """Start a helper process that completes the sign-in, and return the tokens that it caches.
+
+    Raises OperatorError.
+    """
     listeners = pending.flow.listeners if isinstance(pending.flow, browser.BrowserSignIn) else ()
     ended = subprocess.run(  # noqa: S603 - this module, with no arguments from outside
         # Without -P, Python would import modules from the current directory, which may be an untrusted checkout.

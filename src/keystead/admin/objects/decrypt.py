@@ -45,7 +45,7 @@ class _UncachedAmendmentStore(AmendmentStore):
     """
 
     async def may_exist(self, _bucket: str, /) -> bool:
-        """Return True, so that amendments are looked up in every bucket."""
+        """Return True, so that every bucket is searched for records of later changes to an object's metadata."""
         return True
 
 
@@ -94,7 +94,7 @@ async def _decrypt_to_file(name: ObjectName, target: Path, url: str, signer: Sig
 
 
 async def _get_lowest_format_level() -> int:
-    """Return format level 0, which disables writing amendments (records of later changes to objects)."""
+    """Return format level 0, so that this read-only command never writes metadata updates to the object store."""
     return 0
 
 

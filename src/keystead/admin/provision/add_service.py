@@ -117,10 +117,11 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
 
 
 def _list_manual_restarts(host: _ExistingHost, dependents: list[str]) -> list[str]:
-    """Return the modules in ``dependents`` for a manual restart, if any keeps its root secret only in memory.
+    """Return the modules in ``dependents`` that the operator must restart by hand.
 
-    Such modules hold copies of each other's secrets. A restarted module reports ready before it has received those
-    copies again, so restarting the next one immediately could lose that one's secret.
+    That is all of them if any module has its root secret only in memory, and otherwise none. Such modules hold copies
+    of each other's root secrets. A restarted module reports ready before it has received those copies again, so
+    restarting the next module immediately could lose that module's secret.
     """
     modules = [service_name for service_name in dependents if service_names.is_module(service_name)]
     return modules if any(getattr(host.configurations[name], "root_slot", "") == "memory" for name in modules) else []
@@ -311,7 +312,10 @@ def _add_service_endpoint(
 def _request_adding_service_operator(
     host: _ExistingHost, service_name: str, public_key: OperatorPublicKey, approval: requests.RequestOptions
 ) -> int:
-    """Request that the domain add the service's key. Its name starts with the host's, so ``remove-host`` finds it."""
+    """Request the domain change that adds the service's public key as an operator.
+
+    The operator's name starts with the host's name, so that ``remove-host`` finds it.
+    """
     operator = Operator.from_public_key(
         f"{host.name}-{service_name}" if host.name else service_name, public_key, frozenset({PERMISSIONS[service_name]})
     )

@@ -81,7 +81,7 @@ def check_prerequisites(options: HostOptions) -> None:
 
 
 def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first: bool) -> None:
-    """Create the files of this host's server. Idempotent.
+    """Create the files of this host's PostgreSQL server, unless an earlier run did.
 
     On the first host, also start the server and wait until it accepts connections.
     """

@@ -63,7 +63,8 @@ def check_server() -> None:
     unsafe = sorted(host for host, status in statuses.items() if not is_safe_patroni(status.patroni.version))
     if own is not None and own.is_primary and unsafe:
         raise ForbiddenError(
-            f"this host is the database primary, and the standbys on {', '.join(unsafe)} run an unsafe Patroni",
+            f"this host is the database primary, and the standbys on {', '.join(unsafe)} run "
+            "a version of Patroni that is too old for a safe failover",
             f"run {format_command('upgrade', 'host')} there first, and then here",
         )
 

@@ -20,7 +20,10 @@ from keystead.services.database import files
 
 
 def issue_missing_certificates(services: Collection[str] = ()) -> None:
-    """Issue the missing certificates of the required services and of ``services``, if this host has a server."""
+    """Issue any missing database client certificates, if this host runs a built-in PostgreSQL server.
+
+    This covers ``services``, and the services that always need the database.
+    """
     introduction = HostDisk(builtin_database.STATE_DIRECTORY).read(files.HOST_ANNOUNCEMENT_FILE)
     if introduction is None:
         return
@@ -36,7 +39,7 @@ def issue_missing_certificates(services: Collection[str] = ()) -> None:
 
 
 def discard_certificates() -> None:
-    """Remove the certificates of this host's previous server, which a new server would not accept."""
+    """Delete the client certificates for this host's previous database server, which a new server would reject."""
     (builtin_database.PUBLIC_DIRECTORY / service_users.USERS_ACTIVE_MARKER_FILE).unlink(missing_ok=True)
     shutil.rmtree(builtin_database.PUBLIC_DIRECTORY / service_users.CREDENTIALS_DIRECTORY, ignore_errors=True)
 

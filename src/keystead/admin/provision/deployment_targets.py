@@ -92,7 +92,7 @@ class DeploymentTarget(ABC):
     def install_host(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
-        """Move the files of a data directory to their locations, and write the configuration."""
+        """Move the files of a temporary data directory to their final locations, and write the configuration."""
 
 
 class _SingleHostTarget(DeploymentTarget):
@@ -101,7 +101,7 @@ class _SingleHostTarget(DeploymentTarget):
     def install_host(
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
-        """Move the files of a data directory to their locations, and write the configuration."""
+        """Move the files of a temporary data directory to their final locations, and write the configuration."""
         modules, state = tuple(settings.modules), options.state_directory
         operators = {
             service: options.name if service == service_names.LINK else service
@@ -140,7 +140,7 @@ class _SingleHostTarget(DeploymentTarget):
 
     @abstractmethod
     def finish_setup(self, options: HostOptions, settings: production.ProductionSettings) -> None:
-        """Create whatever else the services need on the host."""
+        """Create any additional files or directories that this deployment target needs."""
 
     def list_start_commands(self, settings: production.ProductionSettings) -> list[str]:  # noqa: ARG002 - only systemd uses it
         """Return the commands that start Keystead, if they are known."""
@@ -158,7 +158,7 @@ class SystemdTarget(_SingleHostTarget):
         return production.read_accounts(root)
 
     def choose_module_count(self, devices: int, core_setting: int, minimum: int) -> int:
-        """Return one module for each hardware security module, or else as many as the cores can keep busy."""
+        """Return the number of security modules: one per HSM, or without HSMs a number that suits the CPU cores."""
         return max(devices, minimum) if devices else cores.count_modules(cores.resolve_setting(core_setting), minimum)
 
     def install_prerequisites(self, root: Path) -> None:
@@ -258,7 +258,10 @@ class KubernetesTarget(DeploymentTarget):
         super().check_options(options)
 
     def move_database(self, source: Path, url: str) -> None:  # noqa: ARG002 - it may only be reachable from the pods
-        """Check that there are no keys to move. The coordinator then creates the repository itself."""
+        """Only check that the SQLite file contains no keys; the database may be reachable only from the pods.
+
+        The coordinator creates the tables when it starts.
+        """
         require_no_keys(source)
 
     def install_host(
@@ -305,7 +308,9 @@ class KubernetesTarget(DeploymentTarget):
 def _check_tls_servers_of_pods(options: HostOptions) -> None:
     for name, server in select_tls_servers(options).items():
         if server.port != SERVICES[name].tls_port:
-            raise UsageError("the chart chooses the ports", f"omit --{name}-port, and set {name}.service.port")
+            raise UsageError(
+                "on Kubernetes, ports are set in the Helm chart", f"omit --{name}-port, and set {name}.service.port"
+            )
         if server.tls_cert is not None:
             secret = kubernetes.TLS_SERVER_SECRET_NAME.format(service=name)
             raise UsageError(

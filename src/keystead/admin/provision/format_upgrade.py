@@ -57,7 +57,10 @@ def show_upgrade(data: Path, *, as_json: bool) -> int:
 
 
 def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
-    """Warn that a rollback will need a backup, and raise the level if the operator confirms; raises OperatorError."""
+    """Enable the new data formats, after the operator confirms that a rollback will then need a backup.
+
+    Raises OperatorError.
+    """
     enter_data_directory(data.resolve())
     report = _build_report(_query_format_levels())
     if not report.finished:
@@ -71,7 +74,7 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
 
 
 def _wait_until_published(level: int) -> None:
-    """Wait until later commands on this host can see the new format level.
+    """Wait until the coordinator has written the new format level to the file that other commands read.
 
     The level is in force even if the wait times out.
     """
@@ -97,7 +100,8 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
     enter_data_directory(data.resolve())
     if _is_new_coordinator_running():
         raise errors.ForbiddenError(
-            "the coordinator of this version is running", "stop it first; keys stay usable without it"
+            "cannot undo the upgrade while the coordinator of this version is running",
+            "stop it first; keys stay usable without it",
         )
     try:
         done = asyncio.run(engine.undo_upgrade(locate_repository(Path())))
@@ -105,7 +109,7 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
         raise errors.OperatorError(f"the database was not changed: {error}", "repeat the command") from None
     if not done:
         raise errors.ForbiddenError(
-            "this version has added nothing that could be removed",
+            "the database has no schema changes that can be undone",
             "after a finished upgrade, a rollback needs a backup: see docs/how-to/upgrade.md",
         )
     if as_json:
@@ -116,7 +120,10 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
 
 
 def _is_new_coordinator_running() -> bool:
-    """Return whether a coordinator that reads the newest format level responds. Version 0.1.0 just disconnects."""
+    """Return whether the running coordinator supports this version's data formats; False if none responds.
+
+    A coordinator of version 0.1.0 does not know this query and disconnects, which also gives False.
+    """
     try:
         return (
             asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR))).newest

@@ -145,7 +145,10 @@ def _install_new_units() -> dict[str, str]:
 
 
 def _restore_previous_units() -> dict[str, str]:
-    """Reinstall the previous units, except the database server's, whose older Patroni may be unsafe."""
+    """Reinstall the systemd units of the previous version, except that of the database server.
+
+    The previous version's Patroni may be too old for a safe failover.
+    """
     previous = {path.name: path.read_text() for path in sorted(PREVIOUS_UNITS_DIRECTORY.glob("*"))}
     if not previous:
         raise ForbiddenError(
@@ -203,10 +206,10 @@ def _update_command_symlink(installed: dict[str, str]) -> str:
 
 
 def _restart_unit(unit: str, progress: dict[str, set[str]]) -> None:
-    """Restart a unit, and wait until it has no problem that it did not have before.
+    """Restart a systemd unit, and wait until it reports no new problems.
 
-    Problems caused by an interrupted upgrade do not count as pre-existing. Otherwise, a repeated command would accept a
-    service that it had broken, and go on to break the remaining ones.
+    "New" is relative to the problems before the first upgrade attempt, which ``progress`` records. Otherwise a repeated
+    command would accept a service that the first attempt broke, and go on to break the remaining ones.
     """
     service, number = _parse_unit_name(unit)
     configuration = production.CONFIGURATION_DIRECTORY / f"{service}{f'-{number}' if number else ''}.toml"

@@ -43,7 +43,7 @@ class InitReport(msgspec.Struct, frozen=True):
 def initialize_host(
     options: HostOptions, operator_keys: Sequence[Path], credentials: Path | None, *, as_json: bool
 ) -> int:
-    """Create the files of a host, and print the next steps. A complete host is left unchanged.
+    """Create the files of a host, and print the next steps. A host that is already set up is left unchanged.
 
     ``operator_keys`` has one key file for each person who may approve changes to the domain.
     """
@@ -115,7 +115,7 @@ def _require_existing_operators(names: Iterable[str], domain: str, incoming: Pat
 
 
 def _create_domain(incoming: data_directory.DataDirectory, options: HostOptions, operators: Mapping[str, Path]) -> None:
-    """Create a new domain in the incoming data directory."""
+    """Create a new domain in the temporary data directory from which the host's files are installed."""
     plan = production_host.build_first_start_plan(incoming, options, operators)
     incoming.check_new_regions(plan.regions)
     for name, key in operators.items():

@@ -139,7 +139,10 @@ def ensure_self_signed_certificates(names: Sequence[str], incoming: Path, root: 
 
 
 def ensure_tls_server_certificate(service: str, names: Sequence[str], incoming: Path, root: Path) -> None:
-    """Publish a TLS server's self-signed certificate. A restored one is kept, because clients have pinned it."""
+    """Create a service's self-signed TLS certificate if it is missing, and copy it to where clients can read it.
+
+    A certificate from a restored backup is kept, because clients already trust it.
+    """
     if resolve_in_root(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE).exists():
         return  # an interrupted command has published and moved it
     public = resolve_in_root(root, production.locate_public_certificate(service))

@@ -41,7 +41,7 @@ from keystead.primitives.signatures import IdentityPublicKey
 
 T = TypeVar("T")
 APPLICATION_FILE: Final = "application.json"
-"""File name of the application in the data directory of a new host."""
+"""File in the data directory of a new host that contains its request to join the domain."""
 _LINK_PUBLIC_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.LINK)}.pub"
 """Relative to the host's data directory."""
 _MODULE_PREFIX: Final = "module-"
@@ -79,13 +79,13 @@ class HostJoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return [self.member, *self.further]
 
     def build_change(self) -> AddHost:
-        """Return the domain change that a quorum approves; raises FormatError.
+        """Return the domain change that adds this host, for a quorum to approve; raises FormatError.
 
-        The change covers the whole application except the host's address. An attacker who alters the address can only
+        The change covers the whole join request except the host's address. An attacker who alters the address can only
         prevent connections, because hosts authenticate each other by their public keys.
         """
         if [f"{self.host.name}-{entry}" for entry in self.host.modules] != [entry.name for entry in self.members]:
-            raise FormatError("the host's module names do not match its members")
+            raise FormatError("its two lists of security modules have different names")
         unsorted_operators = [
             Operator.from_public_key(
                 format_operator_name(self.host.name, service),
@@ -135,7 +135,7 @@ def read_invitation(path: Path, expected_fingerprint: str | None) -> Invitation:
 
 
 def read_application(path: Path) -> tuple[HostJoinRequest, AddHost]:
-    """Return a new host's join request (application), and the domain change that adds it; raises OperatorError."""
+    """Return a new host's join request, and the domain change that adds the host; raises OperatorError."""
     application = _decode_json_file(path, files.read_document(path), HostJoinRequest)
     try:
         return application, application.build_change()
@@ -177,7 +177,7 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
     link = read_domain(DomainDocumentLocation(data=data)).state.find_operator(derive_operator_id(key))
     if link is None:
         raise ForbiddenError(
-            "the domain does not list the link of this host",
+            "the domain does not list the link service of this host",
             "have a quorum add it: "
             f"keystead domain request add-operator NAME {data / _LINK_PUBLIC_KEY_FILE} --permission link",
         )
@@ -257,7 +257,7 @@ def _read_link_configuration(root: Path) -> tuple[Installation, schema.LinkConfi
         raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
     file = resolve_in_root(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.LINK}.toml"
     if not file.exists():
-        raise NotFoundError(f"this host has no link: there is no {file}", "see docs/how-to/join-hosts.md")
+        raise NotFoundError(f"this host has no link service: there is no {file}", "see docs/how-to/join-hosts.md")
     return installation, load(file, schema.LinkConfiguration)
 
 
@@ -276,7 +276,7 @@ def _write_other_hosts(root: Path, hosts: list[PeerHost]) -> None:
 
 
 def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) -> int:
-    """Create the files of a new host, and print the next steps. A complete host is left unchanged."""
+    """Create the files of a new host, and print the next steps. A host that is already set up is left unchanged."""
     if DEPLOYMENT_TARGETS[options.layout].has_pods:
         raise UsageError(
             "hosts cannot join a Kubernetes installation: the chart creates all of them", "choose another --layout"
@@ -318,7 +318,7 @@ def _build_report(host: ProvisionedHost, application: HostJoinRequest) -> JoinRe
 
 
 def _create_application(directory: DataDirectory, options: HostOptions, invitation: Invitation) -> None:
-    """Create the data directory of a joining host, with its keys and its join request (the application)."""
+    """Create the data directory of a joining host, with its keys and its join request."""
     modules = main.run_first_start_only(
         production_host.build_first_start_plan(directory, options),
         partial(first_start.start_blank_modules, domain=invitation.domain),
@@ -362,7 +362,7 @@ def _create_application(directory: DataDirectory, options: HostOptions, invitati
 
 
 def _print_already_complete(installation: Installation, state: Path, *, as_json: bool) -> None:
-    """Report that there is nothing to do, and print the fingerprint again if the application still exists."""
+    """Report that the host is already set up, and print the fingerprint of its join request if that still exists."""
     file = state / APPLICATION_FILE
     fingerprint = compute_host_fingerprint(read_application(file)[1]) if file.exists() else ""
     if as_json:

@@ -52,7 +52,7 @@ def build_objects(
     hosts = {service: pods.format_host_name(service) for service in running}
     if missing := [host for service, host in hosts.items() if not _has_link_key(incoming, service)]:
         raise NotFoundError(
-            f"{incoming} has no key for the link of {', '.join(missing)}",
+            f"{incoming} has no key for the link service of {', '.join(missing)}",
             "restore a backup taken by the chart, and give the options with which its domain was created",
         )
     configurations = pods.build_configurations(settings, authentication)
@@ -115,9 +115,9 @@ def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
 
 
 def _build_seed_secret(host: str, files: Mapping[str, str]) -> dict[str, Any]:
-    """Return the Secret that seeds a pod's volume.
+    """Return the Secret with the initial files for a pod's volume.
 
-    All pods of a workload see it, so each file name is prefixed with the host's name.
+    All pods of a workload mount it, so each file name is prefixed with the name of the host that it is for.
     """
     named = {f"{host}.{name}": content for name, content in files.items()}
     secret = _build_secret(f"{host}-{SEED_FILES_COMPONENT}", named)

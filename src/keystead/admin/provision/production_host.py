@@ -39,7 +39,7 @@ from keystead.persistence.engine import format_display_name
 _INSTALLED_INCOMING_DIRECTORY_NAME: Final = "incoming.finished"
 """The temporary data directory ``incoming`` is renamed to this once all its files are installed."""
 _TARGET_DATABASE_FILE: Final = "database"
-"""File in the incoming directory that records the database to which the repository is being moved."""
+"""File in the temporary data directory that records the database to which the repository is being moved."""
 STARTUP_TIMEOUT_SECONDS: Final = 120.0
 """How long to wait for keys to become usable after a start."""
 _NAME_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,47}")
@@ -81,7 +81,10 @@ def find_complete_installation(incoming: DataDirectory, options: HostOptions) ->
 
 
 def prepare_incoming_directory(incoming: DataDirectory, options: HostOptions) -> None:
-    """Create an empty incoming directory; raises ForbiddenError if another installation's files exist."""
+    """Create the empty temporary data directory in which a host's files are generated before they are installed.
+
+    Raises ForbiddenError if another installation's files exist.
+    """
     _require_no_other_installation(options.root)
     incoming.prepare()
 
@@ -112,7 +115,7 @@ def check_database(options: HostOptions, domain: str | None = None) -> None:
 
 
 def start_services(options: HostOptions, *, wait: bool = False) -> None:
-    """Start the services of a complete host if ``--start`` was given, and optionally wait until keys are usable."""
+    """Start the services of a fully installed host if ``--start`` was given; optionally wait until keys are usable."""
     if not options.start:
         return
     has_devices = any(production.CONFIGURATION_DIRECTORY.glob("device-*.toml"))
@@ -164,7 +167,7 @@ def build_first_start_plan(
 
 
 def remove_incoming_directory(incoming: DataDirectory) -> None:
-    """Remove the incoming directory after all its files have been installed."""
+    """Remove the temporary data directory after all its files have been installed."""
     finished = incoming.path.with_name(_INSTALLED_INCOMING_DIRECTORY_NAME)
     incoming.path.rename(finished)
     _delete_finished_directory(finished)
@@ -197,13 +200,15 @@ def _check_options(options: HostOptions) -> None:
     if options.address:
         service_config.parse_tcp_address(options.address)
         if not options.name:
-            raise UsageError("only a host with a name can be joined with others", "give --name, or omit --address")
+            raise UsageError(
+                "a host needs a name before other hosts can connect to it", "give --name, or omit --address"
+            )
     if options.name and not is_available_name(options.name):
         raise UsageError(f"{options.name!r} is not a valid host name", "use a short lowercase name, such as host-a")
 
 
 def is_available_name(name: str) -> bool:
-    """Return whether a host or a person can have this name in a new domain."""
+    """Return whether a name is valid for a host or a human operator, and is not reserved."""
     return _NAME_PATTERN.fullmatch(name) is not None and name not in _RESERVED_NAMES
 
 
@@ -238,7 +243,7 @@ def _check_identity_certificate(options: HostOptions) -> None:
 
 
 def _check_tls_server(name: str, server: TlsServerSettings, options: HostOptions) -> None:
-    """Raise OperatorError unless a TLS server can have a port and a certificate of its own."""
+    """Raise OperatorError if a service would share the front end's port or TLS key, or has unusable TLS files."""
     if server.port == options.port:
         raise UsageError(f"the front end uses port {server.port}", f"choose another port with --{name}-port")
     if server.tls_cert is not None and server.tls_key is not None:
@@ -308,7 +313,7 @@ def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHo
 
 
 def _finalize_installation(incoming: DataDirectory, options: HostOptions) -> Installation:
-    """Return the installation record of the ``incoming`` directory, after moving its keys to the chosen database."""
+    """Move the keys in the temporary data directory to the chosen database, and return the installation's settings."""
     installation = incoming.read_installation()
     if installation is None:
         raise OperatorError(f"{incoming.path} is incomplete", "run the command again")

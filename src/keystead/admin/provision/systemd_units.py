@@ -104,7 +104,9 @@ def run_command(*command: str) -> str:
     try:
         result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - no shell
     except FileNotFoundError:
-        raise NotFoundError(f"there is no {command[0]}", "choose another --layout on a host without systemd") from None
+        raise NotFoundError(
+            f"there is no {command[0]} command on this host", "choose another --layout on a host without systemd"
+        ) from None
     if result.returncode:
         last = result.stderr.strip().rpartition("\n")[2]
         raise OperatorError(f"{' '.join(command)} failed: {last}", "fix that, and run the command again")

@@ -132,7 +132,10 @@ def _bind_tls_server_ports(options: UpOptions, listeners: ExitStack, timeout_sec
 
 
 def _bind_derived_port(host: str, front_end_port: int) -> socket.socket:
-    """Listen at a fixed offset from the front end's port, so that URLs survive a restart, or else on a free port."""
+    """Listen on the front end's port plus a fixed offset, or on any free port if that is not possible.
+
+    The fixed offset keeps the URL the same across restarts.
+    """
     if 0 < front_end_port <= _MAX_PORT - _IDENTITY_PORT_OFFSET:
         with suppress(OperatorError):
             return bind_listener(host, front_end_port + _IDENTITY_PORT_OFFSET)
@@ -159,7 +162,7 @@ def build_plan(
     storage: StoragePlan | None = None,
     identity: IdentityEndpoint | None = None,
 ) -> StartupPlan:
-    """Return the plan for this start.
+    """Return the startup plan for ``keystead up``, from its options and the settings in the data directory.
 
     Raises OperatorError if an option conflicts with the existing installation, an option is missing, or a file cannot
     be used.
@@ -335,7 +338,7 @@ def _check_files(options: UpOptions) -> None:
 
 
 def check_identity_names(names: Sequence[str], *, has_service: bool) -> None:
-    """Raise UsageError for a name that no client could sign a request for, or names without an identity service."""
+    """Raise UsageError unless each ``--identity-name`` is HOST or HOST:PORT and the identity service is enabled."""
     if names and not has_service:
         raise UsageError("--identity-name needs an identity service", "add --identity")
     for name in names:
@@ -379,7 +382,7 @@ def check_root_slots(plan: StartupPlan) -> None:
             for module in modules
         ):
             raise NotFoundError(
-                f"no module of {region.region} has a root slot, so its keys cannot be decrypted",
+                f"no module of {region.region} has its root secret, so its keys cannot be decrypted",
                 f"copy a module's {service_names.ROOT_SLOT_PATTERN} files beside its module.sealed in "
                 f"{directory.path}; "
                 "if they are lost, see docs/how-to/disaster-recovery.md",

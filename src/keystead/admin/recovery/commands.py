@@ -166,7 +166,7 @@ def _load_or_create_module(directory: Path) -> Member:
 
 
 def list_admitted_modules(data: Path, state: DomainState, approved: ApprovedRequest) -> list[str]:
-    """Return the names of the new modules that an approved recovery step admits.
+    """Return the names of the new modules that an approved recovery step adds to the domain.
 
     Raises OperatorError if the request is not a recovery step, or if the modules are not in the data directory.
     """
@@ -199,7 +199,10 @@ def create_recovery_member(
 
 
 def write_offer(medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool) -> int:
-    """Write the recovery member's next public key for receiving domain keys to a file, for a key renewal."""
+    """Write the public key that the recovery member proposes as its next sealing key to a file.
+
+    A member receives domain keys with its sealing key. ``keystead domain request renew-holder`` reads the file.
+    """
     with _open_recovery_member(medium, read_domain(source)) as member:
         _write_response(output, member.create_offer(), ("renew-holder", f"file:{output}"), as_json=as_json)
     return ExitStatus.DONE

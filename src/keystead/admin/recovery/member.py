@@ -83,7 +83,8 @@ class RecoveryMember:
             ) from None
         if self._membership.installed_domain.hash != domain.hash:
             raise ForbiddenError(
-                "the recovery member has seen newer documents of the domain", "copy the newest ones here"
+                "the recovery member has seen newer documents of the domain than these",
+                "use the newest domain documents",
             )
 
     def close(self) -> None:
@@ -95,7 +96,7 @@ class RecoveryMember:
 
 @contextmanager
 def create_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
-    """Create a member on an empty medium, or open an existing one; raises OperatorError."""
+    """Create a recovery member in the empty directory ``medium``, or open the one in it; raises OperatorError."""
     if (
         medium.exists()
         and not (medium / module_file.FILE_NAME).is_file()
@@ -107,7 +108,7 @@ def create_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> 
 
 
 def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
-    """Return the candidate passphrase that opens the medium, or the first one if none does."""
+    """Return the candidate passphrase that decrypts the recovery member, or the first one if none does."""
     first, *others = passphrases
     for other in others:
         with suppress(OperatorError):
@@ -121,7 +122,7 @@ def select_passphrase(medium: Path, passphrases: Sequence[Secret]) -> Secret:
 
 @contextmanager
 def open_member(medium: Path, domain: DomainDirectory, passphrase: Secret) -> Iterator[RecoveryMember]:
-    """Open the member on a medium; raises OperatorError."""
+    """Open the recovery member in the directory ``medium``; raises OperatorError."""
     if not (medium / module_file.FILE_NAME).is_file():
         raise NotFoundError(
             f"there is no recovery member in {medium}", "specify the directory that keystead recovery make created"

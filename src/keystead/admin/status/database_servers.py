@@ -116,7 +116,7 @@ def _find_server_problems(server: ServerReport) -> Iterator[Problem]:
 
 
 def list_warnings(servers: Sequence[ServerReport]) -> list[str]:
-    """Return warnings about too few servers, and about old data directories that were kept after a new clone."""
+    """Return warnings if there are too few database servers, or if a re-cloned server has left old data on disk."""
     found = []
     if 0 < len(servers) < _MIN_HOSTS_FOR_FAILOVER:
         found.append(

@@ -16,7 +16,10 @@ from keystead.transport.unix import UnixNetwork
 
 
 async def check_module_versions(config: Path) -> str:
-    """Return why a module in this link service configuration may have an outdated domain; empty if all are current."""
+    """Check that this host's modules have the newest domain version; return the problem, or an empty string.
+
+    ``config`` is the configuration file of the host's link service.
+    """
     link = load(config, LinkConfiguration)
     try:
         return await _find_version_problem(link)

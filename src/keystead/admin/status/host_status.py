@@ -312,7 +312,7 @@ def _find_authentication_warnings(report: MonitoringReport, now: float) -> list[
 
 
 def find_module_count_warnings(front_ends: int, modules: int) -> list[str]:
-    """Return a warning if a host has fewer modules than front ends, each of which can keep one module busy."""
+    """Return a warning if a host has fewer security modules than front end processes, which limits throughput."""
     if front_ends <= max(modules, 1):
         return []
     what = f"this host has cores for {front_ends} security modules and has {modules}, which limits its speed"
@@ -379,7 +379,11 @@ def find_host_warnings(front_end: MonitoringReport) -> list[str]:
 
 
 def find_identity_store_warnings(authentication: MonitoringReport) -> list[str]:
-    """Return warnings if the identity store was rolled back, lacks a key, or still uses one key for all purposes."""
+    """Return warnings about the identity store.
+
+    They report that it was rolled back, that no host has the key to decrypt its newest version, or that a single
+    encryption key still serves all purposes.
+    """
     values = {sample.metric: sample.value for sample in authentication.samples}
     warnings = []
     if values.get(metrics.IDENTITY_STORE_ROLLBACKS.name):

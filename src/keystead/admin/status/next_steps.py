@@ -58,7 +58,7 @@ def find_problems(
 
     ``components`` is the front end's health check by component; it is empty if the front end did not respond.
     ``domain`` is None if the coordinator did not respond. ``isolation`` shows whether ``keystead up`` runs the
-    services. ``running`` lists the modules, and ``FRONT_END_OR_COORDINATOR_MARKER``, that accept connections: if those
+    services. ``running`` lists the modules, and ``FRONT_END_OR_COORDINATOR_RUNNING``, that accept connections: if those
     do not respond, they are slow rather than stopped.
     """
     has_supervisor = isolation == SINGLE_USER_ISOLATION

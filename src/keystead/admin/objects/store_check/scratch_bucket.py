@@ -66,9 +66,9 @@ class ScratchBucket:
         body: bytes | AsyncIterator[bytes] = b"",
         tolerated: tuple[int, ...] = (),
     ) -> StoreResponse:
-        """Send a request about a key, or about the bucket if that is empty.
+        """Send an S3 request for an object, or for the bucket itself if ``key`` is empty.
 
-        Raises ServiceError for an error whose status is not ``tolerated``.
+        Raises ServiceError for an error response, unless its HTTP status is in ``tolerated``.
         """
         path = f"{self.name}/{key}" if key else self.name
         response, content = await self.store.read(method, path, query, headers, body)
