@@ -142,7 +142,7 @@ def test_hosts_with_their_own_database_get_a_safe_patroni_and_keep_it(site: Site
         site.type_command(host, f"cd {images.CHECKOUT} && deploy/systemd/install")
     primary = servers["primary"]
     wait_for_status(primary, "may run a Patroni that loses keys")
-    assert "run an unsafe Patroni" in primary.try_run(upgrading).stdout
+    assert "run a version of Patroni that is too old" in primary.try_run(upgrading).stdout
     assert programs_of(primary) == {"/opt/keystead"}
 
     with run_load(site) as load:

@@ -65,7 +65,7 @@ def test_a_server_restarts_once_and_a_primary_hands_over_first(
 
 def test_the_primary_waits_for_unsafe_standbys(cluster: FakeCluster) -> None:
     cluster.unsafe = {"a", "c"}
-    with pytest.raises(ForbiddenError, match="standbys on c run an unsafe Patroni"):
+    with pytest.raises(ForbiddenError, match="standbys on c run a version of Patroni that is too old"):
         database_upgrade.check_server()
     cluster.order = ["b", "a", "c"]
     database_upgrade.check_server()

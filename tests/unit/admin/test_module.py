@@ -66,7 +66,7 @@ def test_a_device_is_named_with_files_that_exist(tmp_path: Path) -> None:
 def test_a_module_has_one_root_slot(data: Path, tmp_path: Path) -> None:
     """In a device, or where the other option says."""
     options = RequestOptions.from_arguments(None, "1d", None, as_json=False)
-    with pytest.raises(UsageError, match="one root slot"):
+    with pytest.raises(UsageError, match="root secret in only one place"):
         add_module(data, "memory", None, options, tmp_path)
 
 

@@ -201,7 +201,7 @@ def test_a_restored_directory_without_any_root_slot_is_not_started(tmp_path: Pat
     directory = completed(tmp_path, "eu-west-1")
     plan = build_plan(directory, options(tmp_path), 3, 7600)
     (tmp_path / "module-2").mkdir()
-    with pytest.raises(OperatorError, match="no module of eu-west-1 has a root slot"):
+    with pytest.raises(OperatorError, match="no module of eu-west-1 has its root secret"):
         check_root_slots(plan)
     (tmp_path / "module-2" / "root-slot-1").touch()
     check_root_slots(plan)

@@ -378,7 +378,7 @@ def test_a_backup_takes_the_place_of_no_file(data: Path, tmp_path: Path) -> None
 def test_a_module_that_never_rests_is_not_copied_in_halves(data: Path, tmp_path: Path) -> None:
     """Its file and its root slot belong together; here the file has other content whenever it is read."""
     (data / "module-1" / "module.sealed").symlink_to("/proc/sys/kernel/random/uuid")
-    with pytest.raises(OperatorError, match="keeps changing"):
+    with pytest.raises(OperatorError, match="changed during every attempt"):
         create_backup(data, tmp_path / "keystead.backup", root_slots=False)
     assert [path.name for path in tmp_path.iterdir()] == ["data"]
 

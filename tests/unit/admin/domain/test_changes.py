@@ -162,7 +162,7 @@ def test_what_is_abandoned_is_the_token_in_flight_or_the_named_one(domain: Modul
         "a newcomer"
     )
     assert build_abandon_token_change(state, peers, None, ["newcomer"]).lost == (b"\xab" * 16,)
-    with pytest.raises(FormatError, match="not a hash"):
+    with pytest.raises(FormatError, match="not a hexadecimal hash"):
         build_abandon_token_change(state, peers, "a token", [])
     with pytest.raises(FormatError, match="no module"):
         build_abandon_token_change(state, peers, None, ["module-9"])

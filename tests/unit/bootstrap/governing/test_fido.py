@@ -131,7 +131,7 @@ def test_without_a_touch_nothing_is_signed(handler: RequestHandler, capsys: pyte
     assert handler.sign_with_device("rules") == ExitStatus.REFUSED
     told = capsys.readouterr().err
     assert "the security key was not touched" in told
-    assert "sign again and touch the device" in told
+    assert "sign again and touch the security key" in told
     assert not handler.file("rules").with_name("rules.request.sig").exists()
 
 
