@@ -152,7 +152,7 @@ def test_it_reports_why_it_does_not_start(tmp_path: Path) -> None:
     (tmp_path / "state" / "root-slot-1").write_bytes(b"short")
     status, response = _run(tmp_path)
     assert (status, response.count("\n")) == (1, 1)
-    assert "root slot" in response
+    assert "root secret is damaged" in response
 
 
 def test_it_does_not_start_with_a_broken_primitive(tmp_path: Path) -> None:

@@ -69,7 +69,7 @@ def parse_attestation_document(document: bytes) -> AttestationDocument:
     if (
         len(document) > MAX_DOCUMENT_BYTES
     ):  # denial of service: parsing a larger document could block the module for 0.1 s
-        raise FormatError(f"longer than {_DOCUMENT_NAME_IN_ERRORS}")
+        raise FormatError(f"the attestation document is longer than {MAX_DOCUMENT_BYTES} bytes")
     parts = load_cbor(document, _DOCUMENT_NAME_IN_ERRORS)
     if not isinstance(parts, list) or len(parts) != _COSE_SIGN1_ITEM_COUNT:
         raise FormatError("the attestation document is not a COSE_Sign1 structure")
@@ -89,7 +89,7 @@ def parse_attestation_document(document: bytes) -> AttestationDocument:
             load_cbor(payload, _DOCUMENT_NAME_IN_ERRORS, any_keys=True), type=_Payload, builtin_types=(bytes,)
         )
     except msgspec.ValidationError:
-        raise FormatError(f"not {_DOCUMENT_NAME_IN_ERRORS}") from None
+        raise FormatError("the attestation document has a missing or malformed field") from None
     if content.public_key is None:
         raise FormatError("the attestation document has no public key")
     registers = (content.pcrs or {}), (content.nitrotpm_pcrs or {})

@@ -26,7 +26,7 @@ CHALLENGE_BYTES: Final = 32
 MAX_DELETED_OBJECTS: Final = 1_000
 """Limit for one DeleteObjects request, as in Amazon S3."""
 MAX_RESEALED_RECORDS: Final = 64
-"""Limit for the bucket records in one ``ResealRecordsRequest``."""
+"""Limit for the bucket records in one ``ResealBucketRecordsRequest``."""
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
@@ -418,7 +418,7 @@ def decode_message_to_peer_service(message: Buffer) -> ToOtherService:
 
 
 def decode_message_to_storage_service(message: Buffer) -> ToStorageService:
-    """Decode a message sent to a storage service that requested resealing; raises FormatError."""
+    """Decode the response to a storage service's request to re-encrypt bucket records; raises FormatError."""
     return _storage_service_codec.decode(message)
 
 

@@ -113,7 +113,7 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 ROTATION_ORDER_CODEC: Final[encoding.StrictCodec[RotationCommand]] = encoding.StrictCodec(
-    RotationCommand, "a rotation order"
+    RotationCommand, "a rotation command"
 )
 
 
@@ -198,7 +198,7 @@ class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=3):
     detail: str
 
     def to_exception(self) -> Refusal:
-        """Return the refusal that the coordinator raised."""
+        """Return the error that the coordinator reported, as an exception."""
         return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
 
 
@@ -282,14 +282,16 @@ Response: TypeAlias = (
 )
 
 REQUEST_CODEC: Final[encoding.StrictCodec[Request]] = encoding.StrictCodec(Request, "a request to the coordinator")
-RESPONSE_CODEC: Final[encoding.StrictCodec[Response]] = encoding.StrictCodec(Response, "an answer of the coordinator")
+RESPONSE_CODEC: Final[encoding.StrictCodec[Response]] = encoding.StrictCodec(
+    Response, "a response from the coordinator"
+)
 
 
 def sign_submission(token: bytes, submitter: OperatorId, key: OperatorKey) -> InstallTokenRequest:
-    """Return a signed request to install a token."""
+    """Return an operator's signed request that the coordinator install this domain token."""
     return InstallTokenRequest(token, submitter, key.sign(INSTALLATION_NAMESPACE, token))
 
 
 def verify_submission(install: InstallTokenRequest, public: OperatorPublicKey) -> None:
-    """Verify the submitter's signature; raises SignatureError."""
+    """Verify the operator's signature on a request to install a domain token; raises SignatureError."""
     verify_sshsig(public, INSTALLATION_NAMESPACE, install.token, install.signature)

@@ -139,7 +139,7 @@ class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=5):
     detail: str
 
     def to_exception(self) -> Refusal:
-        """Return the refusal as an exception."""
+        """Return the error that the device service reported, as an exception."""
         return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
 
 

@@ -43,7 +43,7 @@ class CountQuery(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def slots(self) -> range:
-        """The slots of all periods."""
+        """The 15-minute intervals that the query covers, numbered from the Unix epoch."""
         return range(self.first_slot, self.first_slot + self.slots_per_period * self.periods)
 
 
@@ -56,7 +56,7 @@ class CountPermit(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class TrailCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An event reader's counts for one module. The first four fields are as in TrailEvents."""
+    """An event reader's counts for one module. The first four fields are as in AuditTrailEvents."""
 
     module: ModuleIdField
     statement: bytes

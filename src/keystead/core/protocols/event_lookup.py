@@ -76,7 +76,7 @@ PERMIT_CODEC: Final[SignedCodec[EventLookupPermit]] = SignedCodec(
     EventLookupPermit, Label.EVENT_PERMIT, "a permit to read events"
 )
 STATEMENT_CODEC: Final[SignedCodec[SignedAccountChainHead]] = SignedCodec(
-    SignedAccountChainHead, Label.ACCOUNT_END, "a statement about the end of a trail"
+    SignedAccountChainHead, Label.ACCOUNT_END, "a module's signed statement of an account's last audit event"
 )
 
 
@@ -139,7 +139,7 @@ class TrailEvents(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     module: ModuleIdField
     statement: bytes
-    """The module's SignedAccountChainHead; empty if the module is unreachable or the reader has not caught up."""
+    """The module's SignedAuditChainHead; empty if the module is unreachable or the reader has not caught up."""
     since: Milliseconds
     """The account's events before this time are no longer in the index; 0 if the index has them all."""
     until: Milliseconds

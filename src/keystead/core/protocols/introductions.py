@@ -33,7 +33,9 @@ class DatabaseHostAnnouncement(msgspec.Struct, frozen=True, array_like=True):
     client_certificate: _Certificate
 
 
-INTRODUCTION_CODEC: Final = SignedCodec(DatabaseHostAnnouncement, Label.DATABASE_INTRODUCTION, "an introduction")
+INTRODUCTION_CODEC: Final = SignedCodec(
+    DatabaseHostAnnouncement, Label.DATABASE_INTRODUCTION, "a database server announcement"
+)
 
 
 def verify_introduction(encoded: bytes, name: str, state: DomainState) -> DatabaseHostAnnouncement:
@@ -46,11 +48,11 @@ def verify_introduction(encoded: bytes, name: str, state: DomainState) -> Databa
     # A compromised link service alone must not be able to add its own server to the database cluster.
     signer = state.get_operators_with(Permission.CARRY).get(introduction.signer)
     if signer is None:
-        raise NotPermitted("an introduction is not signed by a coordinator of the domain")
+        raise NotPermitted("the database server announcement is not signed by a coordinator of the domain")
     INTRODUCTION_CODEC.verify(signer.public.ed25519, encoded)
     # Stops the replay of a genuine introduction from another host or domain.
     if (introduction.domain, introduction.name) != (state.domain, name):
-        raise FormatError("the introduction is for another host or domain")
+        raise FormatError("the database server announcement is for another host or domain")
     # Stops a host from presenting certificates that impersonate another host or database user.
     require_subject(introduction.server_certificate, introduction.signer.hex(), SERVER_CERTIFICATE_COMMON_NAME)
     require_subject(introduction.client_certificate, introduction.signer.hex(), DATABASE_CLIENT_USER)

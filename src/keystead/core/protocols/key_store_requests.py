@@ -105,7 +105,10 @@ def sign_request(request: KeyStoreRequest, sign: SignFunction) -> bytes:
 
 
 def build_reconcile_request(module: ModuleId, now: int, statuses: tuple[BindingStatus, ...]) -> KeyStoreRequest:
-    """Return a request that reports the state of bound keys. It belongs to no customer; replaying it is harmless."""
+    """Return a request that tells the key store service which KMS keys in its custom key stores still exist.
+
+    The request is not made on behalf of a customer, and replaying it is harmless.
+    """
     no_caller = dict.fromkeys(("account", "region", "principal", "operation"), "")
     content = BINDING_STATUSES_CODEC.encode(statuses)
     return KeyStoreRequest(
@@ -155,7 +158,7 @@ def is_idempotent(encoded: bytes) -> bool:
 
 
 def parse_key_bindings_to_report(encoded: bytes) -> tuple[KeyBinding, ...]:
-    """Return the key bindings to report on next, from the key store service's response to ``reconcile``.
+    """Return the KMS keys whose state the key store service wants to know next, from its ``reconcile`` response.
 
     Does not verify the response's signature. The front end uses this to look up the records of these keys.
     """

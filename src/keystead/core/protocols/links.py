@@ -90,5 +90,5 @@ class HostList(msgspec.Struct, frozen=True, array_like=True, tag=4):
 Opening: TypeAlias = ForwardConnectionRequest | DocumentSyncRequest
 Message: TypeAlias = LatestVersionNotice | FetchVersionRequest | FetchVersionResponse | HostList
 
-OPENING_MESSAGE_CODEC: Final[StrictCodec[Opening]] = StrictCodec(Opening, "an opening of a link")
-MESSAGE_CODEC: Final[StrictCodec[Message]] = StrictCodec(Message, "a message of a link")
+OPENING_MESSAGE_CODEC: Final[StrictCodec[Opening]] = StrictCodec(Opening, "the first message between link services")
+MESSAGE_CODEC: Final[StrictCodec[Message]] = StrictCodec(Message, "a message between link services")

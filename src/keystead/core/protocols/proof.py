@@ -136,12 +136,15 @@ class SharedClaims(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def trusted_conditions(self) -> dict[str, str]:
-        """The condition keys in ``context`` that a module accepts from a proof. It computes all others itself."""
+        """The policy condition keys for which a module trusts the authentication service.
+
+        The module computes all other condition keys itself, and ignores their values in ``context``.
+        """
         return {key: value for key, value in self.context.items() if _strip_tag_key(key) in _PROOF_CONDITION_KEYS}
 
     @property
     def target_region(self) -> Region:
-        """The region whose modules can verify the proof."""
+        """The region whose security modules are meant to execute the request."""
         return Region(self.other_region or self.region)
 
 
@@ -185,17 +188,17 @@ def derive_proof_key(session_key: Buffer, out: bytearray | memoryview) -> None:
 
 
 def encode_shared_claims(shared_claims: SharedClaims) -> bytes:
-    """Return the canonical encoding of shared claims."""
+    """Return the canonical encoding of the claims that many requests share, such as the caller and the operation."""
     return _shared_claims_codec.encode(shared_claims)
 
 
 def get_proof_id(proof: bytes) -> bytes:
-    """Return the id of a proof."""
+    """Return the random id in a request's proof of authentication."""
     return proof[_ID_SLICE]
 
 
 def get_encoded_shared_claims(proof: bytes) -> bytes:
-    """Return the part of a proof that contains the shared claims."""
+    """Return the part of a proof of authentication that names the caller, operation and context, still encoded."""
     start = _HEADER_BYTES if proof[0] == PROOF_VERSION else _find_signature_end(proof)
     return proof[start:-_TAG_BYTES]
 
@@ -207,7 +210,7 @@ def _find_signature_end(proof: bytes) -> int:
 
 
 def decode_shared_claims(encoded: Buffer) -> SharedClaims:
-    """Decode shared claims; raises FormatError."""
+    """Decode the claims that many requests share, such as the caller and the operation; raises FormatError."""
     return _shared_claims_codec.decode(encoded)
 
 
@@ -221,7 +224,7 @@ class ProofIssuer:
     def prove(
         self, shared_claims: bytes, proof_id: bytes, body: bytes, issued: int, expires: int, signature: bytes = b""
     ) -> bytes:
-        """Return the proof for a request with these encoded shared claims and this body digest.
+        """Return a MAC-protected proof that the request with these encoded claims and this body digest is authentic.
 
         ``signature`` is the encoded ``ClientSignature``, if the client made one that modules can verify.
         """
@@ -242,20 +245,24 @@ def verify_proof(mac: Mac, proof: bytes, audience: OperatorId, body: Buffer, now
         # Stops a front end from forging or altering a proof. Nothing is parsed before this check.
         mac.verify(proof[-_TAG_BYTES:], memoryview(proof)[:-_TAG_BYTES])
     except errors.SignatureError:
-        raise errors.ProofForged("the proof was not made with this voucher's key") from None
+        raise errors.ProofForged(
+            "the proof of authentication was not made with the key of the accompanying session token"
+        ) from None
     claims = read_unverified_claims(proof)
     # Limits how long a captured proof can be replayed.
     if (
         not (claims.issued - MAX_CLOCK_SKEW_MS <= now < claims.expires)
         or claims.expires - claims.issued > PROOF_LIFETIME_MS
     ):
-        raise errors.ProofExpired("the proof has expired, is not valid yet, or has too long a lifetime")
+        raise errors.ProofExpired(
+            "the proof of authentication has expired, is not valid yet, or has too long a lifetime"
+        )
     # Stops one front end from using a proof that was issued to another.
     if claims.audience != audience:
-        raise errors.WrongAudience("the proof was issued to another operator")
+        raise errors.WrongAudience("the proof of authentication was issued to a different service")
     # Stops a front end from attaching the proof to another request body.
     if not compare_digest(claims.body, sha256(body)):
-        raise errors.WrongBody("the proof is for a different request body")
+        raise errors.WrongBody("the proof of authentication is for a different request body")
     return claims if proof[0] == PROOF_VERSION else _verify_client_signature(proof, claims, now)
 
 
@@ -268,14 +275,17 @@ def _verify_client_signature(proof: bytes, claims: Claims, now: int) -> Claims:
     encoded_signature = proof[_HEADER_BYTES + _SIGNATURE_LENGTH_BYTES : _find_signature_end(proof)]
     signed = verify_client_signature(CLIENT_SIGNATURE_CODEC.decode(encoded_signature), claims.body, now)
     if (signed.action, signed.region, claims.chain) != (claims.action, claims.region, ()):
-        raise errors.WrongSignature("the client's signature is for a different request than the proof")
+        raise errors.WrongSignature("the client's signature and the proof of authentication are for different requests")
     return msgspec.structs.replace(claims, signed=signed)
 
 
 def read_unverified_claims(proof: bytes) -> Claims:
-    """Return the claims of a proof without verifying it, for processes that relay it; raises FormatError."""
+    """Return the claims in a proof of authentication without verifying it; raises FormatError.
+
+    This is for services that only relay the proof.
+    """
     if len(proof) < _HEADER_BYTES + _TAG_BYTES or proof[0] not in (PROOF_VERSION, SIGNED_PROOF_VERSION):
-        raise errors.FormatError("the proof is malformed or has an unsupported version")
+        raise errors.FormatError("the proof of authentication is malformed or has an unsupported version")
     _, proof_id, body, issued, expires = _PROOF_HEADER_STRUCT.unpack_from(proof)
     shared_claims = get_encoded_shared_claims(proof)
     fields = (

@@ -53,10 +53,13 @@ class FetchSecretsResponse(msgspec.Struct, frozen=True, array_like=True, tag=2):
 Request: TypeAlias = StoreSecretsRequest | FetchSecretsRequest
 Response: TypeAlias = EscrowReadyResponse | FetchSecretsResponse
 
-REQUEST_CODEC: Final[StrictCodec[Request]] = StrictCodec(Request, "a request to an escrow")
-RESPONSE_CODEC: Final[StrictCodec[Response]] = StrictCodec(Response, "an answer of an escrow")
+REQUEST_CODEC: Final[StrictCodec[Request]] = StrictCodec(Request, "a request to store or fetch root secrets")
+RESPONSE_CODEC: Final[StrictCodec[Response]] = StrictCodec(Response, "a response from a module that holds root secrets")
 
 
 def build_sealing_info(slot: bytes) -> bytes:
-    """Return the HPKE info that binds encrypted root secrets to the id under which they are held."""
+    """Return the HPKE ``info`` for sending root secrets to or from the module that holds a copy of them.
+
+    It contains the id under which the copy is stored, so the ciphertext cannot be used under another id.
+    """
     return Label.ROOT_KEEPING.value + b"\x00" + join_length_prefixed(slot)

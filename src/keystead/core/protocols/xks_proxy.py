@@ -181,7 +181,10 @@ def parse_response(status: int, body: bytes, expected: type[T]) -> T:
 
 
 def extract_outer_layer(request: XksEncryptRequest, response: XksEncryptResponse) -> KeyStoreEncryptionLayer:
-    """Return the outer layer from an Encrypt response; raises KeyStoreError if its integrity value or size is wrong."""
+    """Return the external key store's ciphertext from an Encrypt response; it is the outer encryption layer.
+
+    Raises KeyStoreError if its integrity value or size is wrong.
+    """
     parts = (
         response.ciphertext_metadata,
         response.initialization_vector,

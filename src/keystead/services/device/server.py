@@ -61,7 +61,7 @@ class DeviceConnection(ChannelHandler):
             self.close_key(device.CloseKeyRequest(handle))
 
     def list_root_secrets(self, _: device.ListRootSecretsRequest) -> device.ListRootSecretsResponse:
-        """Return the generation numbers of the module's root secrets (the keys of its file) in the device."""
+        """Return the generation numbers of the root secrets in the HSM, which encrypt the module's state file."""
         return device.ListRootSecretsResponse(self._token.list_root_secrets())
 
     def create_root_secret(self, request: device.CreateRootSecretRequest) -> device.SuccessResponse:
@@ -83,7 +83,7 @@ class DeviceConnection(ChannelHandler):
         return device.MacResponse(self._token.compute_mac(self._get_open_key(request.key).key, request.message))
 
     def close_key(self, request: device.CloseKeyRequest) -> device.SuccessResponse:
-        """Close a key. If other members also have the key, destroy this device's unwrapped copy."""
+        """Close a key handle. A domain or customer key is removed from the HSM; a root secret stays."""
         closed = self._keys.pop(request.key, None)
         if closed is not None and closed.is_shared:
             self._token.discard(closed.key)
@@ -114,7 +114,7 @@ class DeviceConnection(ChannelHandler):
         modulus = self._require_domain().get_device_key(ModuleId(request.member))
         open_key = self._get_open_key(request.key)
         if not open_key.is_shared:
-            raise FormatError("only shared keys can be wrapped for other members")
+            raise FormatError("a module's root secret cannot be wrapped for other members of the domain")
         return device.WrapKeyResponse(self._token.wrap(open_key.key, modulus))
 
     def accept_domain_token(self, request: device.PresentDomainTokenRequest) -> device.SuccessResponse:

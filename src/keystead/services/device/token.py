@@ -85,7 +85,7 @@ class Pkcs11Token:
         self._ensure_session()
 
     def list_root_secrets(self) -> tuple[int, ...]:
-        """Return the generation numbers of the module's root secrets (the keys of its file) that exist in the token."""
+        """Return the generation numbers of the root secrets in the token, which encrypt the module's state file."""
 
         def find(session: Session) -> tuple[int, ...]:
             labels = [key[Attribute.LABEL] for key in session.get_objects({Attribute.CLASS: ObjectClass.SECRET_KEY})]
@@ -95,7 +95,10 @@ class Pkcs11Token:
         return self._run(find)
 
     def create_root_secret(self, generation: int) -> None:
-        """Create the root secret with this generation number. An existing one was never used, and is replaced."""
+        """Create the key that encrypts the module's state file (its root secret), with this generation number.
+
+        A key with this number can exist only if an earlier attempt was interrupted before using it, so it is replaced.
+        """
 
         def create(session: Session) -> None:
             self._destroy(session, generation)  # including one left by an attempt that failed halfway

@@ -143,7 +143,7 @@ class KmsApplication:
     def _get_post_authorization_stage(self, admitted: AdmittedRequest) -> PostAuthorizationStage:
         stage = self._permitted_stages.get((admitted.authenticated.region, admitted.operation.name))
         if stage is None:
-            raise PeerUnavailable("this front end cannot complete the operation in the region")
+            raise PeerUnavailable("this front end is not configured to serve this operation in the requested region")
         return stage
 
     async def _serve_caller_identity(self, request: HttpRequest, client: Responder) -> None:

@@ -29,7 +29,10 @@ class RegionModuleClient(Protocol):
     """The modules of one region."""
 
     async def control(self, request: Request) -> Response:
-        """Return one module's response to a control call; raises its Refusal, or PeerUnavailable."""
+        """Send a control request to one of the region's security modules, and return its response.
+
+        Raises the Refusal that the module reports, or PeerUnavailable.
+        """
 
 
 class KeyStoreKeyStateReporter:

@@ -42,7 +42,7 @@ class ClockMonitor:
         self._addresses, self._own_link = hosts, own_link
 
     def is_clock_acceptable(self) -> bool:
-        """Return whether this host's clock is correct, or the host should serve anyway (see ``core.clocks``)."""
+        """Return False if this host's clock is so far off that it should stop serving (see ``core.clocks``)."""
         return not should_stop_serving([self._hosts.get(name) for name in self._addresses], self._database)
 
     def find_outliers(self) -> frozenset[str]:
@@ -54,7 +54,10 @@ class ClockMonitor:
         return self._hosts
 
     def collect_samples(self) -> Iterator[metrics.Sample]:
-        """Return metric samples of the other clocks' minimum offsets, and of each host's readiness and certificate."""
+        """Yield metric samples: the other hosts' clock offsets, readiness and certificate expiry times.
+
+        The database's clock offset is included too. Each offset is the smallest that the measurement allows.
+        """
         for name, host in self._hosts.items():
             if host is not None:
                 yield metrics.HOST_CLOCK_OFFSET.sample(host.offset.minimum_offset / 1000, name)

@@ -22,4 +22,7 @@ class PostAuthorizationStage(Protocol):
     """Produces the response to an operation that modules only authorize and do not execute."""
 
     async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
-        """Return the outcome with the client's response, or unchanged if the module rejected the request."""
+        """Build the client's response to a request that a security module has authorized.
+
+        If the module rejected the request, return its result unchanged.
+        """

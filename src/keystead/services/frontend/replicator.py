@@ -39,10 +39,13 @@ class RegionModules(Protocol):
     """The modules of one region."""
 
     async def control(self, request: messages.Request) -> messages.Response:
-        """Return one module's response to a control call; raises its Refusal, or PeerUnavailable."""
+        """Send a control request to one of the region's security modules, and return its response.
+
+        Raises the Refusal that the module reports, or PeerUnavailable.
+        """
 
     def announce(self, heads: Sequence[bytes]) -> None:
-        """Send newly written metadata records to all modules."""
+        """Send newly committed key metadata to all security modules, so that they reject older copies of it."""
 
 
 class RegionResources(msgspec.Struct, frozen=True):
@@ -96,7 +99,7 @@ class Replicator:
                     await asyncio.sleep(RETRY_INTERVAL_SECONDS)
 
     async def replicate_due(self) -> bool:
-        """Replicate the keys that are due; return False if some failed and are due again."""
+        """Replicate all scheduled keys. Keys that fail are scheduled again; return False if there are any."""
         due, self._due = self._due, {}
         self._has_due.clear()
         failed = [key_id for key_id in due if not await self._replicate(key_id)]
@@ -107,7 +110,7 @@ class Replicator:
         return not failed
 
     async def find_pending(self) -> bool:
-        """Mark keys with pending replication as due; return False if a region could not be polled."""
+        """Schedule every key that has unreplicated changes; return False if a region could not be polled."""
         return None not in [await self._try_step(self._find_in_region(access)) for access in self._regions.values()]
 
     async def _find_in_region(self, access: RegionResources) -> bool:
@@ -178,7 +181,10 @@ class Replicator:
             return None
 
     async def _write_messages(self, region: Region, key_id: KeyId) -> messages.WriteReplicationResponse:
-        """Return the replication messages for a region's key. If the module returns a change instead, store it."""
+        """Get a key's replication messages from a security module in the region.
+
+        If the key must first be changed locally, the module returns that change instead, and this stores it.
+        """
         access = self._regions[region]
         record = await access.reader.get_record(key_id)
         if record is None:

@@ -51,7 +51,7 @@ def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> 
     """Return the change that removes the damaged parts of a key's record.
 
     Raises StateMismatch if the quorum named another key or not all damaged parts, and RecordError if the record is
-    outdated or belongs to another key. Errors of ``verify_approved_change`` and ``find_damage`` pass through.
+    outdated or belongs to another key. Errors of ``verify_approved_change`` and ``find_damaged_parts`` pass through.
     """
     current = module.membership.installed_domain
     # Stops the coordinator (T5) or a minority of operators (T7) from destroying key material on their own.
@@ -62,7 +62,9 @@ def discard_damage(module: SecurityModule, request: DiscardDamage, now: int) -> 
     examined = _examine_record(module, request.record)
     if examined is None:
         if not named.is_lost:
-            raise StateMismatch("the key's metadata record is damaged too: make a new request")
+            raise StateMismatch(
+                "the key's metadata record is damaged, but the approved request does not list it: make a new request"
+            )
         return DiscardDamageResponse(None, is_lost=True)
     key, damaged = examined.key, examined.damaged
     # Stops the caller from applying the approval for one key to the record of another.

@@ -18,7 +18,7 @@ class DeviceService(Protocol):
 
     @property
     def disconnect_count(self) -> int:
-        """How many connections to the device service have ended so far. Each end closes every open key."""
+        """How often the connection to the device service has been lost. A disconnect invalidates all key handles."""
 
     def call(self, request: device.Request) -> device.Response:
         """Send a request and return the response.
@@ -39,7 +39,7 @@ class Hsm:
 
     @property
     def disconnect_count(self) -> int:
-        """How many connections to the device service have ended so far. Each end closes every open key."""
+        """How often the connection to the device service has been lost. A disconnect invalidates all key handles."""
         return self._service.disconnect_count
 
     def list_root_secrets(self) -> Mapping[int, "HsmKeyHandle"]:
@@ -64,7 +64,10 @@ class Hsm:
         return self.call(device.ReadPublicKeyResponse, device.ReadPublicKeyRequest()).modulus
 
     def unwrap(self, wrapped: bytes, name: str) -> "HsmKeyHandle":
-        """Return a handle to a key that was wrapped for this device. If it was not, the first use raises SealError."""
+        """Return a handle to a wrapped key, which the HSM unwraps on first use.
+
+        That first use raises SealError if the key was wrapped for a different HSM.
+        """
         return HsmKeyHandle(self, device.UnwrapKeyRequest(wrapped, name))
 
     def generate(self, name: str) -> "HsmKeyHandle":
@@ -130,7 +133,7 @@ class HsmKeyHandle:
         )
 
     def ensure_open(self) -> int:
-        """Open the key if necessary, and return its number on the current connection.
+        """Open the key in the HSM if necessary, and return its handle number on the current connection.
 
         Raises PeerUnavailable if the connection ends.
         """

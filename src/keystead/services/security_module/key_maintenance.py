@@ -4,8 +4,8 @@ The coordinator triggers this work, but is not trusted. The module acts only on 
 metadata record, and by its own clock. To delete a key or its material, it also needs a signed statement from another
 member that this is due.
 
-The coordinator also supplies the records. ``require_newest`` stops it from passing an outdated record that this module
-can recognize, such as one from before a deletion was cancelled (L3).
+The coordinator also supplies the records. ``require_newest_key_record`` stops it from passing an outdated record that
+this module can recognize, such as one from before a deletion was cancelled (L3).
 """
 
 from collections.abc import Iterable
@@ -39,8 +39,9 @@ def find_pending_replication(module: SecurityModule, heads: tuple[bytes, ...]) -
 def prepare_replication_step(
     module: SecurityModule, request: messages.WriteReplication, now: int
 ) -> messages.WriteReplicationResponse:
-    """Return a multi-Region key's pending local change, or else its replication messages to other regions.
+    """Return the next step in replicating a multi-Region key.
 
+    This is a change to store in this region first, if one is needed, and otherwise the messages for the other regions.
     Errors of ``ModuleReplicationMessenger.write_message`` pass through.
     """
     key = module.vault.open_record(request.record)

@@ -174,7 +174,10 @@ class SecurityModule:
             raise NotAMember("the module is not an active member of the domain")
 
     def require_erasure_complete(self) -> None:
-        """Raise NotShredded while another process may still hold a former encryption key of the module's file."""
+        """Raise NotShredded if a copy of a replaced root secret may still exist in another process.
+
+        Such a copy could decrypt old versions of the module's state file.
+        """
         self._state_store.require_erasure_complete()
 
     def resume(self) -> None:
@@ -197,7 +200,7 @@ class SecurityModule:
             wipe_all(self.membership.installed_domain.keys.values())
 
     def make_greeting(self) -> Greeting:
-        """Return the greeting for a new connection."""
+        """Return the first message of a connection, which identifies this module and its installed domain token."""
         current = None if self.membership.has_no_domain else self.membership.installed_domain
         return Greeting(
             module=self.identity.id,

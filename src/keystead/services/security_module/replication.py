@@ -46,7 +46,7 @@ class EmptyPartnerDomainSource:
         return None
 
     def excludes(self, region: Region) -> bool:  # noqa: ARG002, required by the protocol
-        """Return False: no configuration is loaded."""
+        """Return False: without a loaded configuration, no region is known to be untrusted."""
         return False
 
 
@@ -63,7 +63,7 @@ class ModuleReplicationMessenger:
         self._domain: DomainState | None = None
 
     def use_domain(self, domain: DomainState) -> None:
-        """Set the domain in whose name later replication messages are signed."""
+        """Set the current domain state, which identifies the sender of this module's replication messages."""
         self._domain = domain
 
     def is_known_region(self, region: Region) -> bool:

@@ -27,7 +27,7 @@ class ModuleHandler(ChannelHandler):
         self._channel: Channel | None = None
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Send the greeting."""
+        """Send the module's first message, which identifies it to the client."""
         self._channel = channel
         channel.send(messages.encode_reply(UNSOLICITED_CALL_NUMBER, self._connection.greeting))
 
@@ -81,7 +81,7 @@ class ModuleHandler(ChannelHandler):
             # Stops any other operator with a session, such as the coordinator or the link service, from submitting
             # requests.
             if operator not in module.serve_operators:
-                raise NotPermitted("the operator lacks the 'serve' permission")
+                raise NotPermitted("the sender lacks the 'serve' permission, which is required to submit KMS requests")
             return module.executor.execute_frame(content, operator, now)
         if kind not in {REWRAP_FRAME_TYPE, USAGE_FRAME_TYPE}:
             raise FormatError("the frame contains an unknown kind of content")

@@ -74,7 +74,7 @@ def test_an_old_file_does_not_open_after_a_renewal(hsm: UnreliableHsm, tmp_path:
     file.renew(CONTENT)
     assert DeviceRootSlot(Hsm(device)).load_secrets().keys() == {2}
     disk.write(FILE_NAME, old)
-    with pytest.raises(OperatorError, match="its root slot is missing"):
+    with pytest.raises(OperatorError, match="the root secret that decrypts it is missing"):
         ModuleFile(DeviceRootSlot(Hsm(device)), disk, DICE)
 
 

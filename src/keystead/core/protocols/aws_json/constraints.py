@@ -80,7 +80,7 @@ class Constraint(msgspec.Struct, frozen=True):
 
 
 def get_member_type(declared: inspect.Type) -> MemberType:
-    """Return the member type of a declared type, without its union with None."""
+    """Return the type information for a field's annotation. An optional type ``X | None`` is treated as ``X``."""
     match declared:
         case inspect.UnionType(types=(inner, inspect.NoneType())):
             return get_member_type(inner)

@@ -64,7 +64,7 @@ def decode_strictly(shape: type[Shape], body: bytes) -> Shape:
 
 @cache
 def _inspect_shape(shape: type[Shape]) -> MemberType:
-    """Return the member type of a shape; cached, because inspection is slow."""
+    """Return msgspec's type information for a structure of the service model. Cached, because inspection is slow."""
     return get_member_type(inspect.type_info(shape))
 
 

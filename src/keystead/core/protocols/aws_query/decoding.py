@@ -51,7 +51,7 @@ class QueryForm(msgspec.Struct, frozen=True):
     """A decoded request. ``repr`` omits the parameters, because some are secret."""
 
     service: str
-    """``STS`` or ``IAM``."""
+    """``STS_SIGNING_NAME`` or ``IAM_SIGNING_NAME``."""
     action: str
     parameters: Mapping[str, Value]
     """Nested by the dots in their names, but not yet converted to their types."""
@@ -119,7 +119,7 @@ def _nest_parameters(texts: Mapping[str, str]) -> dict[str, Value]:
 
 
 def _convert_lists(value: object) -> Value:
-    """Replace each structure whose only member is ``member`` with a list."""
+    """Turn the parameters ``Name.member.1``, ``Name.member.2`` and so on into lists, at every level of nesting."""
     if not isinstance(value, dict):
         return cast(str, value)
     members = value.get(_LIST_MEMBER_NAME) if len(value) == 1 else None

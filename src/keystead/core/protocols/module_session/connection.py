@@ -109,7 +109,7 @@ class ModuleSideConnection:
         return owner.operator, content
 
     def seal(self, content: Buffer) -> bytes:
-        """Return the response frame for the oldest pending request; raises NotAttached."""
+        """Encrypt the response to the oldest pending request, and return it as a frame; raises NotAttached."""
         _, frames = self._require_attached()
         return frames.sender.seal(content)
 

@@ -60,7 +60,7 @@ class ConnectionAddress(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def from_greeting(cls, greeting: Greeting, client_nonce: bytes) -> "ConnectionAddress":
-        """Return the connection's address, from the module's greeting and the operator's nonce."""
+        """Return the ids that identify a connection, from the module's first message and the client's nonce."""
         return cls(
             module=greeting.module,
             incarnation=greeting.incarnation,
@@ -93,7 +93,7 @@ class FrameSender:
         self._next_sequence = first
 
     def seal(self, content: Buffer) -> bytes:
-        """Return the next frame; raises SessionExpired at the limit of frames."""
+        """Encrypt the content as the next frame; raises SessionExpired after MAX_FRAMES_PER_CONNECTION frames."""
         number = self._next_sequence
         if number >= MAX_FRAMES_PER_CONNECTION:
             raise errors.SessionExpired("the connection has reached its limit of frames")

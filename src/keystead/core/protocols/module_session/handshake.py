@@ -10,7 +10,7 @@ The session key is encrypted to the ephemeral key with hybrid HPKE, so that a fu
 recording. The *operator key token* contains the same key, encrypted under a domain key. The operator can therefore
 present it to any module of the domain to continue the session there.
 
-Each stage has its own type: SessionOffer → (hello) → VerifiedHello → (accept) → Session.
+Each stage has its own type: PendingHandshake → (hello) → VerifiedHello → (accept) → Session.
 """
 
 from collections.abc import Mapping
@@ -105,13 +105,15 @@ class SessionOffer:
         payload, signature = _split_signature(accept)
         member = members.get(self.module)
         if member is None:
-            raise errors.NotAMember("the module that sent the greeting is not a member of the domain")
+            raise errors.NotAMember("the module on this connection is not a member of the domain")
         # Stops an impostor (T1, T13) from posing as a module to collect plaintext. The signature covers our hello, so a
         # recorded accept does not verify.
         verify_ed25519(member, Label.SESSION_ACCEPT, _hash_transcript(self.hello, payload), signature)
         granted = _ACCEPT_CODEC.decode(payload[len(_VERSION_PREFIX) :])
         if granted.module != self.module:
-            raise errors.WrongModule("the accept is from another module than the greeting")
+            raise errors.WrongModule(
+                "the handshake response comes from a different module than the one that was contacted"
+            )
         if granted.expires <= now:
             raise errors.SessionExpired("the session that the module granted has already expired")
         info = _build_sealing_info(self.hello, granted.operator_key_token, granted.expires)
@@ -186,21 +188,23 @@ def verify_hello(hello: bytes, greeting: Greeting, operators: Mapping[OperatorId
     request = _HELLO_CODEC.decode(payload[len(_VERSION_PREFIX) :])
     operator = operators.get(request.operator)
     if operator is None:
-        raise errors.UnknownOperator("the operator is not installed")
+        raise errors.UnknownOperator("the operator is not listed in the installed domain token")
     # Stops anyone from getting an operator's session by substituting their own ephemeral key.
     verify_ed25519(operator, Label.SESSION_HELLO, payload, signature)
     # The next four checks stop the replay of a recorded hello on any other connection.
     if request.domain != greeting.domain:
-        raise errors.WrongDomain("the hello is for another domain")
+        raise errors.WrongDomain("the handshake request is for another domain")
     if request.module != greeting.module:
-        raise errors.WrongModule("the hello is for another module")
+        raise errors.WrongModule("the handshake request is for another module")
     if request.incarnation != greeting.incarnation:
-        raise errors.WrongIncarnation("the hello is for another start of this module")
+        raise errors.WrongIncarnation("the handshake request is for another run of this module's process")
     if request.connection_nonce != greeting.connection_nonce:
-        raise errors.WrongConnection("the hello is for another connection")
+        raise errors.WrongConnection("the handshake request is for another connection")
     # Rejects a hello that was held back, and detects clocks that disagree too much for expiry times to work.
     if abs(now - request.issued) > MAX_CLOCK_SKEW_MS:
-        raise errors.HelloRefused("the hello is stale or from the future: compare the clocks of both hosts")
+        raise errors.HelloRefused(
+            "the handshake request is too old or dated in the future: compare the clocks of both hosts"
+        )
     return VerifiedHello(operator=request.operator, hello=hello, ephemeral=request.ephemeral)
 
 

@@ -56,14 +56,17 @@ class SignGenesis(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Propose(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Requests the domain token for an approved change request. Response: TokenResponse. Installs nothing."""
+    """Requests the domain token for an approved change request, without installing it.
+
+    Response: DomainTokenResponse.
+    """
 
     approved: bytes
     """An approved change request of ``core.domain.change_request``."""
 
 
 class PromiseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Requests the module's promise to install this domain token and no other. Response: PromiseResponse."""
+    """Requests the module's promise to install this domain token and no other. Response: InstallPromiseResponse."""
 
     token: bytes
     """The whole token, or its difference from the installed one (``core.domain.token_difference``)."""
@@ -105,7 +108,7 @@ class AdoptGenesis(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class MakeOffer(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Requests a new sealing key of a member, for the next domain token. Response: OfferResponse."""
+    """Requests a new sealing key of a member, for the next domain token. Response: ProposedSealingKeyResponse."""
 
     dropping: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
     """The domain key that the next token drops; empty if there is none."""
@@ -114,7 +117,7 @@ class MakeOffer(msgspec.Struct, frozen=True, array_like=True, tag=9):
 class ReleaseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=10):
     """Requests the module's signed statement that it will not install a token that a quorum abandons.
 
-    Response: ReleaseResponse.
+    Response: AbandonConfirmationResponse.
     """
 
     approved: bytes
@@ -122,14 +125,14 @@ class ReleaseSuccessor(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class AttestDestruction(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Requests a removed module's statement that its sealing keys are destroyed. Response: DestructionResponse.
+    """Requests a removed module's statement that its sealing keys are destroyed.
 
-    The module destroys its last sealing key first.
+    The module destroys its last sealing key first. Response: SealingKeyDestructionResponse.
     """
 
 
 class SignReceipt(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """Requests the module's signature over the receipt of a key's shredding. Response: ReceiptResponse."""
+    """Requests the module's signature over the receipt of a key's shredding. Response: ShreddingReceiptResponse."""
 
     head: bytes
     """The encrypted metadata record."""
@@ -174,7 +177,7 @@ class ReadAlarm(msgspec.Struct, frozen=True, array_like=True, tag=16):
 class ReadPromised(msgspec.Struct, frozen=True, array_like=True, tag=17):
     """Requests the domain token that the module has promised to install, or else the installed one.
 
-    Response: TokenResponse.
+    Response: DomainTokenResponse.
 
     Version 0.2.0 rejects this request once the token is installed.
     """
@@ -187,7 +190,7 @@ class ReadDiskSpace(msgspec.Struct, frozen=True, array_like=True, tag=18):
 class ExportRandomKey(msgspec.Struct, frozen=True, array_like=True, tag=20):
     """Requests, for another member, the random key that encrypts the domain keys in the installed token.
 
-    Response: ExportedRandomKey.
+    Response: ExportedTokenKeyResponse.
     """
 
     statement: bytes
@@ -201,13 +204,13 @@ class ImportRandomKey(msgspec.Struct, frozen=True, array_like=True, tag=21):
     """
 
     sealed: bytes
-    """The content of another member's ExportedRandomKey."""
+    """The content of another member's ExportedTokenKeyResponse."""
 
 
 class ReadForwardedChanges(msgspec.Struct, frozen=True, array_like=True, tag=22):
     """Requests the key changes that services caused on behalf of customers, after a sequence number.
 
-    Response: ForwardedChanges.
+    Response: ForwardedKeyChangesResponse.
 
     Sent only to modules that can read format level 3.
     """
@@ -238,7 +241,7 @@ class ApplyReplication(msgspec.Struct, frozen=True, array_like=True, tag=32):
 
 
 class ReportBoundKeys(msgspec.Struct, frozen=True, array_like=True, tag=40):
-    """Queries the status of keys that are bound to keys in custom key stores. Response: BoundKeysReport."""
+    """Queries the status of keys that are bound to keys in custom key stores. Response: KeyStoreKeyStatesResponse."""
 
     keys: Annotated[tuple[tuple[KeyBinding, bytes], ...], msgspec.Meta(max_length=MAX_RECORDS_PER_MESSAGE)]
     """Each binding with the key's sealed metadata record, which is empty if there is none."""
@@ -329,7 +332,7 @@ class InstallationResponse(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class SessionResponse(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """The module's signed accept message, for ``SessionOffer.verify_accept``."""
+    """The module's signed accept message, for ``PendingHandshake.verify_accept``."""
 
     accept: bytes
 
@@ -347,7 +350,7 @@ class ErrorResponse(msgspec.Struct, frozen=True, array_like=True, tag=9):
     detail: str
 
     def to_exception(self) -> Refusal:
-        """Return the refusal as an exception."""
+        """Return the error that the module reported, as an exception."""
         return REFUSALS_BY_NUMBER.get(self.number, Refusal)(self.detail)
 
 
@@ -583,7 +586,7 @@ def build_error_response(error: Refusal) -> ErrorResponse:
 
 
 def encode_changes_for_signing(incarnation: bytes, after: int, response: ForwardedChanges) -> bytes:
-    """Return the bytes that a module signs in its response to ReadForwardedChanges."""
+    """Return the bytes that a module signs when it sends its queued key changes to the coordinator."""
     return msgspec.msgpack.encode((incarnation, after, response.last, response.changes))
 
 

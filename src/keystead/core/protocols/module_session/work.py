@@ -190,13 +190,15 @@ def encode_work(work: RequestFrame) -> bytes:
 
 
 def decode_work(content: Buffer) -> RequestFrame:
-    """Return the requests in a frame; raises FormatError, also if an index does not exist."""
+    """Decode the KMS requests in a frame; raises FormatError if it is malformed or refers to data that it lacks."""
     work = _REQUEST_CODEC.decode(strip_content_type_byte(WORK_FRAME_TYPE, content))
     vouchers, records = range(len(work.vouchers)), range(len(work.records))
     for item in work.items:
         # The front end (T3) chooses these indexes. Reject negative ones too, which Python would accept.
         if item.voucher not in vouchers or any(index not in records for index in item.keys):
-            raise FormatError("a request refers to a voucher or record that is not in the frame")
+            raise FormatError(
+                "a request refers to an authentication session token or key record that is not in the frame"
+            )
     return work
 
 
@@ -225,14 +227,15 @@ def _zero_secret_body(outcome: WorkItemResult) -> WorkItemResult:
 
 
 def decode_outcomes(content: Buffer) -> ResponseFrame:
-    """Return the outcomes that a response frame carries; raises FormatError."""
+    """Decode the results of the KMS requests in a response frame; raises FormatError."""
     return _RESPONSE_CODEC.decode(strip_content_type_byte(WORK_FRAME_TYPE, content))
 
 
 def _intern_record(record: KeyRecord, records: list[KeyRecord], indexes: dict[tuple[object, ...], int]) -> int:
-    """Return the record's index in the frame, adding the record unless an equal one is already there.
+    """Return the index of a key record in the frame, adding the record unless an equal one is already there.
 
-    ``indexes`` has the first index for each metadata record with these tokens and attachments.
+    ``indexes`` speeds up the search. It maps a record's encrypted metadata and the names of its other parts to the
+    index of the first such record.
     """
     if records and records[-1] is record:  # many requests in a row use the same key
         return len(records) - 1

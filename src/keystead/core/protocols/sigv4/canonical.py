@@ -93,7 +93,7 @@ class HeaderLayout(msgspec.Struct, frozen=True, gc=False):
     indexes: dict[str, int]
     """Index of each name in the result of ``merge_repeated``."""
     extract: Callable[[tuple[bytes | None, ...]], Any]
-    """Picks ``EXTRACTED_HEADERS`` from the merged values. The caller appends a None, which missing headers map to."""
+    """Picks ``HEADERS_READ_BY_VERIFIER`` from the merged values. The caller appends a None for missing headers."""
 
     def merge_repeated(self, values: HeaderValues) -> HeaderValues:
         """Return one value per name, joining those of a repeated header with commas as the canonical request does.
@@ -112,7 +112,7 @@ class HeaderLayout(msgspec.Struct, frozen=True, gc=False):
 
 @lru_cache(_MAX_CACHE_ENTRIES)
 def parse_header_layout(names: bytes) -> HeaderLayout:
-    """Return the layout of the headers with these names.
+    """Work out where each header is in a request with these header names, and which headers are repeated.
 
     Raises ServiceError IncompleteSignatureException if a header that must be unambiguous is repeated: another parser
     could read a different value from the signed one.
@@ -151,7 +151,7 @@ class RequestTemplate(msgspec.Struct, frozen=True, gc=False):
 def build_request_template(
     authorization: Authorization, path: bytes, query: bytes, indexes: Mapping[str, int]
 ) -> RequestTemplate:
-    """Return the template of POST requests with these claims.
+    """Precompute the parts of the string to sign that POST requests with the same signing parameters share.
 
     ``indexes`` has the position of every signed header, of which there are at least two.
     """

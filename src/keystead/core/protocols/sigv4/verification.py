@@ -61,7 +61,7 @@ class RequestTemplateCache:
         self._cache: dict[tuple[bytes, bytes, bytes], RequestTemplate] = {}
 
     def get_template(self, request: SignedRequest, header: bytes | None) -> tuple[RequestTemplate, bytes]:
-        """Return the template and the signature of a request with this Authorization header.
+        """Return the signature in an Authorization header, and the cached template of the request's string to sign.
 
         The cache key has everything that determines a template. Raises ServiceError if the header, its scope, or the
         choice of signed headers is invalid.

@@ -40,7 +40,7 @@ class CountEventsStage:
         self._report = report
 
     async def complete(self, _admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
-        """Return the outcome with the counts, if a module authorized the request.
+        """Build the CountEvents response, if a security module has authorized the request.
 
         Raises PeerUnavailable if no event reader responds.
         """
@@ -54,7 +54,10 @@ class CountEventsStage:
         return ExecutedRequest(replace(outcome, body=encode_response_body(self._build_response(found, query))))
 
     def _check_counts(self, responses: Sequence[TrailCounts], query: CountQuery) -> Iterator[CheckedCounts]:
-        """Yield each module's counts, skipping those that fail the check."""
+        """Yield the event counts of each security module's audit trail.
+
+        Counts that are invalid are logged and skipped.
+        """
         members, now = get_active_member_keys(self._domain.state), self._clock.now()
         for response in responses:
             try:

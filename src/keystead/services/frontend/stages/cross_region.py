@@ -38,10 +38,11 @@ class CrossRegionStage:
     async def complete(
         self, signed: AuthenticationRequest, admitted: AdmittedRequest, executed: ExecutedRequest
     ) -> ExecutedRequest:
-        """Return the final outcome of a request whose first outcome, ``executed``, is a replication message.
+        """Finish a multi-Region operation by carrying messages between the security modules of the two regions.
 
-        Raises the errors of ``RequestExecutor.execute`` and the earlier stages, and AlreadyExistsException if the other
-        region already has a replica of the key.
+        ``executed`` is the local module's result, which contains the first message. Raises the errors of
+        ``RequestExecutor.execute`` and the earlier stages, and AlreadyExistsException if the other region already has a
+        replica of the key.
         """
         remote_request = await self._admit_in_other_region(signed, admitted)
         for regional_request in (remote_request, admitted):

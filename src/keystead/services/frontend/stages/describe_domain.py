@@ -44,7 +44,10 @@ class DescribeDomainStage:
         self._software_version = software_version
 
     async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
-        """Return the outcome with the description, if a module authorized the request; raises RepositoryError."""
+        """Build the DescribeDomain response, if a security module has authorized the request.
+
+        Raises RepositoryError.
+        """
         del admitted
         if executed.outcome.code:
             return executed
@@ -86,7 +89,10 @@ class DescribeDomainStage:
         return domain_description.describe_rotation(rotation, self._domain.state, backlog, rate, self._clock.now())
 
     async def _measure_rate(self, before: Rotation) -> tuple[Rotation, int | None]:
-        """Return the rotation's state a moment later, and its rate unless it has moved on to another stage."""
+        """Wait a second, then return the domain key rotation's new state and its rate in keys per second.
+
+        The rate is None if the rotation has moved on to another stage.
+        """
         started = self._clock.monotonic()
         await asyncio.sleep(_RATE_MEASUREMENT_SECONDS)
         after = await self._progress.read_last_rotation() or before

@@ -59,7 +59,7 @@ class LookupEventsStage:
         self._report = report
 
     async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
-        """Return the outcome with the events, if a module authorized the request.
+        """Build the LookupEvents response, if a security module has authorized the request.
 
         Raises PeerUnavailable if no event reader responds, and ServiceError for an invalid pagination token.
         """

@@ -23,9 +23,10 @@ _UNIQUE_ID_PREFIXES: Final = ("AIDA", "AROA")
 async def resolve_named_principals(
     signed: AuthenticationRequest, admitted: AdmittedRequest, authentication: Authenticator
 ) -> tuple[AuthenticationRequest, AdmittedRequest]:
-    """Authenticate the request again, with a proof for the modules that lists which of its named principals exist.
+    """Have the authentication service confirm which of the principals in the request's policy or grant exist.
 
-    A request that names no principal is returned unchanged. Raises the same errors as ``Authenticator.authenticate``.
+    This authenticates the request again, and the new proof of authentication lists them for the security module. A
+    request that names no principal is returned unchanged. Raises the same errors as ``Authenticator.authenticate``.
     """
     named = admitted.operation.named_principals(admitted.request)
     if not named:

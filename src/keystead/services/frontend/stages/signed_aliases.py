@@ -16,7 +16,10 @@ SIGNATURE_TIME_RESOLUTION_SECONDS: Final = 1.0
 
 
 async def wait_for_next_signature_time(admitted: AdmittedRequest, executed: ExecutedRequest) -> None:
-    """Wait one second after a Signature Version 4A request that sets the target of an alias."""
+    """Delay the response by one second after a Signature Version 4A request that sets the target of an alias.
+
+    Signatures are dated in whole seconds, and a later signed change that uses the alias must be newer than the alias.
+    """
     change = executed.outcome.change
     is_signed = admitted.authenticated.proof[0] == SIGNED_PROOF_VERSION
     if is_signed and change is not None and any(alias.target is not None for alias in change.aliases):

@@ -51,7 +51,7 @@ class DomainKeys:
         self._prepared.clear()
 
     def get_prepared_key(self, domain_key: DomainKeyId) -> Key:
-        """Return the domain key's cipher state, which is cached until the module has handled the current message.
+        """Return a domain key, ready for use by the cipher. It is cached until the current message has been handled.
 
         Raises RetiredKey if it is retired, SealError if the module does not hold it.
         """

@@ -3,14 +3,16 @@
 A module follows a single chain of tokens, starting at the genesis that its configuration pins. The coordinator delivers
 the tokens but is not trusted. A change of the domain takes these steps:
 
-1. ``propose``: one member turns a change request that a quorum has signed into the next token.
-2. ``promise``: each required member verifies the token, and durably promises to install no other successor.
+1. ``build_next_token``: one member turns a change request that a quorum has signed into the next token.
+2. ``promise_to_install``: each required member verifies the token, and durably promises to install no other token of
+   that version.
 3. ``install_token``: each module installs the token once it sees all required promises. Two tokens of the same version
    cannot both collect these, so the chain cannot fork.
-4. ``export_random_key`` and ``import_random_key``: a new member gets the domain keys only now, from a member that has
+4. ``export_token_key`` and ``import_token_key``: a new member gets the domain keys only now, from a member that has
    them. A token that is never installed therefore gives it nothing.
 
-If a promised token cannot be installed, a quorum can abandon it, and the members ``release`` their promises.
+If a promised token cannot be installed, a quorum can abandon it. The members then confirm that they will not install it
+(``confirm_token_abandonment``).
 
 The module writes each token to disk before it uses it, and never returns to an earlier version. After a restart, it
 verifies the stored token in the same way as a new one.
@@ -81,13 +83,13 @@ class Membership:
 
     @property
     def promised_hash(self) -> bytes | None:
-        """Hash of the token that this module promised to install next; None if there is none."""
+        """Hash of the domain token that this module has promised to install next; None if there is none."""
         record = self._state_store.record
         return None if record is None else get_promised_hash(record)
 
     @property
     def promised_token(self) -> bytes:
-        """The token that this module has promised to install, or else the installed one.
+        """The domain token that this module has promised to install next, or else the installed one.
 
         Raises NoDomain, PromiseMissing.
         """
@@ -106,7 +108,8 @@ class Membership:
             current = self._verify_record(record, self._state_store.identity.sealing)
         except errors.Refusal as refusal:
             raise errors.OperatorError(
-                f"the installed domain token is refused: {refusal}", "restore the module's directory from a backup"
+                f"the stored domain token failed verification: {refusal}",
+                "restore the module's directory from a backup",
             ) from refusal
         self._install(current)
 
@@ -142,7 +145,7 @@ class Membership:
         return self._install(tokens.InstalledDomain(state, state.domain_id, {}))
 
     def propose(self, approved: bytes, now: int) -> bytes:
-        """Build the token for an approved change request, without changing any state.
+        """Build the next domain token from an approved change request, without changing any state.
 
         Raises as ``issue_token`` does.
         """
@@ -154,9 +157,9 @@ class Membership:
         )
 
     def promise(self, token: bytes, abandonment_proof: AbandonmentProof | None, now: int) -> bytes:
-        """Return the signed promise to install this token and no other.
+        """Return this module's signed promise to install this domain token next, and no other.
 
-        The promise is on disk before it is returned. Errors of ``make_promise`` pass through.
+        The promise is on disk before it is returned. Errors of ``make_install_promise`` pass through.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
@@ -165,9 +168,10 @@ class Membership:
         return signed
 
     def release(self, approved: bytes, now: int) -> bytes:
-        """Give up a domain token that a quorum abandons, and return a signed statement of this (a *release*).
+        """Return a signed confirmation that this module will not install a domain token that a quorum has abandoned.
 
-        The release is on disk before it is returned. Errors of ``make_release`` pass through.
+        The specification calls this confirmation a *release*. It is on disk before it is returned. Errors of
+        ``make_abandon_confirmation`` pass through.
         """
         record, current = self._require_domain()
         updated, signed = make_release(self._state_store, record, current, approved, now)
@@ -175,9 +179,10 @@ class Membership:
         return signed
 
     def offer(self, dropping: bytes) -> bytes:
-        """Return a signed *offer*: a new public key to which the next token may encrypt this module's domain keys.
+        """Return a signed new public key, with which this module can receive the keys in the next domain token.
 
-        The private key is on disk before the offer is returned. Errors of ``make_offer`` pass through.
+        The specification calls this an *offer*. The private key is on disk before the public key is returned. Errors of
+        ``make_sealing_key_proposal`` pass through.
         """
         record, current = self._require_domain()
         updated, key = make_offer(self._state_store, record, current, dropping, self._randomness)
@@ -188,12 +193,11 @@ class Membership:
     def install_token(
         self, token: bytes, promises: tuple[bytes, ...], statement: bytes, now: int
     ) -> tokens.InstalledDomain:
-        """Verify and install a token that every required member has promised to install; return the installed domain.
+        """Verify and install a domain token that every required member has promised to install; return the domain.
 
-        If the token is encrypted to the new key that this module proposed with ``offer``, the module's previous
-        decryption key (its sealing key) is destroyed. Raises PromiseBroken. Errors of ``succession.verify_successor``,
-        ``require_promises``, ``require_may_install`` and ``open_domain_keys`` pass through. After an error, nothing has
-        changed.
+        If the token is encrypted to the new key from ``propose_sealing_key``, the module's previous decryption key (its
+        sealing key) is destroyed. Raises PromiseBroken. Errors of verifying the token and the promises, of
+        ``require_token_not_abandoned`` and of ``open_domain_keys`` pass through. After an error, nothing has changed.
         """
         record, current = self._require_domain()
         token = rebuild_token(current.state, current.hash, token)
@@ -222,11 +226,11 @@ class Membership:
         return self._install(installed)
 
     def export_random_key(self, statement: bytes) -> bytes:
-        """Return the key that decrypts the installed token's domain keys, encrypted for a new member.
+        """Return the key that decrypts the domain keys in the installed domain token, encrypted for a new member.
 
-        ``statement`` is that member's signed statement that it has installed the same token. Raises NotAMember if this
-        module does not have the key. Errors of ``verify_installation_statement`` and ``hand_over_package`` pass
-        through.
+        ``statement`` is that member's signed confirmation that it has installed the same token. Raises NotAMember if
+        this module does not have the key. Errors of verifying the confirmation and of
+        ``encrypt_secrets_for_new_member`` pass through.
         """
         record, current = self._require_domain()
         # Only a listed member that has installed this token gets the keys, so an abandoned token leaks none (ADR 0025).
@@ -238,7 +242,7 @@ class Membership:
             return tokens.hand_over_package(current, member, package, identity)
 
     def import_random_key(self, imported_random_key: bytes) -> tokens.InstalledDomain:
-        """Decrypt the domain keys with another member's ``export_random_key`` result; return the installed domain.
+        """Decrypt the domain keys with the key that another member exported for this module; return the domain.
 
         Raises NotAMember if this module is not a member. Errors of ``open_domain_keys`` pass through. After an error,
         nothing has changed.
@@ -282,7 +286,10 @@ class Membership:
         return holders.CODEC.encode(holders.sign_attestation(state.domain, state.version, identity.signing))
 
     def _verify_record(self, record: MembershipRecord, key: RecipientKey | None) -> tokens.InstalledDomain:
-        """Verify a membership record, and return its domain. Stored tokens and new tokens both go through here."""
+        """Verify the domain token in the module's membership record, and return the domain that it describes.
+
+        The same checks apply to a new token and to the stored token after a restart.
+        """
         first = genesis.verify_genesis(record.genesis)
         if record.predecessor is None:
             return tokens.InstalledDomain(first, first.domain_id, {})

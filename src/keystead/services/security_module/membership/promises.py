@@ -38,11 +38,12 @@ def make_promise(
     abandonment_proof: AbandonmentProof | None,
     now: int,
 ) -> tuple[MembershipRecord, bytes]:
-    """Return the updated record and the promise to install this token. A repeated call returns the same promise.
+    """Sign a promise to install this domain token and no other.
 
-    Raises PromiseBroken if the module has promised another token that ``abandonment_proof`` does not prove abandoned,
-    and Abandoned if this token is abandoned. Also raises NotAMember, TooEarly and OfferMissing. Errors of
-    ``succession.verify_successor`` and ``open_domain_keys`` pass through.
+    Returns the updated membership record and the promise. A repeated call returns the same promise. Raises
+    PromiseBroken if the module has promised another token that ``abandonment_proof`` does not prove abandoned, and
+    Abandoned if this token is abandoned. Also raises NotAMember, TooEarly and OfferMissing. Errors of verifying the
+    token and of ``open_domain_keys`` pass through.
     """
     token_hash = domain_token.hash_token(token)
     if token_hash == current.hash:
@@ -72,9 +73,9 @@ def get_promised_hash(record: MembershipRecord) -> bytes | None:
 def make_release(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, approved: bytes, now: int
 ) -> tuple[MembershipRecord, bytes]:
-    """Give up a token that a quorum abandons; return the updated record and the signed statement (the release).
+    """Sign a confirmation that this module will not install a domain token that a quorum has abandoned.
 
-    Errors of ``release.verify_abandonment_request`` pass through.
+    Returns the updated membership record and the confirmation. Errors of verifying the quorum's request pass through.
     """
     abandonment = release.verify_abandonment_request(current.state, current.hash, approved, now)
     for encoded in record.releases:
@@ -95,10 +96,11 @@ def make_release(
 def make_offer(
     state_store: StateStore, record: MembershipRecord, current: InstalledDomain, dropping: bytes, randomness: Randomness
 ) -> tuple[MembershipRecord, RecipientKey | None]:
-    """Propose a new sealing key for the module; return the updated record, and the private key if it is new.
+    """Propose a new key pair (sealing key) with which this module will receive domain keys.
 
-    ``dropping`` is the domain key that the next token drops, or empty if it drops none. Raises NotAMember. Raises
-    PromiseBroken if a token that is sealed to an earlier offer may still be installed.
+    Returns the updated membership record, and the private key if it is new. ``dropping`` is the domain key that the
+    next domain token destroys, or empty if there is none. Raises NotAMember. Raises PromiseBroken if a token that is
+    encrypted to an earlier proposed key may still be installed.
     """
     identity = state_store.identity
     member = current.state.find_member(identity.id)
@@ -131,11 +133,12 @@ def make_offer(
 def require_may_install(
     record: MembershipRecord, current: InstalledDomain, successor: VerifiedSuccessorToken, statement: bytes
 ) -> None:
-    """Raise unless this module's earlier statements allow it to install the token.
+    """Raise Abandoned if a quorum has abandoned this domain token, so that the module must not install it.
 
-    If this module has agreed to abandon the token (released it), it may install the token only if another member that
-    had to promise it has installed it, which proves that the abandonment failed. This stops the coordinator (T5) from
-    installing both an abandoned token and its replacement. Raises Abandoned, SignatureError, FormatError.
+    If this module has only confirmed that it will not install the token, there is one exception: ``statement`` shows
+    that another member, whose promise the token needed, has installed it. That proves that the abandonment failed. The
+    check stops the coordinator (T5) from installing both an abandoned token and its replacement. Also raises
+    SignatureError, FormatError.
     """
     if successor.hash in record.abandoned:
         raise Abandoned("the module has proof that the token is abandoned")
@@ -154,9 +157,9 @@ def require_no_conflicting_promise(record: MembershipRecord, successor: Verified
 
 
 def select_sealing_key(state_store: StateStore, successor: VerifiedSuccessorToken) -> RecipientKey | None:
-    """Return the private key that the token is sealed to; None if the token does not list this module.
+    """Return the private key with which this module can decrypt the domain keys in a domain token.
 
-    Raises OfferMissing if the module does not have that key.
+    Returns None if the token does not list this module. Raises OfferMissing if the module does not have that key.
     """
     member = successor.state.find_member(state_store.identity.id)
     if member is None:
@@ -187,7 +190,10 @@ def _find_releases(record: MembershipRecord, token_hash: bytes) -> list[PromiseR
 def _clear_abandoned_promise(
     record: MembershipRecord, current: InstalledDomain, abandonment_proof: AbandonmentProof | None
 ) -> MembershipRecord:
-    """Drop the module's promise if its token is proven abandoned; raises PromiseBroken if a promise remains."""
+    """Withdraw the module's promise to install a domain token, if that token is proven to be abandoned.
+
+    Raises PromiseBroken if the module is still bound by a promise.
+    """
     before = get_promised_hash(record)
     if abandonment_proof is not None:
         abandoned = require_abandoned(current.state, current.hash, abandonment_proof)

@@ -109,7 +109,10 @@ def wipe_all(keys: Iterable[LongTermKey]) -> None:
 
 
 def open_package(body: TokenBody, module: ModuleId, sealing: RecipientKey, imported_random_key: bytes) -> Secret:
-    """Decrypt the part of a token that is encrypted for this module (its package); raises NotAMember, SealError."""
+    """Decrypt the secrets that a domain token holds for this module, which unlock the domain keys.
+
+    Raises NotAMember, SealError.
+    """
     package = imported_random_key or _find_package(body.packages, module)
     return sealing.open(domain_token.build_package_info(body.state.domain_id, body.state.version, module), package)
 
@@ -132,7 +135,10 @@ def _make_body_mac(key: Secret) -> Mac:
 
 
 def compute_commitment(key: LongTermKey, domain: DomainId, key_id: DomainKeyId) -> bytes:
-    """Compute the commitment to a domain key, which the domain's state lists to prove that all members have one key."""
+    """Compute a cryptographic commitment to a domain key.
+
+    The domain's state lists it, so that each member can check that it received the same key as all others.
+    """
     out = bytearray(_COMMITMENT_BYTES)
     derive(
         as_derivation_key(key), Label.DOMAIN_KEY_COMMITMENT, domain_token.build_commitment_context(domain, key_id), out
@@ -219,7 +225,10 @@ def _seal_domain_keys(
     random_key: Secret,
     randomness: Randomness,
 ) -> tuple[SealedDomainKey, ...]:
-    """Seal the domain keys under the random key. The entries are empty if every recipient uses a device."""
+    """Encrypt the domain keys under the domain token's own random key.
+
+    If every recipient keeps its domain keys in an HSM, the entries contain no ciphertext.
+    """
     if all(member.device_key for member in recipients):
         return tuple([SealedDomainKey(entry.id, bytes(NONCE_BYTES), b"") for entry in state.domain_keys])
     sealed = []
@@ -235,9 +244,10 @@ def _seal_domain_keys(
 
 
 def hand_over_package(installed: InstalledDomain, member: Member, package: Secret, identity: ModuleIdentity) -> bytes:
-    """Encrypt the secrets that decrypt the domain keys for a new member, for whom the installed token has none.
+    """Encrypt the secrets that unlock the domain keys for a new member.
 
-    ``package`` is this module's own decrypted copy of these secrets. Raises NotExportable, DeviceUnavailable.
+    The domain token that adds a member contains no secrets for it. ``package`` is this module's own decrypted copy of
+    them. Raises NotExportable, DeviceUnavailable.
     """
     if identity.device is None:
         with derive_mac_key(package) as body_mac_key:

@@ -25,7 +25,11 @@ class ForwardedChangeQueue:
         self._last_number = 0
 
     def add(self, change: KeyTransaction) -> None:
-        """Queue a change. Last-used times are queued per key, so that a conflict on one does not lose the others."""
+        """Queue a change to keys, for the coordinator to store.
+
+        An update of several keys' last-used times is split by key, so that a write conflict on one key does not lose
+        the other updates.
+        """
         is_new = any(not key.replaces for key in change.keys)
         for entry in [change] if is_new else [KeyTransaction((key,)) for key in change.keys]:
             key = entry.keys[0]

@@ -108,9 +108,9 @@ class _BatchTimeBudget:
         """CPU time at the first check."""
 
     def is_exhausted(self, factor: float) -> bool:
-        """Return whether the budget, multiplied by ``factor`` (1 or slightly more), is used up.
+        """Return whether the time budget, multiplied by ``factor`` (1 or slightly more), is used up.
 
-        The CPU clock is read only when the budget may be used up.
+        CPU time cannot pass faster than wall-clock time, so the CPU clock is read only after enough of the latter.
         """
         now = self._clock.monotonic()
         if self._cpu_start < 0:
@@ -240,7 +240,7 @@ class RequestExecutor:
         return self._domain
 
     def _log_refusals(self) -> None:
-        """Log one line per kind and reason, however many items of the frame were refused."""
+        """Log the frame's rejected requests, with one line per error type and reason instead of one per request."""
         for (kind, reason), count in self._unlogged_refusals.items():
             if kind == RecordError.__name__:
                 self.tampered_record_count, self.last_tamper_reason = self.tampered_record_count + count, reason

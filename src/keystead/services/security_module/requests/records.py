@@ -51,13 +51,13 @@ class RollbackGuard:
         self._generations: OrderedDict[KeyId, tuple[int, int]] = OrderedDict()
 
     def check(self, metadata: KeyMetadata, now: int, *, is_committed: bool = False) -> None:
-        """Check a record against the newest generation seen, and track it if it is newer.
+        """Check that a key record is not older than the newest one seen of that key, and track it if it is newer.
 
         A recently changed record is tracked only if ``is_committed``, which a front end announces after its commit.
         Otherwise the module might track a change that is never committed, and then reject the stored record as outdated
         until it restarts.
 
-        If a newer record appeared recently, this raises ServiceError with the code OUTDATED, so that the front end
+        If a newer record appeared recently, this raises ServiceError with OUTDATED_RECORDS_CODE, so that the front end
         reads the record again. If it appeared longer ago, the repository was rolled back, and this raises RecordError.
         """
         newest_seen = self._generations.get(metadata.key_id)

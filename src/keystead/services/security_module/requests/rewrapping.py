@@ -52,7 +52,10 @@ class RecordRewrapper:
         return self._vault.open_record(KeyRecord(key.head, key.tokens, {}))
 
     def _rewrap_tokens(self, key: VerifiedKeyRecord, newest: DomainKeyId) -> "_RewrappedTokens":
-        """Re-encrypt each version's material. That of a key marked for shredding stays under the old domain key."""
+        """Re-encrypt the material of each key version under the newest domain key.
+
+        A key that is being shredded is skipped, so that its material is destroyed together with the old domain key.
+        """
         # ``get_token`` raises for a missing token. Skipping it would lose the key together with the old domain key.
         under_old_keys = [
             version.number
@@ -92,9 +95,9 @@ class _RewrappedTokens(msgspec.Struct, frozen=True, gc=False):
 
 
 def _convert_error_to_outcome(_index: int, error: Exception) -> RewrappedKey:
-    """Return the outcome of a rejected record.
+    """Turn a Refusal of one key record into that record's result.
 
-    Any other error fails the whole frame, as does the loss of the device.
+    Any other error, and an unavailable HSM, is raised again and fails the whole rewrap request.
     """
     if not isinstance(error, Refusal) or isinstance(error, DeviceUnavailable):
         raise error

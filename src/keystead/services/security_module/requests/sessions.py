@@ -100,7 +100,7 @@ class SessionManager:
         return GrantedSession(session_key=session_key, operator_key_token=token, expires=expires)
 
     def open(self, token: bytes, now: int) -> OpenedSession:
-        """Return the session in an operator key token.
+        """Decrypt an operator's session token (operator key token), and return its session.
 
         Does not check the expiry. Raises FormatError, SealError, NoDomain.
         """
@@ -119,14 +119,16 @@ class SessionManager:
         try:
             opened = self.open(token, now)
         except (FormatError, SealError):
-            raise UnknownVoucher("the voucher's operator key token cannot be decrypted") from None
+            raise UnknownVoucher("the authentication service's session token cannot be decrypted") from None
         # Limits how long a stolen session key can be used to forge authenticated requests.
         if opened.owner.expires <= now:
-            raise UnknownVoucher("the voucher's session has expired")
+            raise UnknownVoucher("the authentication service's session has expired")
         # Stops a front end (T3) from authenticating requests with its own session, and locks out a removed
         # authentication service.
         if opened.owner.operator not in self._vouch_operators:
-            raise UnknownVoucher("the voucher's operator does not have the 'vouch' permission in the domain")
+            raise UnknownVoucher(
+                "the service that authenticated the request lacks the 'vouch' permission in the domain"
+            )
         return opened.proofs
 
     def _cache_session(self, token: bytes, opened: OpenedSession, now: int) -> None:

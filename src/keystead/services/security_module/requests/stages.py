@@ -103,9 +103,10 @@ def decode_item(verified: VerifiedItem) -> DecodedItem:
 
 
 def _bind_contexts_to_service(request: Shape) -> Shape:
-    """Mark the encryption contexts as those of a service that acts for the customer.
+    """Mark the request's encryption contexts as supplied by a service that acts on the customer's behalf.
 
-    This stops customers from making ciphertexts that the storage service would accept as its own data keys (M36).
+    Marked contexts never match a customer's own. This stops customers from making ciphertexts that the storage service
+    would accept as its own data keys (M36).
     """
     contexts = {
         name: ServiceEncryptionContext(getattr(request, name) or {})

@@ -40,11 +40,14 @@ class RootSecretEscrow:
         self._secrets: dict[bytes, Secret] = {}
 
     def store(self, slot: bytes, content: Secret) -> None:
-        """Replace one module's secrets, and wipe the previous ones; raises FormatError above MAX_ESCROWED_MODULES."""
+        """Store another module's root secrets, and wipe its previous ones.
+
+        Raises FormatError if secrets are already stored for the maximum number of modules.
+        """
         before = self._secrets.get(slot)
         # Stops a client from exhausting the module's locked memory.
         if before is None and len(self._secrets) >= MAX_ESCROWED_MODULES:
-            raise FormatError("the escrow is full: it holds the maximum number of root slots")
+            raise FormatError("this module already holds the root secrets of the maximum number of other modules")
         self._secrets[slot] = content
         if before is not None:
             before.wipe()
@@ -129,12 +132,15 @@ class EscrowClient(ChannelHandler):
         return self._channel is not None
 
     def on_channel_open(self, channel: Channel) -> None:
-        """Wait for the escrow's public key. The escrow may still have secrets from an earlier connection."""
+        """Wait for the other module's public key, and assume that it still holds secrets from an earlier connection."""
         self._channel = channel
         self._slot.set_revision(self._escrow)
 
     def on_channel_message(self, message: Buffer) -> None:
-        """Take the escrow's next public key, or the fetched secrets. An invalid response closes the connection."""
+        """Process the other module's response: its next public key, or the root secrets that were requested.
+
+        An invalid response closes the connection.
+        """
         if self._channel is None:
             return
         try:
@@ -152,7 +158,7 @@ class EscrowClient(ChannelHandler):
         self.synchronize()
 
     def on_channel_close(self) -> None:
-        """Mark the escrow's revision as unknown: its process may still be running and hold the secrets."""
+        """Record that it is no longer known which root secrets the other module holds; it may still be running."""
         if self._channel is not None:
             self._channel = None
             self._slot.set_revision(self._escrow)
@@ -164,7 +170,7 @@ class EscrowClient(ChannelHandler):
             channel.close()
 
     def synchronize(self) -> None:
-        """Fetch the module's root secret from the escrow if it is missing here; otherwise update the escrow's copy."""
+        """Fetch this module's root secret from the other module if it is missing here; otherwise update that copy."""
         slot, channel = self._slot, self._channel
         if channel is None or not self._key:
             return
@@ -183,7 +189,7 @@ class EscrowClient(ChannelHandler):
     def _restore(self, response: root_escrow.FetchSecretsResponse) -> None:
         key, self._own_key = self._own_key, None
         if key is None:
-            raise FormatError("the escrow sent secrets that were not requested")
+            raise FormatError("another module sent root secrets that were not requested")
         with key.get_secret():  # wipe the key, so that a later memory dump cannot open a recorded message
             if response.sealed:
                 with key.open(root_escrow.build_sealing_info(self._slot.name), response.sealed) as content:
@@ -219,7 +225,7 @@ class EscrowClients:
         slot.on_change = self._synchronize
 
     async def run(self) -> None:
-        """Maintain a connection to every escrow until cancelled."""
+        """Until cancelled, stay connected to the other modules that hold copies of this module's root secrets."""
         try:
             while True:
                 await self._connect_missing()
@@ -254,7 +260,7 @@ class EscrowClients:
             self._remove_escrow(escrow)
 
     def _remove_escrow(self, escrow: str) -> None:
-        """Remove an escrow whose process has ended."""
+        """Forget another module whose process has ended, and with it its copy of this module's root secrets."""
         self._clients.pop(escrow).close()
         self._slot.remove_escrow(escrow)
 

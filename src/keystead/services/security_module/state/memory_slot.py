@@ -64,11 +64,11 @@ class MemoryRootSlot:
 
     @property
     def is_erasure_complete(self) -> bool:
-        """Whether every escrow has confirmed that it no longer holds a destroyed root secret."""
+        """Whether all other modules have confirmed that they deleted their copies of the destroyed root secrets."""
         return all(revision == self.revision for revision in self._escrows.values())
 
     def load_secrets(self) -> Mapping[int, Secret]:
-        """Return the current secret. The next one is not in use yet."""
+        """Return the current root secret by its generation number, but not the next one, which is not in use yet."""
         return (
             {self._current_generation: self._secrets[self._current_generation]}
             if self._current_generation in self._secrets
@@ -85,7 +85,10 @@ class MemoryRootSlot:
         return self._secrets[self._current_generation]
 
     def destroy(self, generation: int) -> None:
-        """Wipe the secret here. Escrows discard it with the next revision; see ``is_erasure_complete``."""
+        """Wipe a root secret from this module's memory.
+
+        Other modules delete their copies when they receive the next update; see ``is_erasure_complete``.
+        """
         self._secrets.pop(generation).wipe()
         if generation == self._current_generation:
             self._current_generation = generation - 1
@@ -95,7 +98,7 @@ class MemoryRootSlot:
             self._increment_revision()
 
     def serialize(self) -> Secret:
-        """Serialize the secrets for escrow, each preceded by its generation."""
+        """Serialize the root secrets, each preceded by its generation number, for other modules to hold in memory."""
         content = Secret.zeros(_ROOT_SECRET_ENTRY_BYTES * len(self._secrets))
         for start, generation in zip(
             range(0, len(content), _ROOT_SECRET_ENTRY_BYTES), sorted(self._secrets), strict=True
@@ -105,7 +108,7 @@ class MemoryRootSlot:
         return content
 
     def restore(self, content: Secret) -> None:
-        """Restore the current secret from an escrow's content, if that contains it."""
+        """Restore the current root secret from the copy that another module held, if the copy contains it."""
         for start in range(0, len(content) - _ROOT_SECRET_ENTRY_BYTES + 1, _ROOT_SECRET_ENTRY_BYTES):
             generation = int.from_bytes(content.view[start : start + GENERATION_BYTES], "big")
             secret = Secret.from_buffer(content.view[start + GENERATION_BYTES : start + _ROOT_SECRET_ENTRY_BYTES])
@@ -122,7 +125,7 @@ class MemoryRootSlot:
         self.on_change()
 
     def remove_escrow(self, escrow: str) -> None:
-        """Record that an escrow's process has ended, which destroyed its copy."""
+        """Record that another module's process has ended, which destroyed its copy of the root secrets."""
         self._escrows.pop(escrow, None)
 
     @property

@@ -2,9 +2,9 @@
 
 Layout: format (1 byte, 1) | generation (8 bytes) | nonce (16 bytes) | ciphertext, tag, commitment
 
-``renew`` makes old copies of the file unreadable in three durable steps: create the next root secret, write the file
-under it, and destroy the previous secret. After a crash between any two steps, the generation in the file's header
-selects the right secret, and the other one is destroyed.
+``save_under_new_root_secret`` makes old copies of the file unreadable in three durable steps: create the next root
+secret, write the file under it, and destroy the previous secret. After a crash between any two steps, the generation in
+the file's header selects the right secret, and the other one is destroyed.
 """
 
 from collections.abc import Iterator
@@ -43,7 +43,7 @@ def can_open(disk: Disk, root: LongTermKey) -> bool:
 
 def _decrypt_file(content: bytes, root: LongTermKey | None) -> Secret:
     if root is None or content[: len(_FORMAT_BYTE)] != _FORMAT_BYTE:
-        raise SealError("not a sealed file of this format")
+        raise SealError("the module's state file has an unknown format, or its root secret is missing")
     header, nonce, sealed = (
         content[:_HEADER_BYTES],
         content[_HEADER_BYTES:_CIPHERTEXT_OFFSET],
@@ -77,8 +77,8 @@ class ModuleFile:
         root = secrets.pop(self._generation, None)
         if self._generation and root is None:
             raise OperatorError(
-                "the module's file exists, but its root slot is missing",
-                "restore the root slot, or remove the module's directory to begin as a new module",
+                "the module's state file exists, but the root secret that decrypts it is missing",
+                "restore the root secret, or remove the module's directory to start as a new module",
             )
         self._root = root
         self._stale = list(secrets)
@@ -97,7 +97,7 @@ class ModuleFile:
             opened = _decrypt_file(content, self._root)
         except SealError:
             raise OperatorError(
-                f"{FILE_NAME} was changed, or belongs to another root slot",
+                f"{FILE_NAME} was modified, or is encrypted under a different root secret",
                 "restore the module's directory from a backup",
             ) from None
         self._destroy_stale_root_secrets()
@@ -112,7 +112,7 @@ class ModuleFile:
             self._write(content, self._generation, self._root)
 
     def renew(self, content: Buffer) -> None:
-        """Replace the content and the root secret, and destroy the previous secret.
+        """Write the file under a new root secret (its encryption key), and destroy the previous secret.
 
         If this raises NotKept, NoKeeper or DeviceUnavailable, nothing has changed.
         """
@@ -130,7 +130,7 @@ class ModuleFile:
             root.wipe()
 
     def _destroy_stale_root_secrets(self) -> None:
-        """Destroy the root secrets that an interrupted renewal left behind."""
+        """Destroy the unused root secrets that were left behind when a replacement of the secret was interrupted."""
         while self._stale:
             self._destroy(self._stale.pop())
 

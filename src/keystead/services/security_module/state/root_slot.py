@@ -1,8 +1,8 @@
-"""Root slots: where the root secret of a module's file is stored.
+"""Storage of the root secret of a module's file. The specification calls this storage a *root slot*.
 
-The root secret encrypts the file with the module's private keys. ``ModuleFile.renew`` replaces the secret with the next
-*generation*. Once the previous secret is destroyed, old copies of the file cannot be opened. How reliable the
-destruction is depends on the kind of slot (L4). Two generations exist only during a renewal.
+The root secret encrypts the file with the module's private keys. ``ModuleFile.save_under_new_root_secret`` replaces the
+secret with the next *generation*. Once the previous secret is destroyed, old copies of the file cannot be opened. How
+reliable the destruction is depends on the kind of storage (L4). Two generations exist only during a replacement.
 """
 
 from collections.abc import Iterator, Mapping
@@ -54,7 +54,7 @@ class RootSlot(Protocol):
         """
 
     def destroy(self, generation: int) -> None:
-        """Destroy a generation's secret. If it was the newest, the previous generation becomes current again."""
+        """Destroy the root secret with this generation number. If it was the newest, the previous one is used again."""
 
 
 class FileRootSlot:
@@ -73,18 +73,20 @@ class FileRootSlot:
         self._randomness = randomness
 
     def load_secrets(self) -> Mapping[int, Secret]:
-        """Return the stored secrets, and complete an interrupted destruction."""
+        """Return the root secrets by generation number, and finish deleting any file whose deletion was interrupted."""
         found = {}
         for _, content in read_slot_files(self._disk, _FILE_PREFIX):
             if len(content) != GENERATION_BYTES + ROOT_SECRET_BYTES:
-                raise OperatorError("the root slot is damaged", "restore the module's directory from a backup")
+                raise OperatorError(
+                    "the file with the module's root secret is damaged", "restore the module's directory from a backup"
+                )
             found[int.from_bytes(content[:GENERATION_BYTES], "big")] = Secret.from_buffer(
                 bytearray(content[GENERATION_BYTES:])
             )
         return found
 
     def create_next_secret(self, after: int) -> Secret:
-        """Generate root secret number ``after + 1``, and write it to the one of the two files that is not in use."""
+        """Generate root secret number ``after + 1`` and write it to its own file. The current secret remains."""
         generation = after + 1
         secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
         self._disk.write(
@@ -94,12 +96,12 @@ class FileRootSlot:
         return secret
 
     def destroy(self, generation: int) -> None:
-        """Overwrite the generation's file and remove it."""
+        """Overwrite and remove the file of the root secret with this generation number."""
         self._disk.remove(get_slot_file_name(_FILE_PREFIX, generation))
 
 
 def get_slot_file_name(name: str, generation: int) -> str:
-    """Return the file name of a generation. Successive generations use different files."""
+    """Return the name of the file for the root secret with this generation number. Two names are used alternately."""
     return f"{name}-{generation % 2}"
 
 
@@ -136,14 +138,14 @@ class PassphraseRootSlot:
         found = {}
         for file, content in read_slot_files(self._disk, _PASSPHRASE_FILE_PREFIX):
             if len(content) != _PASSPHRASE_FILE_BYTES or content[: len(_FORMAT_BYTE)] != _FORMAT_BYTE:
-                raise OperatorError(f"{file} is damaged", "use another copy of the medium")
+                raise OperatorError(f"{file} is damaged", "use another copy of the recovery member's files")
             found[int.from_bytes(content[len(_FORMAT_BYTE) : _HEADER_BYTES - SALT_BYTES], "big")] = (
                 self._decrypt_secret(content)
             )
         return found
 
     def create_next_secret(self, after: int) -> Secret:
-        """Generate root secret number ``after + 1``, and write it to the one of the two files that is not in use."""
+        """Generate root secret number ``after + 1`` and write it to its own file. The current secret remains."""
         generation = after + 1
         secret = Secret.random(ROOT_SECRET_BYTES, self._randomness)
         salt, nonce = self._randomness.token(SALT_BYTES), self._randomness.token(NONCE_BYTES)
@@ -154,7 +156,7 @@ class PassphraseRootSlot:
         return secret
 
     def destroy(self, generation: int) -> None:
-        """Overwrite the generation's file and remove it."""
+        """Overwrite and remove the file of the root secret with this generation number."""
         self._disk.remove(get_slot_file_name(_PASSPHRASE_FILE_PREFIX, generation))
 
     def _decrypt_secret(self, content: bytes) -> Secret:

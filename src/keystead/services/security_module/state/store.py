@@ -55,7 +55,10 @@ class ModuleIdentity:
         return compute_module_fingerprint(self.signing.public, self.encode_public_sealing_key(self.sealing), self.slot)
 
     def encode_public_sealing_key(self, sealing: RecipientKey) -> bytes:
-        """Return a sealing key as the domain lists it: the public key, followed by the device's key if there is one."""
+        """Encode the public key with which this module receives domain keys, in the format of the domain's state.
+
+        If the module keeps its domain keys in an HSM, the HSM's public key is appended.
+        """
         return sealing.public if self.device is None else sealing.public + self.device.public_key
 
 
@@ -130,7 +133,7 @@ class StateStore:
             raise NotShredded("another module may still hold this module's former root secret: try again in a moment")
 
     def save(self, record: MembershipRecord) -> None:
-        """Replace the membership."""
+        """Durably replace the module's record of its domain membership, leaving its keys unchanged."""
         self._write(self.identity, self.offered_key, record)
 
     def save_offer(self, offered: RecipientKey, record: MembershipRecord) -> None:

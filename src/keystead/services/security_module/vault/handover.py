@@ -45,7 +45,10 @@ class HandoverTokenSealer(KeyHandoverService):
         self._seal_usable_token = token
 
     def begin(self, key: VerifiedKeyRecord) -> HandoverMaterial:
-        """Return the encrypted material for the owner, and key tokens that keep a copy of it; raises RecordError."""
+        """Encrypt a key's material to give it to the key's owner; raises RecordError.
+
+        Also returns the key tokens to store, which keep a copy of that ciphertext until the owner confirms receipt.
+        """
         tokens, versions = [], []
         for number in _list_version_numbers(key.metadata):
             binding, nonce = build_token_binding(key.metadata, number), self._randomness.token(NONCE_BYTES)
@@ -74,7 +77,10 @@ class HandoverTokenSealer(KeyHandoverService):
         return _encode_sealed_key(key.metadata, versions)
 
     def discard_sealed_key(self, key: VerifiedKeyRecord) -> tuple[TokenChange, ...]:
-        """Return key tokens that no longer contain a copy of the owner's encrypted material; raises RecordError."""
+        """Delete Keystead's copy of the encrypted material that the owner has received; raises RecordError.
+
+        Returns the key tokens to store, which contain only the secret that decrypts the owner's copy.
+        """
         tokens = []
         for number in _list_version_numbers(key.metadata):
             with self._outer_layer.open(key, number) as content:
@@ -105,7 +111,7 @@ class HandoverTokenSealer(KeyHandoverService):
         return tuple(tokens)
 
     def rewrap(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
-        """Return the token under the newest domain key, otherwise unchanged; raises RecordError."""
+        """Re-encrypt the stored secret of a key version under the newest domain key; raises RecordError."""
         return self._outer_layer.rewrap(key, version)
 
 

@@ -38,7 +38,7 @@ class HsmKeys:
         self._open_keys: OrderedDict[CacheKey, tuple[AccountId, HsmKeyHandle]] = OrderedDict()
 
     def set_members(self, members: Iterable[ModuleId]) -> None:
-        """Wrap keys for the devices of these members from now on, and close all open keys."""
+        """Set the domain members for whose HSMs keys are wrapped from now on, and close all open key handles."""
         self._members = tuple(sorted(members))
         while self._open_keys:
             self._close(next(iter(self._open_keys)))

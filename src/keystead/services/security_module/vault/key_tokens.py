@@ -45,7 +45,7 @@ class TokenSealer:
             raise RecordError("the key token does not open for this key") from error
 
     def rewrap(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
-        """Return the token under the newest domain key, its content unchanged; raises RecordError."""
+        """Re-encrypt a key version's stored material under the newest domain key; raises RecordError."""
         with self.open(key, version) as content:
             return self.seal(key.metadata, version, content.view)
 

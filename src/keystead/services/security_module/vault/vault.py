@@ -216,7 +216,10 @@ class DomainVault:
 
     @contextmanager
     def share_message_keys(self) -> Iterator[None]:
-        """Within the ``with`` block, let ciphertexts under the same key version share one derived message key."""
+        """Within the ``with`` block, derive one encryption key per key version instead of one per ciphertext.
+
+        Batch operations use this. It has no effect while the format level does not allow such ciphertexts.
+        """
         self._series = {} if self.permitted_level.allows(_BATCH_BLOB_FORMAT_LEVEL) else None
         try:
             yield
@@ -253,7 +256,10 @@ class DomainVault:
             return self.seal_material(metadata, version, _identify_material(metadata.spec, metadata.key_id, secret))
 
     def generate_wrapping_key(self, metadata: KeyMetadata, claims: ImportClaims) -> vault.WrappingKey:
-        """Generate an RSA key for importing material. Its import token is bound to this KMS key and these claims."""
+        """Generate an RSA wrapping key for importing key material, and return its public key and import token.
+
+        The import token is valid only for this KMS key and the import parameters in ``claims``.
+        """
         with self._rsa_keys.take_key(claims.spec) as private_key:
             public_key = private_keys.derive_public_key(claims.spec, private_key.view)
             content = import_token.encode_content(claims, private_key.view)
@@ -299,9 +305,10 @@ class DomainVault:
         return _identify_material(spec, key_id, secret)
 
     def decrypt_material(self, key: VerifiedKeyRecord, version: int) -> Secret:
-        """Return the material of a version, which the caller wipes.
+        """Return the plaintext material of a key version, which the caller wipes.
 
-        Only for sealing it under another key. Raises RecordError if the token is missing or does not open.
+        Use this only to re-encrypt the material under another key. Raises RecordError if its key token is missing or
+        does not decrypt.
         """
         try:
             domain_key, nonce, sealed, aad = _parse_token(key, version, key.get_token(version))
@@ -409,7 +416,10 @@ class DomainVault:
         return wrapping.unwrap_for_owner(private_key, suspended.lock, suspended.holder, self._rsa_keys.validate_key)
 
     def reinstate(self, key: VerifiedKeyRecord, lock_key: Secret) -> tuple[TokenChange, ...]:
-        """Return regular key tokens for every version of a suspended key; raises SealError, RecordError."""
+        """Remove the owner's encryption layer from every version of a suspended key, and return the new key tokens.
+
+        Raises SealError, RecordError.
+        """
         prepared = prepare_key(lock_key.view)
         tokens = []
         for version in filter(_has_material, key.metadata.versions):
@@ -418,7 +428,7 @@ class DomainVault:
         return tuple(tokens)
 
     def promote_pending(self, key: VerifiedKeyRecord, version: int) -> TokenChange:
-        """Re-encrypt the key's pending material as the material of this version; raises RecordError."""
+        """Re-encrypt key material that awaits rotation, so that it becomes this key version; raises RecordError."""
         return self._reseal_as_version(key, PENDING_VERSION, version)
 
     def _discard_nonces(self) -> None:
@@ -458,9 +468,10 @@ class DomainVault:
         return private_keys.generate(spec, self._randomness)
 
     def _get_symmetric_key(self, key: VerifiedKeyRecord, version: int) -> Key:
-        """Return a version's prepared symmetric key, or the one in the module's device.
+        """Return the symmetric key of a key version, ready for use by the cipher, or its handle if it is in an HSM.
 
-        Preparing it takes longer than one encryption, so it is cached for the rest of the message.
+        Setting up the cipher takes longer than one encryption, so the key is cached until the current message has been
+        handled.
         """
         cache_key = (key.sealed, key.get_token(version))
         prepared = self._symmetric_keys.get(cache_key)
@@ -475,9 +486,10 @@ class DomainVault:
         return prepared
 
     def _get_private_key(self, key: VerifiedKeyRecord) -> PrivateKey:
-        """Return the newest version's prepared private key.
+        """Return the private key of the newest key version, loaded and ready for use.
 
-        Preparing it takes longer than an elliptic-curve signature, so it is cached for the rest of the message.
+        Loading it takes longer than an elliptic-curve signature, so it is cached until the current message has been
+        handled.
         """
         cache_key = (key.sealed, key.get_token(key.metadata.newest_version.number))
         found = self._private_keys.get(cache_key)

@@ -62,7 +62,7 @@ def test_no_module_restarts_after_all_have_stopped(domain: MemorySlotDomain) -> 
     """``keystead status`` warns of this limit."""
     for host in domain.hosts:
         domain.keepers = {name: RootSecretEscrow(DICE) for name in domain.keepers}
-        with pytest.raises(OperatorError, match="root slot is missing"):
+        with pytest.raises(OperatorError, match="the root secret that decrypts it is missing"):
             host.start()
         assert domain.hosts[0].event_log.events("root secret not kept")[0]["keeper"] == "module-2"
 
@@ -83,7 +83,7 @@ def test_an_old_disk_image_cannot_be_opened(domain: MemorySlotDomain) -> None:
     domain.install(drop(domain))
     for name, content in before.items():
         host.disk.write(name, content)
-    with pytest.raises(OperatorError, match="root slot is missing"):
+    with pytest.raises(OperatorError, match="the root secret that decrypts it is missing"):
         host.start()
 
 

@@ -84,7 +84,7 @@ def test_an_empty_root_slot_is_refused() -> None:
     """A new identity would not be protected."""
     disk = _disk()
     disk.write("root-slot-1", b"")
-    with pytest.raises(OperatorError, match="root slot is damaged"):
+    with pytest.raises(OperatorError, match="root secret is damaged"):
         _wake(disk)
 
 
@@ -96,7 +96,7 @@ def test_the_generation_in_the_header_is_authenticated() -> None:
     disk.write("root-slot-0", (2).to_bytes(8, "big") + files["root-slot-1"][8:])
     disk.write("module.sealed", b"\x01" + (2).to_bytes(8, "big") + files["module.sealed"][9:])
     before = disk.snapshot()
-    with pytest.raises(OperatorError, match="was changed"):
+    with pytest.raises(OperatorError, match="was modified"):
         _wake(disk)
     assert disk.snapshot() == before
 
