@@ -155,7 +155,8 @@ def build_domain_key_drop(
     """Return the change that permanently destroys (drops) a domain key.
 
     Every active member must supply a new key pair for receiving domain keys, so that its old one can be destroyed too.
-    Members named in ``park`` are removed from the domain instead. Raises ForbiddenError if HSM keys would be lost.
+    Members named in ``park`` are removed from the domain instead. Raises ForbiddenError if customer keys may be lost
+    with their HSMs, unless ``loses_keys`` accepts that.
     """
     parked = frozenset(find_module_id(state, name) for name in park)
     if parked:
