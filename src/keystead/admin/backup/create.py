@@ -198,7 +198,7 @@ def find_needed_domain_keys(directory: Path, state: DomainState) -> list[str]:
     known = {entry.id for entry in state.domain_keys} | _read_pending_domain_keys(directory)
     if dropped := sorted(heads - known):
         raise ForbiddenError(
-            f"key records need domain keys that were destroyed: {', '.join(key.hex()[:16] for key in dropped)}",
+            f"key records need domain keys that were dropped: {', '.join(key.hex()[:16] for key in dropped)}",
             "use a newer backup: these records cannot be decrypted any more",
         )
     return sorted(key.hex() for key in (heads | tokens) & known)
