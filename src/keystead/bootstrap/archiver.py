@@ -115,7 +115,8 @@ def _create_collector_tls_context(configuration: AuditConfiguration) -> ssl.SSLC
             tls.load_cert_chain(configuration.collector_cert, password="")
     except (ssl.SSLError, OSError) as error:
         raise OperatorError(
-            f"cannot use collector_authorities or collector_cert: {error.strerror or error}",
+            "cannot load the TLS files in the configuration fields collector_authorities and collector_cert: "
+            f"{error.strerror or error}",
             f"specify PEM files; {_DOCUMENTATION_HINT}",
         ) from None
     tls.minimum_version = ssl.TLSVersion.TLSv1_2

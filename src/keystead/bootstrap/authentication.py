@@ -307,7 +307,7 @@ class _AuthenticationProcess:
 def _create_peer_clients(
     config_path: Path, identity: session_keeper.OperatorIdentity, domain: DomainDirectory
 ) -> joining.PeerClients:
-    """Return clients for the authentication services of other hosts. Their addresses are reread from the file."""
+    """Return clients for other hosts' authentication services, whose addresses are reread from ``config_path``."""
 
     def read_addresses() -> list[str]:
         return other_hosts.load_with_other_hosts(config_path, schema.AuthenticationConfiguration).others
@@ -319,7 +319,10 @@ def _create_peer_clients(
 
 
 def _create_domain_change_recorder(trail: IdentityTrail) -> ChangeRecorder:
-    """Return an audit recorder for identity store changes that follow from a domain change, not from a request."""
+    """Return an audit recorder for changes that the service makes to the identity store on its own.
+
+    No client requests these changes. They follow from a new domain state, as when the store's keys are rotated.
+    """
     request_id = RequestIdGenerator(SystemRandomness()).generate()
     return ChangeRecorder(
         trail, build_host_event(request_id, service_names.AUTHENTICATION, "follow-domain", trail.operator)

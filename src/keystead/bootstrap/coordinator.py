@@ -96,7 +96,11 @@ def build_rotation_components(
     randomness: Randomness,
     report: EventLogger,
 ) -> RotationComponents:
-    """Construct the components that rotate domain keys, and let the rotator reject conflicting domain changes."""
+    """Construct the components that rotate domain keys.
+
+    Also makes the coordinator check each domain change with the rotator, which rejects those that conflict with a
+    rotation.
+    """
     identity = load_operator_identity(configuration.operator_key)
     frame_client = FrameClient(
         network, configuration.modules, identity, ledger.DomainTokenChainView(coordinator.ledger), clock, randomness
@@ -241,7 +245,11 @@ async def _run_as_leader(
 async def _resume_coordinator(
     configuration: CoordinatorConfiguration, database: Database, log: ServiceLog
 ) -> Coordinator:
-    """Restore missing domain tokens to the database, and resume installing a pending one; raises OperatorError."""
+    """Create the coordinator from its stored state; raises OperatorError.
+
+    Domain tokens that the database has lost are restored from this host's files. An interrupted token installation is
+    then resumed.
+    """
     clock = HostClock()
     disk = HostDisk(Path(configuration.domain_directory), public=True)
     documents = domain_directory.DomainDocuments(disk)
@@ -345,7 +353,7 @@ async def _wait_for_end_of_leadership(
     log: ServiceLog,
     tasks: asyncio.TaskGroup,
 ) -> None:
-    """Wait until the process is stopped, the lease is lost, or the database has lost domain versions."""
+    """Wait until the process is stopped, the leader lease is lost, or the database has lost domain tokens."""
     lease_lost = tasks.create_task(lease.renew_until_lost())
     rolled_back = tasks.create_task(domain_rollback.wait_for_lost_versions(coordinator.ledger, lease))
     await asyncio.wait((stopped, lease_lost, rolled_back), return_when=asyncio.FIRST_COMPLETED)

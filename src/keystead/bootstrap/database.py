@@ -114,7 +114,7 @@ class _DomainFiles:
         return self._directory.state
 
     def is_upgraded(self) -> bool:
-        """Return whether every database agent supports the messages of this version."""
+        """Return whether the format level shows that all database agents support queries such as disk usage."""
         try:
             return (
                 read_format_level(HostDisk(Path(self._configuration.domain_directory))) >= _AGENT_MESSAGES_FORMAT_LEVEL
@@ -123,7 +123,10 @@ class _DomainFiles:
             return False
 
     def list_other_agents(self) -> dict[str, str]:
-        """Return, by host name, the local socket through which the link service forwards to each other host's agent."""
+        """Return the addresses of the other hosts' database agents, by host name.
+
+        Each address is a local socket that the link service forwards to that host.
+        """
         try:
             others = other_hosts.read_other_hosts(
                 Path(self._configuration.hosts), Path(self._configuration.domain_directory)

@@ -54,9 +54,9 @@ def clone(data: Path, programs: Path, connection: str) -> int:
 
 
 def _move_data_directory_aside(data: Path, target: Path, programs: Path, log: ServiceLog) -> None:
-    """Move a data directory to ``target`` unless it is empty.
+    """Move a PostgreSQL data directory to ``target`` unless it is empty.
 
-    Retries forever, because Patroni would delete the directory after a failure.
+    Retries until the move succeeds. If this program failed instead, Patroni would delete the directory and its data.
     """
     while True:
         try:
@@ -85,7 +85,7 @@ def _trim_write_ahead_log(data: Path, programs: Path) -> None:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run with the arguments that Patroni gives to a method of ``create_replica_methods``."""
+    """Clone the database for a new standby. Patroni runs this program as one of its ``create_replica_methods``."""
     parser = argparse.ArgumentParser()
     for name in ("--datadir", "--programs", "--connstring"):
         parser.add_argument(name, required=True)

@@ -80,7 +80,7 @@ def _load_current_domain(configuration: DeviceConfiguration, cache: list[DomainD
             domain = decode_text(file.read_bytes()).strip()
         except (OSError, FormatError):
             raise OperatorError(
-                f"cannot read the domain's id in {file}", "check domain_file in the configuration"
+                f"cannot read the domain ID from {file}", "check the configuration field domain_file"
             ) from None
         cache.append(load_pinned_domain(configuration.domain_directory, domain))
     return cache[0]

@@ -46,7 +46,8 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
         index = EventIndex(Path(configuration.directory) / _INDEX_FILE)
     except sqlite3.Error as error:
         raise OperatorError(
-            f"cannot create the event index in {configuration.directory}: {error}", "check its owner, and the disk"
+            f"cannot create the event index in {configuration.directory}: {error}",
+            "check the owner of that directory and the free disk space",
         ) from None
     reader = EventReader(
         UnixNetwork(),

@@ -28,7 +28,8 @@ def serve(config: Path) -> int:
     for host in configuration.bearer_token_files:
         if normalize_host(host) not in map(normalize_host, configuration.hosts):
             raise OperatorError(
-                f"{config} has a bearer token for {host}, which is not in hosts", f"add it there; {_DOCUMENTATION_HINT}"
+                f"{config} has a bearer token for {host}, which is not listed in the configuration field hosts",
+                f"add the host to that field; {_DOCUMENTATION_HINT}",
             )
     run_event_loop(_serve(configuration, _create_tls_context(configuration.authorities)))
     return 0

@@ -328,9 +328,9 @@ class _EventStages:
 def _build_post_authorization_stages(
     regions: Sequence[ServedRegion], events: _EventStages, clocks: ClockMonitor, clock: Clock
 ) -> dict[tuple[Region, str], PostAuthorizationStage]:
-    """Return the stages for operations that the front end executes itself, by region and operation name.
+    """Return the pipeline stages that execute operations in the front end, by region and operation name.
 
-    A security module only authorizes these operations.
+    For these operations, such as LookupEvents, a security module only authorizes the request.
     """
     stages: dict[tuple[Region, str], PostAuthorizationStage] = {}
     for served_region in regions:

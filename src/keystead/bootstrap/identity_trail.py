@@ -21,9 +21,9 @@ def format_trail_directory_name(operator: OperatorId) -> str:
 
 @contextmanager
 def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Path) -> Iterator[IdentityTrail]:
-    """Open the audit trail that belongs to this operator key, in the service's directory.
+    """Open the authentication service's audit trail, which it signs with its operator key ``key``.
 
-    Each operator key has its own trail. The format level is read from ``domain_directory``.
+    Each operator key has its own audit trail below ``directory``. The format level is read from ``domain_directory``.
     """
     trail_directory = directory / format_trail_directory_name(derive_operator_id(key.public))
     log = HostLog(trail_directory)
@@ -40,7 +40,10 @@ def open_identity_trail(directory: Path, key: OperatorKey, domain_directory: Pat
 
 
 def open_trail_for_archiver(directory: Path, key: OperatorKey, domain_directory: Path) -> ArchivedIdentityTrail:
-    """Return the archiver's view of the audit trail. The format level is read from ``domain_directory``."""
+    """Open the authentication service's audit trail so that the archiver can read and remove its files.
+
+    The format level is read from ``domain_directory``.
+    """
     trail_directory, domain_disk = (
         directory / format_trail_directory_name(derive_operator_id(key.public)),
         HostDisk(domain_directory, public=True),

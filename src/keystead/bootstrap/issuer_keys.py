@@ -30,10 +30,10 @@ def create_key_refresher(
     requests: IdentityRequestHandler,
     report: Callable[[str], object],
 ) -> IssuerKeyRefresher | None:
-    """Return the task that refreshes the keys of identity providers; None if the fetcher's ``address`` is empty.
+    """Return the task that refreshes the public keys of identity providers; None if no fetcher is configured.
 
-    ``lock_store`` locks the identity store. A request waits for a refresh if none of the known keys verifies its web
-    identity token.
+    ``address`` is the fetcher service's address, or empty. ``lock_store`` locks the identity store. The refresher is
+    also registered with ``requests``, so that a web identity token that no known key verifies triggers a refresh.
     """
     if not address:
         return None

@@ -110,7 +110,7 @@ async def _serve_when_active(
 def _create_key_fetcher(
     configuration: schema.KeyStoresConfiguration, domain: domain_directory.DomainDirectory
 ) -> sharing.KeyFetcher:
-    """Return a function that fetches the registry's encryption keys from the authentication service."""
+    """Return a function that fetches the key store registry's encryption keys from the authentication service."""
     key = load_operator_identity(configuration.signing_key).key
     client = RegistryKeysClient(
         UnixNetwork(), configuration.authentication, key, lambda: domain.state, SystemRandomness()
@@ -189,7 +189,7 @@ async def _serve_key_stores(
 
 
 def load_backends(file: Path, clock: ports.Clock) -> tuple[dict[str, KeyStoreBackend], dict[str, str]]:
-    """Return the key store backends by store type, and each cluster's trust anchor; raises OperatorError."""
+    """Return the key store backends by store type, and each HSM cluster's CA certificate; raises OperatorError."""
     directory = file.parent  # the base of relative paths in the file
     backing = load(file, KeyStoreBackends)
     backings: dict[str, KeyStoreBackend] = {EXTERNAL_STORE_TYPE: _create_proxy_backend(backing, directory, clock)}

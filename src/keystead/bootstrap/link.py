@@ -38,6 +38,7 @@ from keystead.services.link.trust import LinkAuthenticator
 from keystead.transport.unix import BoundSocket, UnixNetwork, parse_socket_path
 
 _ESCROW_SOCKET_NAME: Final = "keeper"
+"""Name of the socket on which a module holds copies of other modules' root secrets."""
 
 
 def serve(config: Path) -> int:
@@ -160,18 +161,18 @@ async def _watch_configuration(
 
 
 def _reject_exposed_escrow_sockets(configuration: LinkConfiguration) -> None:
-    """Raise ForbiddenError if other hosts could reach a socket on which modules hand out each other's root secrets."""
+    """Raise ForbiddenError if the configuration exposes a socket that serves root secrets to other hosts."""
     for service, address in configuration.offers.items():
         path = parse_socket_path(address)
         if _ESCROW_SOCKET_NAME in {path.name, path.suffix.removeprefix(".")}:
             raise ForbiddenError(
-                f"{service} is an escrow socket for root secrets, which must never leave their host",
-                "remove it from offers",
+                f"the socket of {service} serves security modules' root secrets, which must never leave their host",
+                "remove it from the configuration field offers",
             )
 
 
 def _bind_proxy_socket(configuration: LinkConfiguration, host: str, service: str) -> BoundSocket:
-    """Return the local socket for another host's service, in a directory that its clients can enter."""
+    """Bind the local socket that forwards to a service on another host, creating its directory if necessary."""
     address = configuration.sockets.replace("HOST", host).replace("ROLE", service)
     directory = parse_socket_path(address).parent
     try:
@@ -179,6 +180,6 @@ def _bind_proxy_socket(configuration: LinkConfiguration, host: str, service: str
         directory.chmod(0o710 if configuration.group_may_connect else 0o700)
     except OSError as error:
         raise OperatorError(
-            f"cannot use the directory {directory}: {error.strerror}", "check the field sockets in the configuration"
+            f"cannot use the directory {directory}: {error.strerror}", "check the configuration field sockets"
         ) from None
     return BoundSocket(address, group_may_connect=configuration.group_may_connect)

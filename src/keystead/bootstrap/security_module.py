@@ -193,18 +193,22 @@ def load_attestation_verifier(files: Sequence[str], randomness: Randomness) -> R
             pem.append(to_utf8(Path(file).read_bytes()))
         except OSError as error:
             raise OperatorError(
-                f"cannot read the root of trust {file}: {error.strerror}", "name a PEM file in attestation_roots"
+                f"cannot read the root of trust {file}: {error.strerror}",
+                "specify a PEM file in the configuration field attestation_roots",
             ) from None
     try:
         return AttestationVerifier(read_roots(b"\n".join(pem)), randomness)
     except FormatError as error:
         raise OperatorError(
-            f"the roots of trust cannot be used: {error}", "name PEM files with P-384 certificates"
+            f"the roots of trust cannot be used: {error}", "specify PEM files with P-384 certificates"
         ) from None
 
 
 def _read_pinned_domain_id(path: Path) -> DomainId | None:
-    """Read the id of the domain that the module may join; None if there is none. The file may change at any time."""
+    """Read the ID of the only domain that the module may join; None if the file does not contain one.
+
+    The file may change at any time.
+    """
     try:
         pinned = bytes.fromhex(decode_text(path.read_bytes()))
     except (FileNotFoundError, ValueError, FormatError):
@@ -216,11 +220,11 @@ def _read_pinned_domain_id(path: Path) -> DomainId | None:
 async def open_root_slot(
     configuration: ModuleConfiguration, disk: Disk, randomness: Randomness, event_log: EventLog
 ) -> AsyncIterator[RootSlot]:
-    """Open the storage of the module's root secret (its *root slot*): a file, an HSM, or other modules' memory.
+    """Open the storage of the module's root secret: a file, an HSM, or the memory of other modules.
 
-    While the slot is open, this module also holds other modules' root secrets in memory for them (escrow). For a slot
-    in memory, this waits until another running module returns the secret. For a slot in an HSM, it waits until the HSM
-    responds. Raises OperatorError.
+    With storage in memory, this waits until another running module returns the secret. With an HSM, it waits until the
+    HSM responds. While the context is active, this module also holds other modules' root secrets in memory, if it is
+    configured to. Raises OperatorError.
     """
     listener = None
     if configuration.keeper is not None:
@@ -256,7 +260,7 @@ async def _open_device_slot(configuration: ModuleConfiguration, event_log: Event
     if not configuration.device:
         raise UsageError(
             "no hardware security module is configured for the module's root secret",
-            "set device to the address of its device service",
+            "set the configuration field device to the address of the module's device service",
         )
     client = DeviceClient(configuration.device)
     device = Hsm(client)
@@ -288,13 +292,13 @@ async def _open_memory_slot(
 ) -> AsyncIterator[RootSlot]:
     if FileRootSlot(disk, randomness).load_secrets():
         raise OperatorError(
-            "the module's root secret is in a file, so copies of the disk contain it",
-            "add another module with its root slot in memory, and remove this one",
+            "the module's root secret is in a file and cannot be moved to memory: copies of the disk may contain it",
+            'add a new module with root_slot = "memory", and remove this one',
         )
     if not configuration.keepers:
         raise UsageError(
             "no other module is configured to hold a copy of this module's root secret",
-            "set keepers to the escrow sockets of the other modules",
+            "set the configuration field keepers to a pattern that matches the other modules' keeper sockets",
         )
     slot = memory_slot.MemoryRootSlot(
         _load_or_create_slot_name(disk, randomness),

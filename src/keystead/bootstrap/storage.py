@@ -169,7 +169,10 @@ def _create_http_server(application: StorageApplication, log: ServiceLog) -> Ser
 def _create_maintenance_tasks(
     store: ObjectStore, renew: RenewRecords, clock: Clock, log: ServiceLog
 ) -> list[_BackgroundTask]:
-    """Return the tasks that re-encrypt bucket records under the newest key, and delete orphaned records."""
+    """Return the background tasks that maintain Keystead's own records in the object store.
+
+    One re-encrypts bucket records under the newest key, and the other deletes orphaned records.
+    """
     renewal = BucketRecordResealer(store, BucketRecordStore(store, TtlCache(store, clock)), renew)
     return [
         renewal.run(log.create_reporter("bucket_records_not_renewed")),

@@ -67,7 +67,7 @@ async def move_to_postgresql(source: Path, url: str) -> int:
     await postgresql.upgrade(url)
     async with _open_snapshot_transaction(url) as target:
         if await target.fetchval(DATABASE_HAS_DOMAIN_SQL):
-            raise ForbiddenError("the database already contains a key repository", "name an empty database")
+            raise ForbiddenError("the database already contains a key repository", "specify an empty database")
         await target.execute(_DELETE_SCHEMA_VERSION)
         with sqlite.open_read_only(source) as reader:
             for table in TABLES:

@@ -67,8 +67,8 @@ class Database(Queries, Protocol):
     def write(self, work: TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
         """Run ``work`` in a transaction, and return its result once it is durable; raises the errors of ``work``.
 
-        ``contended`` names a row that many concurrent writes change. Those writes share a transaction instead of
-        waiting for each other's commits.
+        ``contended`` identifies a row that many concurrent writes change. Writes with the same value are grouped into
+        one transaction, so that they do not wait for each other's commits.
         """
 
     async def list_lagging_replicas(self) -> list[str]:

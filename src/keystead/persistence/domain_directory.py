@@ -28,12 +28,12 @@ FORMAT_LEVEL_FILE: Final = "format-level"
 
 
 def format_token_name(version: int) -> str:
-    """Return the file name of a version's token."""
+    """Return the file name of the domain token with this version."""
     return f"token-{version:08d}"
 
 
 def format_promise_name(version: int, member: ModuleId) -> str:
-    """Return the file name of a member's promise to install a version's token."""
+    """Return the name of the file with a module's signed promise to install the domain token of this version."""
     return f"promise-{version:08d}-{member.hex()}"
 
 
@@ -66,15 +66,18 @@ class DomainDocuments:
         self._disk = disk
 
     def begin(self, token: bytes) -> None:
-        """Store the token that is being installed, replacing the previous one."""
+        """Store the domain token whose installation is starting, replacing the previous one."""
         _write_if_changed(self._disk, INSTALLING_TOKEN_FILE, token)
 
     def withdraw(self) -> None:
-        """Remove the token of an abandoned installation."""
+        """Remove the file of the domain token that was being installed, after its installation was cancelled."""
         self._disk.remove(INSTALLING_TOKEN_FILE)
 
     def publish(self, version: int, token: bytes, promises: Mapping[ModuleId, bytes]) -> None:
-        """Publish an installed domain token, after first writing the members' promises for it."""
+        """Write an installed domain token for this host's services to read.
+
+        The modules' signed promises to install it are written first, because readers need them to verify the token.
+        """
         for member, promise in promises.items():
             _write_if_changed(self._disk, format_promise_name(version, member), promise)
         _write_if_changed(self._disk, format_token_name(version), token)
@@ -90,11 +93,11 @@ class DomainDocuments:
         return read_format_level(self._disk)
 
     def token(self, version: int) -> bytes | None:
-        """Return the unverified token of a version, or None."""
+        """Return the domain token with this version, without verifying it; None if there is none."""
         return self._disk.read(format_token_name(version))
 
     def promises(self, version: int, members: Iterable[ModuleId]) -> dict[ModuleId, bytes]:
-        """Return the published promises of these members to install a domain version. Signatures are not verified."""
+        """Return these modules' stored promises to install a domain token version, without verifying signatures."""
         found = {member: self._disk.read(format_promise_name(version, member)) for member in members}
         return {member: promise for member, promise in found.items() if promise is not None}
 
@@ -125,12 +128,12 @@ class DomainDirectory:
 
     @property
     def domain(self) -> DomainId:
-        """The domain's id."""
+        """The domain ID."""
         return self._state.domain_id
 
     @property
     def state(self) -> DomainState:
-        """The newest state."""
+        """The domain state in the newest verified domain token."""
         return self._state
 
     @property
@@ -140,7 +143,7 @@ class DomainDirectory:
 
     @property
     def members(self) -> Mapping[ModuleId, bytes]:
-        """The Ed25519 identity keys of the members."""
+        """The Ed25519 identity keys of the domain's security modules, by module ID."""
         return {member.id: member.ed25519 for member in self._state.members}
 
     def successors(self) -> Iterator[tuple[DomainState, VerifiedSuccessorToken]]:
@@ -152,15 +155,15 @@ class DomainDirectory:
         yield from _verify_successors(self._disk, state, state.domain)
 
     def promises(self, predecessor: DomainState, successor: VerifiedSuccessorToken) -> tuple[bytes, ...]:
-        """Return the members' promises that authorized the installation of a domain version."""
+        """Return the modules' signed promises to install this domain token, which show that it is the valid one."""
         members = sorted(get_members_that_must_promise(predecessor, successor))
         return tuple(DomainDocuments(self._disk).promises(successor.state.version, members).values())
 
     def refresh(self) -> None:
-        """Read and verify new tokens.
+        """Read and verify new domain tokens, and advance to the newest valid one.
 
-        An invalid token raises the errors of ``verify_successor`` or ``require_promises``. The valid tokens before it
-        are still accepted.
+        An invalid token, or one that lacks the modules' promises to install it, raises a Refusal. The valid tokens
+        before it are still accepted.
         """
         for _, successor in _verify_successors(self._disk, self._state, self._hash):
             self._state, self._hash, self.token = successor.state, successor.hash, successor.encoded
@@ -179,7 +182,7 @@ def _verify_successors(
 
 
 async def poll_for_new_tokens(domain: DomainDirectory, report_error: Callable[[str], None]) -> None:
-    """Refresh the state until cancelled; report tokens that cannot be verified."""
+    """Poll the directory for new domain tokens until cancelled, and report those that cannot be verified."""
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         try:

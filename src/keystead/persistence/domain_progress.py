@@ -27,7 +27,7 @@ class SqlDomainProgressReader(DomainProgressReader):
         self._database = database
 
     async def list_versions(self, limit: int) -> Sequence[StoredVersion]:
-        """Return the newest accepted tokens, newest first."""
+        """Return the most recent domain tokens that the coordinator accepted, newest first."""
         return [
             StoredVersion(
                 version=version,
@@ -44,7 +44,7 @@ class SqlDomainProgressReader(DomainProgressReader):
         return frozenset(ModuleId(member) for member, _ in await self._database.fetch(statement, (token_hash,)))
 
     async def read_installed_versions(self) -> Mapping[ModuleId, int]:
-        """Return the newest version that each module is known to have installed."""
+        """Return the newest domain token version that each module is known to have installed."""
         return {ModuleId(member): version for member, version in await self._database.scan(_SELECT_INSTALLED_VERSIONS)}
 
     async def read_last_rotation(self) -> Rotation | None:

@@ -88,43 +88,46 @@ class SqlTokenRepository(TokenRepository):
         self._database = database
 
     async def save_submission(self, submission: TokenSubmission) -> None:
-        """Store a submitted domain token and whether it was accepted. A constraint allows one successor per token."""
+        """Store a submitted domain token and whether it was accepted.
+
+        A database constraint ensures that only one token is accepted as the next version after any given token.
+        """
         with durable(DurableStep.DECISION):
             await self._database.write(partial(_record_submission, submission))
 
     async def save_promise(self, token: bytes, member: ModuleId, promise: bytes) -> None:
-        """Store a member's promise to install a domain token."""
+        """Store a module's signed promise to install this domain token and no other of the same version."""
         with durable(DurableStep.PROMISE):
             await self._database.write(
                 lambda transaction: transaction.execute(INSERT_PROMISE, (token, member, promise))
             )
 
     async def save_installation(self, token: bytes, member: ModuleId, now: int) -> None:
-        """Store that a member has installed a token."""
+        """Record that a module has installed a domain token."""
         with durable(DurableStep.INSTALLATION):
             await self._database.write(
                 lambda transaction: transaction.execute(INSERT_INSTALLATION, (token, member, now))
             )
 
     async def set_stage(self, token: bytes, stage: InstallationStage) -> None:
-        """Store the stage of an installation."""
+        """Record how far the installation of a domain token has progressed."""
         with durable(DurableStep.STAGE):
             await self._database.write(lambda transaction: _set_stage(transaction, token, stage))
 
     async def save_abandonment(self, token: bytes, approved: bytes) -> None:
-        """Store a quorum's decision to abandon a token."""
+        """Store the request, approved by a quorum of operators, to cancel the installation of a domain token."""
         with durable(DurableStep.ABANDONMENT):
             await self._database.write(partial(_save_abandonment, token, approved))
 
     async def save_release(self, token: bytes, member: ModuleId, release: bytes) -> None:
-        """Store a module's signed statement that it will not install a domain token."""
+        """Store a module's signed confirmation that it will not install an abandoned domain token."""
         with durable(DurableStep.RELEASE):
             await self._database.write(
                 lambda transaction: transaction.execute(INSERT_RELEASE, (token, member, release))
             )
 
     async def mark_abandoned(self, token: bytes) -> None:
-        """Mark a token as abandoned."""
+        """Mark a domain token as abandoned, so that it is never installed."""
         with durable(DurableStep.BURIAL):
             await self._database.write(
                 lambda transaction: transaction.execute(
@@ -133,11 +136,11 @@ class SqlTokenRepository(TokenRepository):
             )
 
     async def list_abandoned(self) -> list[AcceptedToken]:
-        """Return the abandoned tokens."""
+        """Return the domain tokens whose installation was cancelled."""
         return await self._database.write(_read_abandoned_tokens)
 
     async def list_accepted(self) -> list[AcceptedToken]:
-        """Return the accepted tokens in order of version."""
+        """Return the domain tokens that were accepted for installation, in order of version."""
         return await self._database.write(_read_accepted_tokens)
 
 

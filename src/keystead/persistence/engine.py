@@ -19,7 +19,7 @@ _SELECT_SERVER_TIME_MS: Final = "SELECT CAST(EXTRACT(EPOCH FROM clock_timestamp(
 
 
 def is_url(repository: str) -> bool:
-    """Whether the name of a repository is the URL of a PostgreSQL database. Otherwise it is the path of a file."""
+    """Return whether a repository location is a PostgreSQL URL. Otherwise it is the path of a SQLite file."""
     return repository.startswith(_POSTGRESQL_SCHEMES)
 
 
@@ -67,7 +67,7 @@ async def open_database_context(repository: str) -> AsyncIterator[Database]:
 
 
 async def wait_for_server_list(repository: str) -> None:
-    """Wait until a PostgreSQL repository lists at least one server. Returns immediately for SQLite."""
+    """Wait until the address of at least one PostgreSQL server is known. Returns immediately for SQLite."""
     if is_url(repository):
         from keystead.persistence import postgresql  # noqa: PLC0415 - as above
 
@@ -96,7 +96,7 @@ async def upgrade(repository: str) -> None:
 
 
 async def undo_upgrade(repository: str) -> bool:
-    """Revert the schema to the oldest usable revision, and return whether anything changed.
+    """Downgrade the schema to the oldest supported revision, and return whether anything changed.
 
     Raises RepositoryUnavailable.
     """

@@ -28,6 +28,7 @@ COUNTER_SCHEMA: Final = """
 MAX_COUNTERS_PER_QUERY: Final = 1_000_000
 """Stops one account from monopolizing the event reader. A query that reaches the limit omits its oldest periods."""
 _ANY_KEY: Final = 0
+"""Takes the place of a key's hash in the counters that are not specific to one key."""
 _MATCHES_FILTERS: Final = """
     (:user_name = '' OR :user_name IN (caller, session)) AND (:has_error IS NULL OR has_error = :has_error)
     AND (:operations IS NULL OR operation IN (SELECT value FROM json_each(:operations)))
@@ -61,7 +62,7 @@ class EventTotals(msgspec.Struct, frozen=True):
 
 
 def change_counters(database: sqlite3.Connection, account: int, changes: Mapping[CounterKey, int]) -> None:
-    """Add these numbers to an account's counters, and delete the counters that fall to zero."""
+    """Add ``changes``, which may be negative, to an account's event counters; delete counters that reach zero."""
     counters = [
         (account, slot, _hash_key(arn), *properties, change) for (slot, arn, *properties), change in changes.items()
     ]
@@ -92,7 +93,7 @@ def change_counters(database: sqlite3.Connection, account: int, changes: Mapping
 
 
 def read_totals(database: sqlite3.Connection, account: int | None, query: CountQuery) -> EventTotals:
-    """Return the numbers of the events that match a query. ``account`` is None if the account has no events."""
+    """Count the audit events that match a query. ``account`` is None if the account has no events."""
     parameters = {
         "account": account,
         "key": _hash_key(query.key),
@@ -135,7 +136,10 @@ def _name_filtered_key(database: sqlite3.Connection, parameters: Mapping[str, ob
 
 
 def _rank_keys(database: sqlite3.Connection, parameters: Mapping[str, object], slots: range) -> tuple[Ranking, int]:
-    """Return the busiest keys and the start time of their counts, which is 0 unless the oldest slots were omitted."""
+    """Return the keys with the most events, and the time from which events were counted.
+
+    That time is 0 unless the query reached MAX_COUNTERS_PER_QUERY, in which case its oldest time slots are omitted.
+    """
     bounded = {**parameters, "first": slots[0], "last": slots[-1], "limit": MAX_COUNTERS_PER_QUERY}
     omitted = database.execute(_SELECT_OLDEST_SLOT_OVER_LIMIT, bounded).fetchone()
     first = slots[0] if omitted is None else omitted[0] + 1

@@ -97,7 +97,7 @@ class EventIndex:
             database.executescript(_UPGRADE_TO_VERSION_2)
         if database.execute("PRAGMA user_version").fetchone() != (_SCHEMA_VERSION,):
             database.close()
-            raise sqlite3.DatabaseError("the event index has another schema version")
+            raise sqlite3.DatabaseError("the event index has an unsupported schema version")
         return database
 
     def _recreate_file(self) -> sqlite3.Connection:
@@ -131,7 +131,11 @@ class EventIndex:
         return None if row is None else TrailPosition(*row)
 
     def get_time_range(self, module: ModuleId, account: str) -> tuple[int, int]:
-        """Return when an account's indexed events start (0 if none is missing), and the module's last event time."""
+        """Return the start and end of the time range that the index covers for an account at a module.
+
+        The start is 0 if the index has all of the account's events. The end is the time of the module's last indexed
+        event.
+        """
         _, since, until = self._get_trail(module)
         first = self._database.execute(
             "SELECT before FROM uses WHERE account = ? ORDER BY before LIMIT 1",
@@ -167,9 +171,10 @@ class EventIndex:
         *,
         has_earlier: bool = False,
     ) -> None:
-        """Add the next encoded AccountRecords of a module's audit trail, up to this position; raises FormatError.
+        """Index the next records of a module's audit trail, and save the read position; raises FormatError.
 
-        ``has_earlier`` is true if these records do not come from the trail's first audit file.
+        ``added`` contains encoded AccountRecords. ``has_earlier`` is true if they do not come from the trail's first
+        audit file.
         """
         with self._database:
             self._database.execute("BEGIN")
@@ -202,7 +207,9 @@ class EventIndex:
         """Return the row ID of an audit trail, and the start and end times of its indexed events."""
         found = self._database.execute("SELECT id, since, until FROM trails WHERE module = ?", (module,)).fetchone()
         if found is None:
-            raise sqlite3.IntegrityError("the event index was recreated")
+            raise sqlite3.IntegrityError(
+                "the module's audit trail is missing from the event index, which was recreated"
+            )
         return found[0], found[1], found[2]
 
     def _get_or_create_account_id(self, trail: int, account: str) -> int:
@@ -222,7 +229,7 @@ class EventIndex:
         return None if found is None else int(found[0])
 
     def get_account_ends(self, module: ModuleId) -> dict[str, AccountHashChainHead]:
-        """Return the end of each account's hash chain among the module's indexed events."""
+        """Return, for each account, the sequence number and digest of its last indexed audit record from a module."""
         found = self._database.execute(
             "SELECT accounts.account, max(before), last, content FROM uses JOIN accounts ON accounts.id = uses.account "
             "JOIN trails ON trails.id = trail WHERE module = ? GROUP BY accounts.id",
@@ -241,9 +248,9 @@ class EventIndex:
         return 0 if found is None else int(found[0])
 
     def find_record_number_at(self, module: ModuleId, account: str, time: int) -> int:
-        """Return the sequence number of the account's last record up to this time.
+        """Return the sequence number of the account's last audit record at or before this time.
 
-        If there is no later record, the result may be any higher number.
+        If that is the account's newest record, the result may be any higher number instead.
         """
         known = self._find_account_id(module, account)
         low, high = 0, _NO_LIMIT
@@ -262,9 +269,10 @@ class EventIndex:
     def iter_records(
         self, module: ModuleId, account: str, last: int, attribute: str = "", value: str = ""
     ) -> Iterator[tuple[int, bytes]]:
-        """Yield the account's encoded records up to sequence number ``last``, newest first, each with its time.
+        """Yield the account's encoded audit records up to sequence number ``last``, newest first, with their times.
 
-        With an attribute, yields only the groups that may match it.
+        Records are stored and yielded in groups. If a lookup attribute and value are given, groups that cannot contain
+        a match are skipped.
         """
         known = self._find_account_id(module, account)
         columns = "SELECT time, content FROM uses"
@@ -291,7 +299,10 @@ class EventIndex:
         return totals if newest_uncounted is None else replace(totals, since=max(totals.since, newest_uncounted[0] + 1))
 
     def upgrade_older_records(self) -> bool:
-        """Add event counters for one batch of records that index version 1 stored; return False if none were left."""
+        """Add the next batch of records from an index of schema version 1 to the event counters.
+
+        Version 1 had no counters. Returns False if no such records were left.
+        """
         found = self._database.execute(
             "SELECT accounts.id, module, uncounted FROM accounts JOIN trails ON trails.id = trail "
             "WHERE uncounted > 0 LIMIT 1"
@@ -321,7 +332,7 @@ class EventIndex:
         return True
 
     def usage(self) -> LogUsage:
-        """Return the oldest records' row ID and time, and the used and free disk space."""
+        """Return the index's used and free disk space, and the row ID and time of its oldest records."""
         pages, unused, size = [
             int(self._database.execute(f"PRAGMA {name}").fetchone()[0])
             for name in ("page_count", "freelist_count", "page_size")

@@ -36,7 +36,7 @@ class WriteGrouper:
         return await result
 
     async def finish(self) -> None:
-        """Return when all submitted work has ended."""
+        """Wait until all submitted writes have finished."""
         await asyncio.gather(*self._running)
 
     async def _drain_queue(self, row: Hashable) -> None:
@@ -53,7 +53,10 @@ class WriteGrouper:
         del self._waiting[row]
 
     async def _run_group(self, group: Sequence[TransactionWork[Any]]) -> Sequence[Any]:
-        """Return the result or error of each write. If one fails, each is retried in a transaction of its own."""
+        """Run several writes in one transaction, and return the result or error of each.
+
+        If one fails, each is retried in a transaction of its own.
+        """
         together = self._write(partial(_run_sequentially, group))
         outcome: list[Any] | BaseException = (await asyncio.gather(together, return_exceptions=True))[0]
         if isinstance(outcome, list):

@@ -84,7 +84,10 @@ class SqlJournal:
                 yield entry
 
     async def read_changes_after(self, position: int) -> AsyncIterator[bytes]:
-        """Yield the pending changes and all journaled changes after a position. Duplicates are possible."""
+        """Yield the changes that are not in the journal yet, then those in the entries after a position.
+
+        A change may be yielded twice.
+        """
         # Read the pending changes first. In the other order, a change would be missed if a coordinator moved it into
         # the journal between the two reads.
         after = 0
@@ -99,7 +102,7 @@ class SqlJournal:
                     yield content
 
     async def sequence_pending_changes(self, now: int) -> bool:
-        """Move a batch of pending changes into a new entry; return whether a backlog is left."""
+        """Append a batch of pending changes to the journal as one entry; return whether more may be pending."""
         sizes = await self._database.fetch(_SELECT_PENDING_CHANGE_SIZES, (0, MAX_BATCH_ROWS))
         if not sizes:
             return False
@@ -112,7 +115,7 @@ class SqlJournal:
         return count < len(sizes) or count == MAX_BATCH_ROWS
 
     async def discard_pending(self) -> None:
-        """Delete the pending changes."""
+        """Delete the recorded changes that have not been appended to the journal yet."""
         if await _find_last_pending(self._database, 0):
             await self._database.write(
                 lambda transaction: transaction.execute(_DELETE_PENDING_CHANGES, (_MAX_POSITION,))
@@ -167,13 +170,16 @@ async def read_newest(queries: Queries | Transaction) -> Checkpoint | None:
 
 
 async def contains(queries: Queries | Transaction, checkpoint: Checkpoint) -> bool:
-    """Whether the journal has the entry with this checkpoint."""
+    """Return whether the journal has an entry with this checkpoint's position and hash."""
     rows = await queries.fetch(_SELECT_HASH_AT_POSITION, (checkpoint.position,))
     return bool(rows) and rows[0][0] == checkpoint.hash
 
 
 async def _read_entries(queries: Queries | Transaction, size_query: str, bound: int) -> list[JournalEntry]:
-    """Return one batch of the entries that the query lists, oldest first."""
+    """Return one batch of journal entries, oldest first.
+
+    ``size_query`` selects the positions and sizes of the candidates before or after the position ``bound``.
+    """
     sizes = await queries.fetch(size_query, (bound, MAX_BATCH_ROWS))
     if not sizes:
         return []
@@ -182,7 +188,7 @@ async def _read_entries(queries: Queries | Transaction, size_query: str, bound: 
 
 
 async def _find_last_pending(queries: Queries, after: int) -> int:
-    """Return the id at which the next batch of pending changes ends; 0 if there is none."""
+    """Return the row ID of the last change in the next batch of pending changes; 0 if there is none."""
     sizes = await queries.fetch(_SELECT_PENDING_CHANGE_SIZES, (after, MAX_BATCH_ROWS))
     return int(sizes[journal.count_items_fitting_batch(size for _, size in sizes) - 1][0]) if sizes else 0
 

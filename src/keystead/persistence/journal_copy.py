@@ -40,8 +40,8 @@ class JournalCopy:
     async def set_aside(self) -> Path:
         """Rename the journal copy, start an empty one, and return the old file's new name.
 
-        The old file may be the last copy of changes whose loss an operator accepted, so it is kept until an operator
-        accepts another loss. Raises RepositoryUnavailable.
+        The old file is not deleted, because it may be the only copy of changes that the database lost and that an
+        operator chose not to recover. It is overwritten by the next call. Raises RepositoryUnavailable.
         """
         await self.close()
         target = self.path.with_suffix(_SUPERSEDED_SUFFIX)

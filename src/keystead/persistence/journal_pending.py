@@ -23,10 +23,10 @@ class ChangeRecorder:
     async def build_statements(
         self, content: bytes, transaction: Transaction, *, revokes_access: bool = False
     ) -> list[Statement]:
-        """Return the statement that records a change. Pass its row count to ``require_recorded``.
+        """Return a list with the SQL statement that records a change in the journal.
 
-        The list is empty while the database lacks the journal's tables: during an upgrade, a front end may start before
-        the coordinator that creates them.
+        After running it, pass the row counts to ``require_change_recorded``. The list is empty while the database lacks
+        the journal's tables: during an upgrade, a front end may start before the coordinator that creates them.
         """
         if not self._has_journal:
             self._has_journal = await has_journal(transaction)
@@ -35,7 +35,7 @@ class ChangeRecorder:
         return [(INSERT_PENDING_CHANGE if revokes_access else _INSERT_PENDING_UNLESS_STOPPED, (content,))]
 
     async def record(self, content: bytes, transaction: Transaction) -> None:
-        """Record a change; raises ChangesStopped."""
+        """Record a change in the journal; raises ChangesStopped while writes are blocked after a data loss."""
         await execute_journal_statements(await self.build_statements(content, transaction), transaction)
 
 
@@ -46,11 +46,14 @@ async def has_journal(queries: Transaction | Queries) -> bool:
 
 
 async def execute_journal_statements(statements: list[Statement], transaction: Transaction) -> None:
-    """Run the result of ``build_statements``; raises ChangesStopped."""
+    """Run the SQL statements from ``build_statements``; raises ChangesStopped while writes are blocked."""
     require_recorded([await transaction.execute(*statement) for statement in statements])
 
 
 def require_recorded(row_counts: list[int]) -> None:
-    """Raise ChangesStopped if the journal rejected a change, which it does after the database has lost changes."""
+    """Raise ChangesStopped if the statement that records a change in the journal inserted no row.
+
+    That happens while writes are blocked because the database has lost committed changes.
+    """
     if not all(row_counts):
         raise ChangesStopped("writes are blocked because the database has lost committed changes: see keystead status")

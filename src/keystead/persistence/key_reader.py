@@ -72,34 +72,41 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
         self._database = database
 
     async def get_record(self, key_id: KeyId, owner: KeyOwner | None = None) -> KeyRecord | None:
-        """Return one key; also raises KeyRolledBack, and RecordError if a column has a value of the wrong type."""
+        """Return a key's stored record, or None if it does not exist.
+
+        Raises KeyRolledBack if the database has lost changes to the key, and RecordError if a column has a value of the
+        wrong type.
+        """
         rows = await self._database.fetch(SELECT_KEY_RECORD, (key_id, key_id, key_id))
         return _build_key_record(rows, owner) if rows else None
 
     async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
-        """Return the ID of the key that an alias points to; also raises RecordError."""
+        """Return the ID of the key that an alias points to; raises RecordError for a malformed row."""
         if "\0" in name:  # clients can send any name, and PostgreSQL rejects this character
             return None
         rows = await self._database.fetch(SELECT_ALIAS_TARGET, (account, region, name))
         return KeyId(_require_str(rows[0][0])) if rows else None
 
     async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
-        """Return a page of an account's keys, ordered by key ID; also raises RecordError."""
+        """Return a page of an account's keys, ordered by key ID; raises RecordError for a malformed row."""
         rows = await self._database.fetch(SELECT_KEYS_PAGE, (account, region, after, limit))
         return [KeyRecord(_require_bytes(head), {}, {}) for (head,) in rows]
 
     async def list_sealed_metadata(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
-        """Return a page of all accounts' metadata records, ordered by key ID; also raises RecordError."""
+        """Return a page of all keys' encrypted metadata, ordered by key ID; raises RecordError for a malformed row."""
         return await self._fetch_metadata_page(SELECT_METADATA_PAGE, after, limit)
 
     async def list_metadata_pending_replication(self, after: KeyId, limit: int) -> list[tuple[KeyId, bytes]]:
-        """Return a page of the keys that await replication, ordered by key ID; also raises RecordError."""
+        """Return a page of the keys with changes to replicate to other regions, ordered by key ID.
+
+        Raises RecordError for a malformed row.
+        """
         return await self._fetch_metadata_page(SELECT_PENDING_REPLICATION_PAGE, after, limit)
 
     async def list_aliases(
         self, account: AccountId, region: Region, after: AliasName, limit: int
     ) -> list[tuple[AliasName, KeyRecord]]:
-        """Return a page of an account's aliases, ordered by name; also raises RecordError."""
+        """Return a page of an account's aliases, ordered by name; raises RecordError for a malformed row."""
         rows = await self._database.fetch(SELECT_ALIASES_PAGE, (account, region, after, limit))
         return [
             (AliasName(_require_str(name)), _build_record_with_attachment(head, ALIASES_ATTACHMENT, names))
@@ -109,7 +116,7 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
     async def list_kmip_objects(
         self, account: AccountId, region: Region, owner: str, after: KeyId, limit: int
     ) -> list[KeyRecord]:
-        """Return a page of an owner's KMIP objects, ordered by key ID; also raises RecordError."""
+        """Return a page of an owner's KMIP objects, ordered by key ID; raises RecordError for a malformed row."""
         bounds = (format_object_entry(owner, after), format_object_entry(owner, "~"))  # "~" sorts after every key ID
         rows = await self._database.fetch(SELECT_KMIP_OBJECTS_PAGE, (account, region, *bounds, limit))
         return [_build_record_with_attachment(head, KMIP_ATTRIBUTES_ATTACHMENT, content) for head, content in rows]
@@ -117,7 +124,7 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
     async def list_keys_with_aliases_and_tags(
         self, account: AccountId, region: Region, after: KeyId, limit: int
     ) -> list[tuple[KeyId, KeyRecord]]:
-        """Return a page of keys with their aliases and tags, ordered by key ID; also raises RecordError."""
+        """Return a page of keys with their aliases and tags, by key ID; raises RecordError for a malformed row."""
         rows = await self._database.fetch(SELECT_ALIASES_AND_TAGS_PAGE, (account, region, after, limit))
         return [
             (
@@ -130,7 +137,10 @@ class SqlKeyReader(KeyReader, SealedMetadataReader):
     async def list_keys_with_retirable_grants(
         self, region: Region, principal: str, start: KeyId, limit: int
     ) -> list[KeyRecord]:
-        """Return a page of the keys with grants that a principal can retire, by key ID; also raises RecordError."""
+        """Return a page of the keys with grants that a principal can retire, ordered by key ID.
+
+        Raises RecordError for a malformed row.
+        """
         rows = await self._database.fetch(SELECT_RETIRABLE_GRANTS_PAGE, (region, principal, start, limit))
         return [_build_record_with_attachment(head, GRANTS_ATTACHMENT, grants) for head, grants in rows]
 
@@ -177,8 +187,8 @@ def _build_record_with_attachments(head: object, attachments: Mapping[str, objec
 def _require_bytes(value: object) -> bytes:
     """Check that a column value is bytes.
 
-    SQLite allows any type in any column, and a wrong type would fail every request that is sent to a security module in
-    the same batch.
+    SQLite allows any type in any column. If such a value were passed on to a security module, all requests in the same
+    batch would fail.
     """
     if not isinstance(value, bytes):
         raise RecordError("a stored record holds a value of the wrong type")

@@ -95,7 +95,10 @@ class SqlKeyWriter(KeyWriter):
         await self._recorder.record(CHANGE_CODEC.encode(KeyRemovedEvent(key_id, head_hash)), transaction)
 
     async def _write(self, work: TransactionWork[None], new_key_owner: KeyOwner | None = None) -> None:
-        """Write a change. All new keys of ``new_key_owner`` contend for the row that counts the owner's keys."""
+        """Run a write transaction. ``new_key_owner`` is the account and region of the key that it creates, if any.
+
+        Writes with the same owner are grouped, because they all update the row that counts the owner's keys.
+        """
         with durable(DurableStep.KEY_CHANGE):
             await self._database.write(work, new_key_owner)
 
@@ -107,14 +110,17 @@ class SqlDomainKeyFence(DomainKeyFence):
         self._database = database
 
     async def allow_writes(self, domain_key: DomainKeyId, now: int) -> None:
-        """Allow records under a new domain key."""
+        """Allow key records that are encrypted under a new domain key to be stored."""
         with durable(DurableStep.ADMISSION):
             await self._database.write(
                 lambda transaction: transaction.execute(INSERT_WRITABLE_DOMAIN_KEY_SQL, (domain_key, now))
             )
 
     async def block_writes(self, domain_key: DomainKeyId) -> None:
-        """Permanently reject new records under a domain key, after all writes that were already submitted."""
+        """Permanently reject new key records that are encrypted under this domain key.
+
+        Writes that were already submitted complete first.
+        """
         with durable(DurableStep.FENCE):
             await self._database.write(
                 lambda transaction: transaction.execute(SET_DOMAIN_KEY_WRITE_FENCE_SQL, (domain_key,))
@@ -155,7 +161,10 @@ async def _check_fence(key: KeyChange, transaction: Transaction) -> None:
 
 
 async def require_writable(domain_key: DomainKeyId, transaction: Transaction) -> None:
-    """Raise FencedError unless records may be written under the domain key until the transaction ends."""
+    """Raise FencedError unless new key records may be encrypted under the domain key.
+
+    The domain key's row stays locked until the transaction ends, so that a rotation cannot block writes in between.
+    """
     rows = await transaction.fetch_locked(SELECT_IS_DOMAIN_KEY_WRITABLE, (domain_key,))
     if not rows or rows[0][0] != 1:
         raise FencedError("the domain key takes no new records")
@@ -191,7 +200,10 @@ async def _put_key(key: KeyChange, max_keys: int, recording: list[Statement], tr
 
 
 async def _update_retiring_principals(key: KeyChange, transaction: Transaction) -> None:
-    """Update the index of retiring principals. A key may have thousands, but most changes affect only one."""
+    """Update the index of the retiring principals of a key's grants.
+
+    Only the differences are written: a key may have thousands of such principals, but most changes affect only one.
+    """
     # Imported here because it loads all KMS operations, which the coordinator does not need: it never runs this
     # function.
     from keystead.core.operations.access.grant_index import list_retiring_principals  # noqa: PLC0415

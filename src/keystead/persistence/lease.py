@@ -117,7 +117,10 @@ class LeaseGuardedDatabase(database.Database):
         return bool(taken)
 
     async def _renew(self) -> bool:
-        """Return whether this process still holds the lease. Writes a renewal only if other hosts may want it."""
+        """Renew the lease, and return whether this process still holds it.
+
+        If no other host competes for the lease, it is only read.
+        """
         if self._is_contended:
             return bool(await self._execute(RENEW_LEASE_SQL, self._name, self._epoch))
         return (await self._read())[0] == self._epoch

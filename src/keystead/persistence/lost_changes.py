@@ -62,7 +62,7 @@ class ExternalJournalCopy(Protocol):
     """A copy of the journal outside the database."""
 
     def read_newest_first(self) -> AsyncIterator[JournalEntry]:
-        """Yield the entries from the newest to the oldest. The caller may stop early, and may start again."""
+        """Yield the journal entries from the newest to the oldest. May be called again, and need not be exhausted."""
 
 
 class JournalRelation(Enum):
@@ -110,10 +110,10 @@ class LossSummary(NamedTuple):
 async def compare_with_journal_copy(
     database: Database, evidence: ExternalJournalCopy, reporter: str, *, any_epoch: bool = False
 ) -> JournalComparison:
-    """Compare the database with a copy of its journal, and report the changes that it lacks.
+    """Compare the database with a copy of its journal, and store the changes that it lacks in ``lost_changes``.
 
-    With ``any_epoch``, a copy from an older epoch counts too. Raises RepositoryUnavailable, and ConflictError if the
-    database turns out to be in another state than the one that was compared.
+    A copy from an older journal epoch is ignored unless ``any_epoch`` is set. Raises RepositoryUnavailable, and
+    ConflictError if the database's journal changes during the comparison.
     """
     stored = SqlJournal(database)
     newest, oldest_position = await stored.read_newest(), await stored.read_oldest_position()
@@ -161,9 +161,10 @@ async def _find_earliest_missing(
 async def _list_missing(
     evidence: ExternalJournalCopy, after: int, present: set[bytes]
 ) -> AsyncIterator[list[LostChange]]:
-    """Yield batches of missing changes, newest first.
+    """Yield batches of the changes that the database has lost, newest first.
 
-    Recovery starts from the oldest change, so in this order it cannot finish before all changes are reported.
+    Recovery applies changes oldest first. Storing them in the opposite order keeps a concurrent recovery from finishing
+    before all of them are stored.
     """
     batch: list[LostChange] = []
     async for entry in evidence.read_newest_first():
@@ -197,7 +198,7 @@ async def _store_lost_change_batch(
 
 
 async def summarize_losses(database: Queries) -> LossSummary | None:
-    """Summarize the missing changes; None if there are none. Raises RepositoryUnavailable."""
+    """Summarize the changes that the database has lost; None if there are none. Raises RepositoryUnavailable."""
     rows = await database.fetch(_SELECT_SUMMARY)
     if not rows:
         return None
@@ -206,7 +207,7 @@ async def summarize_losses(database: Queries) -> LossSummary | None:
 
 
 async def list_lost_changes(database: Queries) -> AsyncIterator[Sequence[LostChange]]:
-    """Yield pages of the missing changes, oldest first. Raises RepositoryUnavailable."""
+    """Yield pages of the changes that the database has lost, oldest first. Raises RepositoryUnavailable."""
     after: tuple[int, int, bytes] = (-1, 0, b"")
     while sizes := await database.fetch(_SELECT_LOST_CHANGE_SIZES, (*after, _MAX_BATCH_CHANGES)):
         rows = await database.fetch(
@@ -218,7 +219,7 @@ async def list_lost_changes(database: Queries) -> AsyncIterator[Sequence[LostCha
 
 
 async def count_changes_by_key(database: Queries) -> Counter[KeyId]:
-    """Return how many changes each affected key lacks. Raises RepositoryUnavailable."""
+    """Return the number of lost changes for each affected key. Raises RepositoryUnavailable."""
     counts: Counter[KeyId] = Counter()
     async for page in list_lost_changes(database):
         for lost in page:

@@ -234,11 +234,14 @@ class _Writer:
         """The result of the last transaction, while it is unknown whether that transaction was committed."""
 
     def reset(self) -> None:
-        """Prepare for the next write, regardless of the outcome of the last one."""
+        """Forget an earlier transaction whose commit is in doubt, so that the next write is not taken for its retry."""
         self._in_doubt = None
 
     async def run(self, work: database.TransactionWork[T], connection: Connection) -> T:
-        """Run ``work`` in a transaction, unless the previous attempt turns out to have committed."""
+        """Run ``work`` in a transaction, and return its result.
+
+        If the previous attempt lost its connection during COMMIT but did commit, its result is returned instead.
+        """
         if self._in_doubt is not None:
             is_durable = await connection.fetchval(_LAST_COMMITTED_TRANSACTION_NUMBER_SQL, self._name) == self._number
             (result,), self._in_doubt = self._in_doubt, None
@@ -380,9 +383,10 @@ def has_server_list_file(url: str) -> bool:
 
 
 def list_server_urls(url: str) -> list[str]:
-    """Return one URL per server in a database URL: from its server list file, its netloc or its ``host``.
+    """Split a database URL into one URL per server; raises OperatorError.
 
-    Raises OperatorError.
+    The servers come from the file that the parameter ``servers`` names, or else from the URL's host list, or else from
+    its parameter ``host``.
     """
     parts = urlsplit(url)
     user, at, hosts = parts.netloc.rpartition("@")
@@ -414,7 +418,10 @@ def _read_server_list(file: Path) -> list[str]:
 
 
 async def wait_for_server_list(url: str) -> None:
-    """Wait until a URL lists at least one server. The list is empty until operators approve a joining host."""
+    """Wait until the address of at least one database server is known.
+
+    On a host that is joining a domain, the server list file is empty until operators approve the host.
+    """
     while not list_server_urls(url):  # noqa: ASYNC110 - a file of another process
         await asyncio.sleep(MAX_RETRY_DELAY_SECONDS)
 
@@ -534,7 +541,7 @@ async def upgrade(url: str) -> None:
 
 
 async def undo_upgrade(url: str) -> bool:
-    """Revert the schema to the oldest usable revision, and return whether anything changed.
+    """Downgrade the schema to the oldest supported revision, and return whether anything changed.
 
     Raises RepositoryUnavailable.
     """

@@ -27,10 +27,10 @@ async def require_usable_database(url: str, domain: DomainId | None) -> None:
         await connection.close()
     if domain is None and is_right:
         raise ForbiddenError(
-            "the database contains the keys of another Keystead installation", "name an empty database"
+            "the database contains the keys of another Keystead installation", "specify an empty database"
         )
     if domain is not None and not is_right:
         raise ForbiddenError(
-            "the database does not contain the domain that the invitation names",
+            "the database does not belong to the Keystead installation that this host was invited to join",
             "specify the database that the other hosts use",
         )

@@ -78,7 +78,10 @@ UPDATE_REWRAP_PROGRESS: Final = "UPDATE rotations SET resealed = resealed + ?, l
 
 @cache
 def build_metadata_update(keys: int) -> str:
-    """Return the statement that replaces ``keys`` metadata records, if they are unchanged since they were listed."""
+    """Return the SQL statement that replaces the metadata records of a batch of keys.
+
+    ``keys`` is the batch size. A record is replaced only if it is unchanged since it was read.
+    """
     return f"""
 UPDATE keys SET head = new.column1, head_hash = new.column2, head_domain_key = new.column3
 FROM (VALUES {_build_placeholders(keys, "BLOB", "BLOB", "BLOB", "TEXT", "TEXT", "TEXT", "BLOB")}) AS new
@@ -101,7 +104,10 @@ JOIN keys ON keys.key_id = new.column1 AND keys.head_hash = new.column2
 
 @cache
 def build_token_update(tokens: int) -> str:
-    """Return the statement that replaces ``tokens`` key tokens, if they are unchanged since they were listed."""
+    """Return the SQL statement that replaces a batch of key tokens (encrypted key material).
+
+    ``tokens`` is the batch size. A token is replaced only if it is unchanged since it was read.
+    """
     return f"""
 UPDATE key_tokens SET domain_key = new.column1, token = new.column2
 FROM (VALUES {_build_placeholders(tokens, "BLOB", "BLOB", "TEXT", "BIGINT", "BLOB")}) AS new

@@ -59,7 +59,7 @@ class SqlRotationRepository(RotationRepository):
             await self._database.write(partial(_insert_rotation, rotation))
 
     async def update(self, rotation: Rotation) -> Rotation:
-        """Update the rotation."""
+        """Store the new state of a rotation; raises ConflictError if it has changed since it was read."""
         with durable(DurableStep.ROTATION_CHANGE):
             return await self._database.write(partial(_update_rotation, rotation))
 
@@ -79,7 +79,10 @@ class SqlRotationRepository(RotationRepository):
         return int(rows[0][0]) if rows else 0
 
     async def list_backup_domain_keys(self, after: int) -> Sequence[frozenset[DomainKeyId]]:
-        """Return the domain keys that each backup taken after this time needs, skipping backups that do not say."""
+        """Return the domain keys needed to restore each backup that was taken after this time.
+
+        Backups that did not record their domain keys are skipped.
+        """
         rows = await self._database.fetch(SELECT_BACKUP_DOMAIN_KEYS, (after,))
         return [frozenset(map(DomainKeyId, _split_domain_key_ids(ids))) for (ids,) in rows]
 

@@ -42,19 +42,22 @@ def load_revisions(engine: str) -> list[SchemaMigration]:
 
 
 def require_known(installed: Sequence[str], known: Sequence[SchemaMigration]) -> None:
-    """Raise OperatorError if this version of Keystead must no longer use the database.
+    """Raise OperatorError if the database schema is too new for this version of Keystead.
 
     ``installed`` is the result of ``SELECT_INSTALLED_REVISIONS``; it is empty if there is no schema.
     """
     if installed and installed[0] not in {revision.id for revision in known}:
         raise OperatorError(
-            f"the database has revision {installed[0]}, which this version of Keystead does not support",
+            f"the database has schema revision {installed[0]}, which this version of Keystead does not support",
             "install a newer version",
         )
 
 
 def list_upgrade_scripts(installed: Sequence[str], known: Sequence[SchemaMigration]) -> list[str]:
-    """Return the scripts that upgrade the schema to the newest revision; raises as ``require_known`` does."""
+    """Return the SQL scripts that upgrade the schema to the newest revision.
+
+    Raises OperatorError if the schema is too new for this version of Keystead.
+    """
     require_known(installed, known)
     scripts = [revision.script for revision in known if not installed or revision.id > installed[-1]]
     if installed and scripts:

@@ -34,17 +34,17 @@ FINGERPRINT_BYTES: Final = _HEADER_BYTES_BY_FORMAT[_KEY_ID_FILE_FORMAT_BYTE] + N
 
 
 def format_sealed_file_name(name: str) -> str:
-    """Return the file name of a sealed store."""
+    """Return the name of the file that holds the encrypted store ``name``."""
     return f"{name}.sealed"
 
 
 def format_key_file_name(name: str) -> str:
-    """Return the file name of a sealed store's first sealing key."""
+    """Return the name of the file that holds the first encryption key of the store ``name``."""
     return f"{name}.key"
 
 
 def list_key_file_names(name: str) -> tuple[str, str]:
-    """Return both file names that a store's sealing key can have."""
+    """Return the names of a store's two key files. Each key rotation writes the one that is not in use."""
     return format_key_file_name(name), f"{name}.key-2"
 
 
@@ -87,7 +87,7 @@ class SealedFile:
         return self.read_sealed_and_key()[1]
 
     def read_sealed_and_key(self) -> tuple[bytes | None, Secret]:
-        """Return the file as it is stored, and its key; raises SealError, FormatError."""
+        """Return the encrypted bytes of the file, and the key that decrypts them; raises SealError, FormatError."""
         while True:
             sealed = self.sealed
             try:
@@ -103,7 +103,7 @@ class SealedFile:
 
     @property
     def sealed(self) -> bytes | None:
-        """The file as it is stored; None if there is none yet."""
+        """The encrypted bytes of the file; None if it does not exist yet."""
         return self._disk.read(format_sealed_file_name(self._name))
 
     def is_keyed(self, sealed: bytes | None) -> bool:
@@ -132,11 +132,11 @@ class SealedFile:
         return 0 if sealed is None else int.from_bytes(_extract_header(sealed)[1:][-_GENERATION_BYTES:], "big")
 
     def save(self, content: bytes) -> None:
-        """Replace the content, durably. A file with a generation gets the next one."""
+        """Encrypt and durably store new content. If the file has a generation number, it is incremented."""
         self.save_sealed(self.seal_next(content))
 
     def seal_next(self, content: bytes) -> bytes:
-        """Return the file that ``save`` would write for this content."""
+        """Encrypt content as the next generation of the file, without writing it."""
         before = self.sealed
         return self.seal(content, self._next_generation(self.parse_generation(before), is_keyed=self.is_keyed(before)))
 
@@ -195,9 +195,10 @@ class SealedFile:
         self.destroy_old_key()
 
     def destroy_old_key(self) -> None:
-        """Destroy the key that the file is not sealed under, if there is one.
+        """Delete the key file that the sealed file no longer uses, if there is one.
 
-        The directory must be locked: another process may be about to use that key.
+        The caller must hold the directory's lock. Otherwise this could delete a new key that another process has just
+        written for a key rotation.
         """
         spare = self._find_spare_key_file()
         if self._disk.read(spare) is not None:

@@ -59,9 +59,10 @@ def locate_certificate(public_directory: Path, service: str) -> Path:
 
 
 def find_active_user(servers_file: Path, shared_certificate: Path) -> tuple[str, Path] | None:
-    """Return the service's own database user and credentials; None until they replace the host's shared ones.
+    """Return the service's own database user and credentials file; None if per-service users are not active yet.
 
-    The service is identified by the directory of the shared certificate in its URL, so no configuration has to change.
+    Until they are, all services of a host share one certificate. The service's name is taken from the directory of that
+    certificate's path in its database URL, so that switching to per-service users needs no configuration change.
     """
     service, public_directory = shared_certificate.parent.name, servers_file.parent
     if service not in DATABASE_SERVICES or not (public_directory / USERS_ACTIVE_MARKER_FILE).exists():

@@ -14,16 +14,19 @@ _GENERATION_MODULUS: Final = 2**62
 
 
 async def read_last_uses(database: Database) -> tuple[int, bytes | None]:
-    """Return the generation and content of the shared last-used times; 0 and None if there are none.
+    """Return the version number and content of the row in which hosts share when credentials were last used.
 
-    Raises RepositoryError.
+    Returns 0 and None if there is no such row. Raises RepositoryError.
     """
     rows = await database.fetch(_SELECT_ROW, (LAST_USED_ROW_NAME,))
     return (rows[0][0], rows[0][1]) if rows else (0, None)
 
 
 async def replace_last_uses(database: Database, generation: int, content: bytes) -> None:
-    """Replace the shared last-used times, unless their generation has changed. Raises RepositoryError."""
+    """Replace the row of last-used times, unless its version number differs from ``generation``.
+
+    Raises RepositoryError.
+    """
 
     async def write(transaction: Transaction) -> None:
         await transaction.execute(

@@ -24,7 +24,7 @@ UPSERT_STORE_IF_NEWER: Final = f"{_UPSERT_STORE} WHERE registers.generation < ex
 
 
 async def fetch_sealed_store(database: Database, name: str) -> bytes | None:
-    """Return a sealed store from the database; None if no host has shared it."""
+    """Return the database's copy of an encrypted store, such as the identity store; None if there is none."""
     rows = await database.fetch(SELECT_STORE, (name,))
     return rows[0][0] if rows else None
 
@@ -52,11 +52,11 @@ class SharedStore:
         self._on_rollback = on_rollback
 
     async def synchronize(self, *, adopt: bool = False) -> None:
-        """Adopt a newer store from the database, or write this host's newer store to the database.
+        """Bring this host's copy of the store and the database's copy to whichever has the higher generation number.
 
-        Raises StateMismatch if both have the same generation but differ, unless ``adopt`` selects the database's.
-        Raises SealError or FormatError if this service did not create the database's store, UnknownSealingKey if only
-        another host has its key, and RepositoryError.
+        If the numbers are equal but the contents differ, raises StateMismatch, or takes the database's copy if
+        ``adopt`` is set. Raises SealError or FormatError if this service did not create the database's copy,
+        UnknownSealingKey if only another host has its key, and RepositoryError.
         """
         stored = await fetch_sealed_store(self._database, self._name)
         own = self._file.sealed

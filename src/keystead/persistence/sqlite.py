@@ -38,7 +38,7 @@ class WriteQueue:
 
     @contextmanager
     def acquire(self) -> Iterator[None]:
-        """Make this the only process that waits for SQLite's lock, for the duration of the block."""
+        """Take the next turn to write: within the block, no other process competes for SQLite's write lock."""
         with suppress(OSError):  # the file system has no such locks; ``has_waiting_writers`` returns True then
             fcntl.flock(self._directory_fd, fcntl.LOCK_EX)
         try:
@@ -102,8 +102,8 @@ def connect_to_write(path: Path) -> Connection:
 def _connect_for_writer_thread(path: Path) -> Connection:
     """Open a connection for the writer thread; raises the same errors as ``connect_to_write``.
 
-    Each write has a savepoint, which copies every page that it changes. If these copies went to a temporary file, they
-    would make up a third of all disk writes.
+    Its temporary storage is in memory. Each write has a savepoint, which copies every page that it changes, and in a
+    temporary file these copies would make up a third of all disk writes.
     """
     connection = connect_to_write(path)
     connection.execute("PRAGMA temp_store = MEMORY")
@@ -151,7 +151,7 @@ def upgrade(path: Path) -> None:
 
 
 def undo_upgrade(path: Path) -> bool:
-    """Revert the schema to the oldest usable revision, and return whether anything changed.
+    """Downgrade the schema to the oldest supported revision, and return whether anything changed.
 
     Raises RepositoryUnavailable.
     """
@@ -184,7 +184,7 @@ def require_known_revision(connection: Connection) -> None:
 
 
 def require_own_schema(connection: Connection) -> None:
-    """Raise OperatorError unless the schema is exactly that of one of the revisions.
+    """Raise OperatorError unless the schema is exactly one that Keystead's migrations create.
 
     A database file from an untrusted source could have a view or constraint that runs forever, and nothing would
     interrupt it.
@@ -195,7 +195,9 @@ def require_own_schema(connection: Connection) -> None:
             own.executescript(revision.script)
             if own.execute(_SELECT_NORMALIZED_SCHEMA).fetchall() == found:
                 return
-    raise OperatorError("the database schema does not match Keystead's", "see what changed it, or use an older backup")
+    raise OperatorError(
+        "the database schema does not match Keystead's", "find out what modified the schema, or use an older backup"
+    )
 
 
 class SqliteDatabase(database.Database):

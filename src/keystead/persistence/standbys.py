@@ -120,7 +120,10 @@ class PostgresqlStandbys(Queries):
             server.terminate()
 
     def _choose_servers(self) -> Sequence[str | None]:
-        """Return the readable standbys, or else a new primary, or else None for the connected primary."""
+        """Return the servers to query: the readable standbys if there are any, otherwise the primary.
+
+        The primary is given by its URL after a failover, and as None if it is the one that is already connected.
+        """
         now = self._clock.monotonic()
         new = [server for server in self._servers.list_primaries(now)[:1] if server != self._connected_primary]
         return self._servers.list_readable_standbys(now) or new or [None]

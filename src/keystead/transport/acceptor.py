@@ -169,10 +169,10 @@ class Acceptor:
                 self._on_tls_error(error)
 
     def _has_descriptor_reserve(self, connection: socket.socket) -> bool:
-        """Return whether enough file descriptors remain free after accepting a connection.
+        """Return whether RESERVED_FILE_DESCRIPTORS descriptors remain free after accepting a connection.
 
-        A new connection gets the lowest free descriptor, so the reserve lies above it. This tries to duplicate the
-        descriptor, because a sandboxed security module may not query its resource limits.
+        A new connection gets the lowest free descriptor number, so this tests whether a number that much higher can be
+        allocated. It cannot simply read the limit, because a security module's sandbox forbids that system call.
         """
         try:
             os.close(fcntl.fcntl(connection, fcntl.F_DUPFD_CLOEXEC, connection.fileno() + RESERVED_FILE_DESCRIPTORS))

@@ -31,7 +31,10 @@ class ArchivableTrail(Protocol):
         """Number of the newest audit file that will not change again; 0 if there is none."""
 
     def rotate_file_if_older(self, moment: int) -> None:
-        """Finish the current audit file if its first record is older than ``moment``; raises NotWrittenDown."""
+        """Close the current audit file for writing if its first record is older than ``moment``.
+
+        Raises NotWrittenDown if the audit trail cannot be written.
+        """
 
     def is_needed(self, part: int) -> bool:
         """Return whether the service that writes the trail needs this audit file to continue it after a restart."""
@@ -43,7 +46,10 @@ class ArchivableTrail(Protocol):
         """Return a byte range of a finished audit file; raises PartUnavailable, OSError."""
 
     def remove(self, part: int, digest: bytes) -> None:
-        """Remove the oldest audit file, which must end with ``digest``; raises NotArchived, NotWrittenDown, OSError."""
+        """Remove the oldest audit file, provided that its hash chain ends with ``digest``.
+
+        Raises NotArchived, NotWrittenDown, OSError.
+        """
 
 
 class RemovalPolicy(msgspec.Struct, frozen=True):
@@ -124,7 +130,7 @@ class ArchiverConnection(ChannelHandler):
             raise SignatureError("no archiver is configured")
         acknowledgement = archiving.verify_acknowledgement(request, self._policy.archiver)
         if acknowledgement.module != self._trail.author:
-            raise NotArchived("the acknowledgement is for another trail")
+            raise NotArchived("the archiver's acknowledgement is for another service's audit trail")
         if not self._policy.retention.has_expired(self._trail.usage(), self._clock.now()):
             raise NotArchived("the retention period of this audit file has not ended")
         self._trail.remove(acknowledgement.part, acknowledgement.digest)

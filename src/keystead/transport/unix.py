@@ -164,7 +164,7 @@ class UnixChannel(asyncio.Protocol, Channel):
 
     @staticmethod
     def _count_needed_bytes(received: Buffer) -> int:
-        """Return the size of the first message with its prefix, or of the prefix if that is incomplete."""
+        """Return how many bytes must be buffered to make progress: the length prefix, or the whole first message."""
         if len(received) < _LENGTH_PREFIX_BYTES:
             return _LENGTH_PREFIX_BYTES
         return _LENGTH_PREFIX_BYTES + int.from_bytes(received[:_LENGTH_PREFIX_BYTES], "big")
@@ -283,7 +283,7 @@ def parse_socket_path(address: str) -> Path:
     """Return the path in a ``unix:`` address; raises UsageError, or OperatorError if the path is too long."""
     path = address.removeprefix(UNIX_ADDRESS_SCHEME)
     if path == address or not path:
-        raise UsageError(f"{address} is not an address", "use the format unix:PATH")
+        raise UsageError(f"{address} is not a Unix socket address", "use the format unix:PATH")
     if len(os.fsencode(path)) > _MAX_SOCKET_PATH_BYTES:
         raise OperatorError(
             f"the path {path} is too long for a socket",

@@ -23,10 +23,11 @@ async def serve_audit_trail(
     on_removal: Callable[[int], object],
     connection: Callable[..., ChannelHandler] = ArchiverConnection,
 ) -> AsyncIterator[None]:
-    """Listen for the archiver while the context is active.
+    """Serve an audit trail to the archiver while the context is active.
 
-    ``on_refusal`` and ``on_removal`` are logging callbacks. ``connection`` takes the arguments of ArchiverConnection,
-    and may also serve other clients.
+    ``on_refusal`` is called for each rejected request and ``on_removal`` for each removed audit file, to log them.
+    ``connection`` creates the handler of a connection from the arguments of ArchiverConnection; a custom handler may
+    also serve other clients.
     """
     if configuration.audit_listen is None:
         yield

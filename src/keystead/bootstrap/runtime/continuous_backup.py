@@ -36,7 +36,7 @@ def build_continuous_backup(
     is_member: Callable[[], Awaitable[bool]],
     log: ServiceLog,
 ) -> ContinuousBackup:
-    """Return the continuous backup of a coordinator. It does nothing until a command has written its settings."""
+    """Return the coordinator's continuous backup task, which is idle until an operator configures a target."""
     directory = Path(configuration.operator_key).absolute().parent
     context = JournalShipperDependencies(
         database=database,
@@ -60,14 +60,17 @@ def build_continuous_backup(
 
 
 def open_segment_store(target: str, s3: S3Settings | None, stream_key: bytes) -> SegmentStore:
-    """Return the store for a continuous backup's encrypted segments in a directory or bucket, without connecting.
+    """Return the store for a continuous backup's encrypted files (segments), in a directory or an S3 bucket.
 
-    Raises OperatorError.
+    Does not connect yet. Raises OperatorError.
     """
     stream_id = derive_stream_id(stream_key)
     if "://" not in target:
         if s3 is not None:
-            raise UsageError(f"{target} is a directory", "omit --s3-settings, or write s3://BUCKET/PREFIX")
+            raise UsageError(
+                f"--s3-settings does not apply to {target}, which is a directory",
+                "omit --s3-settings, or specify s3://BUCKET/PREFIX",
+            )
         return SegmentStore(DirectoryTarget(Path(target) / stream_id, HostDisk), stream_key)
     try:
         url = urlsplit(target)
@@ -75,7 +78,9 @@ def open_segment_store(target: str, s3: S3Settings | None, stream_key: bytes) ->
         url = urlsplit("")
     if url.scheme != "s3" or not url.netloc or url.query or url.fragment or "@" in url.netloc:
         # The URL may contain a password, so it is not repeated.
-        raise UsageError("the target is neither a directory nor a bucket", "write a path, or s3://BUCKET/PREFIX")
+        raise UsageError(
+            "the backup target is neither a directory nor an S3 bucket", "specify a path, or s3://BUCKET/PREFIX"
+        )
     if s3 is None:
         raise UsageError(
             f"{target} needs credentials", f"specify a file with --s3-settings; see {CONTINUOUS_BACKUP_DOCS_PATH}"

@@ -67,7 +67,10 @@ class ServiceLog:
         self._write("error", event, fields)
 
     def log_throttled(self, level: Literal["warning", "error"], event: str, /, **fields: object) -> None:
-        """Log an event that may repeat at every retry: the first time, then rarely, with the number suppressed."""
+        """Log an event that may repeat at every retry, suppressing most repetitions.
+
+        The first occurrence is always logged. Later log lines include the number of suppressed occurrences.
+        """
         suppressed_before = self._throttle.admit_event((event, repr(fields)), self._clock.monotonic())
         if suppressed_before is not None:
             self._write(level, event, fields | ({"left_out": suppressed_before} if suppressed_before else {}))

@@ -36,11 +36,12 @@ def load_operator_identity(key_file: str) -> OperatorIdentity:
         key = OperatorKey.load(to_utf8(Path(key_file).read_bytes()))
     except OSError as error:
         raise OperatorError(
-            f"cannot read the operator key {key_file}: {error.strerror}", "check operator_key"
+            f"cannot read the operator key {key_file}: {error.strerror}", "check the configuration field operator_key"
         ) from None
     except Refusal:
         raise OperatorError(
-            f"{key_file} is not an OpenSSH Ed25519 private key without a passphrase", "check operator_key"
+            f"{key_file} is not an OpenSSH Ed25519 private key without a passphrase",
+            "check the configuration field operator_key",
         ) from None
     return OperatorIdentity(operator=derive_operator_id(key.public), key=key)
 
@@ -85,7 +86,10 @@ class ModuleAddressReceiver(Protocol):
 async def watch_module_addresses(
     config: Path, kind: type[Configuration], use: Callable[[Configuration], None], report: Callable[[str], object]
 ) -> None:
-    """Poll the configuration and pass it to ``use``, until cancelled; report each new problem once."""
+    """Reload the configuration file periodically and pass it to the callback ``use``, until cancelled.
+
+    An error in the file is passed to ``report`` only when it first appears.
+    """
 
     async def reload() -> str:
         try:

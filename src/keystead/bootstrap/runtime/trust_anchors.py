@@ -30,7 +30,8 @@ def load_trusted_key(file: Path, field: str) -> OperatorPublicKey:
         return OperatorPublicKey.from_line(decode_text(file.read_bytes()))
     except (OSError, ValueError, FormatError):
         raise OperatorError(
-            f"{file} is not the OpenSSH public key of a service", f"name its .pub file in {field}"
+            f"{file} is not the OpenSSH public key of a service",
+            f"set the configuration field {field} to the service's .pub file",
         ) from None
 
 
@@ -65,7 +66,7 @@ class PartnerDomains:
         return None if self._states is None else self._states.get(region)
 
     def excludes(self, region: Region) -> bool:
-        """Return whether the list of trusted partner domains has been loaded and has no entry for the region."""
+        """Return whether the region is known to be untrusted: the list of trusted regions is loaded and lacks it."""
         return self._states is not None and region not in self._states
 
     def refresh(self) -> None:

@@ -131,7 +131,7 @@ class Supervisor:
             await asyncio.sleep(restarts.next_delay(uptime, max_delay) * (1 + self._randomness.token(1)[0] / 256))
 
     def _handle_startup_error(self, child: _Child, refusal: OperatorError) -> None:
-        """Fail the start of Keystead, unless another process of the same redundant group can still serve."""
+        """Record that a process cannot start, and abort Keystead's startup unless a redundant process remains."""
         child.startup_error = refusal
         group = child.spec.group
         others = [other for other, _ in self._children if group is not None and other.spec.group == group]

@@ -195,7 +195,7 @@ async def prepare_database(url: str, location: RegionDirectory) -> None:
             if not await is_database_unused(database, unfinished):
                 raise ForbiddenError(
                     f"{format_display_name(url)} contains the keys of another Keystead installation",
-                    "name an empty database",
+                    "specify an empty database",
                 )
     except (RepositoryUnavailable, Refusal) as error:
         raise OperatorError(
@@ -210,9 +210,10 @@ async def run_first_start(
     network: Network,
     randomness: Randomness,
 ) -> Installation:
-    """Create a region's domain, and leave its modules and coordinator running at domain version 1.
+    """Initialize a region: create its domain, install the first domain token, and leave its services running.
 
-    There is no timeout here, because processes start slowly on a busy host; the caller limits the total time.
+    These services are the security modules and the coordinator. There is no timeout here, because processes start
+    slowly on a busy host; the caller limits the total time.
     """
     modules = service_names.list_initial_modules(plan.modules)
     _start_modules(modules, plan, location, supervisor)
@@ -376,7 +377,10 @@ def _ensure_root_credentials(
 
 
 async def install_first_token(network: Network, address: str, request: InstallTokenRequest) -> None:
-    """Install the first domain token, retrying until the coordinator is the leader. The caller limits the time."""
+    """Submit the first domain token to the coordinator, retrying until it has become the leader and installs it.
+
+    The caller must set a timeout.
+    """
     while True:
         try:
             await install_domain_token(network, address, request, timeout_seconds=None)

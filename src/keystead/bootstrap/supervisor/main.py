@@ -45,8 +45,9 @@ STARTUP_TIMEOUT_SECONDS: Final = 60.0
 def supervise(argument: str, watchdog: int, *, is_restart: bool) -> int:
     """Run the services of the encoded StartupPlan until a signal arrives, and return the exit status.
 
-    Problems are printed. ``watchdog`` is the pipe to which READY_STATUS_BYTE is written once keys are usable, or
-    STARTUP_FAILED_STATUS_BYTE. ``is_restart`` is true if Keystead has been ready before.
+    Errors are printed. ``watchdog`` is a pipe to the parent process. It receives READY_STATUS_BYTE once Keystead can
+    serve requests, or STARTUP_FAILED_STATUS_BYTE after an error. ``is_restart`` is true if Keystead has been ready
+    before.
     """
     try:
         _run_plan(
@@ -158,7 +159,10 @@ async def _start_services_and_watch_module_list(
 def _read_desired_modules(
     served: supervised.RegionSpec, roster_errors: dict[RegionDirectory, str]
 ) -> supervised.RegionSpec:
-    """Return the region with the modules in its module list, or with the running ones if that is unreadable."""
+    """Return the region's specification, updated with the modules that its module list file names.
+
+    If that file cannot be read, the running modules are kept.
+    """
     try:
         names, problem = service_names.read_module_list(served.location.directory), ""
     except OperatorError as error:
@@ -197,8 +201,8 @@ async def _await_startup(
 ) -> T:
     """Await a coroutine that starts services, and return its result.
 
-    With a timeout, a service that needs an operator's help fails the start. Without one, every service is restarted
-    until it succeeds.
+    If a timeout is given, startup fails as soon as a service reports an error that only an operator can fix. Without a
+    timeout, every service is restarted until it succeeds.
     """
     if timeout_seconds is None:
         supervisor.startup_error.cancel()
@@ -322,7 +326,7 @@ async def _start_region(plan: StartupPlan, location: RegionDirectory, supervisor
 
 
 def format_ready_banner(plan: StartupPlan, credentials: endpoint.RootCredentials | None, seconds: float) -> str:
-    """Return the text that is printed once keys are usable."""
+    """Return the message that is printed once Keystead is ready to serve requests."""
     access_key = (
         f"  access key   not kept here: {endpoint.suggest_new_access_key(Path(plan.data))}"
         if credentials is None

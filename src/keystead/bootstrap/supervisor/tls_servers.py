@@ -36,7 +36,10 @@ def ensure_server_certificate(directory: Path, names: Sequence[str]) -> bytes:
 
 
 async def wait_for_tls_server(name: str, data: Path, domain: str) -> None:
-    """Wait until the service is ready. If its key is not an operator of the domain yet, print how to add it."""
+    """Wait until a service that serves TLS is ready.
+
+    If the domain does not list the service's operator key yet, print the command that adds it, and return at once.
+    """
     key = data / service_names.locate_operator_key(name)
     state = DomainDirectory(HostDisk(data / DOMAIN_DIRECTORY, public=True), DomainId(bytes.fromhex(domain))).state
     if state.find_operator(load_operator_identity(str(key)).operator) is None:

@@ -75,7 +75,7 @@ class StoragePermission(NamedTuple):
 class _PendingRequest(msgspec.Struct, frozen=True):
     request: AuthenticationRequest | StorageRequest | KmipRequest
     verdict: PendingReply[Any]
-    """Resolves to an AuthenticatedRequest or a StoragePermission."""
+    """Resolves to an AuthenticatedRequest or an AuthorizedStorageRequest."""
     deadline_tick: int
 
 
@@ -136,7 +136,7 @@ class AuthenticationClient:
         return self._enqueue(request)
 
     def authorize(self, request: StorageRequest) -> PendingReply[StoragePermission]:
-        """Return the verdict on a request to the storage service; awaiting it raises like ``authenticate``."""
+        """Authenticate and authorize an S3 request. Awaiting the result raises the same errors as ``authenticate``."""
         return self._enqueue(request)
 
     async def can_authenticate(self) -> bool:
@@ -196,17 +196,22 @@ class AuthenticationClient:
         self._probe(service)
 
     def receive_verdicts(self, service: "_ServiceConnection", verdicts: VerdictBatch) -> None:
-        """Resolve the service's oldest batch in flight; raises FormatError if the verdicts do not match it."""
+        """Deliver an authentication service's results to the requests in its oldest unanswered batch.
+
+        Raises FormatError if the results do not match that batch.
+        """
         if not service.in_flight:
-            raise FormatError("received verdicts, but no batch is in flight")
+            raise FormatError("the authentication service sent results, but no batch of requests is pending")
         batch = service.in_flight[0]
         sent = batch.pending
         if verdicts.number != batch.number or len(verdicts.verdicts) != len(sent):
-            raise FormatError("the verdicts do not match the oldest batch in flight")
+            raise FormatError("the authentication service's results do not match the oldest pending batch of requests")
         try:
             results = [_convert_verdict(verdict, verdicts.vouchers) for verdict in verdicts.verdicts]
         except IndexError:
-            raise FormatError("a proof refers to a voucher that is missing") from None
+            raise FormatError(
+                "the authentication service's response refers to an encrypted session key that it does not contain"
+            ) from None
         service.in_flight.popleft()
         if sent:
             self._batch_metrics.count_completed(len(sent), asyncio.get_running_loop().time() - batch.sent_at)
@@ -251,7 +256,11 @@ class AuthenticationClient:
             await asyncio.sleep(backoff.next_delay())
 
     def _choose_service(self) -> None:
-        """Choose the service for new batches: the first with module sessions in all regions, or else the first one."""
+        """Choose the authentication service for new batches.
+
+        This is the first connected one that has a session with the security modules of every region, or else the first
+        connected one.
+        """
         ready = [self._ready[address] for address in self._addresses if address in self._ready]
         chosen = next((service for service in ready if service.can_vouch), ready[0] if ready else None)
         if chosen is None:
@@ -261,7 +270,10 @@ class AuthenticationClient:
         self._flush_soon()
 
     def _update_service_readiness(self, service: "_ServiceConnection", *, can_vouch: bool) -> bool:
-        """Record whether a service has module sessions in all regions; return True if lacking one causes a failover."""
+        """Record whether an authentication service has a session with the security modules of every region.
+
+        Returns True if it does not and new batches now go to another service.
+        """
         service.can_vouch = can_vouch
         self._choose_service()
         return not can_vouch and self._channel is not service.channel
@@ -278,9 +290,10 @@ class AuthenticationClient:
             asyncio.get_running_loop().call_soon(self._gather_requests, 0)
 
     def _gather_requests(self, previous_count: int) -> None:
-        """Send a batch once an event loop iteration adds no request, because requests often arrive together.
+        """Send the waiting requests once an event loop iteration passes without a new one, or the batch is full.
 
-        ``previous_count`` is the number that were waiting in the previous iteration.
+        Waiting makes batches larger, because requests often arrive together. ``previous_count`` is the number that were
+        waiting in the previous iteration.
         """
         if previous_count < len(self._waiting) < BATCH_FLUSH_THRESHOLD_REQUESTS:
             asyncio.get_running_loop().call_soon(self._gather_requests, len(self._waiting))

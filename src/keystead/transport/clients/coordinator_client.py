@@ -36,7 +36,10 @@ async def install_domain_token(
 
 
 async def abandon_installation(network: Network, address: str, approved: bytes) -> int:
-    """Cancel a pending domain token and return its version; raises the coordinator's Refusal, or PeerUnavailable."""
+    """Cancel the installation of a pending domain token, and return that token's version.
+
+    Raises the coordinator's Refusal, or PeerUnavailable.
+    """
     async with _Connection() as connection:
         await connection.connect(network, address)
         response = await connection.request(
@@ -46,9 +49,9 @@ async def abandon_installation(network: Network, address: str, approved: bytes) 
 
 
 async def discard_damaged_key_parts(network: Network, address: str, approved: bytes) -> None:
-    """Discard the damaged parts of the keys named in the approved request, and wait until that is done.
+    """Have the coordinator discard the damaged stored data of the keys that a quorum-approved request names.
 
-    Raises the coordinator's Refusal, or PeerUnavailable, after which the call can be retried.
+    Waits until that is done. Raises the coordinator's Refusal, or PeerUnavailable, after which the call can be retried.
     """
     async with _Connection() as connection:
         await connection.connect(network, address)

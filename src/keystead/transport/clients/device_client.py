@@ -29,10 +29,10 @@ class DeviceClient:
         """Number of disconnects so far. Each one invalidates all keys that were opened through the device service."""
 
     def call(self, request: device.Request) -> device.Response:
-        """Send a request and return the response.
+        """Send a request to the device service, which accesses the HSM, and return the response.
 
-        Raises PeerUnavailable if the connection was lost, which closes every open key. Raises DeviceUnavailable if the
-        service is not listening or does not respond in time.
+        Raises PeerUnavailable if the connection was lost; all keys that were opened through it are then invalid. Raises
+        DeviceUnavailable if the service is not listening or does not respond in time.
         """
         try:
             connection = self._ensure_connected()

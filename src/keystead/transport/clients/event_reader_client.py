@@ -30,14 +30,15 @@ class EventReaderClient:
         self._addresses = addresses
 
     async def fetch_events(self, permit: bytes) -> list[TrailEvents]:
-        """Send a module's signed read permit to all event readers, and return the events from those that respond.
+        """Query all event readers for audit events, and return the events from those that respond.
 
-        Raises PeerUnavailable if none responds, and ServiceError if the region has no event reader.
+        ``permit`` is a security module's signed authorization to read these events. Raises PeerUnavailable if no reader
+        responds, and ServiceError if the region has no event reader.
         """
         return await self._query_readers(permit, RESPONSE_CODEC)
 
     async def fetch_counts(self, permit: bytes) -> list[TrailCounts]:
-        """Like ``fetch_events``, with a permit to count events."""
+        """Query all event readers for counts of audit events; otherwise like ``fetch_events``."""
         return await self._query_readers(permit, COUNTS_CODEC)
 
     async def _query_readers(self, permit: bytes, codec: StrictCodec[tuple[T, ...]]) -> list[T]:

@@ -14,10 +14,10 @@ from keystead.transport.modules.session_keeper import OperatorIdentity
 async def renew_records(
     network: Network, address: str, identity: OperatorIdentity, generation: int, records: Sequence[tuple[str, bytes]]
 ) -> authentication.ResealRecordsResponse:
-    """Return the resealed records; see ``ResealRecordsRequest``. Raises PeerUnavailable.
+    """Have the authentication service re-encrypt the storage service's records; raises PeerUnavailable.
 
-    Each call uses a new connection, because a service of version 0.2 does not know this request and closes the
-    connection.
+    See ``ResealRecordsRequest``. Each call uses a new connection, because a service of version 0.2 does not know this
+    request and closes the connection.
     """
     connection = AuthenticationConnection(authentication.decode_message_to_storage_service)
     try:
@@ -34,6 +34,6 @@ async def renew_records(
     except TimeoutError:
         raise PeerUnavailable("the authentication service does not answer") from None
     except Refusal as refusal:
-        raise PeerUnavailable(f"the authentication service failed to renew the records: {refusal}") from None
+        raise PeerUnavailable(f"the authentication service failed to re-encrypt the records: {refusal}") from None
     finally:
         connection.close()

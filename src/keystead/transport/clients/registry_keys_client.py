@@ -37,10 +37,11 @@ class RegistryKeysClient:
         self._randomness = randomness
 
     async def fetch_keys(self) -> SealingKeys:
-        """Return the registry's encryption keys, newest first; none if the identity store does not contain any yet.
+        """Return the keys that encrypt the key store registry, newest first; empty if none has been created yet.
 
-        Raises PeerUnavailable if the service does not respond, for example because it runs version 0.2 or does not know
-        this operator. Raises Refusal if the response is invalid.
+        The authentication service stores them in the identity store. Raises PeerUnavailable if that service does not
+        respond, for example because it runs version 0.2 or does not know this operator. Raises Refusal if the response
+        is invalid.
         """
         recipient = RecipientKey.generate(self._randomness)
         connection = AuthenticationConnection(authentication.decode_message_to_key_store_service)

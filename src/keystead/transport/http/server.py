@@ -124,7 +124,7 @@ class Connection(asyncio.Protocol, Responder):
         return inf if is_busy or self._is_rejected or self._transport.is_closing() else cast(float, self._deadline)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start the deadline for the first byte."""
+        """Register the new connection, and start the timeout for its first byte."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transport has another type
         peer = transport.get_extra_info("peername")
         source = _unmap_address(peer[0]) if isinstance(peer, tuple) else ""

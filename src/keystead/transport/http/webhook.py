@@ -36,11 +36,11 @@ def parse_webhook_url(text: str) -> SplitResult:
         host = url.hostname
         url.port  # noqa: B018 - reading it validates it
     except ValueError:
-        raise FormatError("it is not a valid URL") from None
+        raise FormatError("the webhook URL is malformed") from None
     if not host or url.username is not None:
-        raise FormatError("it must have a host name and no user name")
+        raise FormatError("a webhook URL must have a host name and no user name")
     if url.scheme != "https" and not (url.scheme == "http" and _is_loopback(host)):
-        raise FormatError("it must use https, unless the host is a loopback address")
+        raise FormatError("a webhook URL must use https, unless the host is a loopback address")
     return url
 
 

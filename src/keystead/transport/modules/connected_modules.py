@@ -76,12 +76,12 @@ class DomainSession(ConnectedModules):
         return
 
     def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
-        """Reject a response, because no frame was sent."""
+        """Reject the response as unexpected, because this class sends no requests in the session."""
         del connection, content
         raise FormatError("the module sent an unexpected response")
 
     def on_connection_lost(self, connection: ModuleConnection) -> None:
-        """Do nothing, because no frame was in flight."""
+        """Do nothing, because this class sends no requests that would need a retry."""
         del connection
 
 

@@ -43,7 +43,7 @@ class FrameClient(ConnectedModules):
         return self._modules.current
 
     async def exchange(self, content: bytes) -> bytes:
-        """Send a frame to the next idle module, and return the content of its response.
+        """Send one encrypted message (a frame) to the next idle module, and return the content of its response.
 
         Raises the module's Refusal, or PeerUnavailable after MAX_FRAME_ATTEMPTS attempts.
         """

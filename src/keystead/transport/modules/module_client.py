@@ -106,7 +106,10 @@ class ModuleClient:
                 self._current.close()
 
     def renew_connection(self) -> None:
-        """Replace the connection with one that uses the new session. The old one serves until then, and is drained."""
+        """Reconnect in order to use the new session.
+
+        The old connection stays in use until the new one is ready, and closes once its pending requests are answered.
+        """
         self._reconnect_requested.set()
 
     def drain(self) -> None:

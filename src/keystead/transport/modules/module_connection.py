@@ -58,7 +58,7 @@ class ModuleConnection(ChannelHandler):
 
     @property
     def is_live(self) -> bool:
-        """Whether control calls can be made."""
+        """Whether the connection is open and the module has greeted, so that administrative requests can be sent."""
         return self._channel is not None and self._protocol.state not in {
             operator_connection.OperatorState.CONNECTING,
             operator_connection.OperatorState.CLOSED,
@@ -66,7 +66,7 @@ class ModuleConnection(ChannelHandler):
 
     @property
     def is_attached(self) -> bool:
-        """Whether the module has accepted the session."""
+        """Whether the module has accepted the session on this connection."""
         return self._protocol.state is operator_connection.OperatorState.ATTACHED
 
     @property
@@ -80,7 +80,7 @@ class ModuleConnection(ChannelHandler):
         return not self.in_flight and self.accepts_frames
 
     async def call(self, request: Request) -> Response:
-        """Make a control call and return the response; raises the module's Refusal, or PeerUnavailable."""
+        """Send an administrative request and return the response; raises the module's Refusal, or PeerUnavailable."""
         return await self._send_call(lambda: self._protocol.encode_call(request))
 
     async def attach(self, session: Session, client_nonce: bytes) -> None:

@@ -57,7 +57,7 @@ class PendingItem(msgspec.Struct):
     """The authentication service's encrypted session key, with which a module verifies who sent the request."""
     outcome: PendingReply[WorkItemResult]
     deadline_sweep: int
-    """The run of the periodic timeout check (``_sweep``) in which the item times out."""
+    """The run of the periodic timeout check (``_enforce_timeouts``) in which the item times out."""
     attempts: int = 0
 
 
@@ -242,13 +242,14 @@ class ModulePool(ConnectedModules):
             await self._became_ready.wait()
 
     def submit(self, item: WorkItem, voucher: bytes, digest: bytes = b"") -> PendingReply[WorkItemResult]:
-        """Queue an item for a module, and return its outcome, which must be awaited.
+        """Queue a KMS request for a security module, and return its outcome, which must be awaited.
 
-        ``voucher`` is the authentication service's encrypted session key, with which the module verifies that service's
-        proof of the request. ``digest`` is the SHA-256 of the item's body, if the caller has already computed it.
+        ``voucher`` is the authentication service's encrypted session key, with which the module verifies that this
+        service authenticated the request. ``digest`` is the SHA-256 of the item's body, if the caller has already
+        computed it.
 
-        Awaiting raises PeerUnavailable if no module responds within ITEM_TIMEOUT_SECONDS, and LimitExceededException if
-        the item is too large, which can happen only if its keys have many grants.
+        Awaiting raises PeerUnavailable if no module responds within WORK_ITEM_TIMEOUT_SECONDS, and
+        LimitExceededException if the item is too large, which can happen only if its keys have many grants.
         """
         outcome: PendingReply[WorkItemResult] = PendingReply()
         if not self._waiting:
@@ -275,7 +276,7 @@ class ModulePool(ConnectedModules):
         self._broadcast_frame([module.connection for module in self._modules.current], content)
 
     async def control(self, request: Request) -> Response:
-        """Try a control call on each connected module in turn, and return the first response.
+        """Send an administrative request to each connected module in turn, and return the first successful response.
 
         Raises the last module's Refusal, or PeerUnavailable.
         """
@@ -339,7 +340,10 @@ class ModulePool(ConnectedModules):
         return None
 
     def _rank_modules(self) -> None:
-        """Sort the modules into tiers, each beginning with the preferred module."""
+        """Group the modules by priority: local ones, remote ones, then recently slow ones.
+
+        Within each group, the modules that this process prefers come first.
+        """
         modules, local_count = self._modules.current, self._local_count
         ordered = [
             *_rotate_list_left(modules[:local_count], self._preferred_local_index),
@@ -377,7 +381,7 @@ class ModulePool(ConnectedModules):
         self._rank_modules()
 
     async def _probe_remote_modules(self) -> None:
-        """Send empty frames to modules on other hosts until cancelled, so that ``_sweep`` detects unresponsive ones."""
+        """Send empty frames to modules on other hosts until cancelled, so that unresponsive ones time out."""
         empty_frame = encode_work(RequestFrame((), (), ()))
         while True:
             await asyncio.sleep(REMOTE_PROBE_INTERVAL_SECONDS)
@@ -434,7 +438,7 @@ class ModulePool(ConnectedModules):
         connection.send_frame(batch, content, self._last_sent)
 
     def _sweep(self) -> None:
-        """Fail overdue items, and close the connections to unresponsive modules."""
+        """Fail overdue requests, and close the connections to unresponsive modules."""
         self._sweeps += 1
         loop = asyncio.get_running_loop()
         self._close_unresponsive(loop.time())
@@ -447,7 +451,10 @@ class ModulePool(ConnectedModules):
         self._sweeper = loop.call_later(_SWEEP_INTERVAL_SECONDS, self._sweep) if is_needed else None
 
     def _close_unresponsive(self, now: float) -> None:
-        """Close connections whose frame has timed out, and stop items from waiting for slow frames."""
+        """Close the connections whose oldest frame has timed out.
+
+        A module that is merely slow gets a lower priority, and queued requests no longer wait for its response.
+        """
         unresponsive = []
         for connection in self._busy | self._watched:
             waited = now - connection.in_flight[0].sent_at if connection.in_flight else 0.0
@@ -480,7 +487,7 @@ def _rotate_list_left(modules: Sequence[ModuleClient], offset: int) -> Sequence[
 
 
 def _find_idle_connection(modules: Sequence[ModuleClient]) -> ModuleConnection | None:
-    """Return the first connection that is idle, ignoring recently sent frames without items."""
+    """Return the first idle connection. One that only awaits responses to recent empty frames counts as idle."""
     for module in modules:
         connection = module.connection
         if connection is not None and (

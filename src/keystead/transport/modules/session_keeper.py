@@ -32,7 +32,7 @@ class DomainView(Protocol):
 
     @property
     def state(self) -> DomainState:
-        """The state in the newest known domain token. Its members' identity keys are trusted."""
+        """The domain state in the newest verified domain token. Only the modules that it lists are trusted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -164,7 +164,9 @@ def test_a_bearer_token_is_read_for_each_request_and_never_shown(
 def test_a_token_for_an_unlisted_host_is_a_configuration_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetcher, "harden_process", lambda **_: None)
     (tmp_path / "fetcher.toml").write_text('listen = ""\nhosts = []\nbearer_token_files = { "localhost" = "token" }\n')
-    with pytest.raises(OperatorError, match="bearer token for localhost, which is not in hosts"):
+    with pytest.raises(
+        OperatorError, match="bearer token for localhost, which is not listed in the configuration field"
+    ):
         fetcher.serve(tmp_path / "fetcher.toml")
 
 
