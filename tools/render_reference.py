@@ -100,7 +100,7 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 | Access control lists | only `private` and equivalent canned ACLs are accepted, and `BucketOwnerEnforced` is the only object ownership; use policies instead |
 | HTML form uploads, S3 Select, torrents, website hosting, archive storage classes (`GLACIER`, `DEEP_ARCHIVE`) in uploads and lifecycle rules, S3 Express | |
 | Signature Version 2, including presigned URLs | boto3 creates such URLs unless you configure it: `Config(signature_version="s3v4")` |
-| `x-amz-` headers that would restrict a request, such as `x-amz-mfa` | ignoring them would bypass the restriction |
+| MFA delete, and `x-amz-` headers that would restrict a request, such as `x-amz-mfa` | ignoring them would bypass the restriction |
 
 ## Differences
 
@@ -111,8 +111,7 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 | ETag | the ETag of the encrypted object; the suffix `-0` tells clients that it is not the MD5 of the content |
 | Checksums | verified on upload, but never returned, not even by GetObjectAttributes; downloads are verified by authenticated encryption. The checksums in CompleteMultipartUpload are verified once the upgrade from version 0.2.0 is finished |
 | Owners in listings | omitted |
-| An invalid or revoked session token | `InvalidAccessKeyId` with status 403, where Amazon S3 returns `InvalidToken` for a malformed one |
-| `If-None-Match` with an ETag on a write | is passed to the object store, where Amazon S3 accepts only `*` |
+| A revoked session | `InvalidToken`, like a malformed session token. In AWS, sessions are revoked with a policy, which gives `AccessDenied` |
 | Keys with control characters | listed correctly by ListObjects. If the object store is SeaweedFS, listings of versions and uploads show `�` for these characters, and a page of versions that ends with such a key makes the next page skip entries: do not use these keys in versioned buckets |
 | Versions stored while versioning was suspended | may be listed last if the versions of their object fill more than one page |
 | Versions, conditional requests, lifecycle, Object Lock | provided by the object store behind the service. Requests that it would handle incorrectly [are rejected](object-stores.md), such as a change of tags that its lifecycle rules would not see |

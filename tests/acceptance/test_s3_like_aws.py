@@ -12,6 +12,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
+from tests.acceptance.invalid_s3_requests import check_invalid_requests
 from tests.acceptance.service import Service
 from tests.acceptance.test_access_control import create_client
 
@@ -193,3 +194,24 @@ def test_a_malformed_preflight_request_is_a_bad_request(s3: Any, bucket: dict[st
     for headers, status in (({}, 400), (origin | {"Access-Control-Request-Method": "FETCH"}, 400), (origin, 403)):
         response = urllib3.request("OPTIONS", f"{s3.meta.endpoint_url}/{bucket['Bucket']}/key", headers=headers)
         assert (response.status, "x-amz-request-id" in response.headers) == (status, True)
+
+
+def test_invalid_versioning_lock_and_conditional_requests_get_the_errors_of_amazon_s3(s3: Any) -> None:
+    check_invalid_requests(s3)
+
+
+def test_a_bad_session_token_and_an_unknown_access_key_have_different_errors(storage: Service) -> None:
+    for credentials, expected in (
+        ({"SessionToken": "left-over"}, (400, "InvalidToken")),
+        ({"AccessKeyId": "ASIA" + "A" * 16, "SessionToken": "damaged"}, (400, "InvalidToken")),
+        ({"AccessKeyId": "ASIA" + "A" * 16}, (403, "InvalidAccessKeyId")),
+    ):
+        assert get_error(create_client(storage, "s3", credentials).list_buckets) == expected
+
+
+def test_a_bucket_with_more_tags_than_the_store_allows_is_not_created(s3: Any) -> None:
+    bucket, tags = {"Bucket": "eleven-tags"}, [{"Key": f"tag-{number}", "Value": "x"} for number in range(11)]
+    assert get_error(s3.create_bucket, **bucket, CreateBucketConfiguration={"Tags": tags}) == (400, "InvalidTag")
+    assert get_error(s3.get_bucket_location, **bucket) == (404, "NoSuchBucket")
+    s3.create_bucket(**bucket, CreateBucketConfiguration={"Tags": tags[:10]})
+    assert len(s3.get_bucket_tagging(**bucket)["TagSet"]) == 10

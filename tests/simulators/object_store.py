@@ -20,6 +20,7 @@ from keystead.core.objects.data_keys import parse_tagging_document, render_taggi
 from keystead.core.objects.documents import encode_document
 from keystead.services.storage.object_store import ObjectStore
 from keystead.services.storage.running_writes import RunningWrites
+from tests.simulators.simulated_host import SettableClock
 
 COPY_HEADER = "x-amz-copy-source"
 _DATE = "Tue, 22 Dec 2026 04:05:06 GMT"
@@ -82,6 +83,7 @@ class SimObjectStore(ObjectStore):
         self.entries: dict[str, Entry] = {}
         self._short_pool = self._streaming_pool = self._get_free_bytes = None
         self.running_writes = RunningWrites()
+        self.clock = SettableClock()
         self._rng = dice
         self._context = copy_context()
 

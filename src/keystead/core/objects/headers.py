@@ -21,6 +21,7 @@ STORAGE_CLASS_HEADER: Final = "x-amz-storage-class"
 OBJECT_SIZE_HEADER: Final = "x-amz-mp-object-size"
 OWNERSHIP_HEADER: Final = "x-amz-object-ownership"
 _CREATE_OPERATIONS: Final = frozenset({"CopyObject", "CreateMultipartUpload", "PutObject"})
+_CONDITIONAL_WRITE_OPERATIONS: Final = frozenset({"CompleteMultipartUpload", "CopyObject", "PutObject"})
 _COPY_OPERATIONS: Final = frozenset({"CopyObject", "UploadPartCopy"})
 _OPERATIONS_BY_HEADER: Final[Mapping[str, frozenset[str]]] = {
     BYPASS_GOVERNANCE_HEADER: frozenset({"DeleteObject", "DeleteObjects", "PutObjectRetention"}),
@@ -111,6 +112,7 @@ def check_headers(operation: str, headers: Mapping[str, str]) -> None:
             raise ServiceError("NotImplemented", f"The storage service does not support the header {name}.")
         if operation not in operations:
             raise ServiceError("InvalidArgument", f"{name} header is not supported for this operation.")
+    _check_write_condition(operation, headers.get("if-none-match", "*"))
     _check_storage_class(headers.get(STORAGE_CLASS_HEADER, "STANDARD"))
     check_encryption_algorithm(headers.get(ENCRYPTION_HEADER, _ENCRYPTION_ALGORITHMS[0]))
     check_object_ownership(headers.get(OWNERSHIP_HEADER, ENFORCED_OWNERSHIP))
@@ -134,6 +136,11 @@ def check_object_ownership(name: str) -> None:
     if name != ENFORCED_OWNERSHIP:
         code = "NotImplemented" if name in OBJECT_OWNERSHIPS else "InvalidArgument"
         raise ServiceError(code, f"Buckets have no ACLs, so object ownership must be {ENFORCED_OWNERSHIP}, not {name}.")
+
+
+def _check_write_condition(operation: str, if_none_match: str) -> None:
+    if operation in _CONDITIONAL_WRITE_OPERATIONS and if_none_match != "*":
+        raise ServiceError("NotImplemented", "If-None-Match on a write must be *. To compare an ETag, use If-Match.")
 
 
 def _check_canned_acl(name: str) -> None:

@@ -157,7 +157,7 @@ class StorageAuthorizer:
         window = s3.MAX_S3_TIME_SKEW_MS if request.chunks is None else _CHUNK_SIGNATURE_MAX_AGE_MS
         claims = s3.parse_s3_signature(method, path, query, headers, now, self._max_presigned_url_seconds, window)
         authorization = claims.authorization
-        credential = self._verifier.find_credential(authorization.access_key_id, claims.token, now)
+        credential = self._find_credential(authorization.access_key_id, claims.token, now)
         key = self._verifier.derive_signing_key(credential, authorization, authorization.scope.encode())
         claims = claims.verify(key)
         if request.chunks is not None:
@@ -183,6 +183,15 @@ class StorageAuthorizer:
                 )
         self._require_access(verified)
         return verified
+
+    def _find_credential(self, access_key_id: str, token: bytes | None, now: int) -> Credential:
+        """Return the credential; raises ServiceError. Unlike AWS KMS, Amazon S3 has a code for a bad session token."""
+        try:
+            return self._verifier.find_credential(access_key_id, token, now)
+        except ServiceError as error:
+            if token and error.code == "UnrecognizedClientException":
+                raise ServiceError("InvalidToken", "The provided token is malformed or otherwise invalid.") from None
+            raise
 
     def _parse_bucket_configuration(
         self, body: bytes, request: StorageRequest, claims: s3.SignatureClaims

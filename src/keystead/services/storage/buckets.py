@@ -21,6 +21,7 @@ from keystead.core.objects.descriptions import parse_bucket_tags
 from keystead.core.objects.documents import XmlContent, encode_document, get_local_name, parse_document
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
 from keystead.core.objects.lifecycle import check_lifecycle_rules, to_client_rules, to_store_rules
+from keystead.core.objects.lock_validation import check_lock_configuration, check_versioning_configuration
 from keystead.core.objects.requests import SYSTEM_BUCKET
 from keystead.errors import ServiceError
 from keystead.identifiers import AccountId
@@ -40,6 +41,7 @@ from keystead.services.storage.object_store import (
 )
 from keystead.services.storage.objects import select_headers
 from keystead.services.storage.responses import XML_CONTENT_TYPE, build_xml_response, extract_object_headers
+from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.stored_listings import list_pages
 from keystead.services.storage.stored_objects import Replaced, build_object_path, retry_on_conflict
 from keystead.services.storage.suspended_expiration import check_new_rules, check_suspension
@@ -48,6 +50,7 @@ from keystead.services.storage.upload_records import delete_upload_records, list
 _MAX_CONFIGURATION_BYTES: Final = 1024 * 1024
 """Maximum size of a bucket configuration in a request."""
 _MAX_BUCKETS_PER_PAGE: Final = 10_000
+_MAX_SEAWEEDFS_BUCKET_TAGS: Final = 10
 _UNAVAILABLE_CODE: Final = "ServiceUnavailable"
 _PUT_LIFECYCLE_OPERATION: Final = "PutBucketLifecycleConfiguration"
 _NO_CONTENT_OPERATIONS: Final = ("PutBucketPolicy", "PutBucketTagging")
@@ -58,8 +61,10 @@ _CHECKS_BY_OPERATION: Final[Mapping[str, Callable[[bytes], object]]] = {
     "PutBucketCors": check_cors_rules,
     _PUT_LIFECYCLE_OPERATION: check_lifecycle_rules,
     "PutBucketTagging": parse_bucket_tags,
+    "PutBucketVersioning": check_versioning_configuration,
+    "PutObjectLockConfiguration": check_lock_configuration,
 }
-"""By operation, a validator for documents that object stores would accept although Amazon S3 rejects them."""
+"""By operation, a validator for documents that object stores would accept, or reject with another code than S3."""
 
 
 class BucketHandler:
@@ -90,6 +95,7 @@ class BucketHandler:
             raise ServiceError(
                 _UNAVAILABLE_CODE, "Setting a bucket's region or tags needs a newer authentication service."
             )
+        _check_tag_count(self._store.product, len(configuration.tags))
         if decision.record:
             await self._reserve_name(bucket, decision.record)
         await self._store.put(_build_ownership_record_path(decision.account, bucket), b"", {"if-none-match": "*"})
@@ -255,6 +261,15 @@ class BucketHandler:
             content = to_client_rules(content)
         return Response(
             status=_get_success_status(received), body=content or None, headers=extract_object_headers(response)
+        )
+
+
+def _check_tag_count(product: StoreProduct, count: int) -> None:
+    """Raise ServiceError InvalidTag for tags that the store would reject only after it has created their bucket."""
+    if product is StoreProduct.SEAWEEDFS and count > _MAX_SEAWEEDFS_BUCKET_TAGS:
+        raise ServiceError(
+            "InvalidTag",
+            f"The object store (SeaweedFS) allows {_MAX_SEAWEEDFS_BUCKET_TAGS} tags on a bucket, not {count}.",
         )
 
 

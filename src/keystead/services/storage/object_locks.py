@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from keystead.core.objects.amendments import ObjectMetadataAmendment
 from keystead.core.objects.headers import BYPASS_GOVERNANCE_HEADER
+from keystead.core.objects.lock_validation import check_legal_hold, check_retention
 from keystead.errors import ServiceError
 from keystead.services.storage.bodies import RequestBody
 from keystead.services.storage.data_key_provider import ReceivedRequest
@@ -29,6 +30,11 @@ class ObjectLockHandler(ObjectHandlerBase):
         """Change the retention period or the legal hold of a version."""
         body = await RequestBody(http, received.parsed.headers).read(_MAX_DOCUMENT_BYTES)
         await self._key_provider.authorize_request(received)
+        subresource = "retention" if "retention" in received.parsed.parameters else "legal-hold"
+        if subresource == "retention":
+            check_retention(body, self._store.clock.now())
+        else:
+            check_legal_hold(body)
         name = received.parsed.target
         # Stores would lock a delete marker, and so acknowledge a lock that protects nothing.
         stored_object = await self._reader.find(name, {})
@@ -36,7 +42,6 @@ class ObjectLockHandler(ObjectHandlerBase):
         name = replace(name, version=stored_object.response.headers.get(VERSION_HEADER, name.version))
         if self._store.product is StoreProduct.SEAWEEDFS:
             await self._prepare_seaweedfs(replace(stored_object, name=name))
-        subresource = "retention" if "retention" in received.parsed.parameters else "legal-hold"
         headers = select_headers(received.parsed.headers, (BYPASS_GOVERNANCE_HEADER,))
         response, content = await self._store.read(
             "PUT", build_object_path(name), build_version_query(name, subresource), headers, body

@@ -81,7 +81,7 @@ class ObjectStore:
         self._url = url.rstrip("/")
         self._host = URL(url).authority
         self._signer = signer
-        self._clock = clock
+        self.clock = clock
         self.running_writes = RunningWrites()
         self._short_pool: aiohttp.ClientSession | None = None
         """The connection pool for requests that never wait for a client."""
@@ -156,7 +156,7 @@ class ObjectStore:
                 '"', ""
             )  # some versions of Ceph reject the quotes
         signed = self._signer.sign_headers(
-            method, path.encode(), query.encode(), request_headers, self._clock.now(), payload
+            method, path.encode(), query.encode(), request_headers, self.clock.now(), payload
         )
         try:
             signed = {name: value.encode("latin-1").decode() for name, value in signed.items()}

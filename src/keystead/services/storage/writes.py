@@ -7,6 +7,7 @@ from typing import Final
 from aiohttp import ClientResponse
 
 from keystead.core.objects.descriptions import TAGGING_HEADER
+from keystead.core.objects.lock_validation import check_lock_headers
 from keystead.core.objects.requests import ObjectName
 from keystead.errors import ServiceError
 from keystead.services.storage.null_versions import can_evaluate_conditions, require_new_version_visible
@@ -105,7 +106,7 @@ async def supports_conditional_put(store: ObjectStore, name: ObjectName) -> bool
 
 
 def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
-    """Raise ServiceError NotImplemented if the object of a multipart upload would lose one of these headers."""
+    """Raise ServiceError if a header of a new multipart upload is invalid, or if its object would lose one."""
     _check_metadata(store, headers)
     if store.product is StoreProduct.CEPH and any(
         name.startswith((TAGGING_HEADER, "x-amz-object-lock-")) for name in headers
@@ -124,6 +125,7 @@ def check_completion(store: ObjectStore, headers: Mapping[str, str]) -> None:
 
 
 def _check_metadata(store: ObjectStore, headers: Mapping[str, str]) -> None:
+    check_lock_headers(headers, store.clock.now())
     # The header names are authenticated with the object, so it would be unreadable if the store changed them.
     if store.product is StoreProduct.CEPH and (names := [name for name in headers if "_" in name]):
         raise _build_unsupported_error(

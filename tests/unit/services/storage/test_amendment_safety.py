@@ -18,7 +18,7 @@ from tests.simulators.loop import simulate
 from tests.simulators.object_store import SimObjectStore, StoreResponse
 from tests.unit.services.storage.test_objects import CONTENT, Installation, within
 
-RETAIN_UNTIL = "x_amz_object_lock_retain_until_date"
+RETAIN_UNTIL = "x-amz-object-lock-retain-until-date"
 
 
 class UnreliableStore(SimObjectStore):
@@ -175,8 +175,8 @@ def test_a_damaged_amendment_is_a_permanent_error(damage):
 @pytest.mark.parametrize(
     ("lock", "status"),
     [
-        ({"x_amz_object_lock_legal_hold": "ON"}, 403),
-        ({"x_amz_object_lock_legal_hold": "OFF"}, 204),
+        ({"x-amz-object-lock-legal-hold": "ON"}, 403),
+        ({"x-amz-object-lock-legal-hold": "OFF"}, 204),
         ({RETAIN_UNTIL: "2999-01-01T00:00:00.000000000Z"}, 403),
         ({RETAIN_UNTIL: "2001-01-01T00:00:00Z"}, 204),
         ({RETAIN_UNTIL: "unknown"}, 403),
@@ -186,6 +186,7 @@ def test_a_locked_version_keeps_its_key(lock, status):
     """It can still get newer material of that key."""
 
     async def scenario(installation):
+        installation.store.entries["bucket/old"].headers.update(lock)
         assert (
             await installation.call("POST", "/bucket/old?rewrap", {KMS_KEY_HEADER: installation.first})
         ).status == 204
@@ -194,7 +195,7 @@ def test_a_locked_version_keeps_its_key(lock, status):
         ).status == status
         assert (await installation.read())[1] == (installation.first if status == 403 else installation.second)
 
-    within(scenario, **lock)
+    within(scenario)
 
 
 class ScriptedClient:

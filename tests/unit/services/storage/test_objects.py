@@ -83,7 +83,8 @@ def test_a_copy_has_no_lock_but_its_own():
         assert "x-amz-object-lock-mode" not in headers
         assert (headers["x-amz-object-lock-legal-hold"], headers["content-type"]) == ("ON", "text/x")
 
-    within(scenario, x_amz_object_lock_mode="COMPLIANCE", content_type="text/x")
+    lock = {"x_amz_object_lock_mode": "COMPLIANCE", "x_amz_object_lock_retain_until_date": "2999-01-01T00:00:00Z"}
+    within(scenario, **lock, content_type="text/x")
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from keystead.primitives.secret import Secret
 from keystead.services.storage.data_key_provider import DataKey, ReceivedRequest
 from keystead.services.storage.store_products import StoreProduct
 from keystead.services.storage.uploads import MultipartUploadHandler, parse_listed_parts
+from tests.simulators.simulated_host import SettableClock
 
 BLOB = CiphertextBlob(KeyId("0123abcd-0123-4567-89ab-0123456789ab"), 1, bytes(16), bytes(80)).encode()
 DATA_KEY = StoredDataKey(1, True, Region("us-east-1"), AccountId("1" * 12), BLOB)  # noqa: FBT003
@@ -24,6 +25,7 @@ class Store:
     """An object store that answers every request to end an upload as if there were one."""
 
     product = StoreProduct.OTHER
+    clock = SettableClock()
 
     def __init__(self):
         self.objects = {}

@@ -1,0 +1,117 @@
+"""Invalid versioning, Object Lock and conditional requests, with the errors that Amazon S3 returns for them."""
+
+import uuid
+from datetime import UTC, datetime, timedelta
+
+from botocore.exceptions import ClientError
+
+MALFORMED = (400, "MalformedXML")
+INVALID_ARGUMENT = (400, "InvalidArgument")
+INVALID_REQUEST = (400, "InvalidRequest")
+INVALID_BUCKET_STATE = (409, "InvalidBucketState")
+NOT_IMPLEMENTED = (501, "NotImplemented")
+
+
+def check_invalid_requests(s3):
+    """Fail unless each invalid request gets Amazon S3's status and code, and changes nothing."""
+    plain, locked = ({"Bucket": f"{kind}-{uuid.uuid4().hex[:12]}"} for kind in ("plain", "locked"))
+    s3.create_bucket(**plain)
+    s3.create_bucket(**locked, ObjectLockEnabledForBucket=True)
+    for bucket in (plain, locked):
+        s3.put_object(**bucket, Key="key", Body=b"content")
+    cases = [*_list_bucket_cases(plain, locked), *_list_object_cases(plain, locked), *_list_write_cases(plain, locked)]
+
+    wrong = [
+        f"{operation}({parameters}): {found}, not {expected}"
+        for operation, parameters, expected in cases
+        if (found := _get_error(s3, operation, parameters)) != expected
+    ]
+
+    assert not wrong, "\n".join(wrong)
+    assert "Status" not in s3.get_bucket_versioning(**plain)
+    assert s3.get_bucket_versioning(**locked)["Status"] == "Enabled"
+    assert s3.get_object_lock_configuration(**locked)["ObjectLockConfiguration"] == {"ObjectLockEnabled": "Enabled"}
+    for bucket in (plain, locked):
+        assert len(s3.list_object_versions(**bucket)["Versions"]) == 1
+        assert not s3.list_multipart_uploads(**bucket).get("Uploads")
+        read = s3.get_object(**bucket, Key="key")
+        assert (read["Body"].read(), read.get("ObjectLockMode")) == (b"content", None)
+
+
+def _get_error(s3, operation, parameters):
+    try:
+        getattr(s3, operation)(**parameters)
+    except ClientError as error:
+        return error.response["ResponseMetadata"]["HTTPStatusCode"], error.response["Error"]["Code"]
+    return None
+
+
+def _list_bucket_cases(plain, locked):
+    for bucket, configuration, expected in (
+        (plain, {"Status": "enabled"}, MALFORMED),
+        (plain, {}, (400, "IllegalVersioningConfigurationException")),
+        (plain, {"Status": "Enabled", "MFADelete": "Enabled"}, NOT_IMPLEMENTED),
+        (locked, {"Status": "Suspended"}, INVALID_BUCKET_STATE),
+    ):
+        yield "put_bucket_versioning", {**bucket, "VersioningConfiguration": configuration}, expected
+
+    def with_default(**retention):
+        return {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": retention}}
+
+    for bucket, configuration, expected in (
+        (plain, with_default(Mode="GOVERNANCE", Days=1), INVALID_BUCKET_STATE),
+        (locked, {}, MALFORMED),
+        (locked, {"ObjectLockEnabled": "Disabled"}, MALFORMED),
+        (locked, {"ObjectLockEnabled": "Enabled", "Rule": {}}, MALFORMED),
+        (locked, with_default(Days=1), MALFORMED),
+        (locked, with_default(Mode="governance", Days=1), MALFORMED),
+        (locked, with_default(Mode="GOVERNANCE"), MALFORMED),
+        (locked, with_default(Mode="GOVERNANCE", Days=1, Years=1), MALFORMED),
+        (locked, with_default(Mode="GOVERNANCE", Days=0), INVALID_ARGUMENT),
+        (locked, with_default(Mode="GOVERNANCE", Years=-1), INVALID_ARGUMENT),
+        (locked, with_default(Mode="GOVERNANCE", Days=36_501), INVALID_ARGUMENT),
+        (locked, with_default(Mode="GOVERNANCE", Years=101), INVALID_ARGUMENT),
+    ):
+        yield "put_object_lock_configuration", {**bucket, "ObjectLockConfiguration": configuration}, expected
+
+
+def _list_object_cases(plain, locked):
+    yesterday, tomorrow = (datetime.now(UTC) + timedelta(days) for days in (-1, 1))
+    for bucket, retention, expected in (
+        (plain, {"Mode": "GOVERNANCE", "RetainUntilDate": tomorrow}, INVALID_REQUEST),
+        (locked, {"Mode": "GOVERNANCE"}, MALFORMED),
+        (locked, {"RetainUntilDate": tomorrow}, MALFORMED),
+        (locked, {"Mode": "governance", "RetainUntilDate": tomorrow}, MALFORMED),
+        (locked, {"Mode": "GOVERNANCE", "RetainUntilDate": yesterday}, INVALID_ARGUMENT),
+    ):
+        yield "put_object_retention", {**bucket, "Key": "key", "Retention": retention}, expected
+    for bucket, hold, expected in (
+        (plain, {"Status": "ON"}, INVALID_REQUEST),
+        (locked, {"Status": "on"}, MALFORMED),
+        (locked, {}, MALFORMED),
+    ):
+        yield "put_object_legal_hold", {**bucket, "Key": "key", "LegalHold": hold}, expected
+    for operation in ("get_object_retention", "get_object_legal_hold"):
+        yield operation, {**plain, "Key": "key"}, INVALID_REQUEST
+
+
+def _list_write_cases(plain, locked):
+    yesterday, tomorrow = (datetime.now(UTC) + timedelta(days) for days in (-1, 1))
+    source = {"CopySource": {**plain, "Key": "key"}}
+    for bucket, lock, expected in (
+        (plain, {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": tomorrow}, INVALID_REQUEST),
+        (plain, {"ObjectLockLegalHoldStatus": "ON"}, INVALID_REQUEST),
+        (locked, {"ObjectLockMode": "GOVERNANCE"}, INVALID_ARGUMENT),
+        (locked, {"ObjectLockRetainUntilDate": tomorrow}, INVALID_ARGUMENT),
+        (locked, {"ObjectLockMode": "governance", "ObjectLockRetainUntilDate": tomorrow}, INVALID_ARGUMENT),
+        (locked, {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": yesterday}, INVALID_ARGUMENT),
+        (locked, {"ObjectLockLegalHoldStatus": "on"}, INVALID_ARGUMENT),
+    ):
+        yield "put_object", {**bucket, "Key": "new", **lock}, expected
+        yield "copy_object", {**bucket, "Key": "new", **lock, **source}, expected
+        if bucket is locked:
+            yield "create_multipart_upload", {**bucket, "Key": "new", **lock}, expected
+    write = {**plain, "Key": "key", "IfNoneMatch": '"0123456789abcdef0123456789abcdef"'}
+    yield "put_object", write, NOT_IMPLEMENTED
+    yield "copy_object", {**write, "CopySource": {**locked, "Key": "key"}}, NOT_IMPLEMENTED
+    yield "complete_multipart_upload", {**write, "UploadId": "unknown"}, NOT_IMPLEMENTED
