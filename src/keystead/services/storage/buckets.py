@@ -274,12 +274,18 @@ def _check_tag_count(product: StoreProduct, count: int) -> None:
 
 
 def _require_forwarded_success(response: ClientResponse, content: bytes, *, is_on_object: bool) -> None:
-    """Raise like ``require_success``, with the code by which clients recognize an object that has no lock."""
+    """Raise ServiceError if a request that was forwarded to the object store failed.
+
+    Store-specific codes for a missing retention period or legal hold become NoSuchObjectLockConfiguration.
+    """
     try:
         require_success(response, content)
     except StoreError as error:
         if is_on_object and error.code in _MISSING_LOCK_CODES:
-            raise ServiceError("NoSuchObjectLockConfiguration", "The object has no such lock.") from None
+            raise ServiceError(
+                "NoSuchObjectLockConfiguration",
+                "The object has no Object Lock retention period or legal hold of the requested kind.",
+            ) from None
         raise
 
 

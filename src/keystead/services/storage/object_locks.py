@@ -50,7 +50,7 @@ class ObjectLockHandler(ObjectHandlerBase):
         return Response(headers=extract_object_headers(response))
 
     async def _prepare_seaweedfs(self, stored_object: StoredObject) -> None:
-        """Save the object's metadata in an amendment, because SeaweedFS drops the content type when it locks.
+        """Save an object's headers in a separate record, because SeaweedFS drops the content type when it locks.
 
         The content type is authenticated with the object's data key, so the object would be unreadable without it.
         """
@@ -62,7 +62,8 @@ class ObjectLockHandler(ObjectHandlerBase):
             # SeaweedFS would lock a second entry for this version, in the versions directory, and not the real one.
             raise ServiceError(
                 "NotImplemented",
-                "The object store (SeaweedFS) cannot lock the version null. Copy it onto its key, and lock the copy.",
+                "The object store (SeaweedFS) cannot lock the version with the ID null. "
+                "Copy it to the same object key, and lock the copy.",
             )
         if stored_object.state.description is None and await self._amendments.is_enabled():
             await self._changes.amend(name, lambda: self._reader.find(name, {}), _save_description)

@@ -29,7 +29,7 @@ async def write_object(
     if _has_condition(headers) and not await supports_conditional_put(store, name):
         if store.product is StoreProduct.CEPH:
             raise _build_unsupported_error(
-                store, "ignores conditions in a bucket with versions", "Use a bucket without versions."
+                store, "ignores conditions on writes in a versioned bucket", "Use a bucket without versioning."
             )
         raise _build_unsupported_error(
             store, "evaluates conditions on this object incorrectly while versioning is suspended", "Enable versioning."
@@ -45,7 +45,7 @@ async def write_object(
 def track_write(
     store: ObjectStore, names: Iterable[ObjectName], *, is_conditional_upload: bool = False
 ) -> AbstractAsyncContextManager[RunningWrite]:
-    """Return the context in which a request writes or deletes these objects."""
+    """Return a context manager that registers a write or deletion of these objects, so that overlaps are detected."""
     paths = {build_object_path(name) for name in names if store.product is not StoreProduct.OTHER}
     return store.running_writes.track(paths, is_conditional_upload=is_conditional_upload)
 
@@ -56,7 +56,10 @@ def needs_exclusive_commit(store: ObjectStore, *, is_conditional: bool) -> bool:
 
 
 async def begin_exclusive_commit(store: ObjectStore, name: ObjectName, write: RunningWrite) -> None:
-    """Make other requests wait for a write; raises ServiceError if the store could put it in the wrong order."""
+    """Make other requests for the object wait until this write ends.
+
+    Raises ServiceError if an overlapping request could make the object store evaluate the write's condition wrongly.
+    """
     await store.running_writes.begin_commit(write)
     await check_no_overlap(store, name, write)
 
@@ -112,7 +115,7 @@ def check_new_upload(store: ObjectStore, headers: Mapping[str, str]) -> None:
         name.startswith((TAGGING_HEADER, "x-amz-object-lock-")) for name in headers
     ):
         raise _build_unsupported_error(
-            store, "loses the tags and locks of a multipart upload", "Put them on the object when it is complete."
+            store, "loses the tags and locks of a multipart upload", "Set them after completing the upload."
         )
 
 
@@ -129,7 +132,7 @@ def _check_metadata(store: ObjectStore, headers: Mapping[str, str]) -> None:
     # The header names are authenticated with the object, so it would be unreadable if the store changed them.
     if store.product is StoreProduct.CEPH and (names := [name for name in headers if "_" in name]):
         raise _build_unsupported_error(
-            store, f"changes the underscores in {names[0]}", "Use hyphens in the names of metadata."
+            store, f"changes the underscores in the header name {names[0]}", "Use hyphens in metadata names."
         )
 
 
