@@ -55,7 +55,7 @@ def test_the_current_version_stays_if_seaweedfs_would_skip_the_null_version(null
     ]
     stack = VersionStack(folder, at(null_second))
     if is_refused:
-        with pytest.raises(ServiceError, match="cannot make the version null current"):
+        with pytest.raises(ServiceError, match="cannot make the version with the ID null current"):
             stack.check_deletion("6new", deleted)
     else:
         stack.check_deletion("6new", deleted)
